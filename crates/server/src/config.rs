@@ -14,7 +14,7 @@ pub(crate) mod reconfigure;
 pub(crate) mod security;
 mod traces;
 mod validate;
-pub(crate) mod version_hold;
+pub(crate) mod version_pin;
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -217,10 +217,10 @@ impl Config {
                 *value = default;
             }
         }
-        let backend = backend::Options::default();
+        let backend_defaults = backend::Options::default();
         fill(&mut self.snapshot_count, table::SNAPSHOT_COUNT.default_value());
         fill(&mut self.snapshot_catchup_entries, table::SNAPSHOT_CATCHUP_ENTRIES.default_value());
-        fill(&mut self.backend_batch_limit, backend.batch_limit);
+        fill(&mut self.backend_batch_limit, backend_defaults.batch_limit);
         fill(&mut self.max_concurrent_streams, table::MAX_CONCURRENT_STREAMS.default_value());
         fill(&mut self.keepalive_min_time, KEEPALIVE_MIN_TIME);
         fill(&mut self.compaction_batch_limit, table::COMPACTION_BATCH_LIMIT.default_value());

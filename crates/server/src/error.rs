@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_launch_tells_apart_what_the_released_error_calls_listen() {
+    fn a_launch_distinguishes_what_the_released_error_calls_listen() {
         let dir = tempfile::tempdir().expect("a directory");
         let urls = |text: &str| vec![Url::parse(text).expect("a URL")];
         let sound = || Config {

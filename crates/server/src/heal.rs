@@ -1,17 +1,17 @@
 //! `--self-heal`: performs the network and disk I/O for the decisions of [`replica::heal`].
 //!
-//! Startup recovery ([`clearance`]) runs before the member starts, and [`monitor`] while it runs. A
+//! Startup recovery ([`recovery`]) runs before the member starts, and [`monitor`] while it runs. A
 //! member that detects corruption cannot shut down gracefully, because that would write to the
 //! corrupted database. It records the corruption and exits ([`CorruptionExit`]), and the next
 //! startup repairs or replaces it. In a dry run only the monitor runs.
 
-mod audit;
-mod clearance;
 pub(crate) mod donor;
-mod inquiry;
+mod hash_check;
 mod metrics;
 pub(crate) mod monitor;
-mod testimony;
+mod peer_query;
+mod recovery;
+mod self_report;
 
 use std::fmt::Display;
 use std::io;
@@ -25,7 +25,7 @@ use settings::ExtraSettings;
 use tracing::{error, warn};
 use transport::Tls;
 
-use crate::shared::fatal::{end_with, fatal};
+use crate::shared::fatal::{exit_with_panic, fatal};
 use crate::shared::heal_record::HealRecord;
 use crate::start::systemd_report::StartReport;
 use crate::{Config, LaunchError};
@@ -47,16 +47,16 @@ pub(crate) fn launch<T>(
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
     let files = config.files();
-    let failed = |err| disk_error(&files, err);
+    let to_launch_error = |err| disk_error(&files, err);
     loop {
-        let admitted = clearance::admit(config, extra, tls, &files, report)?;
-        let record = HealRecord::new(files.history().map_err(failed)?, false);
-        match start(&admitted, Some(Arc::new(record))) {
+        let start_mode = recovery::admit(config, extra, tls, &files, report)?;
+        let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
+        match start(&start_mode, Some(Arc::new(record))) {
             // With `--force-new-cluster` the operator has declared this data authoritative, so
             // nothing can replace it.
-            Err(error) if is_corruption(&error) && !matches!(admitted, Start::Forced) => {
+            Err(error) if is_corruption(&error) && !matches!(start_mode, Start::Forced) => {
                 error!(%error, "self-heal: found damaged data at the start");
-                files.record_loss(Loss::Damage, &error.to_string()).map_err(failed)?;
+                files.record_loss(Loss::Damage, &error.to_string()).map_err(to_launch_error)?;
             }
             other => return other,
         }
@@ -70,8 +70,9 @@ pub(crate) fn launch_dry<T>(
 ) -> Result<T, LaunchError> {
     let files = config.files();
     let history = files.history().map_err(|err| disk_error(&files, err))?;
-    let started = start(&config.plain_start(), Some(Arc::new(HealRecord::new(history, true))));
-    started.inspect_err(|error| {
+    let result =
+        start(&config.default_start_mode(), Some(Arc::new(HealRecord::new(history, true))));
+    result.inspect_err(|error| {
         if is_corruption(error) {
             warn!(%error, "self-heal: without the dry run, this member would now try to be repaired or replaced");
         }
@@ -100,11 +101,11 @@ fn is_corruption(error: &LaunchError) -> bool {
 }
 
 /// Logs the pages that were repaired with records from peers. A failing disk can have millions.
-fn log_repaired(holes: &[backend::Hole]) {
-    if let Some(first) = holes.first() {
-        let rows = mvcc::describe_hole(first);
+fn log_repaired(pages: &[backend::Hole]) {
+    if let Some(first) = pages.first() {
+        let key_range = mvcc::describe_hole(first);
         let advice = "check this member's disk and memory";
-        warn!(pages = holes.len(), error = %first.damage, rows, advice, "self-heal: mended damaged pages");
+        warn!(pages = pages.len(), error = %first.damage, rows = key_range, advice, "self-heal: mended damaged pages");
     }
 }
 
@@ -116,28 +117,28 @@ impl CorruptionExit {
         Self(config.self_heal.then(|| config.files()))
     }
 
-    pub(crate) fn exit(&self, what: &str, err: &dyn Display) -> ! {
-        self.exit_with(Loss::Damage, what, err)
+    pub(crate) fn exit(&self, context: &str, err: &dyn Display) -> ! {
+        self.exit_with(Loss::Damage, context, err)
     }
 
-    pub(crate) fn exit_with(&self, loss: Loss, what: &str, err: &dyn Display) -> ! {
-        let Some(files) = &self.0 else { fatal(what, err) };
-        let reason = format!("{what}: {err}");
+    pub(crate) fn exit_with(&self, loss: Loss, context: &str, err: &dyn Display) -> ! {
+        let Some(files) = &self.0 else { fatal(context, err) };
+        let reason = format!("{context}: {err}");
         restart(&reason, files.record_loss(loss, &reason))
     }
 
     /// Like [`CorruptionExit::exit`], for an error that may also be a failure of the disk.
-    pub(crate) fn backend_failed(&self, what: &str, err: &backend::Error) -> ! {
+    pub(crate) fn backend_failed(&self, context: &str, err: &backend::Error) -> ! {
         match err {
-            backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(what, err),
+            backend::Error::Bolt(bolt::Error::Damaged(_)) => self.exit(context, err),
             // On a volume that is too small, a commit can fail while the WAL is still trying to
             // preallocate its second segment.
             backend::Error::Bolt(bolt::Error::Disk { source, .. })
                 if platform::is_disk_full(source) =>
             {
-                fatal(what, &format!("{err}. The log alone reserves two files of 64 MB"))
+                fatal(context, &format!("{err}. The log alone reserves two files of 64 MB"))
             }
-            _ => fatal(what, err),
+            _ => fatal(context, err),
         }
     }
 }
@@ -148,5 +149,5 @@ fn restart(reason: &str, recorded: io::Result<()>) -> ! {
     if let Err(err) = recorded {
         fatal("self-heal: failed to record the damage; repair or replace the disk", &err);
     }
-    end_with(RestartToHeal)
+    exit_with_panic(RestartToHeal)
 }

@@ -5,11 +5,11 @@
 //! the decisions. The tests of `rpc`, `client` and `etcd` start whole members.
 //!
 //! ```text
-//! clients <--> front_door --proposals--> consensus --committed entries--> apply --replies--> front_door
-//!                                         |     ^                         |   |
-//!                                     entries  synced                 events  rows
-//!                                         v     |                         v   v
-//! members <--> peers <--raft messages-->   disk                       watch   commit
+//! clients <--> client_io --proposals--> consensus --committed entries--> apply --replies--> client_io
+//!                                        |     ^                         |   |
+//!                                    entries  synced                 events  batches
+//!                                        v     |                         v   v
+//! members <--> peers <--raft messages-->  disk                       watch   commit
 //! ```
 //!
 //! Each of these threads has a file in `threads/` with a function `start`, and `member` calls them

@@ -11,16 +11,16 @@ use replica::boot::Start;
 use rpc::{SettingsRequest, State};
 use tracing::info;
 
-use self::wiring::{Disks, Parts};
+use self::wiring::{Components, Disks};
 use crate::config::options;
-use crate::config::reconfigure::{Reconfigurer, StartPipes};
+use crate::config::reconfigure::{Reconfigurer, StartupPipes};
 use crate::config::security::Security;
-use crate::config::version_hold::VersionHold;
+use crate::config::version_pin::VersionPin;
 use crate::ports::{Acceptors, Ports};
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
-use crate::standby::SharedLookout;
+use crate::standby::FailoverDetector;
 use crate::start::announce;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
@@ -53,8 +53,8 @@ struct Launch<'a> {
     apply_settings: apply::Settings,
     resources: Resources,
     security: Security,
-    hold: VersionHold,
-    pipes: StartPipes,
+    version_pin: VersionPin,
+    pipes: StartupPipes,
     notices: Notices,
     report: StartReport,
     /// The queue for requests about the settings.
@@ -62,7 +62,7 @@ struct Launch<'a> {
     /// Whether the data directory has been used before.
     is_initialized: bool,
     /// The last failover that the data directory has gone through.
-    takeover: Option<Plan>,
+    failover: Option<Plan>,
 }
 
 impl Member {
@@ -146,11 +146,11 @@ impl Member {
         options: &LaunchOptions,
         settings: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, LaunchError> {
-        let hold = VersionHold::read(&options.extra).map_err(LaunchError::Unsupported)?;
+        let version_pin = VersionPin::read(&options.extra).map_err(LaunchError::Unsupported)?;
         let mut config = config.clone().with_defaults();
         // Read once, because the host's limits can change and all components must agree on them.
         let resources = Resources::read();
-        config.front_door_threads = options::front_door_threads(&config, resources);
+        config.front_door_threads = options::client_io_threads(&config, resources);
         config.self_heal &= !options.extra.self_heal_dry_run();
         if config.name == cluster::SHADOW_NAME {
             // DIFF(etcd): etcd gives no member name a special meaning. A member without client URLs
@@ -163,18 +163,18 @@ impl Member {
         Config::check_standby(&options.extra)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
-        let pipes = StartPipes::find(&config);
+        let pipes = StartupPipes::find(&config);
         let security = Security::load(&config)?;
         let report = match options.reports_to_systemd {
             // Self-healing re-executes the binary in the same process.
-            true => StartReport::begin(&config, config.self_heal)?,
+            true => StartReport::start(&config, config.self_heal)?,
             false => StartReport::default(),
         };
         if options.extra.standby() {
             // A missing key must fail startup before a failover moves any file.
-            options::login(&config)?;
+            options::auth_settings(&config)?;
         }
-        let takeover = standby::complete_takeover(&config, &report)?;
+        let failover = standby::complete_failover(&config, &report)?;
         let notices = Notices::new(&config.placeholders(), {
             let report = report.clone();
             move |notice| {
@@ -188,13 +188,13 @@ impl Member {
             apply_settings,
             resources,
             security,
-            hold,
+            version_pin,
             pipes,
             notices,
             report,
             settings,
             is_initialized,
-            takeover,
+            failover,
         };
         let assemble = |start: &Start, record| Self::assemble(&launch, start, record);
         let config = &launch.config;
@@ -207,7 +207,7 @@ impl Member {
                 assemble,
             ),
             false if options.extra.self_heal_dry_run() => heal::launch_dry(config, assemble),
-            false => assemble(&config.plain_start(), None),
+            false => assemble(&config.default_start_mode(), None),
         }
     }
 
@@ -218,13 +218,15 @@ impl Member {
         start: &Start,
         record: Option<Arc<HealRecord>>,
     ) -> Result<Self, LaunchError> {
-        let Launch { ref config, ref security, ref report, options, resources, hold, .. } = *launch;
+        let Launch {
+            ref config, ref security, ref report, options, resources, version_pin, ..
+        } = *launch;
         match launch.is_initialized {
             true => report.working("reading the data directory"),
             false => report.waiting("looking for the other members"),
         }
         let clock = OsClock::new();
-        let login = options::login(config)?;
+        let auth = options::auth_settings(config)?;
         announce::tokens(config);
         let ports = Ports::bind(config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
@@ -232,19 +234,20 @@ impl Member {
         announce::host(config, resources);
 
         let (disks, mut loaded) = Disks::open(launch, clock, start)?;
-        let lookout = SharedLookout::new(config, options.extra.standby(), loaded.cluster.id());
-        let standby = launch.prepare_standby(&mut loaded, &lookout);
+        let failover_detector =
+            FailoverDetector::new(config, options.extra.standby(), loaded.cluster.id());
+        let standby = launch.prepare_standby(&mut loaded, &failover_detector);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION)
             .with_standby(standby.as_ref().map(|tasks| Arc::clone(&tasks.role.standby)));
-        state.login = login;
-        state.debug_pages = options.pages.clone();
+        state.login = auth;
+        state.debug_pages = options.debug_endpoints.clone();
         state.range_memory = options::range_memory(resources);
         let notices = launch.notices.clone();
         let (shared, events, inputs) =
             Shared::new(config, &options.extra, resources, clock, state, notices, record);
-        hold.show(&shared.metrics);
+        version_pin.show(&shared.metrics);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
@@ -252,14 +255,15 @@ impl Member {
         announce::starting(config, &loaded.cluster, loaded.member_id);
         let settings = launch.apply_settings.clone();
         let check = data_check(config);
-        let restored = restore(&shared, &security.peers, loaded, settings, start, check, hold)?;
+        let restored =
+            restore(&shared, &security.peers, loaded, settings, start, check, version_pin)?;
         if let Some(record) = &shared.self_heal {
             record.start_at(&restored.applier, &restored.replica);
         }
 
         let (ready, became_ready) = mpsc::channel();
         let descriptors = ports.descriptors();
-        let parts = Parts {
+        let components = Components {
             restored,
             disks,
             events,
@@ -267,10 +271,10 @@ impl Member {
             tracer,
             reporters,
             standby,
-            lookout,
+            failover_detector,
             descriptors,
         };
-        let threads = launch.start_threads(&shared, parts, start, &ready)?;
+        let threads = launch.start_threads(&shared, components, start, &ready)?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;
 
@@ -284,7 +288,7 @@ impl Member {
             apply,
             inboxes,
             metrics,
-            access_log: threads.reporters.access_lines(),
+            access_log: threads.reporters.access_log_queue(),
         };
         report.running(&state);
         let start_report = report.clone();

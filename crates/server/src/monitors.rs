@@ -5,6 +5,6 @@ pub(crate) mod cluster_version;
 pub(crate) mod corruption;
 pub(crate) mod defrag_slots;
 mod leader_timer;
+pub(crate) mod nospace_cause;
 pub(crate) mod peer_releases;
 pub(crate) mod redundancy;
-pub(crate) mod space_refusals;

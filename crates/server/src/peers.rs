@@ -1,14 +1,14 @@
 //! Peer communication other than Raft messages.
 
-mod answer;
-pub(crate) mod ask_leader;
+pub(crate) mod forwarder;
+mod handler;
+pub(crate) mod hedging;
+pub(crate) mod http_client;
 pub(crate) mod members;
-pub(crate) mod pages;
 pub(crate) mod promotion;
-mod promotion_line;
+mod promotion_log;
 pub(crate) mod requests;
 pub(crate) mod snapshot;
-pub(crate) mod waits;
 
 use std::sync::Arc;
 

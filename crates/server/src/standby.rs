@@ -2,12 +2,12 @@
 //!
 //! Its tasks run on the `peers` thread: [`startup`] admits clients, [`lag`] measures replication
 //! lag, and [`calls`] serves `/standby`. A member that accepts a failover records it and restarts,
-//! and [`complete_takeover`] then rewrites its files. Every member, even without the flag, runs
-//! failover detection ([`lookout`]) to learn whether it has been fenced.
+//! and [`complete_failover`] then rewrites its files. Every member, even without the flag, runs
+//! failover detection ([`failover_detector`]) to learn whether it has been fenced.
 
 mod calls;
+mod failover_detector;
 mod lag;
-mod lookout;
 mod metrics;
 mod space;
 mod startup;
@@ -26,7 +26,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{Mutex, mpsc};
 use tracing::info;
 
-pub(crate) use self::lookout::SharedLookout;
+pub(crate) use self::failover_detector::FailoverDetector;
 pub(crate) use self::startup::Startup;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -45,7 +45,7 @@ pub struct RestartToTakeOver;
 
 /// Completes a failover that the member has accepted, and returns the last one. This does not
 /// depend on `--standby`, because the files may be half changed.
-pub(crate) fn complete_takeover(
+pub(crate) fn complete_failover(
     config: &Config,
     report: &StartReport,
 ) -> Result<Option<Plan>, LaunchError> {
@@ -72,25 +72,26 @@ pub(crate) struct Role {
     files: StandbyFiles<OsDisk>,
     cluster_id: u64,
     /// The failover that created this cluster.
-    takeover: Option<Plan>,
+    failover: Option<Plan>,
     /// See [`Contact::Busy`].
     is_busy: AtomicBool,
     /// Whether the disk has had no space for a snapshot since the member was last up to date.
     pub(crate) lacks_space_for_snapshot: AtomicBool,
     /// Held while a request to `/standby` uses the disk.
-    disk_turn: Arc<Mutex<()>>,
+    disk_lock: Arc<Mutex<()>>,
     limits: TimeLimits,
-    lookout: Arc<SharedLookout>,
+    failover_detector: Arc<FailoverDetector>,
 }
 
 impl Role {
     /// Records a peer's message, and returns whether to pass it to Raft.
-    pub(crate) fn takes(&self, message: &raft::Message, state: &State) -> bool {
-        let is_taken = self.lookout.admits(message, state.is_learner.load(Ordering::Relaxed));
-        if is_taken {
+    pub(crate) fn accepts_message(&self, message: &raft::Message, state: &State) -> bool {
+        let is_admitted =
+            self.failover_detector.admits(message, state.is_learner.load(Ordering::Relaxed));
+        if is_admitted {
             self.standby.lag().on_message(message, self.standby.now());
         }
-        is_taken
+        is_admitted
     }
 
     /// How this member responds to its peers.
@@ -113,8 +114,8 @@ impl Tasks {
         config: &Config,
         extra: &ExtraSettings,
         cluster_id: u64,
-        takeover: Option<Plan>,
-        lookout: Arc<SharedLookout>,
+        failover: Option<Plan>,
+        failover_detector: Arc<FailoverDetector>,
     ) -> Self {
         let files = StandbyFiles(config.files());
         let limits = config.timeouts();
@@ -123,17 +124,17 @@ impl Tasks {
         let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
         let is_busy = AtomicBool::new(false);
-        let disk_turn = Arc::default();
+        let disk_lock = Arc::default();
         let role = Role {
             standby,
             files,
             cluster_id,
-            takeover,
+            failover,
             is_busy,
             lacks_space_for_snapshot: AtomicBool::new(false),
-            disk_turn,
+            disk_lock,
             limits,
-            lookout,
+            failover_detector,
         };
         Self { role: Arc::new(role), calls }
     }

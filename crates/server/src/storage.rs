@@ -2,6 +2,7 @@
 //! disks; mlock; adding checksums; incremental defragmentation; and progress files for periodic
 //! tasks.
 
+pub(crate) mod checksums;
 pub(crate) mod defrag;
 pub(crate) mod disk_guard;
 #[cfg(feature = "failpoints")]
@@ -9,7 +10,6 @@ mod failpoint_disk;
 pub(crate) mod memory_lock;
 pub(crate) mod metered_disk;
 pub(crate) mod progress_file;
-pub(crate) mod seal;
 mod step_size;
 
 /// The system's disk, which has failpoints in a build for tests.

@@ -7,10 +7,10 @@
 pub(crate) mod access_log;
 pub(crate) mod apply;
 pub(crate) mod certificate_check;
+pub(crate) mod client_io;
 pub(crate) mod commit;
 pub(crate) mod consensus;
 pub(crate) mod disk;
-pub(crate) mod front_door;
 #[cfg(test)]
 mod loom_tests;
 pub(crate) mod peers;
@@ -43,7 +43,7 @@ use crate::storage::disk_guard::DiskGuard;
 #[derive(Debug)]
 pub(crate) struct Threads {
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
-    pub(crate) front_door: Vec<JoinHandle<()>>,
+    pub(crate) client_io: Vec<JoinHandle<()>>,
     pub(crate) consensus: ConsensusHandle,
     pub(crate) disk: JoinHandle<()>,
     pub(crate) disk_guard: DiskGuard,
@@ -68,7 +68,7 @@ pub(crate) struct Reporters {
 
 impl Reporters {
     /// The queue for the lines of the access log, if there is one.
-    pub(crate) fn access_lines(&self) -> Option<Arc<AccessLog>> {
+    pub(crate) fn access_log_queue(&self) -> Option<Arc<AccessLog>> {
         self.access_log.as_ref().map(|writer| Arc::clone(&writer.queue))
     }
 }
@@ -87,7 +87,7 @@ impl Threads {
         for inbox in self.inboxes.iter() {
             inbox.push(ReactorMessage::Shutdown);
         }
-        self.front_door.into_iter().for_each(join);
+        self.client_io.into_iter().for_each(join);
         self.consensus.stop();
         join(self.disk);
         let _ = self.to_apply.send(::apply::Input::Stop);

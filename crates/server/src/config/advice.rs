@@ -16,15 +16,16 @@ impl Config {
         let data_dir = self.data_dir();
         // The path itself is missing if the member could not create it.
         let existing = error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
-        let known =
+        let placeholders =
             self.placeholders().with("PATH", shell::path(existing.unwrap_or(Path::new("."))));
-        known.fill(&error.advice().unwrap_or_default())
+        placeholders.fill(&error.advice().unwrap_or_default())
     }
 
     /// The values that the settings give. `ID`, `NAME` and `URL` always mean this member.
     pub(crate) fn placeholders(&self) -> Placeholders {
-        let urls = texts(&self.advertise_peer_urls);
-        let alone: Vec<String> = urls.iter().map(|url| format!("{}={url}", self.name)).collect();
+        let urls = url_strings(&self.advertise_peer_urls);
+        let single_member_cluster: Vec<String> =
+            urls.iter().map(|url| format!("{}={url}", self.name)).collect();
         // The cluster is queried when the command runs, because the ID may be lost with the WAL,
         // and changes in a replacement. An outdated URL may now be another member's, so the name
         // must match, too.
@@ -39,43 +40,46 @@ impl Config {
             .with("ID", id)
             .with("NAME", shell::word(&self.name))
             .with("URL", shell::word(&urls.join(",")))
-            .with("NAME=URL", shell::word(&alone.join(",")))
+            .with("NAME=URL", shell::word(&single_member_cluster.join(",")))
             .with(
                 "CLIENT-URL",
                 shell::word(
-                    texts(&self.advertise_client_urls).first().map_or("CLIENT-URL", String::as_str),
+                    url_strings(&self.advertise_client_urls)
+                        .first()
+                        .map_or("CLIENT-URL", String::as_str),
                 ),
             )
             .with("PEER-URL", self.other_peer_for_curl(&urls))
             .with("DATA-DIR", data_dir)
             .with(
                 "[--wal-dir=WAL-DIR]",
-                wal_dir.as_ref().map(|it| format!("--wal-dir={it}")).unwrap_or_default(),
+                wal_dir.as_ref().map(|dir| format!("--wal-dir={dir}")).unwrap_or_default(),
             )
             .with("[WAL-DIR]", wal_dir.unwrap_or_default())
     }
 
     /// The peer URL of another member, after the options with which curl presents this member's
     /// certificate.
-    fn other_peer_for_curl(&self, own_urls: &[String]) -> String {
+    fn other_peer_for_curl(&self, local_urls: &[String]) -> String {
         let tls = self.peer_tls.as_ref().map_or_else(|| self.peer_security.clone(), Into::into);
-        let mut words = Vec::new();
+        let mut args = Vec::new();
         for (option, file) in [
             ("--cacert", tls.trusted_ca),
             ("--cert", tls.client_cert.or(tls.cert)),
             ("--key", tls.client_key.or(tls.key)),
         ] {
-            words.extend(file.map(|file| format!("{option} {}", shell::path(&file))));
+            args.extend(file.map(|file| format!("{option} {}", shell::path(&file))));
         }
-        let listed =
-            InitialCluster::parse(&self.initial_cluster).map(|it| it.urls()).unwrap_or_default();
-        let other = listed.iter().find(|url| !own_urls.contains(url));
-        words.push(shell::word(other.map_or("PEER-URL", String::as_str)));
-        words.join(" ")
+        let initial_urls = InitialCluster::parse(&self.initial_cluster)
+            .map(|cluster| cluster.urls())
+            .unwrap_or_default();
+        let other = initial_urls.iter().find(|url| !local_urls.contains(url));
+        args.push(shell::word(other.map_or("PEER-URL", String::as_str)));
+        args.join(" ")
     }
 }
 
-fn texts(urls: &[Url]) -> Vec<String> {
+fn url_strings(urls: &[Url]) -> Vec<String> {
     urls.iter().map(ToString::to_string).collect()
 }
 

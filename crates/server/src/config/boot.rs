@@ -11,7 +11,7 @@ impl Config {
     }
 
     /// How the member starts if only the flags decide.
-    pub(crate) fn plain_start(&self) -> Start {
+    pub(crate) fn default_start_mode(&self) -> Start {
         if self.force_new_cluster { Start::Forced } else { Start::Ordinary }
     }
 }

@@ -33,7 +33,7 @@ pub struct DiscoveryService {
     pub dial_timeout: Duration,
     /// The request timeout.
     pub request_timeout: Duration,
-    /// How long the service may be silent before it gets a ping; zero means no pings.
+    /// How long the service may be idle before it gets a ping; zero means no pings.
     pub keepalive_time: Duration,
     /// The timeout of that ping.
     pub keepalive_timeout: Duration,

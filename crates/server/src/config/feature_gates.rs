@@ -22,7 +22,7 @@ pub struct FeatureGates {
     ///
     /// DIFF(etcd): has no effect here, because each keep-alive waits for a read index.
     pub fast_lease_keep_alive: bool,
-    /// Accept lease revocations while other requests are refused because too many entries wait to
+    /// Accept lease revocations while other requests are rejected because too many entries wait to
     /// be applied.
     pub priority_request: bool,
     /// Connect to peers from the advertised address.
@@ -72,8 +72,8 @@ impl FeatureGates {
 
     /// Like [`FeatureGates::list`], followed by the enabled gates that etcd does not have.
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
-        let own = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
-        self.list().into_iter().chain(own)
+        let non_etcd = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
+        self.list().into_iter().chain(non_etcd)
     }
 
     /// Sets gates from `A=true,B=false`.

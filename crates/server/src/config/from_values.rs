@@ -47,17 +47,17 @@ macro_rules! conversions {
                 config
             }
 
-            /// Takes the fields of all changeable settings from `wanted`.
+            /// Takes the fields of all changeable settings from `requested`.
             #[doc(hidden)]
-            pub fn take_changeable(&mut self, wanted: &Self) {
+            pub fn take_changeable(&mut self, requested: &Self) {
                 $(if table::$setting.is_changeable() {
-                    self.$field.clone_from(&wanted.$field);
+                    self.$field.clone_from(&requested.$field);
                 })*
                 $(if table::$tls_setting.is_changeable() {
-                    self.$side.$tls_field.clone_from(&wanted.$side.$tls_field);
+                    self.$side.$tls_field.clone_from(&requested.$side.$tls_field);
                 })*
                 $(if table::$derived_setting.is_changeable() {
-                    self.$($derived).+.clone_from(&wanted.$($derived).+);
+                    self.$($derived).+.clone_from(&requested.$($derived).+);
                 })*
             }
         }

@@ -7,7 +7,7 @@ use settings::ExtraSettings;
 /// defaults are those of the `etcd` binary.
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
-    pub(crate) pages: DebugPages,
+    pub(crate) debug_endpoints: DebugPages,
     pub(crate) extra: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
 }
@@ -30,8 +30,8 @@ impl LaunchOptions {
 
     /// The options of the endpoints under `/debug` that etcd does not have.
     #[must_use]
-    pub fn with_pages(self, pages: DebugPages) -> Self {
-        Self { pages, ..self }
+    pub fn with_pages(self, debug_endpoints: DebugPages) -> Self {
+        Self { debug_endpoints, ..self }
     }
 
     /// With `true`, a slow startup reports its status to systemd, and extends the unit's start

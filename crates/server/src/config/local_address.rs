@@ -17,16 +17,16 @@ pub(crate) fn choose(config: &Config) -> Option<IpAddr> {
     }
     let urls = &config.advertise_peer_urls;
     let addresses = urls.iter().filter_map(|url| url.address().parse::<SocketAddr>().ok());
-    let found =
+    let local_ip =
         addresses.map(|address| address.ip()).find(|ip| !ip.is_loopback() && !ip.is_unspecified());
-    match found {
+    match local_ip {
         Some(ip) => info!(LocalAddr = %ip, "setting member local address"),
         None => warn!(
             "advertise-peer-urls" = ?List::new(urls),
             "unable to set a member local address due to lack of suitable local addresses"
         ),
     }
-    found
+    local_ip
 }
 
 #[cfg(test)]

@@ -22,40 +22,41 @@ const BYTES_PER_THREAD: u64 = 128 << 20;
 const BYTES_PER_CALL: u64 = 4 << 10;
 /// The memory limit divided by this number is [`replica::Options::log_bytes`], which is also the
 /// volume of entries that triggers a snapshot.
-const LOG_PARTS: u64 = 32;
+const LOG_MEMORY_DIVISOR: u64 = 32;
 /// The cap on that size, which also applies without a memory limit.
 const LOG_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of the applied entries that are cached for slightly lagging followers.
 const LOG_CACHE_BYTES_MAX: usize = 4 << 20;
 
 /// How many threads serve clients.
-pub(crate) fn front_door_threads(config: &Config, resources: Resources) -> usize {
+pub(crate) fn client_io_threads(config: &Config, resources: Resources) -> usize {
     match config.front_door_threads {
         0 => default_threads(resources),
-        wanted => wanted.min(Config::FRONT_DOOR_THREADS_MAX),
+        configured => configured.min(Config::FRONT_DOOR_THREADS_MAX),
     }
 }
 
 /// Half of the CPUs: the other half is for consensus, apply and the disk.
 fn default_threads(resources: Resources) -> usize {
-    let affordable = memory_part(resources, BYTES_PER_THREAD).unwrap_or(usize::MAX);
-    (resources.processors / 2).min(affordable).clamp(1, DEFAULT_THREADS_MAX)
+    let max_by_memory = memory_fraction(resources, BYTES_PER_THREAD).unwrap_or(usize::MAX);
+    (resources.processors / 2).min(max_by_memory).clamp(1, DEFAULT_THREADS_MAX)
 }
 
 /// The memory limit divided by `divisor`; `None` if there is no limit.
-fn memory_part(resources: Resources, divisor: u64) -> Option<usize> {
+fn memory_fraction(resources: Resources, divisor: u64) -> Option<usize> {
     usize::try_from(resources.memory_bytes? / divisor).ok()
 }
 
 fn log_bytes(resources: Resources) -> usize {
-    memory_part(resources, LOG_PARTS).map_or(LOG_BYTES_MAX, |bytes| bytes.min(LOG_BYTES_MAX))
+    memory_fraction(resources, LOG_MEMORY_DIVISOR)
+        .map_or(LOG_BYTES_MAX, |bytes| bytes.min(LOG_BYTES_MAX))
 }
 
 /// Reads the settings for tokens and passwords.
 ///
 /// # Errors
 /// If an option or a key cannot be used; the log has the details.
-pub(crate) fn login(config: &Config) -> Result<Login, LaunchError> {
+pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
     let options = LoginOptions {
         auth_token: config.auth_token.clone(),
         auth_token_ttl: config.auth_token_ttl,
@@ -101,13 +102,13 @@ pub(crate) fn replica(
 
 /// The backend options. An explicit batch interval applies to every batch, as in etcd.
 pub(crate) fn backend(config: &Config) -> backend::Options {
-    let usual = backend::Options::default();
-    let given = Some(config.backend_batch_interval).filter(|interval| !interval.is_zero());
+    let defaults = backend::Options::default();
+    let configured = Some(config.backend_batch_interval).filter(|interval| !interval.is_zero());
     backend::Options {
-        batch_interval: given.unwrap_or(usual.batch_interval),
-        small_batches_wait: given.is_none(),
+        batch_interval: configured.unwrap_or(defaults.batch_interval),
+        small_batches_wait: configured.is_none(),
         batch_limit: config.backend_batch_limit,
-        ..usual
+        ..defaults
     }
 }
 
@@ -163,7 +164,11 @@ pub(crate) fn apply(
 }
 
 /// The limits of the RPC layer, shared by all its threads.
-pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Resources) -> Limits {
+pub(crate) fn client_limits(
+    config: &Config,
+    extra: &ExtraSettings,
+    resources: Resources,
+) -> Limits {
     let limits = Limits {
         max_request_bytes: config.max_request_bytes,
         max_txn_ops: config.max_txn_ops,
@@ -194,13 +199,13 @@ pub(crate) fn front_door(config: &Config, extra: &ExtraSettings, resources: Reso
 /// The memory for the events of watchers that pause.
 fn watch_reserve_bytes(resources: Resources) -> usize {
     const BYTES_MAX: usize = 512 << 20;
-    memory_part(resources, 16).map_or(BYTES_MAX, |bytes| bytes.min(BYTES_MAX))
+    memory_fraction(resources, 16).map_or(BYTES_MAX, |bytes| bytes.min(BYTES_MAX))
 }
 
 /// The memory for the responses of large ranges. A single one may take half of the limit; etcd
 /// holds each response twice.
 pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
-    memory_part(resources, 4).map(RangeMemory::new)
+    memory_fraction(resources, 4).map(RangeMemory::new)
 }
 
 /// Lowers the limits so that clients cannot make the member exceed its memory limit. Two requests
@@ -209,16 +214,16 @@ pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
 /// DIFF(etcd): etcd accepts requests until it is OOM-killed.
 fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
     let two_requests = limits.max_receive_bytes().saturating_mul(2);
-    let part = |divisor| {
-        memory_part(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(two_requests))
+    let budget = |divisor| {
+        memory_fraction(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(two_requests))
     };
-    let calls = memory_part(resources, BYTES_PER_CALL).map_or(usize::MAX, |calls| calls.max(1));
+    let calls = memory_fraction(resources, BYTES_PER_CALL).map_or(usize::MAX, |calls| calls.max(1));
     Limits {
         calls_max: limits.calls_max.min(calls),
-        incomplete_bytes_max: limits.incomplete_bytes_max.min(part(8)),
-        unwritten_bytes_max: limits.unwritten_bytes_max.min(part(8)),
+        incomplete_bytes_max: limits.incomplete_bytes_max.min(budget(8)),
+        unwritten_bytes_max: limits.unwritten_bytes_max.min(budget(8)),
         // The Raft log and the backend each hold a copy of an in-flight write.
-        proposal_bytes_max: limits.proposal_bytes_max.max(two_requests).min(part(16)),
+        proposal_bytes_max: limits.proposal_bytes_max.max(two_requests).min(budget(16)),
         ..limits
     }
 }
@@ -234,7 +239,7 @@ mod tests {
 
     #[test]
     fn the_default_number_of_threads_follows_processors_and_memory() {
-        let threads = |mib| [1, 2, 3, 4, 16, 64, 192].map(|it| default_threads(host(it, mib)));
+        let threads = |mib| [1, 2, 3, 4, 16, 64, 192].map(|cpus| default_threads(host(cpus, mib)));
         assert_eq!(threads(None), [1, 1, 1, 2, 8, 16, 16]);
         assert_eq!(threads(Some(512)), [1, 1, 1, 2, 4, 4, 4]);
         assert_eq!(threads(Some(64)), [1; 7]);
@@ -257,7 +262,7 @@ mod tests {
     fn a_shutdown_waits_as_long_as_an_open_call_may_take() {
         for (election_ms, seconds) in [(1000, 7), (10_000, 25)] {
             let config = Config { election_ms, ..Config::default() };
-            let limits = front_door(&config, &ExtraSettings::default(), host(1, None));
+            let limits = client_limits(&config, &ExtraSettings::default(), host(1, None));
             let times = [limits.request_timeout(), limits.drain_timeout];
             assert_eq!(times, [Duration::from_secs(seconds); 2]);
         }

@@ -6,7 +6,7 @@ use settings::ExtraSettings;
 
 use super::options;
 use super::security::Security;
-use super::version_hold::VersionHold;
+use super::version_pin::VersionPin;
 use crate::{Config, LaunchError, LaunchOptions, StartError};
 
 impl Config {
@@ -23,15 +23,20 @@ impl Config {
     pub fn launch_errors(&self, options: &LaunchOptions) -> Vec<LaunchError> {
         let config = self.clone().with_defaults().without_auto_tls();
         let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
-        let uses_list = is_first_start && config.discovery.is_none() && !options.extra.join();
+        let uses_initial_cluster =
+            is_first_start && config.discovery.is_none() && !options.extra.join();
         let errors = [
-            VersionHold::read(&options.extra).err().map(LaunchError::Unsupported),
+            VersionPin::read(&options.extra).err().map(LaunchError::Unsupported),
             config.check_join(&options.extra).err(),
             options::apply_settings(&config, &options.extra).err(),
             Self::check_standby(&options.extra).err(),
             Security::load(&config).err(),
-            options::login(&config).err(),
-            uses_list.then(|| config.check_initial_cluster().err()).flatten().map(Into::into),
+            options::auth_settings(&config).err(),
+            if uses_initial_cluster {
+                config.check_initial_cluster().err().map(Into::into)
+            } else {
+                None
+            },
         ];
         errors.into_iter().flatten().collect()
     }

@@ -15,7 +15,7 @@ use settings::ExtraSettings;
 use crate::Config;
 use crate::config::options;
 use crate::config::security::Security;
-pub(crate) use files::StartPipes;
+pub(crate) use files::StartupPipes;
 
 /// Passes new settings to the threads of a member. [`crate::Member::reconfigurer`] makes one.
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ pub struct Reconfigurer {
     pub(crate) extra: ExtraSettings,
     pub(crate) security: Security,
     pub(crate) resources: platform::Resources,
-    pub(crate) pipes: StartPipes,
+    pub(crate) pipes: StartupPipes,
     pub(crate) apply: SyncSender<apply::Input>,
     pub(crate) inboxes: Arc<[Arc<Inbox>]>,
     pub(crate) metrics: Arc<Metrics>,
@@ -32,16 +32,16 @@ pub struct Reconfigurer {
 }
 
 impl Reconfigurer {
-    /// Applies the changeable settings from `wanted`, and ignores all others. These are the quota,
-    /// the settings of compaction and automatic defragmentation, the warning thresholds,
+    /// Applies the changeable settings from `requested`, and ignores all others. These are the
+    /// quota, the settings of compaction and automatic defragmentation, the warning thresholds,
     /// [`Config::access_log_reads`], and the TLS file paths. They take effect for requests and
     /// handshakes that begin after this call.
     ///
     /// # Errors
     /// If a file cannot be used or is not a regular file, or TLS or certificate verification would
     /// be turned on or off. Nothing changes then.
-    pub fn reconfigure(&mut self, wanted: &Config) -> Result<(), String> {
-        self.reconfigure_with(wanted, &self.extra.clone())
+    pub fn reconfigure(&mut self, requested: &Config) -> Result<(), String> {
+        self.reconfigure_with(requested, &self.extra.clone())
     }
 
     /// Like [`Reconfigurer::reconfigure`], and also takes the changeable ones of the `extra`
@@ -51,18 +51,18 @@ impl Reconfigurer {
     /// As [`Reconfigurer::reconfigure`], and if one of them is not valid.
     pub fn reconfigure_with(
         &mut self,
-        wanted: &Config,
+        requested: &Config,
         extra: &ExtraSettings,
     ) -> Result<(), String> {
-        let config = self.preview(wanted)?;
+        let config = self.preview(requested)?;
         let apply_settings =
             options::apply_settings(&config, extra).map_err(|err| err.to_string())?;
-        if has_other_files(&self.config, &config) {
+        if tls_files_differ(&self.config, &config) {
             self.pipes.check_change(&self.config, &config, self.security.clients.is_some())?;
             self.security.replace(&config).map_err(|err| err.to_string())?;
         }
         self.extra.take_changeable(extra);
-        let limits = Arc::new(options::front_door(&config, &self.extra, self.resources));
+        let limits = Arc::new(options::client_limits(&config, &self.extra, self.resources));
         self.metrics.server_quota_backend_bytes.set(limits.quota_bytes);
         for inbox in self.inboxes.iter() {
             inbox.push(ReactorMessage::Limits(Arc::clone(&limits)));
@@ -73,20 +73,20 @@ impl Reconfigurer {
         Ok(())
     }
 
-    /// The configuration that [`Reconfigurer::reconfigure`] would derive from `wanted`. This reads
-    /// no file and changes nothing.
+    /// The configuration that [`Reconfigurer::reconfigure`] would derive from `requested`. This
+    /// reads no file and changes nothing.
     ///
     /// # Errors
     /// If the change needs a restart.
-    pub fn preview(&self, wanted: &Config) -> Result<Config, String> {
-        let wanted = wanted.clone().with_defaults();
-        if !has_same_tls_mode(&self.config, &wanted) {
+    pub fn preview(&self, requested: &Config) -> Result<Config, String> {
+        let requested = requested.clone().with_defaults();
+        if !has_same_tls_mode(&self.config, &requested) {
             return Err(NEEDS_RESTART.to_owned());
         }
         let mut config = self.config.clone();
-        config.take_changeable(&wanted);
+        config.take_changeable(&requested);
         // Only embedding applications set this field, so it has no row in the table.
-        config.peer_tls = wanted.peer_tls;
+        config.peer_tls = requested.peer_tls;
         config.check_access_log()?;
         Ok(config)
     }
@@ -110,11 +110,11 @@ impl Reconfigurer {
     }
 
     /// Writes a change of settings into the access log, if there is one. Each of `settings` is a
-    /// name, or `name=value`. `error` is why the change was refused.
+    /// name, or `name=value`. `error` is why the change was rejected.
     pub fn record(&self, requester: &Requester, settings: &[String], error: Option<&str>) {
-        let refused = |error: &str| Status::new(Code::InvalidArgument, error.to_owned());
+        let to_status = |error: &str| Status::new(Code::InvalidArgument, error.to_owned());
         if let Some(log) = &self.access_log {
-            log.record_settings(requester, settings, &error.map_or(Status::OK, refused));
+            log.record_settings(requester, settings, &error.map_or(Status::OK, to_status));
         }
     }
 }
@@ -131,8 +131,8 @@ fn has_same_tls_mode(old: &Config, new: &Config) -> bool {
         && old.peer_tls.is_some() == new.peer_tls.is_some()
 }
 
-fn has_other_files(one: &Config, other: &Config) -> bool {
-    one.client_tls != other.client_tls
-        || one.peer_security != other.peer_security
-        || one.peer_tls != other.peer_tls
+fn tls_files_differ(old: &Config, new: &Config) -> bool {
+    old.client_tls != new.client_tls
+        || old.peer_security != new.peer_security
+        || old.peer_tls != new.peer_tls
 }

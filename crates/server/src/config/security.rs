@@ -27,11 +27,11 @@ impl Security {
     /// Reads the certificates, or creates them, checks that the URLs can be served, and warns about
     /// certificates that expire soon.
     pub(crate) fn load(config: &Config) -> Result<Self, LaunchError> {
-        let failed = |error: tls::Error| LaunchError::Tls(error.to_string());
+        let tls_error = |error: tls::Error| LaunchError::Tls(error.to_string());
         let peers = peer_options(config)?;
         check_peer_urls(config, &peers)?;
         let peers =
-            Tls::new(&peers).map_err(failed)?.connecting_from(local_address::choose(config));
+            Tls::new(&peers).map_err(tls_error)?.connecting_from(local_address::choose(config));
         let clients = client_options(config)?;
         check_client_urls(config, &clients)?;
         let urls = [
@@ -40,9 +40,12 @@ impl Security {
             &config.listen_metrics_urls,
         ];
         // As in etcd, files are not read if no URL needs them.
-        let is_wanted = urls.into_iter().flatten().any(Url::is_secure);
-        let clients = is_wanted.then(|| Acceptor::new(&clients, PROTOCOLS));
-        let clients = clients.transpose().map_err(failed)?;
+        let needs_tls = urls.into_iter().flatten().any(Url::is_secure);
+        let clients = if needs_tls {
+            Some(Acceptor::new(&clients, PROTOCOLS).map_err(tls_error)?)
+        } else {
+            None
+        };
         let metrics = clients.clone().map(Acceptor::checking_origin);
         let security = Self { clients, metrics, peers };
         security.certificates().check();
@@ -68,9 +71,10 @@ impl Security {
 }
 
 fn peer_options(config: &Config) -> Result<Options, LaunchError> {
-    let given = config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
+    let configured =
+        config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
     let urls = config.listen_peer_urls.iter();
-    let mut options = or_self_signed(config, given, config.peer_auto_tls, "peer", urls)?;
+    let mut options = or_self_signed(config, configured, config.peer_auto_tls, "peer", urls)?;
     options.share_pipes_with(&config.client_tls);
     // A forged SRV record could name any host that has a public certificate. So without a dedicated
     // CA, discovered peers need a certificate for the domain, as in etcd.
@@ -88,8 +92,8 @@ fn peer_options(config: &Config) -> Result<Options, LaunchError> {
 
 fn client_options(config: &Config) -> Result<Options, LaunchError> {
     let urls = config.listen_client_urls.iter().chain(&config.listen_client_http_urls);
-    let given = config.client_tls.clone();
-    let options = or_self_signed(config, given, config.client_auto_tls, "client", urls)?;
+    let configured = config.client_tls.clone();
+    let options = or_self_signed(config, configured, config.client_auto_tls, "client", urls)?;
     if options.has_cert() {
         info!("tls-info" = options.to_string(), "starting with client TLS");
     }
@@ -99,36 +103,41 @@ fn client_options(config: &Config) -> Result<Options, LaunchError> {
 /// The given options, or options with a self-signed certificate.
 fn or_self_signed<'a>(
     config: &Config,
-    given: Options,
-    wants_own: bool,
+    configured: Options,
+    auto_tls: bool,
     role: &str,
     urls: impl Iterator<Item = &'a Url>,
 ) -> Result<Options, LaunchError> {
-    if !wants_own {
-        return Ok(given);
+    if !auto_tls {
+        return Ok(configured);
     }
-    if given.has_cert() {
+    if configured.has_cert() {
         warn!("ignoring {role} auto TLS since certs given");
-        return Ok(given);
+        return Ok(configured);
     }
     let dir = config.data_dir().join("fixtures").join(role);
     let hosts: Vec<&str> = urls.filter(|url| !url.is_unix()).map(Url::address).collect();
-    let mut own =
-        Options::self_signed(&dir, &hosts, config.self_signed_cert_validity).map_err(|error| {
+    let mut self_signed = Options::self_signed(&dir, &hosts, config.self_signed_cert_validity)
+        .map_err(|error| {
             LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}"))
         })?;
     // No client certificate is requested, because there is no CA that could have issued one.
-    let has_names = !given.allowed_common_names.is_empty() || !given.allowed_host_names.is_empty();
-    if given.client_cert_auth || given.trusted_ca.is_some() || given.crl.is_some() || has_names {
+    let has_names =
+        !configured.allowed_common_names.is_empty() || !configured.allowed_host_names.is_empty();
+    if configured.client_cert_auth
+        || configured.trusted_ca.is_some()
+        || configured.crl.is_some()
+        || has_names
+    {
         warn!(
             "{role} auto TLS asks for no certificates, as in etcd: the CA bundle, the revocation list and the allowed \
              names are ignored; give a certificate and a key to enforce them"
         );
     }
-    own.cipher_suites = given.cipher_suites;
-    own.min_version = given.min_version;
-    own.max_version = given.max_version;
-    Ok(own)
+    self_signed.cipher_suites = configured.cipher_suites;
+    self_signed.min_version = configured.min_version;
+    self_signed.max_version = configured.max_version;
+    Ok(self_signed)
 }
 
 fn check_peer_urls(config: &Config, options: &Options) -> Result<(), LaunchError> {

@@ -39,9 +39,9 @@ impl Config {
             ),
         ];
         for (urls, name, rule) in advertised {
-            if let Some(why) = urls.iter().find_map(|url| url.check_host().err()) {
+            if let Some(reason) = urls.iter().find_map(|url| url.check_host().err()) {
                 let urls = urls.iter().map(Url::as_str).collect::<Vec<_>>().join(",");
-                return Err(format!("--{name} {urls:?} {rule} ({why})"));
+                return Err(format!("--{name} {urls:?} {rule} ({reason})"));
             }
         }
         if self.heartbeat_ms == 0 {

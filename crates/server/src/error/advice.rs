@@ -53,12 +53,12 @@ impl LaunchError {
 fn remedy(error: &LaunchError) -> String {
     use LaunchError as E;
     let advice = match error {
-        E::DataDir { .. } | E::Disk { .. } => return about_disk(error),
-        E::Wal(cause) => return about_wal(cause, error),
-        E::Backend(cause) => return about_backend(cause, error),
-        E::Boot { source, .. } => return about_boot(source),
+        E::DataDir { .. } | E::Disk { .. } => return disk_advice(error),
+        E::Wal(cause) => return wal_advice(cause, error),
+        E::Backend(cause) => return backend_advice(cause, error),
+        E::Boot { source, .. } => return boot_advice(source),
         E::Log(_) => {
-            return recover(
+            return recovery_advice(
                 "first try the step in the error. The rest applies only if the member's own files are lost",
             );
         }
@@ -68,11 +68,11 @@ fn remedy(error: &LaunchError) -> String {
             );
         }
         E::Database(_) => {
-            return recover(&format!(
+            return recovery_advice(&format!(
                 "{VERIFY}. If the database is missing or older than the WAL, {STALE_DATABASE}"
             ));
         }
-        E::Initial(cause) => about_initial_cluster(cause),
+        E::Initial(cause) => initial_cluster_advice(cause),
         E::OtherMembers(_) => OTHER_MEMBERS,
         E::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
         E::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
@@ -109,65 +109,65 @@ fn remedy(error: &LaunchError) -> String {
 }
 
 /// The advice for data that needs recovery before the member can start.
-fn recover(first: &str) -> String {
+fn recovery_advice(first: &str) -> String {
     format!("{first}. {REPLACE}. {RESTORE}")
 }
 
-fn about_stale_database() -> String {
-    recover(&format!("the database is missing or older than the WAL, so {STALE_DATABASE}"))
+fn stale_database_advice() -> String {
+    recovery_advice(&format!("the database is missing or older than the WAL, so {STALE_DATABASE}"))
 }
 
-fn about_boot(cause: &BootError) -> String {
+fn boot_advice(cause: &BootError) -> String {
     match cause {
         BootError::Config(_) | BootError::Bootstrap(_) => SETTINGS.to_owned(),
         BootError::Storage(_) => VERIFY.to_owned(),
-        BootError::BackendBehindLog { .. } => about_stale_database(),
-        BootError::LogBehindBackend { .. } => recover(
+        BootError::BackendBehindLog { .. } => stale_database_advice(),
+        BootError::LogBehindBackend { .. } => recovery_advice(
             "the WAL is older than the database, or they are from different clusters. Check --wal-dir, or copy both again from the stopped member",
         ),
     }
 }
 
-fn about_wal(cause: &wal::Error, error: &LaunchError) -> String {
+fn wal_advice(cause: &wal::Error, error: &LaunchError) -> String {
     use wal::Error as E;
     match cause {
-        E::Io { .. } | E::Poisoned => about_disk(error),
+        E::Io { .. } | E::Poisoned => disk_advice(error),
         E::Locked(_) | E::Exists(_) => LOCKED.to_owned(),
-        E::NoDbSnapshot => about_stale_database(),
+        E::NoDbSnapshot => stale_database_advice(),
         E::FileNotFound
         | E::NoSegment { .. }
         | E::SequenceGap { .. }
         | E::Corrupt { .. }
         | E::SnapshotNotFound
         | E::MissingConfState(_)
-        | E::NoSnapshot => recover(
+        | E::NoSnapshot => recovery_advice(
             "the WAL is damaged or incomplete; `etcdutl dump-logs DATA-DIR [--wal-dir=WAL-DIR]` shows what is left of it",
         ),
     }
 }
 
-fn about_backend(cause: &backend::Error, error: &LaunchError) -> String {
+fn backend_advice(cause: &backend::Error, error: &LaunchError) -> String {
     use backend::Error::{Bolt, Disk, NoSpace};
     use bolt::Error as E;
     match cause {
-        Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => about_disk(error),
+        Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => disk_advice(error),
         NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h PATH` shows how much is free".to_owned(),
         Bolt(E::Locked(_)) => LOCKED.to_owned(),
         Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY.to_owned(),
     }
 }
 
-fn about_disk(error: &LaunchError) -> String {
+fn disk_advice(error: &LaunchError) -> String {
     if os_errors(error).any(platform::is_disk_full) {
         DISK_FULL.to_owned()
     } else if is_access_denied(error) {
-        about_owner()
+        ownership_advice()
     } else {
         FAILING_DISK.to_owned()
     }
 }
 
-pub(super) fn about_initial_cluster(error: &InitialError) -> &'static str {
+pub(super) fn initial_cluster_advice(error: &InitialError) -> &'static str {
     use InitialError as E;
     match error {
         E::LocalName(_) => {
@@ -197,7 +197,7 @@ fn os_errors(error: &LaunchError) -> impl Iterator<Item = &io::Error> {
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>())
 }
 
-pub(super) fn about_owner() -> String {
+pub(super) fn ownership_advice() -> String {
     let user = rustix::process::geteuid().as_raw();
     format!(
         "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: as root, run `mkdir -p DATA-DIR [WAL-DIR]` and `chown -R {user} DATA-DIR [WAL-DIR]`"
@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_refusal_names_its_command() {
+    fn every_rejection_names_its_command() {
         use LaunchError as E;
         let text = String::new;
         let bind = |kind| E::Bind { kind, text: text() };

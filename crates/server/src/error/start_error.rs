@@ -126,20 +126,22 @@ impl StartError {
     pub fn advice(&self) -> Option<String> {
         let text = self.to_string();
         let look_up = |table: &[(&str, &str)]| {
-            let found = table.iter().find(|(part, _)| text.contains(part));
-            found.map(|(_, advice)| (*advice).to_owned())
+            let entry = table.iter().find(|(substring, _)| text.contains(substring));
+            entry.map(|(_, advice)| (*advice).to_owned())
         };
         match self {
             Self::Listen(_) => look_up(&LISTEN),
             Self::Join(_) => look_up(&JOIN),
-            Self::Initial(error) => Some(advice::about_initial_cluster(error).to_owned()),
+            Self::Initial(error) => Some(advice::initial_cluster_advice(error).to_owned()),
             Self::DataDir(_)
             | Self::Disk(_)
             | Self::Wal(_)
             | Self::Backend(_)
             | Self::Database(_) => {
                 // Go's OS error messages are lowercase, and Rust's are not.
-                text.to_ascii_lowercase().contains(": permission denied").then(advice::about_owner)
+                text.to_ascii_lowercase()
+                    .contains(": permission denied")
+                    .then(advice::ownership_advice)
             }
             Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,
         }

@@ -15,22 +15,22 @@ use crate::peers::requests::PeerRequests;
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// A point-in-time view of a member's data.
-pub(crate) struct Data {
+pub(crate) struct DataSnapshot {
     pub(crate) cluster_id: u64,
-    pub(crate) rows: backend::Reader,
+    pub(crate) reader: backend::Reader,
 }
 
-impl Donor for Data {
+impl Donor for DataSnapshot {
     fn cluster_id(&self) -> u64 {
         self.cluster_id
     }
 
-    fn rows(&self, question: &[u8]) -> Bytes {
-        self.rows.rows_for(question)
+    fn rows(&self, request: &[u8]) -> Bytes {
+        self.reader.rows_for(request)
     }
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
-        let file = self.rows.snapshot();
+        let file = self.reader.snapshot();
         let revision = replica::heal::revision_to_compare(&file)?;
         Some((Box::new(Database(file.image())), revision))
     }
@@ -42,7 +42,7 @@ pub(crate) struct RunningMember(pub(crate) Arc<PeerRequests>);
 
 impl RunningMember {
     /// Must be called on the runtime's blocking thread pool.
-    fn committed(&self) -> Data {
+    fn committed(&self) -> DataSnapshot {
         let requests = Arc::clone(&self.0);
         let committing = async move {
             let view = requests.command(apply::Command::View);
@@ -51,7 +51,7 @@ impl RunningMember {
         // Spawned as a task, so that runtime shutdown cancels the wait.
         let runtime = Handle::current();
         let _ = runtime.block_on(runtime.spawn(committing));
-        Data { cluster_id: self.cluster_id(), rows: self.0.reader().backend().clone() }
+        DataSnapshot { cluster_id: self.cluster_id(), reader: self.0.reader().backend().clone() }
     }
 }
 
@@ -60,8 +60,8 @@ impl Donor for RunningMember {
         self.0.state.cluster_id
     }
 
-    fn rows(&self, question: &[u8]) -> Bytes {
-        self.committed().rows(question)
+    fn rows(&self, request: &[u8]) -> Bytes {
+        self.committed().rows(request)
     }
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
@@ -76,7 +76,7 @@ impl SnapshotDb for Database {
         self.0.size()
     }
 
-    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.0.read_at(offset, into).map_err(io::Error::other)
+    fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.0.read_at(offset, buf).map_err(io::Error::other)
     }
 }

@@ -16,8 +16,8 @@ use rpc::State;
 /// If it is called twice.
 // DIFF(etcd): etcd has no such metrics.
 pub(super) fn show(metrics: &Metrics, state: &Arc<State>) {
-    let described = collectors(&Status::default(), Repairs::default());
-    let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
+    let prototypes = collectors(&Status::default(), Repairs::default());
+    let descriptions = prototypes.iter().flat_map(|collector| collector.desc()).cloned().collect();
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
 }
 
@@ -36,7 +36,7 @@ impl Collector for SelfHealCollector {
         let collectors = self
             .state
             .self_heal()
-            .map(|it| collectors(&it, self.state.repairs()))
+            .map(|status| collectors(&status, self.state.repairs()))
             .unwrap_or_default();
         collectors.iter().flat_map(|collector| collector.collect()).collect()
     }
@@ -44,22 +44,27 @@ impl Collector for SelfHealCollector {
 
 fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
     let audit = status.last_audit;
-    let verified_at = status.last_replacement.as_ref().and_then(|it| it.verified_at);
+    let verified_at =
+        status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
     let help = "The total number of audits of this member's data, by verdict.";
-    let audits = IntCounterVec::new(options("audits_total", help), &["verdict"]).expect(FIXED);
+    let audits =
+        IntCounterVec::new(options("audits_total", help), &["verdict"]).expect(STATIC_DESCRIPTION);
     let help = "1 for the verdict of the last audit, 0 for the others.";
-    let last = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"]).expect(FIXED);
-    for verdict in Verdict::ALL {
-        let count = status.audits.get(&verdict).copied().unwrap_or(0);
-        audits.with_label_values(&[verdict.name()]).inc_by(count);
-        let is_last = audit.is_some_and(|audit| audit.verdict == verdict);
-        last.with_label_values(&[verdict.name()]).set(is_last.into());
+    let last = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"])
+        .expect(STATIC_DESCRIPTION);
+    for outcome in Verdict::ALL {
+        let count = status.audits.get(&outcome).copied().unwrap_or(0);
+        audits.with_label_values(&[outcome.name()]).inc_by(count);
+        let is_last = audit.is_some_and(|audit| audit.verdict == outcome);
+        last.with_label_values(&[outcome.name()]).set(is_last.into());
     }
     let help = "The total number of replacements that this data directory has seen.";
-    let replacements = IntCounter::with_opts(options("replacements_total", help)).expect(FIXED);
+    let replacements =
+        IntCounter::with_opts(options("replacements_total", help)).expect(STATIC_DESCRIPTION);
     replacements.inc_by(status.replacements);
     let help = "The total number of pages and databases that were repaired in this data directory.";
-    let repaired = IntCounterVec::new(options("repairs_total", help), &["kind"]).expect(FIXED);
+    let repaired =
+        IntCounterVec::new(options("repairs_total", help), &["kind"]).expect(STATIC_DESCRIPTION);
     repaired.with_label_values(&["page"]).inc_by(repairs.pages);
     repaired.with_label_values(&["database"]).inc_by(repairs.databases);
     vec![
@@ -91,14 +96,14 @@ fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
     ]
 }
 
-const FIXED: &str = "a fixed description";
+const STATIC_DESCRIPTION: &str = "a fixed description";
 
 fn options(name: &str, help: &str) -> Opts {
     Opts::new(format!("etcd_server_self_heal_{name}"), help)
 }
 
 fn gauge(name: &str, help: &str, value: i64) -> Box<dyn Collector> {
-    let gauge = IntGauge::with_opts(options(name, help)).expect(FIXED);
+    let gauge = IntGauge::with_opts(options(name, help)).expect(STATIC_DESCRIPTION);
     gauge.set(value);
     Box::new(gauge)
 }

@@ -18,8 +18,8 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tracing::{error, info, warn};
 
-use super::audit::HashChecker;
-use super::inquiry::PeerQuerier;
+use super::hash_check::HashChecker;
+use super::peer_query::PeerQuerier;
 use crate::LaunchError;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
@@ -32,7 +32,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The interval of the periodic hash check, unless `--corrupt-check-time` sets it.
 const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 const JOURNAL_UNSAFE: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
 
 /// Notifications from other threads. The queue needs no bound: Raft has at most one snapshot in
@@ -90,14 +90,14 @@ pub(crate) fn start(
             record: Arc::clone(record),
             querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
         },
-        audits_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
+        checks_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
         incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
-        is_refused: false,
+        was_rejected_as_removed: false,
         has_journal_failed: false,
         placeholders: config.placeholders(),
         clock: shared.clock,
-        started: Instant::now(),
-        reminded: Instant::now(),
+        started_at: Instant::now(),
+        alarm_logged_at: Instant::now(),
         notices: shared.notices.clone(),
         inputs,
         published,
@@ -126,18 +126,18 @@ struct MonitorThread {
     hash_checker: HashChecker,
     /// Whether clients wait for the first hash check, which takes the place of etcd's
     /// `InitialCorruptCheck`.
-    audits_before_serving: bool,
+    checks_before_serving: bool,
     /// `--join-incarnation`, if the member has `--join`.
     incarnation: Option<String>,
     /// Whether a peer reported this member as removed, for a reason other than its replacement.
-    is_refused: bool,
+    was_rejected_as_removed: bool,
     /// Whether a journal write failure was the last outcome logged.
     has_journal_failed: bool,
     clock: OsClock,
-    started: Instant,
+    started_at: Instant,
     placeholders: shell::Placeholders,
     /// When the alarm was last logged.
-    reminded: Instant,
+    alarm_logged_at: Instant,
     notices: Notices,
     inputs: Receiver<MonitorInput>,
     published: Receiver<bool>,
@@ -150,7 +150,7 @@ impl MonitorThread {
     async fn run(&mut self) {
         let record = Arc::clone(&self.hash_checker.record);
         tokio::select! {
-            () = self.watch() => {}
+            () = self.poll_loop() => {}
             () = record.removed.notified() => self.on_removed().await,
         }
     }
@@ -158,39 +158,40 @@ impl MonitorThread {
     /// Stops the member as etcd does, unless it was removed by its own replacement. In that case it
     /// is running on data that predates the replacement.
     async fn on_removed(&mut self) {
-        let own = self.hash_checker.requests.state.cluster();
+        let local_cluster = self.hash_checker.requests.state.cluster();
         let mut in_flight = JoinSet::new();
-        let others = own.members().filter(|member| member.id != own.local_id());
+        let others = local_cluster.members().filter(|member| member.id != local_cluster.local_id());
         for url in others.flat_map(|member| member.peer_urls.clone()) {
             let querier = self.hash_checker.querier.clone();
-            let own = own.clone();
+            let local_cluster = local_cluster.clone();
             in_flight.spawn(async move {
                 // This order ensures that a successor added between the two responses is not
                 // missed.
-                querier.testimony(&url).await.is_some_and(|it| it.keeps_place_of(&own))
-                    || querier
-                        .peer_client
-                        .members(&url)
-                        .await
-                        .is_ok_and(|it| heal::is_replaced(&own, &it))
+                querier
+                    .fetch_report(&url)
+                    .await
+                    .is_some_and(|log_outcome| log_outcome.keeps_place_of(&local_cluster))
+                    || querier.peer_client.members(&url).await.is_ok_and(|remote_cluster| {
+                        heal::is_replaced(&local_cluster, &remote_cluster)
+                    })
             });
         }
-        while let Some(answer) = in_flight.join_next().await {
-            if matches!(answer, Ok(true)) {
+        while let Some(result) = in_flight.join_next().await {
+            if matches!(result, Ok(true)) {
                 let reason = "the data directory is from before this member's last replacement";
                 super::restart(reason, self.monitor.record_loss(Loss::Membership, reason));
             }
         }
-        self.is_refused = true;
+        self.was_rejected_as_removed = true;
         self.notices.report_removed();
     }
 
     /// Records in the journal if a member with `--join` exits because it was removed. It has either
-    /// applied its removal, or was refused first.
+    /// applied its removal, or was rejected first.
     fn record_removal(&self) {
         let cluster = self.hash_checker.requests.state.cluster();
         if let Some(incarnation) = &self.incarnation
-            && (self.is_refused || cluster.is_removed(cluster.local_id()))
+            && (self.was_rejected_as_removed || cluster.is_removed(cluster.local_id()))
             && let Err(err) = self.monitor.record_removal(incarnation)
         {
             error!(
@@ -201,7 +202,7 @@ impl MonitorThread {
         }
     }
 
-    async fn watch(&mut self) {
+    async fn poll_loop(&mut self) {
         loop {
             for input in self.inputs.try_iter() {
                 match input {
@@ -210,12 +211,12 @@ impl MonitorThread {
                 }
             }
             self.collect_updates();
-            let due = self.with_facts(Monitor::poll);
+            let action_due = self.with_member_state(Monitor::poll);
             self.publish();
-            self.report_journal();
+            self.log_journal_state();
             self.admit_clients();
-            match due {
-                Ok(Some(Action::Audit(revisions))) => self.audit(revisions).await,
+            match action_due {
+                Ok(Some(Action::Audit(revisions))) => self.run_hash_check(revisions).await,
                 Ok(Some(action)) => self.perform(action),
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
                 Err(err) => fatal(JOURNAL_UNSAFE, &err),
@@ -226,56 +227,59 @@ impl MonitorThread {
     /// Collects the updates that other threads have recorded.
     fn collect_updates(&mut self) {
         let record = &self.hash_checker.record;
-        self.monitor.note_mended(record.mended.swap(0, Ordering::Relaxed));
-        let refused = record.refused.swap(0, Ordering::Relaxed);
-        if refused != 0 && self.monitor.note_refusal(self.started.elapsed()) {
+        self.monitor.note_mended(record.repaired_pages.swap(0, Ordering::Relaxed));
+        let rejected_peer = record.rejected_peer.swap(0, Ordering::Relaxed);
+        if rejected_peer != 0 && self.monitor.note_refusal(self.started_at.elapsed()) {
             warn!(
-                "remote-peer-id" = hex(refused),
+                "remote-peer-id" = hex(rejected_peer),
                 advice = "one of the two was restored, rolled back or founded again; see what the one without a quorum logs",
                 "self-heal: refusing the messages of a member with another history"
             );
         }
     }
 
-    fn with_facts<T>(&mut self, call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T) -> T {
+    fn with_member_state<T>(
+        &mut self,
+        call: impl FnOnce(&mut Monitor<OsDisk>, Facts<'_>) -> T,
+    ) -> T {
         let requests = &self.hash_checker.requests;
         let history = self.hash_checker.record.history.lock().clone();
         let releases = requests.state.peer_releases().known();
-        let facts = Facts {
+        let member_state = Facts {
             releases: &releases,
-            uptime: self.started.elapsed(),
+            uptime: self.started_at.elapsed(),
             time: self.clock.unix_time(),
             cluster: &requests.state.cluster(),
             alarms: &self.alarms(),
             reader: &requests.reader(),
             history: &history,
         };
-        call(&mut self.monitor, facts)
+        call(&mut self.monitor, member_state)
     }
 
     /// Publishes the monitor's state to other members and to operators, and logs changes.
     fn publish(&mut self) {
-        self.hash_checker.record.is_sound.store(self.monitor.is_sound(), Ordering::SeqCst);
+        self.hash_checker.record.is_verified.store(self.monitor.is_sound(), Ordering::SeqCst);
         let state = &self.hash_checker.requests.state;
         let old = state.self_heal().unwrap_or_default();
         let new = self.monitor.status();
-        if let Some(verdict) = self.monitor.verdict()
-            && old.last_audit.is_none_or(|audit| audit.verdict != verdict)
+        if let Some(outcome) = self.monitor.verdict()
+            && old.last_audit.is_none_or(|audit| audit.verdict != outcome)
         {
-            report(verdict);
+            log_outcome(outcome);
         }
         if let Some(alarm) = &new.alarm
-            && (old.alarm != new.alarm || self.reminded.elapsed() > REMINDER_INTERVAL)
+            && (old.alarm != new.alarm || self.alarm_logged_at.elapsed() > LOG_REPEAT_INTERVAL)
         {
             let alarm = self.placeholders.fill(alarm);
             error!(alarm, "self-heal: this member needs an operator");
-            self.reminded = Instant::now();
+            self.alarm_logged_at = Instant::now();
         }
         state.set_self_heal(new);
         state.set_repairs(self.monitor.repairs());
     }
 
-    fn report_journal(&mut self) {
+    fn log_journal_state(&mut self) {
         let error = self.monitor.journal_error();
         match error {
             Some(error) if !self.has_journal_failed => warn!(
@@ -298,7 +302,7 @@ impl MonitorThread {
     fn admit_clients(&self) {
         let is_clean =
             matches!(self.monitor.verdict(), Some(Verdict::Confirmed | Verdict::Unknown));
-        if (is_clean || !self.audits_before_serving)
+        if (is_clean || !self.checks_before_serving)
             && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
             && let Ok(is_ready) = self.published.try_recv()
         {
@@ -306,9 +310,10 @@ impl MonitorThread {
         }
     }
 
-    async fn audit(&mut self, revisions: Vec<i64>) {
-        let audit = self.hash_checker.audit(revisions, self.monitor.must_hear_all()).await;
-        match self.with_facts(|monitor, facts| monitor.on_audit(facts, audit)) {
+    async fn run_hash_check(&mut self, revisions: Vec<i64>) {
+        let audit = self.hash_checker.run(revisions, self.monitor.must_hear_all()).await;
+        match self.with_member_state(|monitor, member_state| monitor.on_audit(member_state, audit))
+        {
             Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
             Err(err) => fatal(JOURNAL_UNSAFE, &err),
         }
@@ -339,8 +344,8 @@ impl MonitorThread {
     }
 }
 
-fn report(verdict: Verdict) {
-    match verdict {
+fn log_outcome(outcome: Verdict) {
+    match outcome {
         Verdict::Confirmed => info!("self-heal: a majority confirms this member's data"),
         Verdict::Unknown => info!("self-heal: too few voters have a comparable hash; trying again"),
         Verdict::Outvoted => warn!("self-heal: a majority has other data; checking once more"),

@@ -18,7 +18,7 @@ use super::Launch;
 use crate::peers::Peers;
 use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
-use crate::standby::{SharedLookout, Startup};
+use crate::standby::{FailoverDetector, Startup};
 use crate::start::data_dir::{self, Loaded};
 use crate::start::restore::Restored;
 use crate::storage::SystemDisk;
@@ -28,7 +28,7 @@ use crate::storage::metered_disk::{Metered, MeteredDisk};
 use crate::threads::apply::Outputs;
 use crate::threads::commit::CommitInput;
 use crate::threads::disk::DiskInput;
-use crate::threads::peers::Presence;
+use crate::threads::peers::PeerIdentity;
 use crate::threads::publisher::Publisher;
 use crate::threads::reclaim::Reclaimer;
 use crate::threads::{self, Reporters, Threads};
@@ -37,7 +37,7 @@ use crate::{LaunchError, heal, standby};
 type MemberDisk = MeteredDisk<Layered<SystemDisk, DiskGuard>, OsClock>;
 
 /// The components that startup passes to the threads.
-pub(super) struct Parts {
+pub(super) struct Components {
     pub(super) restored: Restored<MemberDisk>,
     pub(super) disks: Disks,
     /// The consensus queue.
@@ -47,7 +47,7 @@ pub(super) struct Parts {
     pub(super) tracer: Option<Tracer>,
     pub(super) reporters: Reporters,
     pub(super) standby: Option<standby::Tasks>,
-    pub(super) lookout: Arc<SharedLookout>,
+    pub(super) failover_detector: Arc<FailoverDetector>,
     pub(super) descriptors: Arc<Descriptors>,
 }
 
@@ -56,11 +56,11 @@ impl Launch<'_> {
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
-        parts: Parts,
+        components: Components,
         start: &Start,
         ready: &Sender<bool>,
     ) -> Result<Threads, LaunchError> {
-        let Parts {
+        let Components {
             restored,
             disks,
             events,
@@ -68,18 +68,19 @@ impl Launch<'_> {
             tracer,
             reporters,
             standby,
-            lookout,
+            failover_detector,
             descriptors,
-        } = parts;
+        } = components;
         let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
             restored;
-        let heals = self.config.self_heal;
+        let self_heal = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
         // The readiness notification is gated by self-healing, and then by standby startup.
         let (to_monitor, published) = mpsc::channel();
         let (to_standby, admitted) = mpsc::channel();
         let admit = if standby.is_some() { to_standby } else { ready.clone() };
-        let mut publisher = Publisher::new(shared, if heals { to_monitor } else { admit.clone() });
+        let mut publisher =
+            Publisher::new(shared, if self_heal { to_monitor } else { admit.clone() });
         publisher.publish_all(&applier);
         if standby.is_some() {
             // A standby may never have a leader, so the attributes published by an earlier run make
@@ -88,9 +89,10 @@ impl Launch<'_> {
         }
 
         let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
-        let presence = Presence { hold: self.hold, standby: role, lookout };
-        let peers = self.start_peers(shared, &applier, &peers, &reporters, presence)?;
-        let leader = threads::peers::start_forwarder(shared, &peers, descriptors);
+        let identity =
+            PeerIdentity { version_pin: self.version_pin, standby: role, failover_detector };
+        let peers = self.start_peers(shared, &applier, &peers, &reporters, identity)?;
+        let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
         if let Some(tasks) = standby {
             let committed = replica.logged_commit();
             let startup = Startup { committed, published: admitted, ready: ready.clone() };
@@ -107,7 +109,7 @@ impl Launch<'_> {
         let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
         let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
         // A dry run does not delay snapshots.
-        let snapshots = if heals { monitor_queue.clone() } else { None };
+        let snapshots = if self_heal { monitor_queue.clone() } else { None };
         if let Some(forced) = forced {
             // From here on, startup cannot be rejected.
             forced.write(&mut writer.log)?;
@@ -130,13 +132,14 @@ impl Launch<'_> {
         let consensus = threads::consensus::start(
             shared, events, replica, to_disk, wal_dir, &peers, snapshots,
         )?;
-        let lines = reporters.access_lines();
+        let access_log = reporters.access_log_queue();
         let settings = self.settings.clone();
-        let front_door =
-            threads::front_door::start(shared, to_watch, leader, readers, tracer, lines, settings)?;
+        let client_io = threads::client_io::start(
+            shared, to_watch, forwarder, readers, tracer, access_log, settings,
+        )?;
         Ok(Threads {
             inboxes: Arc::clone(&shared.inboxes),
-            front_door,
+            client_io,
             consensus,
             disk,
             disk_guard,
@@ -157,20 +160,26 @@ impl Launch<'_> {
     pub(super) fn prepare_standby(
         &self,
         loaded: &mut Loaded<MemberDisk>,
-        lookout: &Arc<SharedLookout>,
+        failover_detector: &Arc<FailoverDetector>,
     ) -> Option<standby::Tasks> {
         let cluster_id = loaded.cluster.id();
-        let takeover = self.takeover.clone().filter(|plan| plan.cluster_id == cluster_id);
-        if let Some(plan) = &takeover
+        let failover = self.failover.clone().filter(|plan| plan.cluster_id == cluster_id);
+        if let Some(plan) = &failover
             && loaded.cluster.members().len() == 0
             && loaded.peers.is_empty()
         {
-            let others = plan.members.iter().filter(|seat| seat.id != loaded.member_id);
-            loaded.peers = others.map(|seat| (seat.id, seat.peer_urls.clone())).collect();
+            let others = plan.members.iter().filter(|member| member.id != loaded.member_id);
+            loaded.peers = others.map(|member| (member.id, member.peer_urls.clone())).collect();
         }
         let extra = &self.options.extra;
         extra.standby().then(|| {
-            standby::Tasks::new(&self.config, extra, cluster_id, takeover, Arc::clone(lookout))
+            standby::Tasks::new(
+                &self.config,
+                extra,
+                cluster_id,
+                failover,
+                Arc::clone(failover_detector),
+            )
         })
     }
 
@@ -178,22 +187,22 @@ impl Launch<'_> {
         &self,
         shared: &Shared<'_>,
         applier: &Applier,
-        named: &[(u64, Vec<String>)],
+        known_peers: &[(u64, Vec<String>)],
         reporters: &Reporters,
-        presence: Presence,
+        identity: PeerIdentity,
     ) -> Result<Peers, LaunchError> {
         // The fsyncs of a received snapshot must not count as WAL fsyncs.
         let snap_dir = self.config.data_dir().join("member/snap");
         let unmetered = Snapshotter::new(SystemDisk::default(), &snap_dir);
         let tls = &self.security.peers;
-        let access_lines = reporters.access_lines();
-        threads::peers::start(shared, tls, applier, unmetered, named, access_lines, presence)
+        let access_log = reporters.access_log_queue();
+        threads::peers::start(shared, tls, applier, unmetered, known_peers, access_log, identity)
     }
 }
 
 /// The disks of the WAL and the database. Two threads measure their writes, so each has its own.
 pub(super) struct Disks {
-    log: MemberDisk,
+    wal: MemberDisk,
     backend: MemberDisk,
     guard: DiskGuard,
     memory_lock: Option<MemoryLock>,
@@ -218,15 +227,14 @@ impl Disks {
         let Launch { config, security, options, .. } = launch;
         let guard = DiskGuard::new(config.files(), config.request_timeout(), clock);
         let guarded = || Layered::new(SystemDisk::default(), guard.clone());
-        let log = MeteredDisk::new(guarded(), Metered::new(clock));
+        let wal = MeteredDisk::new(guarded(), Metered::new(clock));
         let backend = MeteredDisk::new(guarded(), Metered::new(clock));
         // A standby that has lost its directory may have left this cluster in a failover.
-        let joins_only_once = options.extra.standby();
-        let loaded =
-            data_dir::load(&log, &backend, config, joins_only_once, &security.peers, start)?;
+        let reject_rejoin = options.extra.standby();
+        let loaded = data_dir::load(&wal, &backend, config, reject_rejoin, &security.peers, start)?;
         let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
         let reclaimer = threads::reclaim::start(clock)?;
-        Ok((Self { log, backend, guard, memory_lock, reclaimer }, loaded))
+        Ok((Self { wal, backend, guard, memory_lock, reclaimer }, loaded))
     }
 
     fn start_writers(
@@ -237,7 +245,7 @@ impl Disks {
         writer: LogWriter<MemberDisk>,
         wal_dir: PathBuf,
     ) -> Result<Writers, LaunchError> {
-        let Self { log, backend, guard, memory_lock, reclaimer } = self;
+        let Self { wal, backend, guard, memory_lock, reclaimer } = self;
         let (to_commit, commit) = threads::commit::start(
             shared,
             &backend,
@@ -248,7 +256,7 @@ impl Disks {
             &reclaimer,
         )?;
         let (to_disk, disk) =
-            threads::disk::start(shared, log, writer, wal_dir, &reclaimer, guard)?;
+            threads::disk::start(shared, wal, writer, wal_dir, &reclaimer, guard)?;
         Ok(Writers { to_commit, commit, to_disk, disk })
     }
 }

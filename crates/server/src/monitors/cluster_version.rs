@@ -1,6 +1,6 @@
 //! The leader maintains the cluster version. It raises it to the lowest version of all members once
 //! it knows them all, lowers it when a downgrade is requested, and ends the downgrade when all
-//! members have the lower version. A member with a [`VersionHold`] counts as one of that version.
+//! members have the lower version. A member with a [`VersionPin`] counts as one of that version.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,10 +15,10 @@ use tracing::{info, warn};
 
 use super::leader_timer::LeaderTimer;
 use crate::VERSION;
-use crate::config::version_hold::VersionHold;
-use crate::peers::pages::PeerHttpClient;
+use crate::config::version_pin::VersionPin;
+use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
 
 /// The time between two checks, as in etcd.
 const INTERVAL: Duration = Duration::from_secs(4);
@@ -28,8 +28,8 @@ const INTERVAL_SHORT: Duration = Duration::from_millis(20);
 const SHORT_INTERVALS: u32 = 100;
 
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
-pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
-    let highest = hold.highest();
+pub(crate) async fn run(requests: Arc<PeerRequests>, version_pin: VersionPin) {
+    let highest = version_pin.highest();
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut has_warned = false;
     let mut term = 0;
@@ -38,11 +38,11 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
     loop {
         let is_new_term = checks_in_term < SHORT_INTERVALS;
         tokio::time::sleep(if is_new_term { INTERVAL_SHORT } else { INTERVAL }).await;
-        let now = requests.state.term.load(Ordering::Relaxed);
-        checks_in_term = if now == term { checks_in_term + 1 } else { 0 };
-        term = now;
+        let current_term = requests.state.term.load(Ordering::Relaxed);
+        checks_in_term = if current_term == term { checks_in_term + 1 } else { 0 };
+        term = current_term;
         let cluster = requests.state.cluster();
-        has_warned = has_warned || warn_about_rollback(&cluster, hold);
+        has_warned = has_warned || warn_about_rollback(&cluster, version_pin);
         // Apply sets the first version. At the beginning of a term, other members may still be
         // starting, so they are queried only if the version may have to change.
         if !requests.state.is_leader()
@@ -52,7 +52,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
             continue;
         }
         let versions = versions(&cluster, &requests.state, &peer_client, !is_new_term).await;
-        if let Some(version) = decide(&cluster, &versions, highest) {
+        if let Some(version) = target_version(&cluster, &versions, highest) {
             let proposal = Some((term, version));
             if is_new_term && proposed == proposal {
                 // The same proposal is already in flight.
@@ -71,15 +71,15 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, hold: VersionHold) {
 }
 
 /// Warns if rollback to an older etcd is impossible, or soon will be. Returns whether it warned.
-fn warn_about_rollback(cluster: &Cluster, hold: VersionHold) -> bool {
+fn warn_about_rollback(cluster: &Cluster, version_pin: VersionPin) -> bool {
     let Some(version) = cluster.version() else { return false };
-    if version > hold.highest() {
+    if version > version_pin.highest() {
         warn!(
             "cluster-version" = version.major_minor(),
-            "max-cluster-version" = hold.highest().major_minor(),
+            "max-cluster-version" = version_pin.highest().major_minor(),
             "the cluster's version is above --max-cluster-version, which cannot lower it; that release cannot start on this data without a downgrade"
         );
-    } else if hold.is_missing(version) && !cluster.downgrade().enabled {
+    } else if version_pin.is_missing(version) && !cluster.downgrade().enabled {
         warn!(
             "cluster-version" = version.major_minor(),
             "this member does not hold the cluster's version; it rises once no older member is left, and that release then cannot start on this data. To keep the way back open, set --max-cluster-version"
@@ -116,12 +116,12 @@ pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Durati
 /// Whether the version may have to change. Otherwise a check only shows whether all members
 /// respond.
 fn may_change(cluster: &Cluster, highest: Version) -> bool {
-    cluster.downgrade().enabled || cluster.version().is_some_and(|it| it < highest)
+    cluster.downgrade().enabled || cluster.version().is_some_and(|version| version < highest)
 }
 
 /// The version that the cluster should have, if it differs from the current one. `versions` has
 /// those of all members, or is empty if one is unknown. The version does not rise above `highest`.
-fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
+fn target_version(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
     let current = cluster.version()?;
     let lowest = versions.iter().min()?.cluster();
     let downgrade = cluster.downgrade();
@@ -130,27 +130,27 @@ fn decide(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<V
         // This member counts with its pinned version, as the others do.
         let lowest = lowest.min(highest.max(current));
         let is_valid = current.is_safe_downgrade(target) && lowest.is_valid_downgrade(target);
-        return is_valid.then_some(target);
+        return if is_valid { Some(target) } else { None };
     }
     let next = lowest.min(highest);
-    (current < next && current.is_valid_change(next)).then_some(next)
+    if current < next && current.is_valid_change(next) { Some(next) } else { None }
 }
 
 /// Whether all members have the version to which the cluster is being downgraded.
 fn is_downgraded(cluster: &Cluster, versions: &[Version]) -> bool {
     let downgrade = cluster.downgrade();
     let target = Version::parse(&downgrade.target_version);
-    let is_there = |version: &Version| Some(version.cluster()) == target;
-    downgrade.enabled && !versions.is_empty() && versions.iter().all(is_there)
+    let is_target = |version: &Version| Some(version.cluster()) == target;
+    downgrade.enabled && !versions.is_empty() && versions.iter().all(is_target)
 }
 
-/// The server versions of all members. Empty if one does not respond, which is logged if `warns` is
-/// set.
+/// The server versions of all members. Empty if one does not respond, which is logged if
+/// `log_failures` is set.
 async fn versions(
     cluster: &Cluster,
     state: &Arc<State>,
     peer_client: &PeerHttpClient,
-    warns: bool,
+    log_failures: bool,
 ) -> Vec<Version> {
     let mut in_flight = JoinSet::new();
     for member in cluster.members().filter(|member| member.id != cluster.local_id()) {
@@ -158,7 +158,7 @@ async fn versions(
             member.clone(),
             Arc::clone(state),
             peer_client.clone(),
-            warns,
+            log_failures,
         ));
     }
     let others = in_flight.join_all().await;
@@ -169,16 +169,16 @@ async fn server_version(
     member: Member,
     state: Arc<State>,
     peer_client: PeerHttpClient,
-    warns: bool,
+    log_failures: bool,
 ) -> Option<Version> {
-    let in_flight = peer_client.version_of(&member, warns);
+    let in_flight = peer_client.version_of(&member, log_failures);
     let error = match while_expected(in_flight, || is_connected(&state, member.id)).await {
-        Some(Ok(page)) if page.server.is_some() => return page.server,
-        Some(Ok(page)) => format!("not a version: {}", page.text),
+        Some(Ok(response)) if response.server.is_some() => return response.server,
+        Some(Ok(response)) => format!("not a version: {}", response.text),
         Some(Err(error)) => error.to_string(),
         None => "i/o timeout".to_owned(),
     };
-    if warns {
+    if log_failures {
         warn!("remote-member-id" = member.id_text(), error, "failed to get version");
     }
     None
@@ -207,7 +207,11 @@ mod tests {
     fn the_version_goes_up_to_the_lowest() {
         let mut backend = backend();
         let mut cluster = Cluster::from_members(1, []);
-        assert_eq!(decide(&cluster, &[v(7, 3)], v(7, 0)), None, "undecided is apply's matter");
+        assert_eq!(
+            target_version(&cluster, &[v(7, 3)], v(7, 0)),
+            None,
+            "undecided is apply's matter"
+        );
         let cases: [(Version, &[Version], Option<Version>); 7] = [
             (v(0, 0), &[v(7, 3)], Some(v(7, 0))),
             (v(5, 0), &[v(7, 4)], Some(v(7, 0))),
@@ -219,7 +223,11 @@ mod tests {
         ];
         for (current, versions, expected) in cases {
             cluster.set_version(current, &mut backend);
-            assert_eq!(decide(&cluster, versions, v(7, 0)), expected, "{current} {versions:?}");
+            assert_eq!(
+                target_version(&cluster, versions, v(7, 0)),
+                expected,
+                "{current} {versions:?}"
+            );
             assert!(!is_downgraded(&cluster, versions));
         }
     }
@@ -230,14 +238,14 @@ mod tests {
         let mut cluster = Cluster::from_members(1, []);
         for (current, expected) in [(0, Some(6)), (5, Some(6)), (6, None), (7, None)] {
             cluster.set_version(v(current, 0), &mut backend);
-            let decided = decide(&cluster, &[v(7, 4)], v(6, 0));
+            let decided = target_version(&cluster, &[v(7, 4)], v(6, 0));
             assert_eq!(decided.map(|version| version.minor), expected, "3.{current}");
             assert_eq!(may_change(&cluster, v(6, 0)), expected.is_some(), "3.{current}");
         }
     }
 
     #[test]
-    fn a_downgrade_begins_at_a_version_that_only_the_leader_holds() {
+    fn a_downgrade_begins_at_a_version_that_only_the_leader_pins() {
         let mut backend = backend();
         let mut cluster = Cluster::from_members(1, []);
         for (current, held) in [(6, 6), (6, 5), (7, 6), (7, 5)] {
@@ -245,7 +253,7 @@ mod tests {
             cluster.set_version(v(current, 0), &mut backend);
             let downgrade = Downgrade { target_version: target.to_string(), enabled: true };
             cluster.set_downgrade(downgrade, &mut backend);
-            assert_eq!(decide(&cluster, &[VERSION], v(held, 0)), Some(target));
+            assert_eq!(target_version(&cluster, &[VERSION], v(held, 0)), Some(target));
         }
     }
 
@@ -272,7 +280,7 @@ mod tests {
             cluster.set_downgrade(downgrade, &mut backend);
             assert!(may_change(&cluster, v(7, 0)));
             assert_eq!(
-                decide(&cluster, &versions, v(7, 0)),
+                target_version(&cluster, &versions, v(7, 0)),
                 expected,
                 "{target} {current} {versions:?}"
             );

@@ -50,7 +50,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metri
     }
     let learners = DifferingLearners::new(Arc::clone(&requests.state));
     metrics.show(vec![Box::new(learners.clone())]);
-    let mut checked = 0;
+    let mut verified_revision = 0;
     let mut revisions = intervals.revisions.map(LeaderTimer::new);
     let mut compactions = intervals.compactions.map(LeaderTimer::new);
     if let Some(interval) = intervals.revisions {
@@ -66,7 +66,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metri
                 }
             }
             () = wait(&mut compactions, &requests.state) => {
-                compactions::check(&requests, &learners, &mut checked).await;
+                compactions::check(&requests, &learners, &mut verified_revision).await;
             }
         }
     }

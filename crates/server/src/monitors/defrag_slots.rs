@@ -18,9 +18,9 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 use transport::Call;
 
-use crate::peers::pages::PeerHttpClient;
+use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
 /// The polling interval while the member waits for a slot.
@@ -53,8 +53,8 @@ impl DefragCoordinator {
     }
 
     /// The response body of the peer endpoint; `None` while automatic defragmentation is off.
-    pub(crate) fn page(&self) -> Option<String> {
-        self.current().report(self.clock.monotonic()).map(|report| report.to_string())
+    pub(crate) fn report_body(&self) -> Option<String> {
+        self.updated_slots().report(self.clock.monotonic()).map(|report| report.to_string())
     }
 
     /// Takes a slot whenever the database needs one. Ends with the apply thread.
@@ -62,14 +62,14 @@ impl DefragCoordinator {
         tokio::spawn(Arc::clone(&self).poll_peer_space());
         let mut changes = self.state.clone();
         while changes.changed().await.is_ok() {
-            let mut awaited = None;
-            while self.current().is_waiting() {
-                let answers = self.query_all(DefragSlots::asks).await;
-                let step = self.current().handle_answers(self.clock.monotonic(), &answers);
+            let mut waiting_for = None;
+            while self.updated_slots().is_waiting() {
+                let responses = self.query_all(DefragSlots::asks).await;
+                let step = self.updated_slots().handle_answers(self.clock.monotonic(), &responses);
                 match step {
                     SlotStep::Confirm => continue,
-                    SlotStep::Begin => self.defragment(&answers).await,
-                    SlotStep::Wait(Some(id)) if awaited.replace(id) != Some(id) => {
+                    SlotStep::Begin => self.defragment(&responses).await,
+                    SlotStep::Wait(Some(id)) if waiting_for.replace(id) != Some(id) => {
                         info!("remote-member-id" = hex(id), "waiting for a turn to defragment");
                     }
                     SlotStep::Wait(_) => {}
@@ -84,10 +84,10 @@ impl DefragCoordinator {
     async fn poll_peer_space(self: Arc<Self>) {
         let mut changes = self.state.clone();
         while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
-            let answers = self.query_all(|_, member| !member.is_learner).await;
+            let responses = self.query_all(|_, member| !member.is_learner).await;
             // If the queue is full, the next round delivers newer responses.
             if let Err(TrySendError::Disconnected(_)) =
-                self.apply.try_send(Input::OtherDisks(answers))
+                self.apply.try_send(Input::OtherDisks(responses))
             {
                 return;
             }
@@ -96,14 +96,14 @@ impl DefragCoordinator {
     }
 
     /// The slots, with the latest state of this member.
-    fn current(&self) -> MutexGuard<'_, DefragSlots> {
+    fn updated_slots(&self) -> MutexGuard<'_, DefragSlots> {
         let mut slots = self.slots.lock();
         slots.update(self.clock.monotonic(), *self.state.borrow(), self.requests.state.is_leader());
         slots
     }
 
-    async fn defragment(&self, answers: &BTreeMap<u64, SlotAnswer>) {
-        for (id, _) in answers.iter().filter(|(_, answer)| **answer == SlotAnswer::Silent) {
+    async fn defragment(&self, responses: &BTreeMap<u64, SlotAnswer>) {
+        for (id, _) in responses.iter().filter(|(_, response)| **response == SlotAnswer::Silent) {
             warn!(
                 "remote-member-id" = hex(*id),
                 "taking a turn to defragment although a member does not answer"
@@ -116,20 +116,21 @@ impl DefragCoordinator {
 
     async fn query_all(
         &self,
-        is_asked: fn(&Cluster, &Member) -> bool,
+        should_query: fn(&Cluster, &Member) -> bool,
     ) -> BTreeMap<u64, SlotAnswer> {
         let cluster = self.requests.state.cluster();
         let mut in_flight = JoinSet::new();
-        for member in
-            cluster.members().filter(|it| it.id != cluster.local_id() && is_asked(&cluster, it))
+        for member in cluster
+            .members()
+            .filter(|peer| peer.id != cluster.local_id() && should_query(&cluster, peer))
         {
             let member = member.clone();
             let peer_client = self.peer_client.clone();
             let state = Arc::clone(&self.requests.state);
             in_flight.spawn(async move {
-                let answer = Box::pin(fetch_report(&member, &peer_client));
-                let answer = while_expected(answer, || is_connected(&state, member.id)).await;
-                (member.id, answer.unwrap_or(SlotAnswer::Silent))
+                let response = Box::pin(fetch_report(&member, &peer_client));
+                let response = while_expected(response, || is_connected(&state, member.id)).await;
+                (member.id, response.unwrap_or(SlotAnswer::Silent))
             });
         }
         in_flight.join_all().await.into_iter().collect()
@@ -146,8 +147,8 @@ pub(super) async fn fetch_report(member: &Member, peer_client: &PeerHttpClient) 
             .send(Call { answer_bytes_max: REPORT_BYTES_MAX, ..call })
             .await
         {
-            Ok(page) if matches!(page.status, 200 | 404) => {
-                let text = String::from_utf8_lossy(&page.body);
+            Ok(response) if matches!(response.status, 200 | 404) => {
+                let text = String::from_utf8_lossy(&response.body);
                 if let Some(report) = SlotReport::parse(&text, member.id) {
                     return SlotAnswer::Report(report);
                 }

@@ -17,12 +17,12 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::peers::pages::PeerHttpClient;
+use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
 
 /// The time after which the warnings are logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(10 * 60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// The retry interval for a connected member that has not responded.
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
@@ -47,20 +47,22 @@ impl Gauges {
         Self { peers, causes }
     }
 
-    fn set(&self, verdicts: &BTreeMap<u64, Verdict>) {
-        self.peers.set(verdicts.values().filter(|verdict| is_unsafe(verdict)).count() as i64);
+    fn set(&self, compatibilities: &BTreeMap<u64, Verdict>) {
+        self.peers
+            .set(compatibilities.values().filter(|compatibility| is_unsafe(compatibility)).count()
+                as i64);
         for condition in Condition::ALL {
-            let caused = verdicts.values().filter(
-                |it| matches!(it, Verdict::Unsafe { causes, .. } if causes.contains(&condition)),
+            let affected = compatibilities.values().filter(
+                |result| matches!(result, Verdict::Unsafe { causes, .. } if causes.contains(&condition)),
             );
-            self.causes.with_label_values(&[condition.label()]).set(caused.count() as i64);
+            self.causes.with_label_values(&[condition.label()]).set(affected.count() as i64);
         }
     }
 }
 
 /// Tracks the cluster's use of features that affect which releases are safe.
 #[derive(Default)]
-struct Usage {
+struct FeatureUsage {
     /// The learners' peer URLs at the last check.
     learners: BTreeMap<u64, Vec<String>>,
     /// The members whose peer URLs were updated while they were learners. They stay here after a
@@ -68,12 +70,12 @@ struct Usage {
     updated: BTreeSet<u64>,
 }
 
-impl Usage {
+impl FeatureUsage {
     /// The conditions that the cluster meets now.
     fn conditions(&mut self, state: &State, cluster: &Cluster) -> Vec<Condition> {
-        let before = std::mem::take(&mut self.learners);
+        let previous_learners = std::mem::take(&mut self.learners);
         for learner in cluster.members().filter(|member| member.is_learner) {
-            if before.get(&learner.id).is_some_and(|urls| *urls != learner.peer_urls) {
+            if previous_learners.get(&learner.id).is_some_and(|urls| *urls != learner.peer_urls) {
                 self.updated.insert(learner.id);
             }
             self.learners.insert(learner.id, learner.peer_urls.clone());
@@ -94,67 +96,67 @@ impl Usage {
 pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let state = &requests.state;
     // For each member that has responded, when its connection at that time was established.
-    let mut answered = BTreeMap::new();
-    let mut usage = Usage::default();
-    let mut verdicts: BTreeMap<u64, Verdict> = BTreeMap::new();
+    let mut responded = BTreeMap::new();
+    let mut usage = FeatureUsage::default();
+    let mut compatibilities: BTreeMap<u64, Verdict> = BTreeMap::new();
     let mut gauges = None;
-    let mut remind_at = Instant::now() + REMINDER_INTERVAL;
+    let mut log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
     loop {
-        let renewal = state.peer_releases().pending_renewal();
-        let asks_all = renewal.is_some();
+        let refresh = state.peer_releases().pending_renewal();
+        let refresh_all = refresh.is_some();
         let connections = state.active_since.read().clone();
-        answered.retain(|id, since| connections.get(id) == Some(since));
+        responded.retain(|id, since| connections.get(id) == Some(since));
         let cluster = state.cluster();
         let others = || cluster.members().filter(|member| member.id != state.member_id);
         let due = others().filter(|member| match connections.contains_key(&member.id) {
-            true => asks_all || !answered.contains_key(&member.id),
-            false => asks_all && member.is_started(),
+            true => refresh_all || !responded.contains_key(&member.id),
+            false => refresh_all && member.is_started(),
         });
-        let answers = query_releases(due.cloned().collect(), &answered, &requests).await;
-        answered.extend(answers.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
-        record_ordinary_peers(&requests, &answers, &connections);
+        let responses = query_releases(due.cloned().collect(), &responded, &requests).await;
+        responded.extend(responses.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
+        record_non_standby_peers(&requests, &responses, &connections);
 
         // A member that does not respond keeps its last known release.
-        let before = state.peer_releases().known();
-        let is_reminder = Instant::now() >= remind_at;
-        let met = usage.conditions(state, &cluster);
-        let earlier_verdicts = std::mem::take(&mut verdicts);
+        let previous_releases = state.peer_releases().known();
+        let should_log_again = Instant::now() >= log_again_at;
+        let conditions_met = usage.conditions(state, &cluster);
+        let previous_compatibilities = std::mem::take(&mut compatibilities);
         let mut releases = BTreeMap::new();
         for member in others() {
-            let known = before.get(&member.id);
-            let Some(release) = answers.get(&member.id).map(|(release, _)| release).or(known)
+            let previous = previous_releases.get(&member.id);
+            let Some(release) = responses.get(&member.id).map(|(release, _)| release).or(previous)
             else {
                 continue;
             };
-            let verdict = check_release(*release, &met);
-            let is_new =
-                known != Some(release) || earlier_verdicts.get(&member.id) != Some(&verdict);
-            if is_new || (is_reminder && is_unsafe(&verdict)) {
-                log(member, *release, &verdict);
+            let compatibility = check_release(*release, &conditions_met);
+            let is_new = previous != Some(release)
+                || previous_compatibilities.get(&member.id) != Some(&compatibility);
+            if is_new || (should_log_again && is_unsafe(&compatibility)) {
+                log_compatibility(member, *release, &compatibility);
             }
-            verdicts.insert(member.id, verdict);
+            compatibilities.insert(member.id, compatibility);
             releases.insert(member.id, *release);
         }
-        if gauges.is_some() || verdicts.values().any(is_unsafe) {
-            gauges.get_or_insert_with(|| Gauges::show(&metrics)).set(&verdicts);
+        if gauges.is_some() || compatibilities.values().any(is_unsafe) {
+            gauges.get_or_insert_with(|| Gauges::show(&metrics)).set(&compatibilities);
         }
-        state.peer_releases().publish(releases, renewal);
+        state.peer_releases().publish(releases, refresh);
 
-        if is_reminder {
-            remind_at = Instant::now() + REMINDER_INTERVAL;
+        if should_log_again {
+            log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
         }
-        let is_complete = connections.keys().all(|id| answered.contains_key(id));
-        let wake_at = if is_complete { remind_at } else { Instant::now() + RETRY_INTERVAL };
+        let is_complete = connections.keys().all(|id| responded.contains_key(id));
+        let wake_at = if is_complete { log_again_at } else { Instant::now() + RETRY_INTERVAL };
         let _ = timeout_at(wake_at, state.peer_releases().notified()).await;
     }
 }
 
 /// Queries members concurrently, and returns the releases of those that respond. A client may be
-/// waiting, so only connected members that have not `answered` on their connection get the full
+/// waiting, so only connected members that have not `responded` on their connection get the full
 /// request timeout.
 async fn query_releases(
     members: Vec<Member>,
-    answered: &BTreeMap<u64, std::time::Instant>,
+    responded: &BTreeMap<u64, std::time::Instant>,
     requests: &PeerRequests,
 ) -> Responses {
     let mut in_flight = JoinSet::new();
@@ -162,50 +164,50 @@ async fn query_releases(
         // A member is queried only once per startup, so the connection is not pooled.
         let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
         let state = Arc::clone(&requests.state);
-        let is_known = answered.contains_key(&member.id);
+        let has_responded = responded.contains_key(&member.id);
         in_flight.spawn(async move {
-            let is_expected = || !is_known && is_connected(&state, member.id);
-            let page =
+            let is_expected = || !has_responded && is_connected(&state, member.id);
+            let response =
                 while_expected(peer_client.version_of(&member, false), is_expected).await?.ok()?;
-            Some((member.id, (page.release?, page.contact)))
+            Some((member.id, (response.release?, response.contact)))
         });
     }
     in_flight.join_all().await.into_iter().flatten().collect()
 }
 
-fn record_ordinary_peers(
+fn record_non_standby_peers(
     requests: &PeerRequests,
-    answers: &Responses,
+    responses: &Responses,
     connections: &BTreeMap<u64, std::time::Instant>,
 ) {
-    let mut known = requests.ordinary_peers.lock();
-    known.retain(|id, _| connections.contains_key(id) && !answers.contains_key(id));
-    let is_ordinary = |id| matches!(answers.get(id), Some((_, Contact::Ordinary)));
-    known.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
+    let mut non_standby = requests.non_standby_peers.lock();
+    non_standby.retain(|id, _| connections.contains_key(id) && !responses.contains_key(id));
+    let is_non_standby = |id| matches!(responses.get(id), Some((_, Contact::Ordinary)));
+    non_standby.extend(connections.iter().filter(|(id, _)| is_non_standby(*id)));
 }
 
-fn check_release(release: PeerRelease, met: &[Condition]) -> Verdict {
+fn check_release(release: PeerRelease, conditions_met: &[Condition]) -> Verdict {
     match release {
         PeerRelease::Quorate { .. } => Verdict::Safe,
-        PeerRelease::Other(version) => Verdict::of(version, met),
+        PeerRelease::Other(version) => Verdict::of(version, conditions_met),
         PeerRelease::Unnamed => Verdict::Unsafe { rules: Vec::new(), causes: Vec::new() },
     }
 }
 
-fn is_unsafe(verdict: &Verdict) -> bool {
-    matches!(verdict, Verdict::Unsafe { .. } | Verdict::NewerMinor)
+fn is_unsafe(compatibility: &Verdict) -> bool {
+    matches!(compatibility, Verdict::Unsafe { .. } | Verdict::NewerMinor)
 }
 
-fn log(member: &Member, release: PeerRelease, verdict: &Verdict) {
+fn log_compatibility(member: &Member, release: PeerRelease, compatibility: &Verdict) {
     let warning = release.warning().unwrap_or_default();
-    let text = match verdict {
+    let text = match compatibility {
         Verdict::Safe => return,
-        Verdict::SafeWithout(assumed) => {
+        Verdict::SafeWithout(absent_conditions) => {
             info!(
                 "remote-member-id" = member.id_text(),
                 "remote-member-name" = member.name,
                 "another member is safe in this cluster as long as {}. Otherwise, {warning}",
-                Condition::assumptions(assumed)
+                Condition::assumptions(absent_conditions)
             );
             return;
         }
@@ -216,8 +218,8 @@ fn log(member: &Member, release: PeerRelease, verdict: &Verdict) {
             "is not safe in this cluster, because {}: {warning}. `etcdctl migrate plan` shows whether the members differ",
             Condition::facts(causes)
         ),
-        Verdict::NewerPatch(known) => format!(
-            "runs an unknown release of etcd, which is newer than {known}; `etcdctl migrate plan` shows whether the members differ"
+        Verdict::NewerPatch(newest_known) => format!(
+            "runs an unknown release of etcd, which is newer than {newest_known}; `etcdctl migrate plan` shows whether the members differ"
         ),
         Verdict::NewerMinor => {
             "runs an unknown minor release of etcd, which may apply writes differently; upgrade quorate, or let all members run the same program".to_owned()
@@ -237,7 +239,7 @@ mod tests {
     #[test]
     fn new_urls_count_from_a_learner_until_it_is_removed() {
         let state = State::new(1, 1, "3.7.5");
-        let mut usage = Usage::default();
+        let mut usage = FeatureUsage::default();
         for (id, url, is_learner, expected) in [
             (2, "http://a:1", false, false),
             (2, "http://b:1", false, false),
@@ -248,8 +250,8 @@ mod tests {
         ] {
             let peer_urls = vec![url.to_owned()];
             let member = Member { id, peer_urls, is_learner, ..Member::default() };
-            let met = usage.conditions(&state, &Cluster::from_members(1, vec![member]));
-            assert_eq!(met.contains(&Condition::UpdatedLearner), expected, "{id} {url}");
+            let conditions_met = usage.conditions(&state, &Cluster::from_members(1, vec![member]));
+            assert_eq!(conditions_met.contains(&Condition::UpdatedLearner), expected, "{id} {url}");
         }
     }
 }

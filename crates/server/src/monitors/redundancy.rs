@@ -12,12 +12,12 @@ use tokio::task::JoinSet;
 use tracing::info;
 use transport::Transport;
 
-use crate::peers::pages::PeerHttpClient;
+use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
 
-/// The pause before the members are queried again.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// The delay before the members are queried again.
+const RETRY_DELAY: Duration = Duration::from_secs(1);
 
 /// Waits until [`rpc::State::redundancy`] is awaited, and then until it is reached. A learner first
 /// waits for its promotion, unless `serves_without_vote` is set.
@@ -28,17 +28,17 @@ pub(crate) async fn run(
 ) {
     let state = &requests.state;
     // The state outlives this task, and with it the sender.
-    let _ = state.redundancy().subscribe().wait_for(|it| *it == Redundancy::Awaited).await;
+    let _ = state.redundancy().subscribe().wait_for(|value| *value == Redundancy::Awaited).await;
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
-    let mut logged = Vec::new();
+    let mut last_logged = Vec::new();
     loop {
         let cluster = state.cluster();
         let is_learner = cluster.member(state.member_id).is_some_and(|member| member.is_learner);
-        let is_ready = |partners: &[Partner]| {
+        let is_ready = |peer_statuses: &[Partner]| {
             if is_learner && serves_without_vote {
-                cluster.is_ready_for_restart_without_vote(partners)
+                cluster.is_ready_for_restart_without_vote(peer_statuses)
             } else {
-                cluster.is_ready_for_restart(partners)
+                cluster.is_ready_for_restart(peer_statuses)
             }
         };
         let others = || cluster.voters().filter(|member| member.id != state.member_id);
@@ -51,30 +51,31 @@ pub(crate) async fn run(
                 peer_client.clone(),
             ));
         }
-        let mut partners: Vec<Partner> = Vec::new();
-        while let Some(partner) = in_flight.join_next().await {
-            partners.extend(partner.ok().flatten());
+        let mut peer_statuses: Vec<Partner> = Vec::new();
+        while let Some(result) = in_flight.join_next().await {
+            peer_statuses.extend(result.ok().flatten());
             // Once a quorum is connected, no further response can change a positive result.
-            let connected = partners.iter().filter(|it| it.has_connected).count();
-            if cluster.is_quorum(connected) && is_ready(&partners) {
+            let connected = peer_statuses.iter().filter(|peer| peer.has_connected).count();
+            if cluster.is_quorum(connected) && is_ready(&peer_statuses) {
                 break;
             }
         }
-        if is_ready(&partners) {
+        if is_ready(&peer_statuses) {
             state.redundancy().send_replace(Redundancy::Reached);
             return;
         }
-        let is_there = |id| partners.iter().any(|it| it.id == id && it.has_connected);
+        let has_connected =
+            |id| peer_statuses.iter().any(|peer| peer.id == id && peer.has_connected);
         let missing: Vec<_> =
-            others().filter(|it| !is_there(it.id)).map(|it| it.name.clone()).collect();
-        if missing != logged {
+            others().filter(|peer| !has_connected(peer.id)).map(|peer| peer.name.clone()).collect();
+        if missing != last_logged {
             info!(
                 "missing-members" = missing.join(","),
                 "not ready until the cluster could lose another member"
             );
-            logged = missing;
+            last_logged = missing;
         }
-        tokio::time::sleep(RETRY_PAUSE).await;
+        tokio::time::sleep(RETRY_DELAY).await;
     }
 }
 
@@ -86,11 +87,11 @@ async fn query_member(
     peer_client: PeerHttpClient,
 ) -> Option<Partner> {
     let id = member.id;
-    let both = async {
+    let queries = async {
         tokio::join!(peer_client.version_of(&member, false), peer_client.catch_up_member(&member))
     };
-    let (version, caught_up) = while_expected(both, || is_connected(&state, id)).await?;
+    let (version, caught_up) = while_expected(queries, || is_connected(&state, id)).await?;
     let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
-    let has_connected = transport.upgrade().is_some_and(|it| it.open_streams(id) > 0);
+    let has_connected = transport.upgrade().is_some_and(|strong| strong.open_streams(id) > 0);
     Some(Partner { id, has_connected, is_waiting })
 }

@@ -22,8 +22,8 @@ pub(crate) fn change(transport: &Transport, local_id: u64, change: &MembershipCh
 }
 
 /// Adds the members listed by the flags or by the running cluster.
-pub(crate) fn add(transport: &Transport, named: &[(u64, Vec<String>)]) {
-    named.iter().for_each(|(id, urls)| log_error(transport.add_peer(*id, urls)));
+pub(crate) fn add(transport: &Transport, peers: &[(u64, Vec<String>)]) {
+    peers.iter().for_each(|(id, urls)| log_error(transport.add_peer(*id, urls)));
 }
 
 /// Replaces all members of the transport by those of the state, at startup and after a snapshot.

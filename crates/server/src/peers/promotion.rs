@@ -16,16 +16,16 @@ use replica::{ConfProposal, Event};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::pages::PeerHttpClient;
+use super::hedging::{is_connected, while_expected};
+use super::http_client::PeerHttpClient;
 use super::requests::PeerRequests;
-use super::waits::{is_connected, while_expected};
 use crate::shared::Shared;
 
 /// How often the membership is polled until the promotion is applied.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Performs the promotions that cannot be forwarded to the leader.
-pub(crate) struct OwnPromotions {
+pub(crate) struct LocalPromoter {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
@@ -34,7 +34,7 @@ pub(crate) struct OwnPromotions {
     read_timeout: Duration,
 }
 
-impl OwnPromotions {
+impl LocalPromoter {
     pub(crate) fn new(shared: &Shared<'_>, requests: Arc<PeerRequests>) -> Self {
         Self {
             requests,
@@ -94,7 +94,7 @@ impl OwnPromotions {
         let state = &self.requests.state;
         let peer_client = PeerHttpClient::new(&self.requests.tls, self.read_timeout);
         let read = peer_client.catch_up_member(learner);
-        let answer = while_expected(read, || is_connected(state, learner.id)).await.flatten();
-        answer.is_some_and(|answer| answer.cluster_id == Some(state.cluster_id))
+        let response = while_expected(read, || is_connected(state, learner.id)).await.flatten();
+        response.is_some_and(|response| response.cluster_id == Some(state.cluster_id))
     }
 }

@@ -1,7 +1,7 @@
 //! Lets peer tasks send requests to the local member's threads.
 
 mod leases;
-mod waiting;
+mod pending;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,10 +24,10 @@ use tokio::sync::Semaphore;
 use transport::Tls;
 
 use self::leases::KEY_LISTS_MAX;
-use self::waiting::Waiting;
+use self::pending::PendingRequests;
 use crate::shared::Shared;
-use crate::shared::own_request_durations::OwnRequestDurations;
-use crate::shared::queues::{LEASE_QUESTIONS_MAX, leader_questions_max};
+use crate::shared::internal_request_durations::InternalRequestDurations;
+use crate::shared::queues::{LEASE_REQUESTS_MAX, forwarded_requests_max};
 
 /// Handles this member's internal proposals and incoming peer requests. Each runs as a task on the
 /// `peers` thread, and waits here for the member's other threads.
@@ -44,14 +44,14 @@ pub(crate) struct PeerRequests {
     consensus: tokio::sync::mpsc::Sender<Event>,
     apply: SyncSender<apply::Input>,
     reader: Mutex<mvcc::Reader>,
-    waiting: Mutex<Waiting>,
+    pending: Mutex<PendingRequests>,
     /// Permits for in-flight lease requests, and for those in the consensus queue.
     open_lease_requests: Semaphore,
     queued_lease_requests: Semaphore,
     key_lists: Semaphore,
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
-    pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
+    pub(crate) non_standby_peers: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl PeerRequests {
@@ -74,13 +74,13 @@ impl PeerRequests {
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            open_lease_requests: Semaphore::new(leader_questions_max(shared.resources)),
-            queued_lease_requests: Semaphore::new(LEASE_QUESTIONS_MAX),
+            open_lease_requests: Semaphore::new(forwarded_requests_max(shared.resources)),
+            queued_lease_requests: Semaphore::new(LEASE_REQUESTS_MAX),
             key_lists: Semaphore::new(KEY_LISTS_MAX),
-            ordinary_peers: Mutex::default(),
-            waiting: Mutex::new(Waiting::new(
+            non_standby_peers: Mutex::default(),
+            pending: Mutex::new(PendingRequests::new(
                 ids,
-                OwnRequestDurations::new(&shared.metrics, timeout),
+                InternalRequestDurations::new(&shared.metrics, timeout),
             )),
         }
     }
@@ -92,31 +92,31 @@ impl PeerRequests {
 
     /// Notifies the waiting task that its read may be served.
     pub(crate) fn on_read_ready(&self, id: u64) {
-        self.waiting.lock().reads.answer(id, Ok(()));
+        self.pending.lock().reads.complete(id, Ok(()));
     }
 
     /// Notifies the waiting task that its proposal was applied or rejected.
     pub(crate) fn on_reply(&self, id: u64, result: Result<(), Error>) {
-        let mut waiting = self.waiting.lock();
-        waiting.own_requests.on_applied(id);
-        waiting.proposals.answer(id, result);
+        let mut pending = self.pending.lock();
+        pending.internal_requests.on_applied(id);
+        pending.proposals.complete(id, result);
     }
 
     /// Passes apply's response to the task that waits for it.
-    pub(crate) fn on_answer(&self, token: u64, answer: apply::Answer) {
-        self.waiting.lock().answers.answer(token, answer);
+    pub(crate) fn on_command_response(&self, token: u64, response: apply::Answer) {
+        self.pending.lock().commands.complete(token, response);
     }
 
     /// Proposes a request of this member's own. If `term` is given, it counts only if this member
     /// leads in that term. The proposal may be lost; the caller checks again later, and then
     /// retries it.
     pub(crate) fn propose(&self, op: OpRef<'_>, term: Option<u64>) {
-        let mut waiting = self.waiting.lock();
-        let id = waiting.ids.next_id();
+        let mut pending = self.pending.lock();
+        let id = pending.ids.next_id();
         let entry = InternalRequestRef { id, op: Some(op), ..InternalRequestRef::default() };
         let data = Bytes::from(entry.encode_to_vec());
-        waiting.own_requests.on_proposed(&data);
-        drop(waiting);
+        pending.internal_requests.on_proposed(&data);
+        drop(pending);
         let event = match term {
             Some(term) => Event::ProposeAsLeader { term, data: vec![data] },
             None => Event::Propose(vec![replica::Proposal { id, data }]),
@@ -156,8 +156,8 @@ impl PeerRequests {
     /// revision.
     pub(crate) async fn hash_kv(&self, revision: i64) -> Result<(mvcc::KvHash, i64), String> {
         let reader = self.reader();
-        let hashing = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
-        match hashing.await {
+        let task = tokio::task::spawn_blocking(move || reader.hash_kv(revision));
+        match task.await {
             Ok(result) => result.map_err(|err| err.to_string()),
             Err(err) => Err(err.to_string()),
         }
@@ -165,7 +165,7 @@ impl PeerRequests {
 
     /// Waits for a linearizable read, without a timeout of its own.
     async fn wait_for_read(&self) -> Result<(), Error> {
-        let (id, receiver) = self.waiting.lock().add_read();
+        let (id, receiver) = self.pending.lock().add_read();
         self.consensus.try_send(Event::Read { id }).map_err(|_| Error::TooManyRequests)?;
         receiver.await.unwrap_or(Err(Error::Stopped))
     }
@@ -173,15 +173,15 @@ impl PeerRequests {
     /// Sends a command to apply, and waits for the response; `None` if its queue is full or the
     /// member stops.
     pub(crate) async fn command(&self, command: apply::Command) -> Option<apply::Answer> {
-        let (token, receiver) = self.waiting.lock().add_command();
+        let (token, receiver) = self.pending.lock().add_command();
         self.apply.try_send(apply::Input::Command { token, command }).ok()?;
         receiver.await.ok()
     }
 
     /// Whether a member has said since it last connected that it is not a standby.
-    pub(crate) fn is_ordinary(&self, id: u64) -> bool {
+    pub(crate) fn is_non_standby(&self, id: u64) -> bool {
         let since = self.state.active_since.read().get(&id).copied();
-        since.is_some() && self.ordinary_peers.lock().get(&id).copied() == since
+        since.is_some() && self.non_standby_peers.lock().get(&id).copied() == since
     }
 
     /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in
@@ -204,7 +204,7 @@ impl PeerRequests {
             return Err(Error::NotLeader);
         }
         rpc::may_promote(&self.state, self.is_strict, id)?;
-        let (request_id, receiver) = self.waiting.lock().add_proposal();
+        let (request_id, receiver) = self.pending.lock().add_proposal();
         let proposal = ConfProposal::promotion(id, request_id);
         self.consensus
             .try_send(Event::ProposeConfChange(proposal))

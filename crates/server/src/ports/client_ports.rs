@@ -31,13 +31,13 @@ pub(crate) struct ClientPorts {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Protocols {
     port: Port,
-    is_plain: bool,
+    is_plaintext: bool,
     is_secure: bool,
 }
 
 impl Protocols {
     fn new(url: &Url, port: Port) -> Self {
-        Self { port, is_plain: !url.is_secure(), is_secure: url.is_secure() }
+        Self { port, is_plaintext: !url.is_secure(), is_secure: url.is_secure() }
     }
 }
 
@@ -85,7 +85,8 @@ impl ClientPorts {
         let clients = acceptor(self.clients, &limits.clients, &security.clients);
         let metrics = acceptor(self.metrics, &limits.metrics, &security.metrics);
         let notices = shared.notices.clone();
-        let ports = clients.listeners.iter().map(|(it, protocols)| (it.address(), *protocols));
+        let ports =
+            clients.listeners.iter().map(|(listener, protocols)| (listener.address(), *protocols));
         let ports: Vec<_> = ports.collect();
         let announce = move || announce_ready(&became_ready, &notices, &ports);
         let mut threads = if shared.extra.standby() {
@@ -129,7 +130,7 @@ fn announce_ready(
     info!(service = "", status = "SERVING", "grpc service status changed");
     for (address, protocols) in ports {
         let traffic = protocols.port.traffic();
-        if protocols.is_plain {
+        if protocols.is_plaintext {
             info!(
                 traffic,
                 address, "serving client traffic insecurely; this is strongly discouraged!"
@@ -153,15 +154,15 @@ fn client_ports<'a>(
     let all = urls.iter().map(|url| (url, port));
     for (url, port) in all.chain(http_urls.iter().map(|url| (url, Port::Http))) {
         let protocols = Protocols::new(url, port);
-        let is_any = url.host_port().is_some_and(|(_, port)| matches!(port, "" | "0"));
+        let is_ephemeral = url.host_port().is_some_and(|(_, port)| matches!(port, "" | "0"));
         match ports.iter_mut().find(|(other, _)| other.address() == url.address()) {
             None => ports.push((url, protocols)),
-            Some((_, before)) if before.port == port => {
-                before.is_plain |= protocols.is_plain;
-                before.is_secure |= protocols.is_secure;
+            Some((_, existing)) if existing.port == port => {
+                existing.is_plaintext |= protocols.is_plaintext;
+                existing.is_secure |= protocols.is_secure;
             }
             // The system chooses a different port for each.
-            Some(_) if is_any => ports.push((url, protocols)),
+            Some(_) if is_ephemeral => ports.push((url, protocols)),
             Some(_) => {
                 return Err(LaunchError::Listen(format!(
                     "cannot bind both --listen-client-urls and --listen-client-http-urls on the same url {url}"
@@ -195,18 +196,20 @@ impl Acceptor {
 
     fn accept(self) {
         let mut inboxes = self.inboxes.iter().cycle();
-        let take = |socket: Socket, permit: ConnectionPermit, protocols: Protocols| {
+        let dispatch = |socket: Socket, permit: ConnectionPermit, protocols: Protocols| {
             let Some(inbox) = inboxes.next() else { return };
             inbox.push(match &self.tls {
                 Some(acceptor) if protocols.is_secure => {
-                    let first =
-                        Handshake { acceptor: acceptor.clone(), is_optional: protocols.is_plain };
-                    ReactorMessage::SecureSocket(socket, permit, protocols.port, first)
+                    let handshake = Handshake {
+                        acceptor: acceptor.clone(),
+                        is_optional: protocols.is_plaintext,
+                    };
+                    ReactorMessage::SecureSocket(socket, permit, protocols.port, handshake)
                 }
                 _ => ReactorMessage::Socket(socket, permit, protocols.port),
             });
         };
-        accept_loop(&self.listeners, &self.limit, &self.stopper, take);
+        accept_loop(&self.listeners, &self.limit, &self.stopper, dispatch);
     }
 }
 
@@ -225,7 +228,7 @@ mod tests {
             let ports = client_ports(&clients, &http).map_err(|error| error.to_string())?;
             let ports = ports.iter().map(|(url, protocols)| {
                 let secure = if protocols.is_secure { " secure" } else { "" };
-                let plain = if protocols.is_plain { "" } else { " only" };
+                let plain = if protocols.is_plaintext { "" } else { " only" };
                 format!("{} {:?}{secure}{plain}", url.address(), protocols.port)
             });
             Ok::<_, String>(ports.collect::<Vec<_>>().join(", "))

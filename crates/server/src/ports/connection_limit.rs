@@ -15,7 +15,7 @@ use crate::{Config, LaunchError};
 const TOO_FEW_FDS: usize = 150;
 /// The descriptors for the member's files, the runtimes of its other threads, name lookups, and the
 /// connections that it opens to other members. An idle member has about 30 of these.
-const OWN_FDS: usize = 80;
+const INTERNAL_FDS: usize = 80;
 /// The descriptors of the runtime of each client I/O thread.
 const THREAD_FDS: usize = 4;
 /// The connections that are reserved for other members, which need about a dozen each, unless
@@ -37,22 +37,22 @@ pub(crate) struct Descriptors {
     /// these.
     clients_max: usize,
     /// The descriptors reserved for persistent connections to the peer port.
-    kept_reserved: usize,
+    persistent_reserved: usize,
     /// The descriptors reserved for peer connections that close after one request or stream. They
     /// guarantee progress when nothing can be borrowed.
-    brief_max: usize,
+    short_lived_max: usize,
     /// Counts the connections of clients, and those to the metrics port.
     clients: ConnectionPermit,
-    /// Counts all connections to the peer port, and the brief ones among them.
+    /// Counts all connections to the peer port, and the short-lived ones among them.
     peers: ConnectionPermit,
-    brief: ConnectionPermit,
+    short_lived: ConnectionPermit,
     /// The number of connections to the leader.
     pub(crate) to_leader: Arc<AtomicUsize>,
 }
 
 impl Descriptors {
-    fn kept(&self) -> usize {
-        self.peers.others().saturating_sub(self.brief.others())
+    fn persistent(&self) -> usize {
+        self.peers.others().saturating_sub(self.short_lived.others())
     }
 
     fn borrowed_to_leader(&self) -> usize {
@@ -60,7 +60,7 @@ impl Descriptors {
     }
 
     fn borrowed(&self) -> usize {
-        self.kept().saturating_sub(self.kept_reserved) + self.borrowed_to_leader()
+        self.persistent().saturating_sub(self.persistent_reserved) + self.borrowed_to_leader()
     }
 
     /// How many more descriptors can be borrowed; `None` if the limit is exceeded.
@@ -81,33 +81,39 @@ impl Descriptors {
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit {
     pub(crate) descriptors: Arc<Descriptors>,
-    is_of_peers: bool,
+    is_peer_port: bool,
     /// The maximum number of connections, if no others are open.
     pub(crate) max: usize,
 }
 
 impl ConnectionLimit {
     pub(crate) fn is_reached(&self) -> bool {
-        let all = &self.descriptors;
-        if !self.is_of_peers {
-            return all.clients.others() + all.borrowed() >= self.max;
+        let descriptors = &self.descriptors;
+        if !self.is_peer_port {
+            return descriptors.clients.others() + descriptors.borrowed() >= self.max;
         }
-        all.kept() >= all.kept_reserved
-            && all.spare().unwrap_or(0) == 0
-            && all.brief.others() >= all.brief_max
+        descriptors.persistent() >= descriptors.persistent_reserved
+            && descriptors.spare().unwrap_or(0) == 0
+            && descriptors.short_lived.others() >= descriptors.short_lived_max
     }
 
     /// Counts a connection until the returned value is dropped.
     pub(crate) fn count(&self) -> ConnectionPermit {
-        let all = &self.descriptors;
-        if self.is_of_peers { all.peers.clone() } else { all.clients.clone() }
+        let descriptors = &self.descriptors;
+        if self.is_peer_port { descriptors.peers.clone() } else { descriptors.clients.clone() }
     }
 
     /// Counts the latest peer connection as short-lived if no descriptor is available for a
     /// persistent one.
-    pub(crate) fn count_if_brief(&self) -> Option<ConnectionPermit> {
-        let all = &self.descriptors;
-        (all.kept() > all.kept_reserved && all.spare().is_none()).then(|| all.brief.clone())
+    pub(crate) fn acquire_if_short_lived(&self) -> Option<ConnectionPermit> {
+        let descriptors = &self.descriptors;
+        if descriptors.persistent() > descriptors.persistent_reserved
+            && descriptors.spare().is_none()
+        {
+            Some(descriptors.short_lived.clone())
+        } else {
+            None
+        }
     }
 }
 
@@ -133,29 +139,29 @@ impl ConnectionLimits {
             + config.listen_metrics_urls.len()
             + config.listen_peer_urls.len();
         let threads = config.front_door_threads;
-        let own = OWN_FDS + listeners + THREAD_FDS * threads;
-        let too_few = TOO_FEW_FDS.max(own + CONNECTIONS_MIN);
-        if limit <= too_few {
-            let hint = match too_few > TOO_FEW_FDS && threads > 1 {
+        let internal = INTERNAL_FDS + listeners + THREAD_FDS * threads;
+        let required = TOO_FEW_FDS.max(internal + CONNECTIONS_MIN);
+        if limit <= required {
+            let hint = match required > TOO_FEW_FDS && threads > 1 {
                 true => format!(", or set --front-door-threads to less than {threads}"),
                 false => String::new(),
             };
             return Err(LaunchError::Resources(format!(
-                "file descriptor limit of etcd process is too low; please set higher (limit {limit}, recommended-limit {too_few}){hint}"
+                "file descriptor limit of etcd process is too low; please set higher (limit {limit}, recommended-limit {required}){hint}"
             )));
         }
-        let connections = limit - own;
+        let connections = limit - internal;
         let for_peers = PEER_CONNECTIONS_RESERVED.min(connections / 3);
         let clients_max = connections - for_peers - METRICS_CONNECTIONS_MIN;
         let descriptors = Arc::new(Descriptors {
             clients_max,
-            kept_reserved: for_peers - for_peers / 2,
-            brief_max: for_peers / 2,
+            persistent_reserved: for_peers - for_peers / 2,
+            short_lived_max: for_peers / 2,
             ..Descriptors::default()
         });
-        let limit = |is_of_peers, max| ConnectionLimit {
+        let limit = |is_peer_port, max| ConnectionLimit {
             descriptors: Arc::clone(&descriptors),
-            is_of_peers,
+            is_peer_port,
             max,
         };
         Ok(Self {
@@ -180,7 +186,10 @@ mod tests {
         let mut open = Vec::new();
         while !limit.is_reached() {
             let permit = limit.count();
-            open.push((permit, if limit.is_of_peers { limit.count_if_brief() } else { None }));
+            open.push((
+                permit,
+                if limit.is_peer_port { limit.acquire_if_short_lived() } else { None },
+            ));
         }
         open
     }
@@ -202,7 +211,7 @@ mod tests {
                     assert!(limits.clients.max >= 20 && clients.len() >= limits.clients.max / 4);
                     assert!(metrics.len() == 20 && peers.len() >= 20);
                     let open = clients.len() + metrics.len() + peers.len();
-                    assert!(limit - open >= OWN_FDS + THREAD_FDS * threads);
+                    assert!(limit - open >= INTERNAL_FDS + THREAD_FDS * threads);
                 }
             }
         }
@@ -214,10 +223,13 @@ mod tests {
         let mut peers = fill(&limits.peers);
         assert_eq!(peers.len(), limits.peers.max);
         let _clients = fill(&limits.clients);
-        peers.retain(|(_, brief)| brief.is_none());
+        peers.retain(|(_, short_lived)| short_lived.is_none());
         assert!(peers.len() > 600);
-        let brief = fill(&limits.peers);
-        assert!(brief.len() == 50 && brief.iter().all(|(_, brief)| brief.is_some()));
+        let short_lived = fill(&limits.peers);
+        assert!(
+            short_lived.len() == 50
+                && short_lived.iter().all(|(_, short_lived)| short_lived.is_some())
+        );
     }
 
     #[test]

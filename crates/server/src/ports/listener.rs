@@ -16,12 +16,12 @@ use tracing::{info, warn};
 use super::connection_limit::ConnectionLimit;
 use crate::{LaunchError, Url};
 
-/// The pause before the next attempt when no connection can be accepted, for example because the
+/// The delay before the next attempt when no connection can be accepted, for example because the
 /// process has run out of descriptors.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a port at its connection limit checks for a free slot. At the limit, peer connections
 /// close after one request.
-const FULL_PAUSE: Duration = Duration::from_millis(5);
+const LIMIT_POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A bound address.
 #[derive(Debug)]
@@ -85,11 +85,19 @@ impl Drop for Listener {
 
 /// Ends an [`accept_loop`].
 #[derive(Debug)]
-pub(crate) struct Stopper(Arc<(PipeReader, PipeWriter)>);
+pub(crate) struct Stopper(Arc<SelfPipe>);
+
+/// Becomes readable when the loops must stop.
+#[derive(Debug)]
+struct SelfPipe {
+    reader: PipeReader,
+    writer: PipeWriter,
+}
 
 impl Stopper {
     pub(crate) fn new() -> io::Result<Self> {
-        Ok(Self(Arc::new(io::pipe()?)))
+        let (reader, writer) = io::pipe()?;
+        Ok(Self(Arc::new(SelfPipe { reader, writer })))
     }
 
     pub(crate) fn share(&self) -> Self {
@@ -98,17 +106,17 @@ impl Stopper {
 
     pub(crate) fn stop(&self) {
         // The byte is never read, so every loop sees it.
-        let _ = (&self.0.1).write_all(&[0]);
+        let _ = (&self.0.writer).write_all(&[0]);
     }
 }
 
-/// Accepts connections until it is stopped, within the limit. `take` gets each connection, with the
-/// permit that counts it and the data of its listener.
+/// Accepts connections until it is stopped, within the limit. `on_accept` gets each connection,
+/// with the permit that counts it and the data of its listener.
 pub(crate) fn accept_loop<A: Copy>(
     listeners: &[(Listener, A)],
     limit: &ConnectionLimit,
     stopper: &Stopper,
-    mut take: impl FnMut(Socket, ConnectionPermit, A),
+    mut on_accept: impl FnMut(Socket, ConnectionPermit, A),
 ) {
     let mut has_warned = false;
     loop {
@@ -120,16 +128,16 @@ pub(crate) fn accept_loop<A: Copy>(
             );
         }
         let listeners = if is_full { &[] } else { listeners };
-        let timeout = Timespec { tv_sec: 0, tv_nsec: FULL_PAUSE.subsec_nanos().into() };
+        let timeout = Timespec { tv_sec: 0, tv_nsec: LIMIT_POLL_INTERVAL.subsec_nanos().into() };
         let mut fds: Vec<PollFd<'_>> =
             listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)).collect();
-        fds.push(PollFd::new(&stopper.0.0, PollFlags::IN));
+        fds.push(PollFd::new(&stopper.0.reader, PollFlags::IN));
         if let Err(err) = rustix::event::poll(&mut fds, is_full.then_some(&timeout)) {
             if err == Errno::INTR {
                 continue;
             }
             warn!(error = %err, "failed to wait for connections");
-            std::thread::sleep(ACCEPT_PAUSE);
+            std::thread::sleep(ACCEPT_RETRY_DELAY);
             continue;
         }
         let ready: Vec<bool> = fds.iter().map(|fd| !fd.revents().is_empty()).collect();
@@ -137,7 +145,7 @@ pub(crate) fn accept_loop<A: Copy>(
             return;
         }
         for ((listener, data), _) in listeners.iter().zip(ready).filter(|(_, ready)| *ready) {
-            accept_all(listener, limit, |socket, permit| take(socket, permit, *data));
+            accept_all(listener, limit, |socket, permit| on_accept(socket, permit, *data));
         }
     }
 }
@@ -145,16 +153,16 @@ pub(crate) fn accept_loop<A: Copy>(
 fn accept_all(
     listener: &Listener,
     limit: &ConnectionLimit,
-    mut take: impl FnMut(Socket, ConnectionPermit),
+    mut on_accept: impl FnMut(Socket, ConnectionPermit),
 ) {
     while !limit.is_reached() {
         match listener.accept() {
-            Ok(socket) => take(socket, limit.count()),
+            Ok(socket) => on_accept(socket, limit.count()),
             Err(err) if err.kind() == io::ErrorKind::WouldBlock => return,
             Err(err) if err.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(err) => {
                 info!(error = %err, "failed to accept a connection");
-                std::thread::sleep(ACCEPT_PAUSE);
+                std::thread::sleep(ACCEPT_RETRY_DELAY);
                 return;
             }
         }

@@ -17,7 +17,7 @@ use crate::{Config, LaunchError, Url};
 pub(crate) struct PeerPermit {
     _all: ConnectionPermit,
     /// Set if the connection must end after one request or stream.
-    brief: Option<ConnectionPermit>,
+    short_lived: Option<ConnectionPermit>,
 }
 
 /// The bound peer URLs.
@@ -58,7 +58,7 @@ impl PeerPort {
         }
         let transport = Arc::clone(transport);
         self.accept(limit, stopper, move |socket, permit, is_secure| {
-            if permit.brief.is_some() {
+            if permit.short_lived.is_some() {
                 transport.serve_once(socket, is_secure, permit);
             } else if is_secure {
                 transport.serve_secure(socket, permit);
@@ -78,18 +78,18 @@ impl PeerPort {
     ) -> Result<JoinHandle<()>, LaunchError> {
         let stopper = stopper.share();
         start_thread("peer-acceptor", move || {
-            let take = |socket, permit, is_secure| {
+            let on_accept = |socket, permit, is_secure| {
                 let socket = match socket {
                     rpc::Socket::Tcp(stream) => transport::Socket::Tcp(stream),
                     rpc::Socket::Unix(stream) => transport::Socket::Unix(stream),
                 };
                 serve(
                     socket,
-                    PeerPermit { _all: permit, brief: limit.count_if_brief() },
+                    PeerPermit { _all: permit, short_lived: limit.acquire_if_short_lived() },
                     is_secure,
                 );
             };
-            accept_loop(&self.listeners, &limit, &stopper, take);
+            accept_loop(&self.listeners, &limit, &stopper, on_accept);
         })
     }
 }

@@ -31,7 +31,9 @@ impl ProbePort {
     pub(crate) fn open(config: &Config) -> Result<Self, LaunchError> {
         let urls = config.listen_metrics_urls.iter();
         let urls = urls.filter(|url| !url.is_secure() && url.socket_path().is_none());
-        let bind = |url: &Url| Listener::bind(url, config.socket_reuse_port).map(|it| (it, ()));
+        let bind = |url: &Url| {
+            Listener::bind(url, config.socket_reuse_port).map(|listener| (listener, ()))
+        };
         let listeners = urls.map(bind).collect::<Result<Vec<_>, _>>()?;
         let mut limit = ConnectionLimits::by_descriptors(config)?.metrics;
         limit.max = limit.max.min(CONNECTIONS_MAX);

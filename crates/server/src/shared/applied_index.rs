@@ -28,10 +28,10 @@ impl AppliedIndex {
         self.index.load(Ordering::SeqCst)
     }
 
-    /// Sets whether an index beyond `known` must wake consensus. Returns whether consensus has
+    /// Sets whether an index beyond `last_seen` must wake consensus. Returns whether consensus has
     /// already missed such an index.
-    pub(crate) fn set_awaited(&self, is_awaited: bool, known: u64) -> bool {
+    pub(crate) fn set_awaited(&self, is_awaited: bool, last_seen: u64) -> bool {
         self.is_awaited.store(is_awaited, Ordering::SeqCst);
-        is_awaited && self.get() > known
+        is_awaited && self.get() > last_seen
     }
 }

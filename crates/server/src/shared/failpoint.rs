@@ -4,7 +4,7 @@
 
 /// Evaluates the named failpoints, and blocks for any configured delay. This is a no-op in a normal
 /// build.
-macro_rules! reach {
+macro_rules! failpoint {
     ($($name:ident),+) => {
         $(
             #[cfg(feature = "failpoints")]
@@ -13,8 +13,8 @@ macro_rules! reach {
     };
 }
 
-/// Like `reach`, for use in a task: only the task waits, not its thread.
-macro_rules! reach_in_task {
+/// Like `failpoint`, for use in a task: only the task waits, not its thread.
+macro_rules! failpoint_async {
     ($name:ident) => {
         #[cfg(feature = "failpoints")]
         if failpoints::points::$name.is_set() {
@@ -23,7 +23,7 @@ macro_rules! reach_in_task {
     };
 }
 
-pub(crate) use {reach, reach_in_task};
+pub(crate) use {failpoint, failpoint_async};
 
 /// The steps of a compaction that a batch contains. etcd commits after each step. Here a step is
 /// committed with the rest of its batch, so its failpoints are before and after that commit.
@@ -49,25 +49,25 @@ impl CompactionSteps {
 
     pub(crate) fn before_commit(&self) {
         if self.is_scheduled {
-            reach!(compactBeforeCommitScheduledCompact);
+            failpoint!(compactBeforeCommitScheduledCompact);
         }
         if self.removes {
-            reach!(compactBeforeCommitBatch);
+            failpoint!(compactBeforeCommitBatch);
         }
         if self.is_finished {
-            reach!(compactBeforeSetFinishedCompact);
+            failpoint!(compactBeforeSetFinishedCompact);
         }
     }
 
     pub(crate) fn after_commit(&self) {
         if self.is_scheduled {
-            reach!(compactAfterCommitScheduledCompact);
+            failpoint!(compactAfterCommitScheduledCompact);
         }
         if self.removes {
-            reach!(compactAfterCommitBatch);
+            failpoint!(compactAfterCommitBatch);
         }
         if self.is_finished {
-            reach!(compactAfterSetFinishedCompact);
+            failpoint!(compactAfterSetFinishedCompact);
         }
     }
 }

@@ -15,12 +15,12 @@ pub(crate) struct HealRecord {
     /// Apply records each entry here before it applies it.
     pub(crate) history: Mutex<History>,
     /// See [`replica::heal::Testimony::is_sound`].
-    pub(crate) is_sound: AtomicBool,
-    /// The member whose message was last refused because of its history; 0 once the thread
+    pub(crate) is_verified: AtomicBool,
+    /// The member whose message was last rejected because of its history; 0 once the thread
     /// `self-heal` has seen that.
-    pub(crate) refused: AtomicU64,
+    pub(crate) rejected_peer: AtomicU64,
     /// The repaired pages that the thread `self-heal` has not counted yet.
-    pub(crate) mended: AtomicU64,
+    pub(crate) repaired_pages: AtomicU64,
     /// Notified when another member says that this one was removed.
     pub(crate) removed: Notify,
 }
@@ -30,9 +30,9 @@ impl HealRecord {
         Self {
             is_dry_run,
             history: Mutex::new(history),
-            is_sound: AtomicBool::new(true),
-            refused: AtomicU64::new(0),
-            mended: AtomicU64::new(0),
+            is_verified: AtomicBool::new(true),
+            rejected_peer: AtomicU64::new(0),
+            repaired_pages: AtomicU64::new(0),
             removed: Notify::new(),
         }
     }

@@ -14,7 +14,7 @@ pub enum MemberNotice {
     Removed,
 }
 
-const BRING_BACK: &str = "to bring this member back, run `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote ID` unless it is a standby";
+const REJOIN_ADVICE: &str = "to bring this member back, run `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote ID` unless it is a standby";
 
 /// Passes notices to the application that launched the member.
 #[derive(Clone)]
@@ -27,13 +27,13 @@ pub(crate) struct Notices {
 
 impl Notices {
     pub(crate) fn new(
-        known: &shell::Placeholders,
+        placeholders: &shell::Placeholders,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
     ) -> Self {
         Self {
             notify: Arc::new(notify),
             is_removed: Arc::default(),
-            advice: known.fill(BRING_BACK).into(),
+            advice: placeholders.fill(REJOIN_ADVICE).into(),
         }
     }
 

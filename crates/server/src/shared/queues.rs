@@ -33,17 +33,22 @@ pub(crate) const UNSENT_EVENT_BYTES_MAX: usize = 32 << 20;
 /// The limit on in-flight requests that this member forwards to the leader, and on those that a
 /// leader accepts from all members. Each uses up to a kilobyte, allocated on demand. From a quarter
 /// of this limit, the RPC layer throttles its heaviest clients.
-const LEADER_QUESTIONS_MAX: usize = 1 << 18;
+const FORWARDED_REQUESTS_MAX: usize = 1 << 18;
 
-/// [`LEADER_QUESTIONS_MAX`], or under a memory limit one request for each 4 KiB of it.
-pub(crate) fn leader_questions_max(resources: platform::Resources) -> usize {
-    let by_memory = resources.memory_bytes.and_then(|bytes| usize::try_from(bytes >> 12).ok());
-    by_memory.map_or(LEADER_QUESTIONS_MAX, |count| count.clamp(1, LEADER_QUESTIONS_MAX))
+/// Under a memory limit, one forwarded request is allowed per this many bytes.
+const BYTES_PER_FORWARDED_REQUEST: u64 = 4 << 10;
+
+/// [`FORWARDED_REQUESTS_MAX`], lowered to fit the memory limit.
+pub(crate) fn forwarded_requests_max(resources: platform::Resources) -> usize {
+    let by_memory = resources
+        .memory_bytes
+        .and_then(|bytes| usize::try_from(bytes / BYTES_PER_FORWARDED_REQUEST).ok());
+    by_memory.map_or(FORWARDED_REQUESTS_MAX, |count| count.clamp(1, FORWARDED_REQUESTS_MAX))
 }
 
 /// Lease requests in the consensus queue. Further ones wait outside it, so that a burst cannot fill
 /// the queue.
-pub(crate) const LEASE_QUESTIONS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;
+pub(crate) const LEASE_REQUESTS_MAX: usize = CONSENSUS_EVENTS_MAX / 2;
 
 /// Spans on their way from the RPC layer to a collector. If the queue is full, further spans are
 /// dropped.

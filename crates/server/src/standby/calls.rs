@@ -15,10 +15,10 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{error, info, warn};
 
 use super::{RestartToTakeOver, Role, lag};
-use crate::peers::pages::PeerHttpClient;
+use crate::peers::hedging::{hedged_request, is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{hedged_request, is_connected, while_expected};
-use crate::shared::fatal::end_with;
+use crate::shared::fatal::exit_with_panic;
 
 /// The maximum time that a report waits for its linearizable read, and for members that are not
 /// connected. Either may never respond, and the report must still arrive within the default
@@ -49,20 +49,21 @@ async fn handle_request(role: Arc<Role>, requests: Arc<PeerRequests>, call: Stan
         // A report would be out of date at once, and make the command retry its plan.
         StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
         StandbyCall::Report(reply) => {
-            let list = || requests.state.cluster().members().cloned().map(Seat::from).collect();
-            let members: Vec<Seat> = list();
-            let mut answer = report(&role, &requests, members.clone()).await;
+            let list_members =
+                || requests.state.cluster().members().cloned().map(Seat::from).collect();
+            let members: Vec<Seat> = list_members();
+            let mut status = report(&role, &requests, members.clone()).await;
             // The command ranks the lists by the applied index, so a list must not be older than
             // that.
-            if list() != members {
-                answer = report(&role, &requests, list()).await;
+            if list_members() != members {
+                status = report(&role, &requests, list_members()).await;
             }
-            let _ = reply.send(answer);
+            let _ = reply.send(status);
         }
         StandbyCall::Announce(announcement, reply) => {
             drop(reply.send(persist_announcement(role, announcement).await))
         }
-        StandbyCall::Takeover(plan, reply) => take_over(&role, &requests, plan, reply).await,
+        StandbyCall::Takeover(plan, reply) => accept_failover(&role, &requests, plan, reply).await,
     }
 }
 
@@ -70,17 +71,17 @@ async fn handle_request(role: Arc<Role>, requests: Arc<PeerRequests>, call: Stan
 async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
     let peer_client = PeerHttpClient::new(&requests.tls, role.limits.request());
-    let end = Instant::now() + role.limits.short_request().min(TIMEOUT_MAX);
+    let deadline = Instant::now() + role.limits.short_request().min(TIMEOUT_MAX);
     let in_flight: JoinSet<_> = members
         .into_iter()
-        .map(|it| query_member(it, Arc::clone(state), peer_client.clone(), end))
+        .map(|member| query_member(member, Arc::clone(state), peer_client.clone(), deadline))
         .collect();
-    let has_quorum = timeout_at(end, lag::read(role, requests)).await.unwrap_or(false);
+    let has_quorum = timeout_at(deadline, lag::read(role, requests)).await.unwrap_or(false);
     let disk_fault = if has_quorum { None } else { find_disk_fault(role).await };
-    let mut answers = in_flight.join_all().await;
-    answers.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
-    let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = answers.into_iter().unzip();
-    let is_own_damage = |alarm: &apply::Alarm| {
+    let mut responses = in_flight.join_all().await;
+    responses.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
+    let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = responses.into_iter().unzip();
+    let is_local_corruption = |alarm: &apply::Alarm| {
         alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
     };
     let lag = *role.standby.lag();
@@ -88,34 +89,34 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
     let applied = state.applied.load(Ordering::Relaxed);
     let reader = requests.reader();
     let alarms = state.alarms.read().clone();
-    let lookout = role.lookout.lock();
+    let failover_detector = role.failover_detector.lock();
     Report {
         id: state.member_id,
         cluster_id: state.cluster_id,
         applied,
         revision: reader.current_revision(),
         age: lag.age(now),
-        revisions_behind: lag.revisions(applied, now).filter(|it| has_quorum || *it > 0),
+        revisions_behind: lag.revisions(applied, now).filter(|behind| has_quorum || *behind > 0),
         has_quorum,
-        is_damaged: reader.has_met_damage() || alarms.iter().any(is_own_damage),
+        is_damaged: reader.has_met_damage() || alarms.iter().any(is_local_corruption),
         has_alarm: !alarms.is_empty(),
         members,
-        takeover: role.takeover.clone(),
+        takeover: role.failover.clone(),
         listings: listings.into_iter().flatten().collect(),
-        successor: lookout.known_successor(),
+        successor: failover_detector.known_successor(),
         disk_fault,
-        announcement: Some(lookout.announcement().clone()),
+        announcement: Some(failover_detector.announcement().clone()),
     }
 }
 
 async fn find_disk_fault(role: &Role) -> Option<String> {
-    let turn = Arc::clone(&role.disk_turn).lock_owned().await;
+    let guard = Arc::clone(&role.disk_lock).lock_owned().await;
     let files = role.files.clone();
-    let checking = spawn_blocking(move || {
-        let _turn = turn;
+    let task = spawn_blocking(move || {
+        let _guard = guard;
         files.check_room()
     });
-    checking.await.ok()?.err().map(|error| error.to_string())
+    task.await.ok()?.err().map(|error| error.to_string())
 }
 
 /// Persists the announcement of a planned switchover, and then passes it to failover detection.
@@ -123,47 +124,48 @@ async fn persist_announcement(role: Arc<Role>, announcement: Announcement) -> Re
     if announcement.cluster_id != role.cluster_id {
         return Err("it is in another cluster".to_owned());
     }
-    let turn = Arc::clone(&role.disk_turn).lock_owned().await;
-    let storing = spawn_blocking(move || {
-        let _turn = turn;
+    let guard = Arc::clone(&role.disk_lock).lock_owned().await;
+    let task = spawn_blocking(move || {
+        let _guard = guard;
         role.files
             .note_announcement(&announcement)
             .map_err(|error| format!("its disk has failed: {error}"))?;
-        role.lookout.lock().on_announcement(announcement);
+        role.failover_detector.lock().on_announcement(announcement);
         info!("standby: a move to this member's site begins");
         Ok(())
     });
-    storing.await.unwrap_or_else(|_| Err("it is stopping".to_owned()))
+    task.await.unwrap_or_else(|_| Err("it is stopping".to_owned()))
 }
 
-/// A standby that has left for a failover is not connected, so such members have until `end`.
+/// A standby that has left for a failover is not connected, so such members have until `deadline`.
 async fn query_member(
-    seat: Seat,
+    entry: Seat,
     state: Arc<State>,
     peer_client: PeerHttpClient,
-    end: Instant,
+    deadline: Instant,
 ) -> (Seat, Option<Listing>) {
-    let member = Member::from(seat.clone());
-    let is_expected = || Instant::now() < end || is_connected(&state, member.id);
-    let page = while_expected(peer_client.version_of(&member, false), is_expected).await;
-    let contact = page.and_then(Result::ok).map_or(Contact::Silent, |page| page.contact);
-    let seat = Seat { contact, ..seat };
+    let member = Member::from(entry.clone());
+    let is_expected = || Instant::now() < deadline || is_connected(&state, member.id);
+    let response = while_expected(peer_client.version_of(&member, false), is_expected).await;
+    let contact =
+        response.and_then(Result::ok).map_or(Contact::Silent, |response| response.contact);
+    let entry = Seat { contact, ..entry };
     if contact == Contact::Silent || member.id == state.member_id {
-        return (seat, None);
+        return (entry, None);
     }
     // Only this endpoint shows the cluster of a member without `--standby`.
     let read = |url: String| {
         let peer_client = peer_client.clone();
         async move { peer_client.members(&url).await }
     };
-    let page =
-        while_expected(hedged_request(&member.peer_urls, read), || Instant::now() < end).await;
-    (seat, page.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
+    let response =
+        while_expected(hedged_request(&member.peer_urls, read), || Instant::now() < deadline).await;
+    (entry, response.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 
 /// Exits the process, unless the plan is rejected. A plan that arrives while another is being
 /// checked gets no response.
-async fn take_over(
+async fn accept_failover(
     role: &Role,
     requests: &PeerRequests,
     plan: Plan,
@@ -172,10 +174,10 @@ async fn take_over(
     if role.is_busy.swap(true, Ordering::SeqCst) {
         return;
     }
-    if let Err(refusal) = prepare(role, requests, &plan).await {
+    if let Err(rejection) = prepare_failover(role, requests, &plan).await {
         role.is_busy.store(false, Ordering::SeqCst);
-        warn!(%refusal, "standby: refused a takeover");
-        let _ = reply.send(Err(refusal));
+        warn!(refusal = %rejection, "standby: refused a takeover");
+        let _ = reply.send(Err(rejection));
         return;
     }
     warn!(
@@ -194,19 +196,23 @@ async fn take_over(
         Err(_) => return,
     }
     sleep(RESPONSE_GRACE_PERIOD).await;
-    end_with(RestartToTakeOver)
+    exit_with_panic(RestartToTakeOver)
 }
 
 /// Validates a plan, and commits all applied entries to the backend.
-async fn prepare(role: &Role, requests: &PeerRequests, plan: &Plan) -> Result<(), Refusal> {
-    let own = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
-    plan.accept(&own)?;
+async fn prepare_failover(
+    role: &Role,
+    requests: &PeerRequests,
+    plan: &Plan,
+) -> Result<(), Refusal> {
+    let local_report = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
+    plan.accept(&local_report)?;
     match requests.command(apply::Command::View).await {
         Some(apply::Answer::DiskFull) => {
-            Err(Refusal::Disk(own.name(), "its disk is full".to_owned()))
+            Err(Refusal::Disk(local_report.name(), "its disk is full".to_owned()))
         }
         Some(_) => Ok(()),
-        // Apply refuses a command only while many entries wait.
-        None => Err(Refusal::Changed(own.name())),
+        // Apply rejects a command only while many entries wait.
+        None => Err(Refusal::Changed(local_report.name())),
     }
 }

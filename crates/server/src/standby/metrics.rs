@@ -25,7 +25,7 @@ pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>
             "lag_revisions",
             "The most revisions that this standby lacks; +Inf while it is cut off.",
         ),
-        bound: gauge(
+        max_staleness: gauge(
             "max_staleness_seconds",
             "The lag beyond which this standby refuses to answer from its own data.",
         ),
@@ -38,12 +38,12 @@ struct LagCollector {
     standby: Arc<Standby>,
     seconds: Gauge,
     revisions: Gauge,
-    bound: Gauge,
+    max_staleness: Gauge,
 }
 
 impl LagCollector {
     fn gauges(&self) -> impl Iterator<Item = &Gauge> {
-        [&self.seconds, &self.revisions, &self.bound].into_iter()
+        [&self.seconds, &self.revisions, &self.max_staleness].into_iter()
     }
 }
 
@@ -61,7 +61,7 @@ impl Collector for LagCollector {
         let revisions = lag.revisions(self.state.applied.load(Ordering::Relaxed), now);
         self.seconds.set(lag.age(now).map_or(f64::INFINITY, |age| age.as_secs_f64()));
         self.revisions.set(revisions.map_or(f64::INFINITY, |count| count as f64));
-        self.bound.set(lag.bound().as_secs_f64());
+        self.max_staleness.set(lag.bound().as_secs_f64());
         self.gauges().flat_map(Collector::collect).collect()
     }
 }

@@ -16,7 +16,7 @@ use crate::storage::disk_guard::DiskGuard;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// The time after which the warning is logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until the member is a voter.
 pub(super) async fn watch(
@@ -29,26 +29,26 @@ pub(super) async fn watch(
     let gauges = IntGaugeVec::new(Opts::new(Shortage::METRIC, help), &["cause"]);
     let gauges = gauges.expect("the names are valid");
     metrics.show(vec![Box::new(gauges.clone())]);
-    let mut remind_at = Instant::now();
+    let mut log_again_at = Instant::now();
     while state.cluster().member(state.member_id).is_none_or(|member| member.is_learner) {
         let quota = metrics.server_quota_backend_bytes.get();
-        let found = if guard.is_full() || role.lacks_space_for_snapshot.load(Ordering::Relaxed) {
+        let current = if guard.is_full() || role.lacks_space_for_snapshot.load(Ordering::Relaxed) {
             Some(Shortage::Disk)
         } else if quota > 0 && state.db_size.load(Ordering::Relaxed) >= quota {
             Some(Shortage::Quota)
         } else {
             None
         };
-        let before = std::mem::replace(&mut *role.standby.shortage(), found);
+        let previous = std::mem::replace(&mut *role.standby.shortage(), current);
         for shortage in Shortage::ALL {
-            gauges.with_label_values(&[shortage.label()]).set(i64::from(found == Some(shortage)));
+            gauges.with_label_values(&[shortage.label()]).set(i64::from(current == Some(shortage)));
         }
-        match found {
-            Some(shortage) if found != before || Instant::now() >= remind_at => {
+        match current {
+            Some(shortage) if current != previous || Instant::now() >= log_again_at => {
                 warn!(advice = shortage.advice(), "standby: this member has no space: {shortage}");
-                remind_at = Instant::now() + REMINDER_INTERVAL;
+                log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
             }
-            None if before.is_some() => info!("standby: this member has space again"),
+            None if previous.is_some() => info!("standby: this member has space again"),
             _ => {}
         }
         sleep(CHECK_INTERVAL).await;

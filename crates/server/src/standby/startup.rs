@@ -45,12 +45,14 @@ pub(super) async fn run(
     }
     tokio::spawn(calls::serve(Arc::clone(&role), Arc::clone(&requests), queue));
     loop {
-        let has_looked = role.lookout.lock().has_looked();
-        match has_looked.then(|| published.try_recv()) {
-            Some(Ok(true)) => break,
-            // The member is stopping.
-            Some(Ok(false) | Err(TryRecvError::Disconnected)) => return,
-            Some(Err(TryRecvError::Empty)) | None => {}
+        let has_checked_for_failover = role.failover_detector.lock().has_looked();
+        if has_checked_for_failover {
+            match published.try_recv() {
+                Ok(true) => break,
+                // The member is stopping.
+                Ok(false) | Err(TryRecvError::Disconnected) => return,
+                Err(TryRecvError::Empty) => {}
+            }
         }
         sleep(POLL_INTERVAL).await;
     }

@@ -28,7 +28,7 @@ const PRIVATE_MODE: u32 = 0o700;
 
 /// Logs warnings about the command line, before anything is touched.
 pub(crate) fn warnings(config: &Config) {
-    if config.listen_client_http_urls.is_empty() && warns_of_defaults(config) {
+    if config.listen_client_http_urls.is_empty() && warns_about_defaults(config) {
         warn!(
             "Running http and grpc server on single port. This is not recommended for production."
         );
@@ -50,7 +50,7 @@ pub(crate) fn warnings(config: &Config) {
 /// settings does not call this.
 pub(crate) fn tokens(config: &Config) {
     let kind = config.auth_token.split(',').next();
-    if kind == Some("simple") && warns_of_defaults(config) {
+    if kind == Some("simple") && warns_about_defaults(config) {
         warn!("simple token is not cryptographically signed");
     }
 }
@@ -59,7 +59,7 @@ pub(crate) fn tokens(config: &Config) {
 /// `etcdctl` shows its last warnings as the cause of a failure.
 ///
 /// DIFF(etcd): etcd gives no member name a special meaning.
-fn warns_of_defaults(config: &Config) -> bool {
+fn warns_about_defaults(config: &Config) -> bool {
     config.name != cluster::SHADOW_NAME
 }
 
@@ -76,7 +76,8 @@ pub(crate) fn data_dir(config: &Config) -> bool {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
     }
     for dir in [data_dir.clone(), data_dir.join("member"), data_dir.join("member/snap")] {
-        if let Some(error) = OsDisk.mode(&dir).ok().and_then(|mode| too_open(&dir, mode)) {
+        if let Some(error) = OsDisk.mode(&dir).ok().and_then(|mode| permission_warning(&dir, mode))
+        {
             warn!(error, "check file permission");
         }
     }
@@ -90,13 +91,14 @@ pub(crate) fn data_dir(config: &Config) -> bool {
 }
 
 /// etcd's message for a directory whose permissions are not those that etcd gives it.
-fn too_open(dir: &Path, mode: u32) -> Option<String> {
-    (mode & 0o777 != PRIVATE_MODE).then(|| {
-        format!(
-            "directory {dir:?} exist, but the permission is \"{}\". The recommended permission is \"-rwx------\" to prevent possible unprivileged access to the data",
-            go_mode(mode)
-        )
-    })
+fn permission_warning(dir: &Path, mode: u32) -> Option<String> {
+    if mode & 0o777 == PRIVATE_MODE {
+        return None;
+    }
+    Some(format!(
+        "directory {dir:?} exist, but the permission is \"{}\". The recommended permission is \"-rwx------\" to prevent possible unprivileged access to the data",
+        go_mode(mode)
+    ))
 }
 
 /// The mode of a directory as Go writes it: `drwxr-xr-x`.
@@ -123,7 +125,7 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         Some(Discovery::Service(service)) => Some(service),
         _ => None,
     };
-    let is_listed = !is_initialized && config.discovery.is_none();
+    let uses_initial_cluster = !is_initialized && config.discovery.is_none();
     let (system, architecture) = platform::go_target();
     let state = if config.initial_cluster_existing { "existing" } else { "new" };
     info!(
@@ -153,7 +155,7 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         "advertise-client-urls" = ?List::new(&config.advertise_client_urls),
         "listen-client-urls" = ?List::new(&config.listen_client_urls),
         "listen-metrics-urls" = ?List::new(&config.listen_metrics_urls),
-        "initial-cluster" = if is_listed { config.initial_cluster.as_str() } else { "" },
+        "initial-cluster" = if uses_initial_cluster { config.initial_cluster.as_str() } else { "" },
         "initial-cluster-state" = state,
         "initial-cluster-token" = if is_initialized { "" } else { &config.initial_cluster_token },
         "quota-backend-bytes" = config.quota().map_or(config.quota_backend_bytes, u64::cast_signed),
@@ -298,17 +300,17 @@ mod tests {
         ] {
             assert_eq!(go_mode(mode), expected);
         }
-        assert_eq!(too_open(Path::new("/data"), 0o40700), None);
+        assert_eq!(permission_warning(Path::new("/data"), 0o40700), None);
         // The special bits do not count as permissions.
-        assert_eq!(too_open(Path::new("/data"), 0o42700), None);
-        let text = too_open(Path::new("/data"), 0o40755).expect("too open");
+        assert_eq!(permission_warning(Path::new("/data"), 0o42700), None);
+        let text = permission_warning(Path::new("/data"), 0o40755).expect("too open");
         assert!(
             text.starts_with("directory \"/data\" exist, but the permission is \"drwxr-xr-x\".")
         );
     }
 
     #[test]
-    fn only_changed_gates_are_told() {
+    fn only_changed_gates_are_logged() {
         let mut config = Config::default();
         assert_eq!(feature_gates(&config), "");
         config.feature_gates.set("LeaseCheckpoint=true,FastLeaseKeepAlive=false").expect("gates");

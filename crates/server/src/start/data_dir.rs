@@ -22,36 +22,36 @@ use crate::storage::defrag;
 use crate::{Config, LaunchError};
 
 /// Opens the data directory, or creates it. The database may be opened through a disk of its own,
-/// because another thread writes to it. With `joins_only_once`, a member that has run and lost its
-/// directory is refused.
+/// because another thread writes to it. With `reject_rejoin`, a member that has run and lost its
+/// directory is rejected.
 pub(crate) fn load<D: Disk>(
     disk: &D,
     backend_disk: &D,
     config: &Config,
-    joins_only_once: bool,
+    reject_rejoin: bool,
     tls: &Tls,
     start: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
     let member_dir = config.data_dir().join("member");
     let files = Files { disk: disk.clone(), member_dir, wal_dir: config.wal_dir() };
     let db = files.database_path();
-    let failed = |err| launch_error(err, &db);
-    boot::prepare(&files, start).map_err(failed)?;
-    let find_beginning = || match Beginning::admitted(start) {
-        Some(beginning) => Ok(beginning),
-        None => first_start::by_flags(config, joins_only_once, tls),
+    let to_launch_error = |err| launch_error(err, &db);
+    boot::prepare(&files, start).map_err(to_launch_error)?;
+    let choose_bootstrap = || match Beginning::admitted(start) {
+        Some(bootstrap) => Ok(bootstrap),
+        None => first_start::from_config(config, reject_rejoin, tls),
     };
     // DIFF(etcd): etcd creates the database before it contacts the other members, and leaves it if
     // they reject it or do not respond. k0s takes that file for proof that the member has joined,
     // and next starts it without the flags for joining.
     let has_database = disk.exists(&db).map_err(|err| LaunchError::data_dir("open", &db, err))?;
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
-    let found = if is_new { Some(find_beginning()?) } else { None };
+    let early_choice = if is_new { Some(choose_bootstrap()?) } else { None };
     let mut opened = open_database(&files, backend_disk, config)?;
-    let inspection = opened.inspect().map_err(failed)?;
-    tidy_database(&mut opened, config, &db)?;
+    let inspection = opened.inspect().map_err(to_launch_error)?;
+    prepare_database(&mut opened, config, &db)?;
     let state = match inspection {
-        Some(inspection) => open_log(&mut opened, inspection, config).map_err(failed)?,
+        Some(inspection) => open_wal(&mut opened, inspection, config).map_err(to_launch_error)?,
         None => None,
     };
     if opened.is_repaired {
@@ -60,10 +60,10 @@ pub(crate) fn load<D: Disk>(
     if let Some(state) = state {
         return restart::resume(opened, state, start, &db);
     }
-    let beginning = found.map_or_else(find_beginning, Ok)?;
-    let is_repeated = opened.logged_ids.is_some();
-    let loaded = opened.begin(beginning, start).map_err(failed)?;
-    if is_repeated {
+    let bootstrap = early_choice.map_or_else(choose_bootstrap, Ok)?;
+    let was_interrupted = opened.logged_ids.is_some();
+    let loaded = opened.begin(bootstrap, start).map_err(to_launch_error)?;
+    if was_interrupted {
         warn!(path = %files.wal_dir.display(), "resuming an interrupted first start");
     }
     info!(
@@ -85,10 +85,10 @@ fn open_database<D: Disk>(
         log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
         max_learners: config.max_learners,
     };
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let opened = lock::wait(&db, || Opened::open(files, disk, &options));
     let opened = opened.map_err(|err| launch_error(err, &db))?;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     let Opened { backend, discarded, .. } = &opened;
     if let Some(err) = discarded {
         warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
@@ -100,7 +100,7 @@ fn open_database<D: Disk>(
 }
 
 /// Makes the first changes, once the database is known to be this member's.
-fn tidy_database<D: Disk>(
+fn prepare_database<D: Disk>(
     opened: &mut Opened<D>,
     config: &Config,
     db: &Path,
@@ -118,7 +118,7 @@ fn tidy_database<D: Disk>(
     Ok(())
 }
 
-fn open_log<D: Disk>(
+fn open_wal<D: Disk>(
     opened: &mut Opened<D>,
     inspection: Inspection,
     config: &Config,

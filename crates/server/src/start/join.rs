@@ -15,8 +15,8 @@ use tracing::{error, info, warn};
 use transport::Tls;
 
 use super::resolve;
-use crate::peers::pages::{PeerHttpClient, PeerHttpError, VersionResponse};
-use crate::peers::waits::hedged_request;
+use crate::peers::hedging::hedged_request;
+use crate::peers::http_client::{PeerHttpClient, PeerHttpError, VersionResponse};
 use crate::shared::spawn::block_on;
 use crate::{Config, LaunchError, VERSION};
 
@@ -27,30 +27,30 @@ const MEMBERS_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 /// member may join.
 pub(crate) fn join(
     config: &Config,
-    joins_only_once: bool,
+    reject_rejoin: bool,
     initial: &InitialCluster,
     tls: &Tls,
 ) -> Result<Beginning, LaunchError> {
     initial.verify_join(&config.name)?;
     let mut cluster = Cluster::bootstrap(initial, &config.initial_cluster_token)?;
-    let urls = urls_of_others(&cluster, &config.name);
+    let urls = remote_peer_urls(&cluster, &config.name);
     let peer_client = || PeerHttpClient::new(tls, config.request_timeout());
     let long_timeout_client =
         peer_client().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
-    let existing = block_on(fetch(&urls, long_timeout_client, true))
+    let existing = block_on(fetch_cluster(&urls, long_timeout_client, true))
         .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
     let names = resolve::look_up(cluster.names_to_resolve(&existing));
     cluster.assign_ids(&existing, &names).map_err(|err| {
-        log_other_members(config, &existing);
+        log_membership_mismatch(config, &existing);
         LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
     })?;
-    let local = cluster.member_by_name(&config.name).expect("verified above").id;
-    let has_run = existing.member(local).is_some_and(Member::is_published);
-    if joins_only_once && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
-        return Err(LaunchError::AlreadyBootstrapped(local));
+    let local_id = cluster.member_by_name(&config.name).expect("verified above").id;
+    let has_run = existing.member(local_id).is_some_and(Member::is_published);
+    if reject_rejoin && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
+        return Err(LaunchError::AlreadyBootstrapped(local_id));
     }
-    if !block_on(is_compatible(config, &cluster, local, peer_client()))
+    if !block_on(is_compatible(config, &cluster, local_id, peer_client()))
         .map_err(LaunchError::resources)?
     {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
@@ -58,32 +58,34 @@ pub(crate) fn join(
     if !accepts_learners(&existing, config.max_learners) {
         return Err(LaunchError::TooManyLearners);
     }
-    Ok(Beginning::join(&existing, local))
+    Ok(Beginning::join(&existing, local_id))
 }
 
 /// Logs how the running cluster's membership differs from the flags.
-fn log_other_members(config: &Config, existing: &Cluster) {
-    let own: Vec<String> = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let theirs: Vec<&String> = existing.members().flat_map(|member| &member.peer_urls).collect();
-    let is_namesake = |member: &&Member| {
-        member.name == config.name && !member.peer_urls.iter().any(|url| own.contains(url))
+fn log_membership_mismatch(config: &Config, existing: &Cluster) {
+    let local_urls: Vec<String> =
+        config.advertise_peer_urls.iter().map(ToString::to_string).collect();
+    let cluster_urls: Vec<&String> =
+        existing.members().flat_map(|member| &member.peer_urls).collect();
+    let has_same_name = |member: &&Member| {
+        member.name == config.name && !member.peer_urls.iter().any(|url| local_urls.contains(url))
     };
-    if let Some(namesake) = existing.members().find(is_namesake) {
+    if let Some(duplicate) = existing.members().find(has_same_name) {
         error!(
             name = config.name,
-            "remote-member-id" = cluster::hex(namesake.id),
+            "remote-member-id" = cluster::hex(duplicate.id),
             advice =
                 "use another name in --name and --initial-cluster, or remove that member first",
             "a member with other peer URLs already has this member's name"
         );
     }
-    let message = match theirs.iter().any(|url| own.contains(url)) {
+    let message = match cluster_urls.iter().any(|url| local_urls.contains(url)) {
         true => "--initial-cluster does not list the members of the running cluster",
         false => "this member has not been added to the running cluster",
     };
     error!(
-        "initial-advertise-peer-urls" = ?List::new(&own),
-        "cluster-peer-urls" = ?List::new(&theirs),
+        "initial-advertise-peer-urls" = ?List::new(&local_urls),
+        "cluster-peer-urls" = ?List::new(&cluster_urls),
         "{message}"
     );
 }
@@ -91,19 +93,19 @@ fn log_other_members(config: &Config, existing: &Cluster) {
 /// Whether an initial member was started before and has lost its data: another member knows it with
 /// client URLs.
 pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
-    let Some(local) = cluster.member_by_name(name) else { return false };
+    let Some(local_id) = cluster.member_by_name(name) else { return false };
     // The other members of a new cluster may start later, so the timeout is short, and failures are
     // not logged.
-    let urls = urls_of_others(cluster, name);
-    let in_flight = fetch(&urls, PeerHttpClient::new(tls, TimeLimits::GRACE), false);
+    let urls = remote_peer_urls(cluster, name);
+    let in_flight = fetch_cluster(&urls, PeerHttpClient::new(tls, TimeLimits::GRACE), false);
     let Ok(Ok(Ok(existing))) = block_on(async { timeout(TimeLimits::GRACE, in_flight).await })
     else {
         return false;
     };
-    existing.member(local.id).is_some_and(|member| !member.client_urls.is_empty())
+    existing.member(local_id.id).is_some_and(|member| !member.client_urls.is_empty())
 }
 
-fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
+fn remote_peer_urls(cluster: &Cluster, name: &str) -> Vec<String> {
     let others = cluster.members().filter(|member| member.name != name);
     let mut urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
     urls.sort_unstable();
@@ -111,17 +113,17 @@ fn urls_of_others(cluster: &Cluster, name: &str) -> Vec<String> {
 }
 
 /// Gets the members of the cluster from the first of `urls` that responds. Those that fail are
-/// logged if `warns` is set.
-async fn fetch(
+/// logged if `log_failures` is set.
+async fn fetch_cluster(
     urls: &[String],
     peer_client: PeerHttpClient,
-    warns: bool,
+    log_failures: bool,
 ) -> Result<Cluster, &'static str> {
     let query = |url: String| {
         let peer_client = peer_client.clone();
         async move {
             let members = peer_client.members(&url).await;
-            if warns && let Err(error) = &members {
+            if log_failures && let Err(error) = &members {
                 log_failure(&url, error);
             }
             members
@@ -150,10 +152,10 @@ fn log_failure(url: &str, error: &PeerHttpError) {
 async fn is_compatible(
     config: &Config,
     cluster: &Cluster,
-    local: u64,
+    local_id: u64,
     peer_client: PeerHttpClient,
 ) -> bool {
-    let others: Vec<&Member> = cluster.members().filter(|member| member.id != local).collect();
+    let others: Vec<&Member> = cluster.members().filter(|member| member.id != local_id).collect();
     let (versions, is_downgrading) = tokio::join!(
         cluster_versions(&others, &peer_client),
         is_downgrading(&others, &peer_client)
@@ -161,13 +163,13 @@ async fn is_compatible(
     let range = versions_to_join(is_downgrading);
     for (id, version) in &versions {
         if !range.contains(version) {
-            let how = if version < range.start() { "low" } else { "high" };
+            let direction = if version < range.start() { "low" } else { "high" };
             warn!(
                 "remote-member-id" = format!("{id:x}"),
                 "remote-member-cluster-version" = version.to_string(),
                 "minimum-cluster-version-supported" = range.start().to_string(),
                 "maximum-cluster-version-supported" = range.end().to_string(),
-                "cluster version of remote member is not compatible; too {how}"
+                "cluster version of remote member is not compatible; too {direction}"
             );
             log_incompatible(config, is_downgrading);
             return false;
@@ -194,12 +196,12 @@ fn log_incompatible(config: &Config, is_downgrading: bool) {
 /// The cluster versions that this server may join. During a downgrade that is only the next minor
 /// version, which the cluster still has while it goes down to the version of this server.
 fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
-    let own = VERSION.cluster();
+    let local = VERSION.cluster();
     if is_downgrading {
-        let next = Version { minor: own.minor + 1, ..own };
+        let next = Version { minor: local.minor + 1, ..local };
         next..=next
     } else {
-        Version::CLUSTER_MIN..=own
+        Version::CLUSTER_MIN..=local
     }
 }
 
@@ -219,7 +221,7 @@ async fn is_downgrading(others: &[&Member], peer_client: &PeerHttpClient) -> boo
             })
         }
     };
-    hedged_request(&urls, query).await.is_ok_and(|answer| answer.is_downgrading)
+    hedged_request(&urls, query).await.is_ok_and(|response| response.is_downgrading)
 }
 
 /// The cluster version that each member reports. One is enough, so each further one has only
@@ -244,8 +246,8 @@ async fn cluster_versions(
         } else {
             timeout(TimeLimits::GRACE, in_flight.join_next()).await.ok().flatten()
         };
-        let Some(answer) = next else { return versions };
-        versions.extend(answer.ok().flatten());
+        let Some(response) = next else { return versions };
+        versions.extend(response.ok().flatten());
     }
 }
 

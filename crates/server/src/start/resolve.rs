@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use cluster::Names;
 use tracing::{info, warn};
 
-/// The timeout for all names together, and the pause before a name is tried again, as in etcd.
+/// The timeout for all names together, and the delay before a name is tried again, as in etcd.
 const TIMEOUT: Duration = Duration::from_secs(30);
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -26,8 +26,8 @@ fn look_up_one(host: &str, deadline: Instant) -> Result<SocketAddr, String> {
     loop {
         let time_left = deadline.saturating_duration_since(Instant::now());
         let error = match dial::wait(dial::resolve(host, time_left)) {
-            Ok(found) => {
-                let address = found[0];
+            Ok(addresses) => {
+                let address = addresses[0];
                 info!(host, "resolved-addr" = %address, "resolved URL Host");
                 return Ok(address);
             }

@@ -15,11 +15,11 @@ use transport::Tls;
 use super::announce;
 use crate::LaunchError;
 use crate::config::options;
-use crate::config::version_hold::VersionHold;
+use crate::config::version_pin::VersionPin;
 use crate::monitors::corruption;
 use crate::shared::Shared;
+use crate::storage::checksums::add_checksums;
 use crate::storage::progress_file::ProgressFile;
-use crate::storage::seal::seal;
 
 /// The parts of a member, ready to be given to their threads.
 pub(crate) struct Restored<D: Disk> {
@@ -53,18 +53,18 @@ pub(crate) fn restore<D: Disk>(
     settings: apply::Settings,
     start: &Start,
     check: DataCheck,
-    hold: VersionHold,
+    version_pin: VersionPin,
 ) -> Result<Restored<D>, LaunchError> {
     let Shared { config, extra, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
-    let Storage { mut backend, mut committer, log, snapshotter, wal_dir, db } = storage;
-    seal(&mut backend, &mut committer)?;
+    let Storage { mut backend, mut committer, log: wal, snapshotter, wal_dir, db } = storage;
+    add_checksums(&mut backend, &mut committer)?;
     if check == DataCheck::Pages {
         check_pages(start, &backend.reader()).map_err(LaunchError::Database)?;
     }
     // With several members, the version is raised once the versions of all of them are known.
-    let is_alone = peers.is_empty() && cluster.members().len() < 2;
-    let first_version = if is_alone { hold.highest() } else { Version::CLUSTER_MIN };
+    let is_single_member = peers.is_empty() && cluster.members().len() < 2;
+    let first_version = if is_single_member { version_pin.highest() } else { Version::CLUSTER_MIN };
     let (mut applier, hub) = Applier::restore(
         backend,
         options::apply(config, settings, resources, member_id, extra, first_version, clock),
@@ -75,7 +75,7 @@ pub(crate) fn restore<D: Disk>(
     )
     .map_err(|err| LaunchError::database(&db, &err))?;
     if applier.reader().has_quotas() {
-        ProgressFile::written(config)
+        ProgressFile::quota_usage(config)
             .load(|record| applier.resume_written(record, clock.monotonic(), clock.unix_time()));
     }
     let revision_ages = ProgressFile::revision_ages(config);
@@ -95,6 +95,6 @@ pub(crate) fn restore<D: Disk>(
         Ok(replica) => replica,
         Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),
     };
-    let writer = LogWriter { log, snapshotter };
+    let writer = LogWriter { log: wal, snapshotter };
     Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers })
 }

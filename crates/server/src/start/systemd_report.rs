@@ -28,7 +28,7 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const EXTENSION_MIN: Duration = Duration::from_secs(15);
 const EXTENSION_MAX: Duration = Duration::from_secs(90);
 /// Work counts as stuck after this time, unless a snapshot has grown since.
-const WORK_MAX: Duration = Duration::from_secs(3600);
+const STALL_TIMEOUT: Duration = Duration::from_secs(3600);
 
 /// What startup is doing.
 enum Stage {
@@ -53,7 +53,7 @@ struct ReporterHandle {
 impl StartReport {
     /// Starts reporting, if a service manager has started this process. `has_status` says that it
     /// may still show the status of an earlier startup.
-    pub(crate) fn begin(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
+    pub(crate) fn start(config: &Config, has_status: bool) -> Result<Self, LaunchError> {
         let Some(manager) = Manager::find() else { return Ok(Self::default()) };
         let (sender, stages) = mpsc::channel();
         let snap_dir = config.data_dir().join("member/snap");
@@ -103,19 +103,19 @@ impl Reporter {
     /// A send failure is not logged here, because the readiness notification will hit the same
     /// error.
     fn run(mut self, stages: &Receiver<Stage>) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut stage = Stage::Working("starting".to_owned());
-        let mut messages = Messages::default();
-        let mut due = INTERVAL;
+        let mut formatter = StatusFormatter::default();
+        let mut next_report = INTERVAL;
         loop {
-            match stages.recv_timeout(due.saturating_sub(begun.elapsed())) {
+            match stages.recv_timeout(next_report.saturating_sub(started_at.elapsed())) {
                 Ok(next) => stage = next,
                 Err(RecvTimeoutError::Timeout) => {
-                    let elapsed = begun.elapsed();
-                    let message = messages.next(&stage, received_bytes(&self.snap_dir), elapsed);
+                    let elapsed = started_at.elapsed();
+                    let message = formatter.next(&stage, received_bytes(&self.snap_dir), elapsed);
                     let _ = self.manager.send(&message, Delivery::Optional);
                     self.has_status = true;
-                    due = elapsed + INTERVAL;
+                    next_report = elapsed + INTERVAL;
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -135,23 +135,23 @@ fn received_bytes(snap_dir: &Path) -> u64 {
 
 /// Decides what is reported.
 #[derive(Default)]
-struct Messages {
+struct StatusFormatter {
     /// The largest size that a snapshot has reached, and when. Transfers that keep failing do not
     /// count as progress.
-    most_received: u64,
-    grown_at: Duration,
+    max_received_bytes: u64,
+    last_growth_at: Duration,
 }
 
-impl Messages {
+impl StatusFormatter {
     /// The message for a startup that has taken `elapsed`, and has `received` bytes of a snapshot.
     fn next(&mut self, stage: &Stage, received: u64, elapsed: Duration) -> String {
         let (status, is_working) = match stage {
             Stage::Working(status) => (status.clone(), true),
             Stage::Waiting(status) => (status.clone(), false),
             Stage::Running(_) if received > 0 => {
-                if received > self.most_received {
-                    self.most_received = received;
-                    self.grown_at = elapsed;
+                if received > self.max_received_bytes {
+                    self.max_received_bytes = received;
+                    self.last_growth_at = elapsed;
                 }
                 (format!("receiving a snapshot: {} MiB so far", received >> 20), true)
             }
@@ -166,7 +166,7 @@ impl Messages {
         };
         // A line break would begin another assignment.
         let status = status.replace('\n', " ");
-        if is_working && elapsed < self.grown_at + WORK_MAX {
+        if is_working && elapsed < self.last_growth_at + STALL_TIMEOUT {
             let extension = elapsed.clamp(EXTENSION_MIN, EXTENSION_MAX).as_micros();
             format!("STATUS={status}\nEXTEND_TIMEOUT_USEC={extension}")
         } else {
@@ -205,7 +205,7 @@ mod tests {
             (running(2, 9, 9), 0, "catching up with the leader", true),
             (running(0, 0, 0), 5 << 20, "receiving a snapshot: 5 MiB so far", true),
         ] {
-            let message = Messages::default().next(&stage, received, INTERVAL);
+            let message = StatusFormatter::default().next(&stage, received, INTERVAL);
             assert_eq!(message.lines().next(), Some(&*format!("STATUS={status}")));
             assert_eq!(extension(&message).is_some(), extends, "{status}");
         }
@@ -213,7 +213,7 @@ mod tests {
 
     #[test]
     fn only_a_growing_snapshot_is_extended_for_more_than_an_hour() {
-        let mut messages = Messages::default();
+        let mut messages = StatusFormatter::default();
         let stage = running(2, 0, 0);
         for (second, received, expected) in [
             (1, 0, Some(15)),

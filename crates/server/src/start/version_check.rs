@@ -10,8 +10,8 @@ use crate::{ETCD_VERSION, LaunchError, VERSION};
 
 /// Rejects a database whose format this release does not know, as etcd does.
 pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchError> {
-    let damaged = |err: cluster::RestoreError| LaunchError::database(db, &err);
-    if let Some(storage) = cluster::load_storage_version(reader).map_err(damaged)? {
+    let corrupted = |err: cluster::RestoreError| LaunchError::database(db, &err);
+    if let Some(storage) = cluster::load_storage_version(reader).map_err(corrupted)? {
         check_storage_version(storage.cluster()).inspect_err(|err| {
             error!(error = %err, path = %db.display(), "Failed to validate schema");
         })?;

@@ -22,15 +22,17 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct CommitTimes {
     last_end: Duration,
-    usual: Duration,
+    typical_latency: Duration,
 }
 
 impl CommitTimes {
     /// Updates the times after a commit. The latency estimate falls immediately and rises
     /// gradually.
-    pub(crate) fn after(before: Option<Self>, begin: Duration, end: Duration) -> Self {
-        let most = before.map_or(Duration::MAX, |before| before.usual + before.usual / 4);
-        Self { last_end: end, usual: most.min(end - begin) }
+    pub(crate) fn after(previous: Option<Self>, started_at: Duration, end: Duration) -> Self {
+        let max_latency = previous.map_or(Duration::MAX, |previous| {
+            previous.typical_latency + previous.typical_latency / 4
+        });
+        Self { last_end: end, typical_latency: max_latency.min(end - started_at) }
     }
 }
 
@@ -38,9 +40,9 @@ impl CommitTimes {
 /// wait behind anyway, and is followed by an equally long pause.
 #[derive(Debug)]
 pub(crate) struct Defragmentation {
-    pub(crate) begun: Duration,
+    pub(crate) started_at: Duration,
     /// When the next step is due.
-    pub(crate) step_at: Duration,
+    pub(crate) next_step_at: Duration,
     step_size: StepSize,
     progress_at: Duration,
     size_before: u64,
@@ -49,7 +51,7 @@ pub(crate) struct Defragmentation {
 
 impl Defragmentation {
     /// Logs etcd's message for the start of a defragmentation.
-    pub(crate) fn begin(before: &bolt::ReadTx, now: Duration) -> Self {
+    pub(crate) fn start(before: &bolt::ReadTx, now: Duration) -> Self {
         info!(
             path = %before.path().display(),
             "current-db-size-bytes" = before.size(),
@@ -59,8 +61,8 @@ impl Defragmentation {
             "defragmenting"
         );
         Self {
-            begun: now,
-            step_at: now,
+            started_at: now,
+            next_step_at: now,
             step_size: StepSize::new(STEP_BYTES),
             progress_at: now + PROGRESS_INTERVAL,
             size_before: before.size(),
@@ -78,19 +80,19 @@ impl Defragmentation {
         commits: Option<CommitTimes>,
         clock: &impl Clock,
     ) -> Result<Option<Committed>, backend::Error> {
-        let begin = clock.monotonic();
-        let commits = commits.filter(|commits| begin < commits.last_end + IDLE_TIME);
+        let started_at = clock.monotonic();
+        let commits = commits.filter(|commits| started_at < commits.last_end + IDLE_TIME);
         let bytes = if commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
         let progress = committer.defrag_step(bytes)?;
         let now = clock.monotonic();
         if let Some(commits) = commits {
-            self.step_size.adapt(now - begin, commits.usual);
-            self.step_at = now + commits.usual.min(now - begin);
+            self.step_size.adapt(now - started_at, commits.typical_latency);
+            self.next_step_at = now + commits.typical_latency.min(now - started_at);
         }
         match progress {
-            DefragProgress::Finished(done) => {
+            DefragProgress::Finished(committed) => {
                 self.log_end(&committer.view(), now);
-                return Ok(Some(done));
+                return Ok(Some(committed));
             }
             DefragProgress::Copied(bytes) if now >= self.progress_at => {
                 self.progress_at = now + PROGRESS_INTERVAL;
@@ -115,7 +117,7 @@ impl Defragmentation {
             "current-db-size-in-use-bytes-diff" = difference(after.live_size(), self.in_use_before),
             "current-db-size-in-use-bytes" = after.live_size(),
             "current-db-size-in-use" = human_size(after.live_size()),
-            took = std_duration(now - self.begun),
+            took = std_duration(now - self.started_at),
             "finished defragmenting directory"
         );
     }
@@ -133,17 +135,17 @@ pub(crate) fn at_start<D: Disk>(
     if threshold == 0 {
         return Ok(());
     }
-    let before = backend.size();
+    let size = backend.size();
     // The backend learns of free pages only with its first commit. Corruption is left to the checks
     // that follow.
     let file = committer.view();
     let free_pages = bolt::free_pages(&file).map_or(0, |pages| pages.len() as u64);
-    let in_use = before.saturating_sub(free_pages * u64::from(file.page_size()));
+    let in_use = size.saturating_sub(free_pages * u64::from(file.page_size()));
     drop(file);
-    if before.saturating_sub(in_use) < threshold {
+    if size.saturating_sub(in_use) < threshold {
         info!(
-            "current-db-size-bytes" = before,
-            "current-db-size" = human_size(before),
+            "current-db-size-bytes" = size,
+            "current-db-size" = human_size(size),
             "current-db-size-in-use-bytes" = in_use,
             "current-db-size-in-use" = human_size(in_use),
             "bootstrap-defrag-threshold-bytes" = threshold,
@@ -153,10 +155,10 @@ pub(crate) fn at_start<D: Disk>(
         return Ok(());
     }
     let clock = OsClock::new();
-    let mut defragmentation = Defragmentation::begin(&committer.view(), clock.monotonic());
+    let mut defragmentation = Defragmentation::start(&committer.view(), clock.monotonic());
     loop {
-        if let Some(done) = defragmentation.step(committer, None, &clock)? {
-            backend.handle_committed(done);
+        if let Some(committed) = defragmentation.step(committer, None, &clock)? {
+            backend.handle_committed(committed);
             return Ok(());
         }
     }
@@ -211,7 +213,7 @@ mod tests {
 
     fn commit(backend: &mut Backend, committer: &mut Committer<MemDisk>) {
         let batch = backend.freeze().expect("a batch");
-        let done = committer.commit(batch).expect("a commit");
-        backend.handle_committed(done);
+        let committed_state = committer.commit(batch).expect("a commit");
+        backend.handle_committed(committed_state);
     }
 }

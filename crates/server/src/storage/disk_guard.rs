@@ -20,7 +20,7 @@ use replica::{Recourse, Reserve};
 use tracing::warn;
 
 /// The retry interval of a write.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of failures after which a blocked write is logged.
 const LOGGED_FAILURES: u32 = 5;
 /// How long the disk counts as full after a write attempt.
@@ -37,9 +37,9 @@ struct Inner {
     reserve: Mutex<Reserve<OsDisk>>,
     full_until: Mutex<Duration>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
-    is_on: AtomicBool,
-    is_log_short: AtomicBool,
-    recorded: AtomicU64,
+    is_enabled: AtomicBool,
+    short_segments: AtomicBool,
+    snapshot_index: AtomicU64,
     /// Whether auto-free was on when the member last watched its disks.
     has_auto_free: AtomicBool,
 }
@@ -50,9 +50,9 @@ impl DiskGuard {
             clock,
             reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
             full_until: Mutex::default(),
-            is_on: AtomicBool::new(false),
-            is_log_short: AtomicBool::new(false),
-            recorded: AtomicU64::new(0),
+            is_enabled: AtomicBool::new(false),
+            short_segments: AtomicBool::new(false),
+            snapshot_index: AtomicU64::new(0),
             has_auto_free: AtomicBool::new(false),
         }))
     }
@@ -64,20 +64,20 @@ impl DiskGuard {
         if applier.watches_disks() {
             let has_auto_free = applier.settings().auto_free_retention.is_some();
             self.0.has_auto_free.store(has_auto_free, Ordering::Relaxed);
-            self.0.is_on.store(true, Ordering::Relaxed);
-        } else if self.is_on() {
-            self.0.is_log_short.store(false, Ordering::Relaxed);
+            self.0.is_enabled.store(true, Ordering::Relaxed);
+        } else if self.is_enabled() {
+            self.0.short_segments.store(false, Ordering::Relaxed);
             self.set_dispensable(true);
         }
     }
 
-    pub(crate) fn is_on(&self) -> bool {
-        self.0.is_on.load(Ordering::Relaxed)
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.0.is_enabled.load(Ordering::Relaxed)
     }
 
     /// Whether the last measurement calls for short segments.
-    pub(crate) fn is_log_short(&self) -> bool {
-        self.0.is_log_short.load(Ordering::Relaxed)
+    pub(crate) fn needs_short_segments(&self) -> bool {
+        self.0.short_segments.load(Ordering::Relaxed)
     }
 
     /// Whether a write waits for space.
@@ -86,8 +86,8 @@ impl DiskGuard {
     }
 
     /// Records [`wal::Wal::snapshot_index`].
-    pub(crate) fn set_recorded(&self, index: u64) {
-        self.0.recorded.store(index, Ordering::Relaxed);
+    pub(crate) fn set_snapshot_index(&self, index: u64) {
+        self.0.snapshot_index.store(index, Ordering::Relaxed);
     }
 
     /// See [`Reserve::set_dispensable`].
@@ -96,10 +96,11 @@ impl DiskGuard {
     }
 
     /// See [`Reserve::measure`].
-    pub(crate) fn measure(&self, wanted: u64) -> DiskSpace {
-        let recorded = self.0.recorded.load(Ordering::Relaxed);
-        let space = self.0.reserve.lock().measure(self.0.clock.monotonic(), wanted, recorded);
-        self.0.is_log_short.store(space.is_log_short(), Ordering::Relaxed);
+    pub(crate) fn measure(&self, needed_bytes: u64) -> DiskSpace {
+        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
+        let space =
+            self.0.reserve.lock().measure(self.0.clock.monotonic(), needed_bytes, snapshot_index);
+        self.0.short_segments.store(space.is_log_short(), Ordering::Relaxed);
         space
     }
 
@@ -111,26 +112,26 @@ impl DiskGuard {
 
 impl Layer for DiskGuard {
     fn repeats(&self, path: &Path, call: Call<'_>, error: &io::Error, failures: u32) -> bool {
-        if !self.is_on() || !platform::is_disk_full(error) {
+        if !self.is_enabled() || !platform::is_disk_full(error) {
             return false;
         }
         let now = self.0.clock.monotonic();
-        let recorded = self.0.recorded.load(Ordering::Relaxed);
-        let waited = PAUSE * failures;
-        let recourse = self.0.reserve.lock().handle_full(now, path, call, waited, recorded);
-        let folder = path.parent().unwrap_or(path).display();
+        let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
+        let waited = RETRY_INTERVAL * failures;
+        let action = self.0.reserve.lock().handle_full(now, path, call, waited, snapshot_index);
+        let dir = path.parent().unwrap_or(path).display();
         let prefix = if self.0.has_auto_free.load(Ordering::Relaxed) { "auto-free: " } else { "" };
-        match recourse {
+        match action {
             Recourse::Fail => return false,
             Recourse::Repeat => warn!(
-                %folder,
+                folder = %dir,
                 %error,
                 "{prefix}a write has found the disk full, so this member has given up its reserve and the old files of its log"
             ),
             Recourse::Wait => {
                 if failures == LOGGED_FAILURES {
                     warn!(
-                        %folder,
+                        folder = %dir,
                         %error,
                         "{prefix}the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
                     );
@@ -138,7 +139,7 @@ impl Layer for DiskGuard {
                 if failures >= LOGGED_FAILURES {
                     *self.0.full_until.lock() = now + FULL_AFTER_WRITE;
                 }
-                sleep(PAUSE);
+                sleep(RETRY_INTERVAL);
             }
         }
         true

@@ -21,21 +21,21 @@ pub(crate) struct Failpoints {
 
 /// The purpose of a file, which determines its failpoints.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
+enum FileKind {
     /// A segment of the WAL, or the file that becomes the next one.
-    Log,
+    Wal,
     /// The copy that a defragmentation writes.
     Defragmented,
     Other,
 }
 
-impl Purpose {
+impl FileKind {
     fn of(path: &Path) -> Self {
         let name = |path: &Path| path.file_name().map(|name| name.to_string_lossy().into_owned());
         let file = name(path).unwrap_or_default();
         let dir = path.parent().and_then(name).unwrap_or_default();
         if file.ends_with(".wal") || dir == "wal" || dir == "wal.tmp" {
-            Self::Log
+            Self::Wal
         } else if file.starts_with("db.tmp.") {
             Self::Defragmented
         } else {
@@ -49,18 +49,18 @@ impl Layer for Failpoints {
         &self,
         path: &Path,
         call: Call<'_>,
-        go: impl FnOnce() -> io::Result<T>,
+        operation: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
         match call {
-            Call::Open(_) if Purpose::of(path) == Purpose::Defragmented => {
+            Call::Open(_) if FileKind::of(path) == FileKind::Defragmented => {
                 points::defragOpenFileError.error()?;
             }
-            Call::WriteAllAt { .. } if Purpose::of(path) == Purpose::Defragmented => {
+            Call::WriteAllAt { .. } if FileKind::of(path) == FileKind::Defragmented => {
                 points::defragdbFail.error()?;
             }
-            Call::SyncData | Call::SyncAll if Purpose::of(path) == Purpose::Log => {
+            Call::SyncData | Call::SyncAll if FileKind::of(path) == FileKind::Wal => {
                 points::walBeforeSync.reach();
-                let synced = go()?;
+                let synced = operation()?;
                 points::walAfterSync.reach();
                 return Ok(synced);
             }
@@ -68,10 +68,10 @@ impl Layer for Failpoints {
                 points::snapDBDirSyncError.error()?;
             }
             Call::Rename(to) => {
-                if Purpose::of(path) == Purpose::Defragmented {
+                if FileKind::of(path) == FileKind::Defragmented {
                     points::defragBeforeRename.reach();
                 }
-                let renamed = go()?;
+                let renamed = operation()?;
                 if to.to_string_lossy().ends_with(".snap.db") {
                     self.renamed_snapshot_db.store(true, Ordering::Relaxed);
                     points::snapDBRenameBeforeDirSync.reach();
@@ -80,6 +80,6 @@ impl Layer for Failpoints {
             }
             _ => {}
         }
-        go()
+        operation()
     }
 }

@@ -17,9 +17,14 @@ const HINT: &str = "--memory-mlock needs a limit for locked memory above the siz
 #[derive(Debug)]
 pub(crate) struct MemoryLock {
     path: PathBuf,
-    /// The map, and how many of its bytes are locked.
-    locked: Option<(OsMap, u64)>,
+    locked: Option<LockedMap>,
     has_failed: bool,
+}
+
+#[derive(Debug)]
+struct LockedMap {
+    map: OsMap,
+    locked_bytes: u64,
 }
 
 impl MemoryLock {
@@ -47,19 +52,19 @@ impl MemoryLock {
     }
 
     fn extend(&mut self, size: u64) -> io::Result<()> {
-        let (map, locked) = match &mut self.locked {
-            Some(current) if current.0.len() >= size => current,
-            outgrown => {
+        let LockedMap { map, locked_bytes } = match &mut self.locked {
+            Some(current) if current.map.len() >= size => current,
+            slot => {
                 let map = OsDisk.open(&self.path, Open::Read)?.map(size.next_power_of_two())?;
                 // The old mapping is dropped first, because the mlock limit counts a page once per
                 // mapping.
-                let locked = outgrown.take().map_or(0, |(_, locked)| locked);
-                map.lock(0..locked)?;
-                outgrown.insert((map, locked))
+                let locked_bytes = slot.take().map_or(0, |old| old.locked_bytes);
+                map.lock(0..locked_bytes)?;
+                slot.insert(LockedMap { map, locked_bytes })
             }
         };
-        map.lock(*locked..size)?;
-        *locked = size.max(*locked);
+        map.lock(*locked_bytes..size)?;
+        *locked_bytes = size.max(*locked_bytes);
         Ok(())
     }
 }

@@ -16,12 +16,12 @@ pub(crate) type MeteredDisk<D, C> = Layered<D, Metered<C>>;
 #[derive(Clone, Debug)]
 pub(crate) struct Metered<C> {
     clock: C,
-    sums: Arc<Sums>,
+    totals: Arc<Totals>,
 }
 
 /// The nanoseconds that were spent since the disk was created.
 #[derive(Debug, Default)]
-struct Sums {
+struct Totals {
     writes: AtomicU64,
     syncs: AtomicU64,
 }
@@ -30,25 +30,25 @@ struct Sums {
 /// own.
 #[derive(Debug)]
 pub(crate) struct Meter {
-    sums: Arc<Sums>,
-    last: Spent,
+    totals: Arc<Totals>,
+    last: IoTime,
 }
 
 /// Time spent in system calls.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Spent {
+pub(crate) struct IoTime {
     pub(crate) writes: Duration,
     pub(crate) syncs: Duration,
 }
 
 impl<C: Clock> Metered<C> {
     pub(crate) fn new(clock: C) -> Self {
-        Self { clock, sums: Arc::default() }
+        Self { clock, totals: Arc::default() }
     }
 
     /// Creates a meter that counts from now on.
     pub(crate) fn meter(&self) -> Meter {
-        let mut meter = Meter { sums: Arc::clone(&self.sums), last: Spent::default() };
+        let mut meter = Meter { totals: Arc::clone(&self.totals), last: IoTime::default() };
         meter.take();
         meter
     }
@@ -56,11 +56,11 @@ impl<C: Clock> Metered<C> {
 
 impl Meter {
     /// The time that was spent since the last call.
-    pub(crate) fn take(&mut self) -> Spent {
+    pub(crate) fn take(&mut self) -> IoTime {
         let load = |sum: &AtomicU64| Duration::from_nanos(sum.load(Ordering::Relaxed));
-        let now = Spent { writes: load(&self.sums.writes), syncs: load(&self.sums.syncs) };
+        let now = IoTime { writes: load(&self.totals.writes), syncs: load(&self.totals.syncs) };
         let last = std::mem::replace(&mut self.last, now);
-        Spent { writes: now.writes - last.writes, syncs: now.syncs - last.syncs }
+        IoTime { writes: now.writes - last.writes, syncs: now.syncs - last.syncs }
     }
 }
 
@@ -69,16 +69,16 @@ impl<C: Clock> Layer for Metered<C> {
         &self,
         _: &Path,
         call: Call<'_>,
-        go: impl FnOnce() -> io::Result<T>,
+        operation: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
         let sum = match call {
-            Call::WriteAllAt { .. } => &self.sums.writes,
-            Call::SyncData | Call::SyncAll | Call::SyncDir => &self.sums.syncs,
-            _ => return go(),
+            Call::WriteAllAt { .. } => &self.totals.writes,
+            Call::SyncData | Call::SyncAll | Call::SyncDir => &self.totals.syncs,
+            _ => return operation(),
         };
-        let begin = self.clock.monotonic();
-        let result = go();
-        let took = self.clock.monotonic().saturating_sub(begin);
+        let started_at = self.clock.monotonic();
+        let result = operation();
+        let took = self.clock.monotonic().saturating_sub(started_at);
         sum.fetch_add(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX), Ordering::Relaxed);
         result
     }

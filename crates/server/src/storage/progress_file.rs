@@ -27,7 +27,7 @@ pub(crate) struct ProgressFile {
 
 impl ProgressFile {
     /// The bytes that count against `written=`. Only members with such a quota have this file.
-    pub(crate) fn written(config: &Config) -> Self {
+    pub(crate) fn quota_usage(config: &Config) -> Self {
         Self {
             path: config.data_dir().join("member/prefix-quotas"),
             content: "the written bytes of the quotas by prefix",

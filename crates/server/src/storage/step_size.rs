@@ -21,8 +21,8 @@ impl StepSize {
     }
 
     /// Adapts the size to the time that the last step took. It shrinks at once and grows slowly.
-    pub(crate) fn adapt(&mut self, took: Duration, wanted: Duration) {
-        let bytes = self.bytes as f64 * wanted.div_duration_f64(took).min(1.25);
+    pub(crate) fn adapt(&mut self, took: Duration, target: Duration) {
+        let bytes = self.bytes as f64 * target.div_duration_f64(took).min(1.25);
         self.bytes = (bytes as usize).clamp(*self.limits.start(), *self.limits.end());
     }
 }
@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_size_settles_where_a_step_takes_the_wanted_time() {
+    fn the_size_settles_where_a_step_takes_the_target_time() {
         let mut size = StepSize::new(100..=100_000);
         for (micros_per_byte, expected) in [(1, 8000), (8, 1000), (0, 100_000), (1000, 100)] {
             for _ in 0..50 {

@@ -21,7 +21,7 @@ const WRITE_INTERVAL: Duration = Duration::from_millis(100);
 /// About this much is written at once, so that a file is rotated close to its limit.
 const WRITE_BYTES: usize = 64 << 10;
 /// The capacity that a buffer keeps after a burst.
-const BUFFER_BYTES_KEPT: usize = 8 << 20;
+const RETAINED_BUFFER_BYTES: usize = 8 << 20;
 /// How often the warning about lost lines is repeated.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 /// How often a shutdown checks whether the disk has stalled.
@@ -48,12 +48,12 @@ impl AccessLogWriter {
             let _running = running;
             let mut output = Output::new(file);
             let mut lines = Lines::default();
-            let write = |file: &mut RotatedFile, part: &[u8]| {
-                file.write(part).inspect(|()| source.note_progress())
+            let write = |file: &mut RotatedFile, chunk: &[u8]| {
+                file.write(chunk).inspect(|()| source.note_progress())
             };
             loop {
-                let waited = stopped.recv_timeout(WRITE_INTERVAL);
-                let is_last = waited != Err(RecvTimeoutError::Timeout);
+                let result = stopped.recv_timeout(WRITE_INTERVAL);
+                let is_last = result != Err(RecvTimeoutError::Timeout);
                 if is_last {
                     source.take_last(&mut lines)
                 } else {
@@ -62,7 +62,7 @@ impl AccessLogWriter {
                 dropped_lines.inc_by(output.write(&lines, write));
                 lines.dropped = 0;
                 lines.text.clear();
-                lines.text.shrink_to(BUFFER_BYTES_KEPT);
+                lines.text.shrink_to(RETAINED_BUFFER_BYTES);
                 if is_last {
                     // This logs a gap after the last lines.
                     output.write(&lines, write);
@@ -111,10 +111,10 @@ impl<F> Output<F> {
             }
             while !rest.is_empty() {
                 let line_end = rest.iter().skip(WRITE_BYTES).position(|byte| *byte == b'\n');
-                let (part, later) =
+                let (chunk, tail) =
                     rest.split_at(line_end.map_or(rest.len(), |at| WRITE_BYTES + at + 1));
-                write(&mut self.file, part)?;
-                rest = later;
+                write(&mut self.file, chunk)?;
+                rest = tail;
             }
             Ok::<_, io::Error>(())
         };
@@ -141,12 +141,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_lines_are_counted_in_the_file_when_there_is_room_again() {
+    fn lost_lines_are_counted_in_the_file_when_there_is_space_again() {
         let mut output = Output::new(Vec::new());
-        let mut write = |text: &str, dropped, room: usize| {
-            output.write(&Lines { text: text.to_owned(), dropped }, |file, part| {
-                let fits = file.len() + part.len() <= room;
-                fits.then(|| file.extend(part)).ok_or(io::ErrorKind::StorageFull.into())
+        let mut write = |text: &str, dropped, capacity: usize| {
+            output.write(&Lines { text: text.to_owned(), dropped }, |file, chunk| {
+                let fits = file.len() + chunk.len() <= capacity;
+                fits.then(|| file.extend(chunk)).ok_or(io::ErrorKind::StorageFull.into())
             })
         };
         let long = "x".repeat(WRITE_BYTES) + "\n";

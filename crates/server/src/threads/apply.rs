@@ -28,11 +28,11 @@ use crate::heal::monitor::MonitorInput;
 use crate::peers::{Peers, members, snapshot};
 use crate::shared::Shared;
 use crate::shared::applied_index::AppliedIndex;
-use crate::shared::failpoint::reach;
+use crate::shared::failpoint::failpoint;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
+use crate::shared::internal_request_durations::InternalRequestDurations;
 use crate::shared::notices::Notices;
-use crate::shared::own_request_durations::OwnRequestDurations;
 use crate::shared::queues::APPLY_BATCH_MAX;
 use crate::shared::spawn::start_thread;
 use crate::storage::disk_guard::DiskGuard;
@@ -43,7 +43,7 @@ use crate::storage::progress_file::SAVE_INTERVAL;
 const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 
 /// How soon the thread retries a send to a full queue.
-const RETRY: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How often the gauge of open read transactions is set while another thread has one.
 const READERS_INTERVAL: Duration = Duration::from_secs(1);
@@ -54,7 +54,7 @@ const SAVES_PER_RETENTION: u32 = 64;
 
 /// With up to this many replies and watch responses, apply runs a reactor inline. With more it only
 /// wakes the reactors.
-const VISIT_MESSAGES_MAX: usize = 4;
+const INLINE_MESSAGES_MAX: usize = 4;
 
 /// Where the thread sends its results, besides consensus and the RPC layer.
 pub(crate) struct Outputs {
@@ -87,16 +87,19 @@ pub(crate) fn start(
         consensus_task: shared.consensus_task.clone(),
         applied: Arc::clone(&shared.applied),
         // Only the reactor in the ID matters.
-        untold: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
+        consensus_outbox: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
         outputs,
         watchers,
         inboxes: Arc::clone(&shared.inboxes),
         notices: shared.notices.clone(),
         publisher,
-        save_written_at: Duration::ZERO,
+        save_quota_usage_at: Duration::ZERO,
         ages_saved_at: Duration::ZERO,
         self_heal: shared.self_heal.clone(),
-        own_requests: OwnRequestDurations::new(&shared.metrics, shared.config.request_timeout()),
+        internal_requests: InternalRequestDurations::new(
+            &shared.metrics,
+            shared.config.request_timeout(),
+        ),
     };
     start_thread("apply", move || stage.run(&inputs))
 }
@@ -111,17 +114,17 @@ struct ApplyStage {
     consensus: mpsc::Sender<Event>,
     consensus_task: SharedTask,
     applied: Arc<AppliedIndex>,
-    untold: Untold,
+    consensus_outbox: Untold,
     outputs: Outputs,
     watchers: Watchers,
     inboxes: Arc<[Arc<Inbox>]>,
     notices: Notices,
     publisher: Publisher,
     /// The time after which a tick saves the bytes that count against `written=`.
-    save_written_at: Duration,
+    save_quota_usage_at: Duration,
     ages_saved_at: Duration,
     self_heal: Option<Arc<HealRecord>>,
-    own_requests: OwnRequestDurations,
+    internal_requests: InternalRequestDurations,
 }
 
 impl ApplyStage {
@@ -129,16 +132,16 @@ impl ApplyStage {
         let mut out = Output::default();
         let mut first = None;
         loop {
-            let waiting = std::iter::from_fn(|| inputs.try_recv().ok());
-            let batch = first.into_iter().chain(waiting).take(APPLY_BATCH_MAX);
-            let Some(idle_time) = self.run_turn(batch, &mut out) else { break };
+            let queued = std::iter::from_fn(|| inputs.try_recv().ok());
+            let batch = first.into_iter().chain(queued).take(APPLY_BATCH_MAX);
+            let Some(idle_time) = self.run_iteration(batch, &mut out) else { break };
             first = match inputs.recv_timeout(idle_time) {
                 Ok(input) => Some(input),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => break,
             };
         }
-        self.save_written(self.clock.monotonic());
+        self.save_quota_usage(self.clock.monotonic());
         self.save_revision_ages(self.clock.monotonic());
         close(&mut self.applier, inputs, &self.outputs.commit, &self.clock, &mut out);
         info!("applied-index" = self.applier.applied_index(), "stopped applying");
@@ -146,7 +149,7 @@ impl ApplyStage {
 
     /// Handles inputs and expired timers. Returns how long the thread may wait for the next input,
     /// or `None` after the last one.
-    fn run_turn(
+    fn run_iteration(
         &mut self,
         inputs: impl Iterator<Item = Input>,
         out: &mut Output,
@@ -167,7 +170,7 @@ impl ApplyStage {
         // Replies don't wait for the work of a tick.
         self.dispatch(out);
         let mut now = self.clock.monotonic();
-        let mut wakes_at = self.next_turn(now);
+        let mut wakes_at = self.next_wakeup(now);
         if wakes_at <= now {
             let checks_space = self.applier.is_space_check_due(now);
             if checks_space {
@@ -191,17 +194,17 @@ impl ApplyStage {
             self.apply_admitted(out);
             self.dispatch(out);
             now = self.clock.monotonic();
-            wakes_at = self.next_turn(now);
+            wakes_at = self.next_wakeup(now);
         }
-        (!is_stopping).then(|| wakes_at.saturating_sub(now))
+        if is_stopping { None } else { Some(wakes_at.saturating_sub(now)) }
     }
 
     /// Saves the records that are due. They must not pile up behind a stalled disk, so this is
     /// called only while no commit is in progress, or when one ends. Under load, the next one
     /// begins at once.
     fn save_progress(&mut self, now: Duration) {
-        if now >= self.save_written_at {
-            self.save_written(now);
+        if now >= self.save_quota_usage_at {
+            self.save_quota_usage(now);
         }
         if let Some(retention) = self.applier.settings().auto_free_retention
             && now >= self.ages_saved_at + SAVE_INTERVAL.max(retention / SAVES_PER_RETENTION)
@@ -217,21 +220,21 @@ impl ApplyStage {
         }
     }
 
-    fn save_written(&mut self, now: Duration) {
+    fn save_quota_usage(&mut self, now: Duration) {
         if let Some(record) = self.applier.save_written(now, self.clock.unix_time()) {
-            self.save_written_at = now + SAVE_INTERVAL;
-            let _ = self.outputs.commit.send(CommitInput::Written(record));
+            self.save_quota_usage_at = now + SAVE_INTERVAL;
+            let _ = self.outputs.commit.send(CommitInput::QuotaUsage(record));
         }
     }
 
     /// When the thread must wake up even without an input.
-    fn next_turn(&self, now: Duration) -> Duration {
-        let has_unsent = !self.untold.is_empty() || self.watchers.has_unsent();
+    fn next_wakeup(&self, now: Duration) -> Duration {
+        let has_unsent = !self.consensus_outbox.is_empty() || self.watchers.has_unsent();
         let has_readers = self.publisher.metrics.mvcc_db_open_read_transactions.get() > 1;
         let times = [
             self.applier.next_tick(),
             self.publisher.next_warning(&self.applier),
-            has_unsent.then(|| now + RETRY),
+            has_unsent.then(|| now + RETRY_INTERVAL),
             has_readers.then(|| now + READERS_INTERVAL),
         ];
         times.into_iter().flatten().min().unwrap_or(Duration::MAX)
@@ -242,9 +245,9 @@ impl ApplyStage {
         while !self.intake.is_empty() {
             let now = self.clock.monotonic();
             let Some(input) = self.intake.pop(&mut self.applier, now) else { return };
-            let was_making_room = self.applier.is_making_room();
+            let was_freeing_space = self.applier.is_making_room();
             self.handle(input, now, out);
-            if !was_making_room && self.applier.is_making_room() {
+            if !was_freeing_space && self.applier.is_making_room() {
                 warn!(
                     "the database has reached its quota while catching up; if that can help, it is defragmented before clients are served"
                 );
@@ -252,7 +255,7 @@ impl ApplyStage {
         }
     }
 
-    fn handle(&mut self, input: Input, begin: Duration, out: &mut Output) {
+    fn handle(&mut self, input: Input, started_at: Duration, out: &mut Output) {
         match &input {
             Input::Reconfigure(settings) => self.warning_duration = settings.warning_duration,
             Input::Committed(_) => self.save_progress(self.clock.monotonic()),
@@ -263,23 +266,23 @@ impl ApplyStage {
             record.history.lock().follow(&input);
         }
         #[cfg(feature = "failpoints")]
-        reach_input(&input);
+        input_failpoints(&input);
         let mut stopwatch = Stopwatch {
             clock: &self.clock,
             state: &self.publisher.state,
             metrics: &self.publisher.metrics,
             expected: self.warning_duration,
-            since: begin,
-            costly: Vec::new(),
+            since: started_at,
+            expensive: Vec::new(),
         };
         let earlier_replies = out.replies.len();
-        self.applier.handle_observed(input, begin, out, &mut |entry, result| {
+        self.applier.handle_observed(input, started_at, out, &mut |entry, result| {
             stopwatch.on_applied(entry, result);
         });
-        stopwatch.charge(&mut out.replies[earlier_replies..]);
+        stopwatch.attribute_times(&mut out.replies[earlier_replies..]);
         if entries > 0 {
-            reach!(afterWritebackBuf);
-            let took = self.clock.monotonic() - begin;
+            failpoint!(afterWritebackBuf);
+            let took = self.clock.monotonic() - started_at;
             self.publisher.on_applied(&self.applier, entries, took);
         }
         // The applier freezes a batch only after the previous one was committed, so there is at
@@ -324,7 +327,7 @@ impl ApplyStage {
         }
         let now = self.clock.monotonic();
         self.publisher.publish(&self.applier, now);
-        self.publish_unwritten();
+        self.publish_commit_lag();
         let have_users_changed = out.auth.is_some();
         self.publisher.publish_output(&self.applier, out, now, self.clock.unix_time());
         if have_users_changed {
@@ -339,7 +342,7 @@ impl ApplyStage {
             requests.revocations.iter().map(|(_, request)| request).chain(&requests.checkpoints)
         });
         for request in out.proposals.iter().chain(leader_proposals).chain(lease_requests) {
-            self.own_requests.on_proposed(request);
+            self.internal_requests.on_proposed(request);
         }
         if !out.conf_changes.is_empty() {
             // Sent before the replies: a client that gets the reply to a membership change may
@@ -351,7 +354,8 @@ impl ApplyStage {
         // a watch must not see that write again.
         let notified = self.watchers.notify(&mut out.events);
         let responses = notified.as_ref().map_or(&[][..], Notified::responses);
-        let _visit = reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::visit);
+        let _inline_run =
+            reactor_to_run_inline(&self.inboxes, out, responses).and_then(Inbox::visit);
         drop(notified);
         self.submit_scans(out);
         self.deliver_replies(out);
@@ -360,23 +364,23 @@ impl ApplyStage {
     }
 
     fn notify_consensus(&mut self, out: &mut Output) {
-        self.untold.add(out, self.applier.applied_index());
+        self.consensus_outbox.add(out, self.applier.applied_index());
         let send = |event| {
-            let _visit = self.consensus_task.visit();
+            let _inline_run = self.consensus_task.visit();
             match self.consensus.try_send(event) {
                 Err(mpsc::error::TrySendError::Full(event)) => Some(event),
                 _ => None,
             }
         };
-        self.untold.tell(|index| self.applied.publish(index), send);
+        self.consensus_outbox.tell(|index| self.applied.publish(index), send);
     }
 
     /// Publishes how far the backend commit lags. The reactors throttle writes while the lag is
     /// large, so they are woken when it has caught up.
-    fn publish_unwritten(&self) {
+    fn publish_commit_lag(&self) {
         let bytes = self.applier.backend().unwritten_bytes();
-        let before = self.publisher.state.set_unwritten_bytes(bytes);
-        if bytes < before && before > backend::BATCH_BYTES_MAX {
+        let previous = self.publisher.state.set_unwritten_bytes(bytes);
+        if bytes < previous && previous > backend::BATCH_BYTES_MAX {
             self.inboxes.iter().for_each(|inbox| inbox.wake());
         }
     }
@@ -432,7 +436,7 @@ impl ApplyStage {
         }
         let replies = out.replies.drain(..).filter_map(|reply| {
             match rpc::reactor_of(reply.id) {
-                SERVER_REACTOR => self.own_requests.on_applied(reply.id),
+                SERVER_REACTOR => self.internal_requests.on_applied(reply.id),
                 PEER_REACTOR => {
                     self.outputs.peers.requests.on_reply(reply.id, reply.result.map(drop));
                 }
@@ -445,17 +449,19 @@ impl ApplyStage {
 
     /// Delivers the responses to commands, which do not go through the Raft log.
     fn deliver_command_responses(&self, out: &mut Output) {
-        for (token, answer) in out.answers.drain(..) {
-            if matches!(answer, apply::Answer::Defragmented(_)) {
+        for (token, response) in out.answers.drain(..) {
+            if matches!(response, apply::Answer::Defragmented(_)) {
                 // The next defragmentation may have begun already.
                 let is_active = self.applier.is_defragmenting();
                 self.publisher.state.defragmenting.store(is_active, Ordering::Relaxed);
             }
             match Token(token).reactor() {
-                PEER_REACTOR => self.outputs.peers.requests.on_answer(token, answer),
-                reactor => {
-                    deliver(&self.inboxes, reactor, ReactorMessage::Answer { token, answer })
-                }
+                PEER_REACTOR => self.outputs.peers.requests.on_command_response(token, response),
+                reactor => deliver(
+                    &self.inboxes,
+                    reactor,
+                    ReactorMessage::Answer { token, answer: response },
+                ),
             }
         }
     }
@@ -469,11 +475,12 @@ fn reactor_to_run_inline<'a>(
 ) -> Option<&'a Inbox> {
     // Apply may have to read the ranges of unfinished replies, and the reactor must not wait for
     // that.
-    if out.replies.len() + responses.len() > VISIT_MESSAGES_MAX || !out.unfinished.is_empty() {
+    if out.replies.len() + responses.len() > INLINE_MESSAGES_MAX || !out.unfinished.is_empty() {
         return None;
     }
-    let watching = responses.iter().map(|response| Token(response.stream).reactor());
-    let mut reactors = out.replies.iter().map(|reply| rpc::reactor_of(reply.id)).chain(watching);
+    let watch_reactors = responses.iter().map(|response| Token(response.stream).reactor());
+    let mut reactors =
+        out.replies.iter().map(|reply| rpc::reactor_of(reply.id)).chain(watch_reactors);
     reactors.find_map(|reactor| inboxes.get(usize::from(reactor))).map(Arc::as_ref)
 }
 
@@ -481,7 +488,7 @@ fn reactor_to_run_inline<'a>(
 fn commit(commit: &Sender<CommitInput>, out: &mut Output) {
     if let Some(batch) = out.commit.take() {
         // etcd adds the applied index here. Our batch has contained it since it was frozen.
-        reach!(commitBeforePreCommitHook, commitAfterPreCommitHook);
+        failpoint!(commitBeforePreCommitHook, commitAfterPreCommitHook);
         let _ = commit.send(CommitInput::Commit(batch));
     }
 }
@@ -491,7 +498,7 @@ fn commit(commit: &Sender<CommitInput>, out: &mut Output) {
 fn close(
     applier: &mut Applier,
     inputs: &Receiver<Input>,
-    to_file: &Sender<CommitInput>,
+    commit_queue: &Sender<CommitInput>,
     clock: &impl Clock,
     out: &mut Output,
 ) {
@@ -502,28 +509,28 @@ fn close(
         if out.commit.is_none() && !applier.is_committing() {
             return;
         }
-        commit(to_file, out);
-        let done = inputs.iter().find(|input| matches!(input, Input::Committed(_)));
-        let Some(done) = done else { return };
-        applier.handle(done, clock.monotonic(), out);
+        commit(commit_queue, out);
+        let committed = inputs.iter().find(|input| matches!(input, Input::Committed(_)));
+        let Some(committed) = committed else { return };
+        applier.handle(committed, clock.monotonic(), out);
     }
 }
 
 /// Evaluates the failpoints before an input is applied.
 #[cfg(feature = "failpoints")]
-fn reach_input(input: &Input) {
+fn input_failpoints(input: &Input) {
     let Input::Entries(entries) = input else { return };
     for entry in entries {
         match entry.entry_type {
             raft::EntryType::Normal => {
-                reach!(beforeApplyOneEntryNormal);
+                failpoint!(beforeApplyOneEntryNormal);
             }
             _ => {
-                reach!(beforeApplyOneConfChange);
+                failpoint!(beforeApplyOneConfChange);
             }
         }
     }
-    reach!(beforeWritebackBuf);
+    failpoint!(beforeWritebackBuf);
 }
 
 #[cfg(test)]

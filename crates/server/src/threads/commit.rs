@@ -15,14 +15,14 @@ use super::reclaim::{OldFile, Reclaimer};
 use crate::LaunchError;
 use crate::heal::CorruptionExit;
 use crate::shared::Shared;
-use crate::shared::failpoint::reach;
+use crate::shared::failpoint::failpoint;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
+use crate::storage::checksums::add_checksums;
 use crate::storage::defrag::{CommitTimes, Defragmentation};
 use crate::storage::memory_lock::MemoryLock;
 use crate::storage::metered_disk::{Meter, MeteredDisk};
 use crate::storage::progress_file::ProgressFile;
-use crate::storage::seal::seal;
 
 /// The thread's inputs, which it handles in order. There is at most one batch at a time, because
 /// the backend freezes the next one only after the previous one was committed.
@@ -35,7 +35,7 @@ pub(crate) enum CommitInput {
     /// Replace the file by the database that came with a snapshot.
     Install(raft::Snapshot),
     /// Save the record of the bytes that count against `written=`.
-    Written(Vec<u8>),
+    QuotaUsage(Vec<u8>),
     /// Save the record of the ages of revisions.
     RevisionAges(Vec<u8>),
 }
@@ -57,8 +57,8 @@ pub(crate) fn start<D: Disk>(
         options,
         snapshotter,
         memory_lock,
-        on_damage: CorruptionExit::new(shared.config),
-        written: ProgressFile::written(shared.config),
+        on_corruption: CorruptionExit::new(shared.config),
+        quota_usage: ProgressFile::quota_usage(shared.config),
         revision_ages: ProgressFile::revision_ages(shared.config),
         defragmentation: None,
         commit_times: None,
@@ -78,8 +78,8 @@ struct CommitThread<D: Disk, C> {
     options: backend::Options,
     snapshotter: Snapshotter<D>,
     memory_lock: Option<MemoryLock>,
-    on_damage: CorruptionExit,
-    written: ProgressFile,
+    on_corruption: CorruptionExit,
+    quota_usage: ProgressFile,
     revision_ages: ProgressFile,
     /// The defragmentation in progress, and the file that it replaces.
     defragmentation: Option<(Defragmentation, Option<OldFile>)>,
@@ -97,7 +97,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         loop {
             let wait =
                 self.defragmentation.as_ref().map_or(Duration::MAX, |(defragmentation, _)| {
-                    defragmentation.step_at.saturating_sub(self.clock.monotonic())
+                    defragmentation.next_step_at.saturating_sub(self.clock.monotonic())
                 });
             match self.inputs.recv_timeout(wait) {
                 Ok(input) => self.handle(input),
@@ -109,11 +109,11 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
     }
 
     fn handle(&mut self, input: CommitInput) {
-        let begin = self.clock.monotonic();
+        let started_at = self.clock.monotonic();
         match input {
             CommitInput::Commit(batch) => {
-                let done = self.commit(batch, begin);
-                self.report(apply::Input::Committed(done));
+                let committed = self.commit(batch, started_at);
+                self.report(apply::Input::Committed(committed));
             }
             CommitInput::Install(snapshot) => {
                 let backend = self.install(&snapshot.metadata);
@@ -122,92 +122,94 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                 }
                 self.report(apply::Input::Installed(backend));
             }
-            CommitInput::Written(record) => self.written.replace(&record),
+            CommitInput::QuotaUsage(record) => self.quota_usage.replace(&record),
             CommitInput::RevisionAges(record) => self.revision_ages.replace(&record),
             CommitInput::Defragment => {
                 self.metrics.disk_defrag_inflight.set(1);
-                reach!(defragBeforeCopy);
+                failpoint!(defragBeforeCopy);
                 let view = self.committer.view();
                 self.defragmentation =
-                    Some((Defragmentation::begin(&view, begin), OldFile::open(view.path())));
+                    Some((Defragmentation::start(&view, started_at), OldFile::open(view.path())));
             }
         }
     }
 
-    fn report(&mut self, done: apply::Input) {
+    fn report(&mut self, result: apply::Input) {
         if let Some(lock) = &mut self.memory_lock {
-            let is_new_file = !matches!(done, apply::Input::Committed(_));
+            let is_new_file = !matches!(result, apply::Input::Committed(_));
             lock.update(self.committer.view().size(), is_new_file);
         }
         // Apply may have ended without waiting for a defragmentation.
-        let _ = self.apply.send(done);
+        let _ = self.apply.send(result);
     }
 
-    fn commit(&mut self, batch: Batch, begin: Duration) -> Committed {
+    fn commit(&mut self, batch: Batch, started_at: Duration) -> Committed {
         #[cfg(feature = "failpoints")]
         let compaction = crate::shared::failpoint::CompactionSteps::of(&batch);
         #[cfg(feature = "failpoints")]
         compaction.before_commit();
-        reach!(beforeCommit);
-        let mut rows_set = begin;
-        let mut merged = begin;
+        failpoint!(beforeCommit);
+        let mut records_set_at = started_at;
+        let mut merged_at = started_at;
         let clock = &self.clock;
         let yielder = Yielder::default();
-        let committed = self.committer.commit_in_steps(batch, |step| match step {
+        let result = self.committer.commit_in_steps(batch, |step| match step {
             // A compaction commits in quick succession, and must not starve requests of CPU.
             CommitStep::RowsRemoved => yielder.yield_if_due(),
-            CommitStep::RowsSet => rows_set = clock.monotonic(),
-            CommitStep::PagesMerged => merged = clock.monotonic(),
+            CommitStep::RowsSet => records_set_at = clock.monotonic(),
+            CommitStep::PagesMerged => merged_at = clock.monotonic(),
         });
-        let done = match committed {
-            Ok(done) => done,
-            Err(err) => self.on_damage.backend_failed("failed to commit the backend", &err),
+        let committed = match result {
+            Ok(committed) => committed,
+            Err(err) => self.on_corruption.backend_failed("failed to commit the backend", &err),
         };
-        reach!(afterCommit);
-        if done.reshaped_pages() > 0 {
-            let pages = done.reshaped_pages();
+        failpoint!(afterCommit);
+        if committed.reshaped_pages() > 0 {
+            let pages = committed.reshaped_pages();
             info!(pages, "reshaped pages of the database on which etcd could panic");
         }
         #[cfg(feature = "failpoints")]
         compaction.after_commit();
         let end = self.clock.monotonic();
-        self.measure(end - begin, merged - rows_set);
-        self.commit_times = Some(CommitTimes::after(self.commit_times, begin, end));
+        self.measure(end - started_at, merged_at - records_set_at);
+        self.commit_times = Some(CommitTimes::after(self.commit_times, started_at, end));
         // etcd opens its next transaction here. This thread does so with the next batch, and has
         // nothing to do between the failpoints.
-        reach!(beforeStartDBTxn, afterStartDBTxn);
-        done
+        failpoint!(beforeStartDBTxn, afterStartDBTxn);
+        committed
     }
 
     /// Records the durations of a commit. All time that is not spent on merging pages or on writing
     /// counts as splitting pages. That includes setting the records, which etcd does before the
     /// commit.
-    fn measure(&mut self, took: Duration, merging: Duration) {
-        let spent = self.meter.take();
-        let written = spent.writes + spent.syncs;
+    fn measure(&mut self, took: Duration, merge_time: Duration) {
+        let io_time = self.meter.take();
+        let write_time = io_time.writes + io_time.syncs;
         let metrics = &self.metrics;
         metrics.disk_backend_commit_duration_seconds.observe(took.as_secs_f64());
-        metrics.debugging_disk_backend_commit_write_duration_seconds.observe(written.as_secs_f64());
+        metrics
+            .debugging_disk_backend_commit_write_duration_seconds
+            .observe(write_time.as_secs_f64());
         metrics
             .debugging_disk_backend_commit_spill_duration_seconds
-            .observe(took.saturating_sub(written + merging).as_secs_f64());
+            .observe(took.saturating_sub(write_time + merge_time).as_secs_f64());
         metrics
             .debugging_disk_backend_commit_rebalance_duration_seconds
-            .observe(merging.as_secs_f64());
+            .observe(merge_time.as_secs_f64());
     }
 
     fn install(&mut self, incoming: &raft::SnapshotMetadata) -> Backend {
-        reach!(applyBeforeOpenSnapshot);
+        failpoint!(applyBeforeOpenSnapshot);
         let path = match self.snapshotter.db_path(incoming.index) {
             Ok(path) => path,
             Err(err) => fatal("failed to find database snapshot file", &err),
         };
         let installed =
             self.committer.install(&path, self.options.clone()).and_then(|mut backend| {
-                seal(&mut backend, &mut self.committer)?;
+                add_checksums(&mut backend, &mut self.committer)?;
                 Ok(backend)
             });
-        reach!(applyAfterOpenSnapshot);
+        failpoint!(applyAfterOpenSnapshot);
         self.meter.take();
         match installed {
             Ok(backend) => {
@@ -223,13 +225,15 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
                 }
                 backend
             }
-            Err(err) => self.on_damage.backend_failed("failed to open snapshot backend", &err),
+            Err(err) => self.on_corruption.backend_failed("failed to open snapshot backend", &err),
         }
     }
 
     /// Does the next step of a defragmentation if it is due.
     fn continue_defragmentation(&mut self) {
-        let due = self.defragmentation.take_if(|(it, _)| it.step_at <= self.clock.monotonic());
+        let due = self
+            .defragmentation
+            .take_if(|(pending, _)| pending.next_step_at <= self.clock.monotonic());
         let Some((mut defragmentation, old_file)) = due else { return };
         let old_view = self.committer.view();
         let step = defragmentation.step(&mut self.committer, self.commit_times, &self.clock);
@@ -241,7 +245,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         self.metrics.disk_defrag_inflight.set(0);
         match &result {
             Ok(_) => {
-                let took = self.clock.monotonic() - defragmentation.begun;
+                let took = self.clock.monotonic() - defragmentation.started_at;
                 self.metrics.disk_backend_defrag_duration_seconds.observe(took.as_secs_f64());
                 self.reclaimer.reclaim_database(old_file, old_view);
             }

@@ -41,7 +41,7 @@ use crate::heal::monitor::MonitorInput;
 use crate::peers::Peers;
 use crate::shared::Shared;
 use crate::shared::applied_index::AppliedIndex;
-use crate::shared::failpoint::reach_in_task;
+use crate::shared::failpoint::failpoint_async;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
@@ -85,7 +85,7 @@ pub(crate) fn start(
     peers: &Peers,
     monitor: Option<Sender<MonitorInput>>,
 ) -> Result<ConsensusHandle, LaunchError> {
-    let healing = shared.self_heal.clone().map(|record| (record, replica.opening()));
+    let heal_record = shared.self_heal.clone().map(|record| (record, replica.opening()));
     let consensus = Consensus {
         replica,
         clock: shared.clock,
@@ -96,16 +96,16 @@ pub(crate) fn start(
         applied: Arc::clone(&shared.applied),
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
-        unwritten: Unwritten::default(),
+        pending_appends: Unwritten::default(),
         apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
         peers: peers.clone(),
         monitor,
-        healing,
-        on_damage: CorruptionExit::new(shared.config),
+        heal_record,
+        on_corruption: CorruptionExit::new(shared.config),
         promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
         election_ticks: shared.config.election_ticks() as u32,
-        advances: shared.config.initial_election_tick_advance,
+        should_advance_ticks: shared.config.initial_election_tick_advance,
         state: Arc::clone(&shared.state),
         metrics: Arc::clone(&shared.metrics),
     };
@@ -129,21 +129,21 @@ struct Consensus<C> {
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
     log_reader: LogReader,
-    unwritten: Unwritten,
+    pending_appends: Unwritten,
     apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     monitor: Option<Sender<MonitorInput>>,
     /// With self-healing, its record and the opening that it was last given.
-    healing: Option<(Arc<HealRecord>, Opening)>,
-    on_damage: CorruptionExit,
+    heal_record: Option<(Arc<HealRecord>, Opening)>,
+    on_corruption: CorruptionExit,
     /// Set if learners are promoted automatically.
     promoter: Option<Promoter>,
     /// The number of ticks in an election timeout.
     election_ticks: u32,
     /// Whether to fast-forward the initial election ticks once peers are connected.
-    advances: bool,
+    should_advance_ticks: bool,
     state: Arc<State>,
     metrics: Arc<Metrics>,
 }
@@ -176,7 +176,7 @@ impl<C: Clock> Consensus<C> {
                 observer.on_event(&event, &self.replica, self.clock.monotonic());
                 #[cfg(feature = "failpoints")]
                 if matches!(event, Event::Persisted(_)) {
-                    reach_in_task!(raftAfterSave);
+                    failpoint_async!(raftAfterSave);
                 }
                 self.replica.handle(event, &mut effects);
             }
@@ -189,8 +189,8 @@ impl<C: Clock> Consensus<C> {
                 self.replica.handle(Event::Tick, &mut effects);
                 self.publish_connections();
                 self.promote_learner();
-                if self.advances && now < advance_until {
-                    self.advance(&mut effects);
+                if self.should_advance_ticks && now < advance_until {
+                    self.advance_ticks(&mut effects);
                 }
             }
             self.replica.check_pace(now, &mut effects);
@@ -203,7 +203,7 @@ impl<C: Clock> Consensus<C> {
                 next_tick = None;
             }
             if stop_at.is_some_and(|at| now >= at || !self.replica.is_handing_over()) {
-                return self.write_unwritten();
+                return self.flush_pending_appends();
             }
         }
     }
@@ -212,31 +212,31 @@ impl<C: Clock> Consensus<C> {
     fn set_timer(&mut self, next_tick: Option<Duration>) {
         self.apply.retry();
         let retry = (!self.apply.is_empty()).then(|| self.clock.monotonic() + APPLY_RETRY);
-        let times = [next_tick, self.replica.pace_due(), self.replica.leases_due(), retry];
-        if let Some(due) = times.into_iter().flatten().min() {
-            self.timer.set(due);
+        let deadlines = [next_tick, self.replica.pace_due(), self.replica.leases_due(), retry];
+        if let Some(deadline) = deadlines.into_iter().flatten().min() {
+            self.timer.set(deadline);
         }
     }
 
     /// Ends the iteration, waits for events and takes a batch of them, together with the applied
     /// index if that has come without an event.
     async fn receive(&mut self, batch: &mut VecDeque<Event>) {
-        let known = self.replica.applied();
-        let mut has_news = self.applied.set_awaited(self.replica.awaits_applied(), known);
-        let mut is_turn_over = false;
+        let last_applied = self.replica.applied();
+        let mut has_work = self.applied.set_awaited(self.replica.awaits_applied(), last_applied);
+        let mut has_yielded = false;
         poll_fn(|cx| {
-            if !has_news && let Poll::Ready(event) = self.events.poll_recv(cx) {
+            if !has_work && let Poll::Ready(event) = self.events.poll_recv(cx) {
                 batch.extend(event);
-                has_news = true;
+                has_work = true;
             }
-            has_news |= self.timer.take_end(self.clock.monotonic());
+            has_work |= self.timer.take_expired(self.clock.monotonic());
             // One poll is one iteration, so a thread that runs consensus inline is soon free again,
             // and the sockets are served however busy consensus is.
-            let is_next_turn = std::mem::replace(&mut is_turn_over, true);
-            if has_news && is_next_turn {
+            let is_next_iteration = std::mem::replace(&mut has_yielded, true);
+            if has_work && is_next_iteration {
                 return Poll::Ready(());
             }
-            if has_news {
+            if has_work {
                 cx.waker().wake_by_ref();
             }
             Poll::Pending
@@ -248,18 +248,18 @@ impl<C: Clock> Consensus<C> {
         batch.extend(std::iter::from_fn(|| self.events.try_recv().ok()).take(CONSENSUS_BATCH_MAX));
         // Events may be left in the queue after a full batch. The index then waits for the next
         // one.
-        if index > known && batch.len() < CONSENSUS_BATCH_MAX {
+        if index > last_applied && batch.len() < CONSENSUS_BATCH_MAX {
             lazy::add_applied(batch, index);
         }
     }
 
     /// Fast-forwards the initial election ticks. A restarted member need not wait for a whole
     /// election timeout, only long enough to hear from a leader.
-    fn advance(&mut self, effects: &mut Vec<Effect>) {
+    fn advance_ticks(&mut self, effects: &mut Vec<Effect>) {
         if self.peers.transport.active_peers() < 2 {
             return;
         }
-        self.advances = false;
+        self.should_advance_ticks = false;
         let ticks = self.election_ticks.saturating_sub(2);
         info!(
             "local-member-id" = format!("{:x}", self.state.member_id),
@@ -278,7 +278,7 @@ impl<C: Clock> Consensus<C> {
     /// Promotes a learner that has caught up, in the same way as on a client's request.
     fn promote_learner(&mut self) {
         let Some(promoter) = &mut self.promoter else { return };
-        let may_vote = |id| self.peers.requests.is_ordinary(id);
+        let may_vote = |id| self.peers.requests.is_non_standby(id);
         let Some(id) = promoter.tick(&self.replica, &self.state.cluster(), may_vote) else {
             return;
         };
@@ -307,12 +307,12 @@ impl<C: Clock> Consensus<C> {
 
     async fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
         #[cfg(feature = "failpoints")]
-        self.reach_sends(effects).await;
-        if let Some((record, given)) = &mut self.healing
-            && *given != self.replica.opening()
+        self.send_failpoints(effects).await;
+        if let Some((record, last_opening)) = &mut self.heal_record
+            && *last_opening != self.replica.opening()
         {
-            *given = self.replica.opening();
-            record.history.lock().set_opening(*given);
+            *last_opening = self.replica.opening();
+            record.history.lock().set_opening(*last_opening);
         }
         // This comes first, so that no client sees an entry applied before it is committed.
         let committed = self.replica.committed();
@@ -327,20 +327,20 @@ impl<C: Clock> Consensus<C> {
             self.perform(effect).await;
         }
         self.send_messages();
-        reach_in_task!(raftBeforeAdvance);
+        failpoint_async!(raftBeforeAdvance);
     }
 
     /// Evaluates the failpoints before sending. A leader sends in parallel with its WAL write, and
     /// a follower after it.
     #[cfg(feature = "failpoints")]
-    async fn reach_sends(&mut self, effects: &[Effect]) {
-        let has = |what: fn(&Effect) -> bool| effects.iter().any(what);
+    async fn send_failpoints(&mut self, effects: &[Effect]) {
+        let has = |predicate: fn(&Effect) -> bool| effects.iter().any(predicate);
         if self.state.is_leader() {
             if has(|effect| matches!(effect, Effect::Send(_) | Effect::Persist(_))) {
-                reach_in_task!(raftBeforeLeaderSend);
+                failpoint_async!(raftBeforeLeaderSend);
             }
         } else if has(|effect| matches!(effect, Effect::Send(_))) {
-            reach_in_task!(raftBeforeFollowerSend);
+            failpoint_async!(raftBeforeFollowerSend);
         }
     }
 
@@ -355,12 +355,13 @@ impl<C: Clock> Consensus<C> {
             Effect::Persist(persist) => {
                 // In etcd, consensus itself waits for the disk, so a sleep at this point must delay
                 // consensus.
-                reach_in_task!(raftBeforeSave);
-                self.unwritten.add(persist, |it| drop(self.disk.send(DiskInput::Persist(it))));
+                failpoint_async!(raftBeforeSave);
+                self.pending_appends
+                    .add(persist, |batch| drop(self.disk.send(DiskInput::Persist(batch))));
             }
             Effect::ReadLog { follower, lookup } => self.log_reader.read(follower, lookup),
             Effect::SaveSnapshot { snapshot, keep_from } => {
-                self.write_unwritten();
+                self.flush_pending_appends();
                 drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
@@ -375,9 +376,11 @@ impl<C: Clock> Consensus<C> {
                 self.metrics.server_snapshot_apply_in_progress_total.set(1);
                 self.apply.send(apply::Input::Install(snapshot));
             }
-            Effect::Fatal(err) => {
-                self.on_damage.exit_with(Loss::Entries, "this member cannot continue safely", &err)
-            }
+            Effect::Fatal(err) => self.on_corruption.exit_with(
+                Loss::Entries,
+                "this member cannot continue safely",
+                &err,
+            ),
             Effect::ReadReady(ids) => {
                 for id in ids {
                     match Token(id).reactor() {
@@ -388,18 +391,18 @@ impl<C: Clock> Consensus<C> {
                     }
                 }
             }
-            Effect::LeaseAnswers(answers) => {
-                for (token, answer) in answers {
-                    self.deliver_lease_response(token, answer);
+            Effect::LeaseAnswers(responses) => {
+                for (token, response) in responses {
+                    self.deliver_lease_response(token, response);
                 }
             }
             Effect::LeasesDue(due) => self.apply.send(apply::Input::LeasesDue(due)),
-            Effect::Refused(ids, refusal) => {
+            Effect::Refused(ids, rejection) => {
                 for id in ids {
                     match rpc::reactor_of(id) {
-                        PEER_REACTOR => self.peers.requests.on_reply(id, Err(refusal)),
+                        PEER_REACTOR => self.peers.requests.on_reply(id, Err(rejection)),
                         reactor => {
-                            self.deliver(reactor, ReactorMessage::Refused(vec![id], refusal))
+                            self.deliver(reactor, ReactorMessage::Refused(vec![id], rejection))
                         }
                     }
                 }
@@ -428,8 +431,8 @@ impl<C: Clock> Consensus<C> {
         }
     }
 
-    fn write_unwritten(&mut self) {
-        self.unwritten.flush(|it| drop(self.disk.send(DiskInput::Persist(it))));
+    fn flush_pending_appends(&mut self) {
+        self.pending_appends.flush(|batch| drop(self.disk.send(DiskInput::Persist(batch))));
     }
 
     fn deliver(&self, reactor: u8, message: ReactorMessage) {
@@ -438,22 +441,22 @@ impl<C: Clock> Consensus<C> {
 
     /// A reactor queries only the order of leases. All other requests come through the task that
     /// finds the leader.
-    fn deliver_lease_response(&self, token: u64, answer: LeaseAnswer) {
-        match answer {
+    fn deliver_lease_response(&self, token: u64, response: LeaseAnswer) {
+        match response {
             LeaseAnswer::Sorted(ids) => {
                 let result = Ok(LeaderAnswer::Leases(ids));
                 self.deliver(Token(token).reactor(), ReactorMessage::Leader { token, result });
             }
-            answer => self.peers.requests.on_lease_response(token, answer),
+            response => self.peers.requests.on_lease_response(token, response),
         }
     }
 
     fn on_leader_changed(&self, term: u64, leader: u64, is_leader: bool) {
-        let before = self.state.leader.swap(leader, Ordering::Relaxed);
+        let previous = self.state.leader.swap(leader, Ordering::Relaxed);
         self.state.term.store(term, Ordering::Relaxed);
         self.metrics.server_has_leader.set(i64::from(leader != 0));
         self.metrics.server_is_leader.set(i64::from(is_leader));
-        if leader != 0 && leader != before {
+        if leader != 0 && leader != previous {
             self.metrics.server_leader_changes_seen_total.inc();
         }
     }

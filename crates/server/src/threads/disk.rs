@@ -19,12 +19,12 @@ use super::reclaim::Reclaimer;
 use crate::LaunchError;
 use crate::error::DISK_FULL;
 use crate::shared::Shared;
-use crate::shared::failpoint::reach;
+use crate::shared::failpoint::failpoint;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
 use crate::storage::SystemDisk;
 use crate::storage::disk_guard::DiskGuard;
-use crate::storage::metered_disk::{Meter, MeteredDisk, Spent};
+use crate::storage::metered_disk::{IoTime, Meter, MeteredDisk};
 
 /// An fsync that takes longer is logged as a warning, as in etcd.
 const SLOW_SYNC: Duration = Duration::from_secs(1);
@@ -54,7 +54,10 @@ pub(crate) fn start<D: Disk>(
     let (queue, inputs) = mpsc::channel();
     let unguarded = MeteredDisk::new(SystemDisk::default(), disk.layer().clone());
     let thread = DiskThread {
-        own_snapshots: Snapshotter::new(unguarded, &shared.config.data_dir().join("member/snap")),
+        local_snapshotter: Snapshotter::new(
+            unguarded,
+            &shared.config.data_dir().join("member/snap"),
+        ),
         postponed: None,
         meter: disk.layer().meter(),
         disk: Layered::new(disk, reclaimer.clone()),
@@ -85,7 +88,7 @@ struct DiskThread<D: Disk, C> {
     writer: LogWriter<D>,
     /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to
     /// a preallocated segment.
-    own_snapshots: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
+    local_snapshotter: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
     postponed: Option<PostponedSnapshot>,
     guard: DiskGuard,
     wal_dir: PathBuf,
@@ -102,14 +105,14 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     fn run(mut self) {
         let mut purge_at = self.clock.monotonic() + PURGE_INTERVAL;
         let mut batch = Vec::new();
-        self.guard.set_recorded(self.writer.log.snapshot_index());
-        self.defer_next();
+        self.guard.set_snapshot_index(self.writer.log.snapshot_index());
+        self.defer_preallocation();
         loop {
             match receive_before(&self.inputs, purge_at, self.clock.monotonic()) {
                 Ok(input) => batch.push(input),
                 Err(RecvTimeoutError::Timeout) => {
                     self.retry_snapshot();
-                    self.guard.set_recorded(self.writer.log.snapshot_index());
+                    self.guard.set_snapshot_index(self.writer.log.snapshot_index());
                     self.purge();
                     purge_at = self.clock.monotonic() + PURGE_INTERVAL;
                     continue;
@@ -119,11 +122,11 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             // Everything queued during the last fsync shares the next one. Consensus bounds its
             // size.
             batch.extend(self.inputs.try_iter());
-            self.defer_next();
+            self.defer_preallocation();
             self.write(&mut batch);
             self.retry_snapshot();
-            self.guard.set_recorded(self.writer.log.snapshot_index());
-            if !self.guard.is_on()
+            self.guard.set_snapshot_index(self.writer.log.snapshot_index());
+            if !self.guard.is_enabled()
                 && let Err(err) = self.writer.log.prepare_next()
             {
                 fail("failed to prepare the next log segment", &err);
@@ -137,9 +140,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 
     /// While the guard is on, its ballast file replaces the preallocated segment.
-    fn defer_next(&mut self) {
-        if self.guard.is_on()
-            && let Err(err) = self.writer.log.defer_next(self.guard.is_log_short())
+    fn defer_preallocation(&mut self) {
+        if self.guard.is_enabled()
+            && let Err(err) = self.writer.log.defer_next(self.guard.needs_short_segments())
         {
             fail("failed to remove the prepared log segment", &err);
         }
@@ -151,8 +154,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         for input in batch.drain(..) {
             match input {
                 DiskInput::Persist(persist) => {
-                    if let Some(alone) = merged.merge(persist) {
-                        self.append(std::mem::replace(&mut merged, alone));
+                    if let Some(unmergeable) = merged.merge(persist) {
+                        self.append(std::mem::replace(&mut merged, unmergeable));
                     }
                 }
                 DiskInput::SaveSnapshot { snapshot, keep_from } => {
@@ -172,9 +175,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         }
         let responses = persist.responses;
         let written = self.writer.log.bytes_written() - written;
-        let spent = self.meter.take();
+        let io_time = self.meter.take();
         if written > 0 || must_sync {
-            self.measure(spent, must_sync, written);
+            self.measure(io_time, must_sync, written);
         }
         if !responses.is_empty() {
             self.notify_consensus(Event::Persisted(responses));
@@ -184,9 +187,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     /// Runs consensus inline for `event`, if it is idle. Consensus may have ended, and does not
     /// need the event then.
     fn notify_consensus(&self, event: Event) {
-        let visit = self.consensus_task.visit();
+        let inline_run = self.consensus_task.visit();
         let sent = self.consensus.try_send(event);
-        drop(visit);
+        drop(inline_run);
         if let Err(TrySendError::Full(event)) = sent {
             let _ = self.consensus.blocking_send(event);
         }
@@ -198,32 +201,32 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
                 LogStep::RecordSnapshot(_) => {
                     // The leader's snapshot is newer.
                     self.postponed = None;
-                    reach!(raftBeforeSaveSnap);
+                    failpoint!(raftBeforeSaveSnap);
                     self.writer.perform(step)?;
-                    reach!(raftAfterSaveSnap);
+                    failpoint!(raftAfterSaveSnap);
                 }
                 LogStep::Save { .. } => self.writer.perform(step)?,
                 LogStep::Release(_) => {
                     // Raft has already restored the snapshot in memory.
-                    reach!(raftBeforeApplySnap, raftAfterApplySnap);
+                    failpoint!(raftBeforeApplySnap, raftAfterApplySnap);
                     self.writer.perform(step)?;
-                    reach!(raftAfterWALRelease);
+                    failpoint!(raftAfterWALRelease);
                 }
             }
         }
         Ok(())
     }
 
-    fn measure(&self, spent: Spent, was_synced: bool, bytes: u64) {
+    fn measure(&self, io_time: IoTime, was_synced: bool, bytes: u64) {
         self.metrics.disk_wal_write_bytes_total.add(bytes as i64);
-        self.metrics.disk_wal_write_duration_seconds.observe(spent.writes.as_secs_f64());
+        self.metrics.disk_wal_write_duration_seconds.observe(io_time.writes.as_secs_f64());
         if !was_synced {
             return;
         }
-        self.metrics.disk_wal_fsync_duration_seconds.observe(spent.syncs.as_secs_f64());
-        if spent.syncs > SLOW_SYNC {
+        self.metrics.disk_wal_fsync_duration_seconds.observe(io_time.syncs.as_secs_f64());
+        if io_time.syncs > SLOW_SYNC {
             warn!(
-                took = format!("{:?}", spent.syncs),
+                took = format!("{:?}", io_time.syncs),
                 "expected-duration" = format!("{SLOW_SYNC:?}"),
                 "slow fdatasync"
             );
@@ -239,35 +242,35 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     /// Saves the file first and then its record, because a record without a file could not be
     /// opened.
     fn save_snapshot(&mut self, snapshot: raft::Snapshot, keep_from: u64) {
-        let begin = self.clock.monotonic();
+        let started_at = self.clock.monotonic();
         self.meter.take();
-        match self.own_snapshots.save(&snapshot) {
+        match self.local_snapshotter.save(&snapshot) {
             Ok(()) => self.postponed = None,
             // Until it is saved, the WAL keeps the entries that it covers.
-            Err(err) if err.is_disk_full() && self.guard.is_on() => {
+            Err(err) if err.is_disk_full() && self.guard.is_enabled() => {
                 self.postponed = Some(PostponedSnapshot { snapshot, keep_from });
                 return;
             }
             Err(err) => fail("failed to save snapshot", &err),
         }
-        let took = self.clock.monotonic() - begin;
-        let spent = self.meter.take();
-        let marshalling = took.saturating_sub(spent.writes + spent.syncs).as_secs_f64();
+        let took = self.clock.monotonic() - started_at;
+        let io_time = self.meter.take();
+        let marshalling = took.saturating_sub(io_time.writes + io_time.syncs).as_secs_f64();
         self.metrics.debugging_snap_save_marshalling_duration_seconds.observe(marshalling);
-        self.metrics.snap_fsync_duration_seconds.observe(spent.syncs.as_secs_f64());
+        self.metrics.snap_fsync_duration_seconds.observe(io_time.syncs.as_secs_f64());
         let metadata = &snapshot.metadata;
         let record = SnapshotRecord {
             index: metadata.index,
             term: metadata.term,
             conf_state: Some(metadata.conf_state.clone()),
         };
-        reach!(raftBeforeWALSaveSnaphot);
+        failpoint!(raftBeforeWALSaveSnaphot);
         if let Err(err) = self.writer.log.save_snapshot(&record) {
             fail("failed to record snapshot", &err);
         }
         self.writer.log.release(keep_from);
         self.meter.take();
-        let seconds = (self.clock.monotonic() - begin).as_secs_f64();
+        let seconds = (self.clock.monotonic() - started_at).as_secs_f64();
         self.metrics.debugging_snap_save_total_duration_seconds.observe(seconds);
         info!("snapshot-index" = metadata.index, "saved snapshot to disk");
     }
@@ -280,8 +283,8 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         let snaps = match self.max_snapshots {
             0 => Ok(Vec::new()),
             keep => {
-                let recorded = self.writer.log.snapshot_index();
-                self.writer.snapshotter.purge(keep, recorded)
+                let snapshot_index = self.writer.log.snapshot_index();
+                self.writer.snapshotter.purge(keep, snapshot_index)
             }
         };
         for result in [wals, snaps] {
@@ -307,15 +310,15 @@ fn receive_before<T>(
 }
 
 /// Exits the process, and says what to do if the disk is full.
-fn fail(what: &str, err: &wal::Error) -> ! {
+fn fail(context: &str, err: &wal::Error) -> ! {
     if err.is_disk_full() {
-        let mut known = shell::Placeholders::default();
+        let mut placeholders = shell::Placeholders::default();
         if let wal::Error::Io { path, .. } = err {
-            known = known.with("PATH", shell::path(path.parent().unwrap_or(path)));
+            placeholders = placeholders.with("PATH", shell::path(path.parent().unwrap_or(path)));
         }
-        fatal(what, &format!("{err}; {}", known.fill(DISK_FULL)));
+        fatal(context, &format!("{err}; {}", placeholders.fill(DISK_FULL)));
     }
-    fatal(what, err)
+    fatal(context, err)
 }
 
 #[cfg(test)]

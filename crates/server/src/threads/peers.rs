@@ -15,41 +15,41 @@ use transport::{Caller, Donor, MinThroughput, Owner, Request, Tls, Transport};
 use wal::snap::Snapshotter;
 
 use crate::LaunchError;
-use crate::config::version_hold::VersionHold;
+use crate::config::version_pin::VersionPin;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::DefragCoordinator;
-use crate::monitors::{cluster_version, corruption, peer_releases, redundancy, space_refusals};
-use crate::peers::promotion::OwnPromotions;
+use crate::monitors::{cluster_version, corruption, nospace_cause, peer_releases, redundancy};
+use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
-use crate::peers::{Peers, ask_leader, members};
+use crate::peers::{Peers, forwarder, members};
 use crate::ports::connection_limit::Descriptors;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
-use crate::shared::queues::leader_questions_max;
-use crate::standby::{Role, SharedLookout};
+use crate::shared::queues::forwarded_requests_max;
+use crate::standby::{FailoverDetector, Role};
 
 /// What this member advertises to its peers.
-pub(crate) struct Presence {
-    pub(crate) hold: VersionHold,
+pub(crate) struct PeerIdentity {
+    pub(crate) version_pin: VersionPin,
     /// Set with `--standby`.
     pub(crate) standby: Option<Arc<Role>>,
-    pub(crate) lookout: Arc<SharedLookout>,
+    pub(crate) failover_detector: Arc<FailoverDetector>,
 }
 
-/// Starts the thread. `named` has the members that the flags or the running cluster name, with
-/// their URLs.
+/// Starts the thread. `known_peers` has the members that the flags or the running cluster name,
+/// with their URLs.
 pub(crate) fn start<D: Disk>(
     shared: &Shared<'_>,
     tls: &Tls,
     applier: &Applier,
     snapshotter: Snapshotter<D>,
-    named: &[(u64, Vec<String>)],
+    known_peers: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
-    Presence { hold, standby, lookout }: Presence,
+    PeerIdentity { version_pin, standby, failover_detector }: PeerIdentity,
 ) -> Result<Peers, LaunchError> {
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
-    let version = hold.version_for_peers(applier.cluster().version());
+    let version = version_pin.version_for_peers(applier.cluster().version());
     let transport = start_transport(
         shared,
         tls,
@@ -57,15 +57,15 @@ pub(crate) fn start<D: Disk>(
         Arc::clone(&requests),
         version,
         standby,
-        Arc::clone(&lookout),
+        Arc::clone(&failover_detector),
     )?;
     members::replace(&transport, applier.cluster());
-    members::add(&transport, named);
+    members::add(&transport, known_peers);
     if applier.cluster().is_removed(shared.state.member_id) {
         shared.notices.report_removed();
     }
     let intervals = corruption::Intervals::new(shared.config);
-    transport.handle().spawn(cluster_version::run(Arc::clone(&requests), hold));
+    transport.handle().spawn(cluster_version::run(Arc::clone(&requests), version_pin));
     let metrics = Arc::clone(&shared.metrics);
     transport.handle().spawn(peer_releases::run(Arc::clone(&requests), metrics));
     let check_time = shared.config.downgrade_check_time;
@@ -75,9 +75,9 @@ pub(crate) fn start<D: Disk>(
     let redundancy =
         redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport), shared.extra.standby());
     let disks = shared.defrag_state.subscribe();
-    transport.handle().spawn(space_refusals::run(Arc::clone(&requests), disks));
+    transport.handle().spawn(nospace_cause::run(Arc::clone(&requests), disks));
     transport.handle().spawn(redundancy);
-    lookout.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
+    failover_detector.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
     Ok(Peers { transport, requests })
 }
 
@@ -87,13 +87,13 @@ pub(crate) fn start_forwarder(
     peers: &Peers,
     descriptors: Arc<Descriptors>,
 ) -> mpsc::Sender<AskLeader> {
-    let (leader, questions) = mpsc::channel(leader_questions_max(shared.resources));
+    let (sender, receiver) = mpsc::channel(forwarded_requests_max(shared.resources));
     let requests = Arc::clone(&peers.requests);
-    let promotions = OwnPromotions::new(shared, Arc::clone(&requests));
+    let promotions = LocalPromoter::new(shared, Arc::clone(&requests));
     let inboxes = Arc::clone(&shared.inboxes);
-    let forwarding = ask_leader::run(questions, requests, promotions, inboxes, descriptors);
-    peers.transport.handle().spawn(forwarding);
-    leader
+    let task = forwarder::run(receiver, requests, promotions, inboxes, descriptors);
+    peers.transport.handle().spawn(task);
+    sender
 }
 
 fn start_transport<D: Disk>(
@@ -103,7 +103,7 @@ fn start_transport<D: Disk>(
     requests: Arc<PeerRequests>,
     version: cluster::Version,
     standby: Option<Arc<Role>>,
-    lookout: Arc<SharedLookout>,
+    failover_detector: Arc<FailoverDetector>,
 ) -> Result<Arc<Transport>, LaunchError> {
     let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
     shared.metrics.show(metrics.collectors());
@@ -120,20 +120,20 @@ fn start_transport<D: Disk>(
     };
     let consensus = shared.consensus.clone();
     let notices = shared.notices.clone();
-    let slots = DefragCoordinator::new(shared, &requests);
+    let defrag_coordinator = DefragCoordinator::new(shared, &requests);
     let owner = Arc::new(EventReceiver {
         requests,
         consensus,
         notices,
-        slots: Arc::clone(&slots),
+        defrag_coordinator: Arc::clone(&defrag_coordinator),
         self_heal: shared.self_heal.clone(),
         max_learners: shared.config.max_learners,
         standby,
-        lookout,
+        failover_detector,
     });
     let transport =
         Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
-    transport.handle().spawn(slots.run());
+    transport.handle().spawn(defrag_coordinator.run());
     Ok(Arc::new(transport))
 }
 
@@ -142,16 +142,16 @@ struct EventReceiver {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
     notices: Notices,
-    slots: Arc<DefragCoordinator>,
+    defrag_coordinator: Arc<DefragCoordinator>,
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
     standby: Option<Arc<Role>>,
-    lookout: Arc<SharedLookout>,
+    failover_detector: Arc<FailoverDetector>,
 }
 
 impl EventReceiver {
     /// The record of self-healing, unless that is off or a dry run.
-    fn healing(&self) -> Option<&HealRecord> {
+    fn active_heal_record(&self) -> Option<&HealRecord> {
         self.self_heal.as_deref().filter(|record| !record.is_dry_run)
     }
 }
@@ -161,7 +161,7 @@ impl Owner for EventReceiver {
         let event = match event {
             transport::Event::Message(message) => {
                 if let Some(role) = &self.standby
-                    && !role.takes(&message, &self.requests.state)
+                    && !role.accepts_message(&message, &self.requests.state)
                 {
                     return None;
                 }
@@ -171,7 +171,7 @@ impl Owner for EventReceiver {
             transport::Event::Snapshot { to, status } => Event::SnapshotSent { to, status },
             transport::Event::Gone(id) => Event::Gone(id),
             transport::Event::Removed => {
-                match self.healing() {
+                match self.active_heal_record() {
                     Some(record) => record.removed.notify_one(),
                     None => self.notices.report_removed(),
                 }
@@ -197,27 +197,33 @@ impl Owner for EventReceiver {
     fn history(&self) -> Option<oneshot::Receiver<String>> {
         let record = self.self_heal.clone()?;
         let requests = Arc::clone(&self.requests);
-        let (reply, page) = oneshot::channel();
+        let (reply, receiver) = oneshot::channel();
         tokio::spawn(async move {
-            if let Some(testimony) = requests.self_heal_report(&record).await {
+            if let Some(report) = requests.self_heal_report(&record).await {
                 // The other member may have given up.
-                let _ = reply.send(testimony.to_json());
+                let _ = reply.send(report.to_json());
             }
         });
-        Some(page)
+        Some(receiver)
     }
 
     fn introduction(&self) -> Bytes {
-        self.healing().map(|record| record.history.lock().introduction()).unwrap_or_default()
+        self.active_heal_record()
+            .map(|record| record.history.lock().introduction())
+            .unwrap_or_default()
     }
 
     fn admits(&self, from: u64, introduction: &[u8]) -> bool {
-        let refusing = self.healing().filter(|record| !record.history.lock().admits(introduction));
-        refusing.inspect(|record| record.refused.store(from, Ordering::Relaxed)).is_none()
+        let Some(record) = self.active_heal_record() else { return true };
+        let is_admitted = record.history.lock().admits(introduction);
+        if !is_admitted {
+            record.rejected_peer.store(from, Ordering::Relaxed);
+        }
+        is_admitted
     }
 
     fn expect_snapshot(&self, introduction: &[u8]) {
-        if let Some(record) = self.healing() {
+        if let Some(record) = self.active_heal_record() {
             record.history.lock().expect_snapshot(introduction);
         }
     }
@@ -229,12 +235,12 @@ impl Owner for EventReceiver {
     }
 
     fn donor(&self) -> Option<Arc<dyn Donor>> {
-        self.healing()?;
+        self.active_heal_record()?;
         Some(Arc::new(RunningMember(Arc::clone(&self.requests))))
     }
 
     fn defrag_turn(&self) -> Option<String> {
-        self.slots.page()
+        self.defrag_coordinator.report_body()
     }
 
     fn max_learners(&self) -> Option<usize> {
@@ -246,7 +252,7 @@ impl Owner for EventReceiver {
     }
 
     fn successor(&self) -> Option<u64> {
-        self.lookout.lock().successor_id()
+        self.failover_detector.lock().successor_id()
     }
 
     fn awaits_redundancy(&self) -> bool {
@@ -259,6 +265,6 @@ impl Owner for EventReceiver {
 
     fn request_from(&self, request: Request, caller: Caller) {
         // The transport calls this on its own runtime.
-        tokio::spawn(Arc::clone(&self.requests).answer(request, caller));
+        tokio::spawn(Arc::clone(&self.requests).handle(request, caller));
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct Publisher {
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
     last: Stats,
     /// The requests already recorded in the apply duration histogram.
-    timed: Stats,
+    last_timed: Stats,
 }
 
 impl Publisher {
@@ -65,7 +65,7 @@ impl Publisher {
             space: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
             last: Stats::default(),
-            timed: Stats::default(),
+            last_timed: Stats::default(),
         }
     }
 
@@ -73,7 +73,7 @@ impl Publisher {
     pub(crate) fn publish_all(&mut self, applier: &Applier) {
         self.publish_cluster(applier);
         self.publish_alarms(applier);
-        self.publish_numbers(applier);
+        self.publish_gauges(applier);
         self.publish_auth(applier);
         self.publish_space(applier);
         self.metrics.server_snapshot_apply_in_progress_total.set(0);
@@ -86,37 +86,42 @@ impl Publisher {
 
     /// Publishes what has changed.
     pub(crate) fn publish(&mut self, applier: &Applier, now: Duration) {
-        self.publish_numbers(applier);
+        self.publish_gauges(applier);
         let state = applier.defrag_state(now);
         if *self.defrag_state.borrow() != state {
             self.defrag_state.send_replace(state);
         }
-        let now = *applier.stats();
-        let last = std::mem::replace(&mut self.last, now);
-        if now == last {
+        self.publish_stats(applier);
+    }
+
+    /// Publishes what the applier's counters show to have changed.
+    fn publish_stats(&mut self, applier: &Applier) {
+        let current = *applier.stats();
+        let last = std::mem::replace(&mut self.last, current);
+        if current == last {
             return;
         }
-        if now.cluster_changes != last.cluster_changes {
+        if current.cluster_changes != last.cluster_changes {
             self.publish_cluster(applier);
             self.report_ready(applier);
         }
-        if now.alarm_changes != last.alarm_changes {
+        if current.alarm_changes != last.alarm_changes {
             self.publish_alarms(applier);
         }
-        if now.hidden_puts != last.hidden_puts {
+        if current.hidden_puts != last.hidden_puts {
             self.state.peer_releases().note_nested_transaction();
         }
         let metrics = &self.metrics;
-        metrics.mvcc_range_total.inc_by(now.ranges - last.ranges);
-        metrics.mvcc_put_total.inc_by(now.puts - last.puts);
-        metrics.mvcc_delete_total.inc_by(now.deletes - last.deletes);
-        metrics.mvcc_txn_total.inc_by(now.txns - last.txns);
-        metrics.debugging_lease_granted_total.inc_by(now.leases_granted - last.leases_granted);
-        metrics.debugging_lease_revoked_total.inc_by(now.leases_revoked - last.leases_revoked);
+        metrics.mvcc_range_total.inc_by(current.ranges - last.ranges);
+        metrics.mvcc_put_total.inc_by(current.puts - last.puts);
+        metrics.mvcc_delete_total.inc_by(current.deletes - last.deletes);
+        metrics.mvcc_txn_total.inc_by(current.txns - last.txns);
+        metrics.debugging_lease_granted_total.inc_by(current.leases_granted - last.leases_granted);
+        metrics.debugging_lease_revoked_total.inc_by(current.leases_revoked - last.leases_revoked);
         metrics
             .debugging_server_lease_expired_total
-            .inc_by(now.leases_expired - last.leases_expired);
-        metrics.debugging_mvcc_total_put_size_in_bytes.set(now.put_bytes as i64);
+            .inc_by(current.leases_expired - last.leases_expired);
+        metrics.debugging_mvcc_total_put_size_in_bytes.set(current.put_bytes as i64);
     }
 
     /// Measures a batch that was applied. Its duration is divided evenly among its requests.
@@ -128,13 +133,13 @@ impl Publisher {
             "applied entries"
         );
         self.state.add_apply_time(took);
-        let each = took.as_secs_f64() / entries.max(1) as f64;
-        let timed = std::mem::replace(&mut self.timed, *applier.stats());
-        for (count, (op, succeeded)) in applier.stats().newer_than(&timed) {
+        let per_entry = took.as_secs_f64() / entries.max(1) as f64;
+        let last_timed = std::mem::replace(&mut self.last_timed, *applier.stats());
+        for (count, (op, succeeded)) in applier.stats().newer_than(&last_timed) {
             let labels = ["v3", op, if succeeded { "true" } else { "false" }];
             let histogram =
                 self.metrics.server_apply_duration_seconds.with_label_values(&labels).local();
-            (0..count).for_each(|_| histogram.observe(each));
+            (0..count).for_each(|_| histogram.observe(per_entry));
         }
     }
 
@@ -150,7 +155,7 @@ impl Publisher {
         if !out.space_events.is_empty() || !out.reached_quotas.is_empty() {
             // A prefix scan knows only keys, and would blame their history.
             out.space_events.retain(|event| {
-                !(matches!(event, SpaceEvent::Census(_)) && leases::warn_if_filling(applier))
+                !(matches!(event, SpaceEvent::Census(_)) && leases::warn_if_leases_fill_db(applier))
             });
             space::log(out, applier.room());
         }
@@ -194,7 +199,7 @@ impl Publisher {
     /// When a tick must log that startup still waits for the member's publication.
     pub(crate) fn next_warning(&self, applier: &Applier) -> Option<Duration> {
         let is_waiting = self.ready.is_some() && !applier.has_published();
-        is_waiting.then_some(self.warn_at)
+        if is_waiting { Some(self.warn_at) } else { None }
     }
 
     /// Reports, once, that the member is ready: this process's publication is applied, and the
@@ -206,7 +211,7 @@ impl Publisher {
         let is_started = if self.is_standby {
             // A standby may never get a leader, and a supervisor must not kill it before a
             // failover. So the publication of an earlier process is enough, even with other URLs.
-            // The standby refuses stale reads until it has caught up.
+            // The standby rejects stale reads until it has caught up.
             has_urls || member.is_some_and(Member::is_published)
         } else {
             has_urls && applier.has_published() && !applier.is_making_room()
@@ -249,7 +254,7 @@ impl Publisher {
         }
     }
 
-    fn publish_numbers(&self, applier: &Applier) {
+    fn publish_gauges(&self, applier: &Applier) {
         let state = &self.state;
         let applied = applier.applied_index();
         state.applied.store(applied, Ordering::Relaxed);
@@ -274,13 +279,14 @@ impl Publisher {
         let is_learner = cluster.is_local_learner();
         self.state.is_learner.store(is_learner, Ordering::Relaxed);
         self.metrics.server_is_learner.set(i64::from(is_learner));
-        let before = std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
+        let previous =
+            std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
         self.state.peer_releases().notify();
         // The ID is 0 until a cluster has been published.
-        if before.id() == 0 {
-            members::log_found(cluster);
+        if previous.id() == 0 {
+            members::log_recovered(cluster);
         } else {
-            members::log_changes(&before, cluster);
+            members::log_changes(&previous, cluster);
         }
         let current = cluster.members().map(|member| member.id).collect();
         self.series.set_members(&self.metrics, cluster.local_id(), current, cluster.removed());
@@ -291,9 +297,9 @@ impl Publisher {
         let version = cluster.version().map(|version| version.to_string());
         let mut published = self.state.cluster_version.write();
         if *published != version {
-            let before = published.as_deref().and_then(Version::parse);
+            let previous = published.as_deref().and_then(Version::parse);
             if let Some(version) = cluster.version() {
-                self.record_version(cluster, before, version);
+                self.record_version(cluster, previous, version);
             }
             published.clone_from(&version);
         }
@@ -302,33 +308,33 @@ impl Publisher {
         *self.state.storage_version.write() = storage.map(|version| version.to_string());
     }
 
-    fn record_version(&self, cluster: &Cluster, before: Option<Version>, now: Version) {
+    fn record_version(&self, cluster: &Cluster, previous: Option<Version>, current: Version) {
         let gauge = &self.metrics.cluster_version;
-        let text = now.major_minor();
+        let text = current.major_minor();
         let id = hex(cluster.id());
-        let local = hex(cluster.local_id());
-        match before {
+        let local_id = hex(cluster.local_id());
+        match previous {
             None => info!(
                 "cluster-id" = id,
-                "local-member-id" = local,
+                "local-member-id" = local_id,
                 "cluster-version" = text,
                 "set initial cluster version"
             ),
-            Some(before) => {
+            Some(previous) => {
                 info!(
                     "cluster-id" = id,
-                    "local-member-id" = local,
-                    from = before.major_minor(),
+                    "local-member-id" = local_id,
+                    from = previous.major_minor(),
                     to = text,
                     "updated cluster version"
                 );
-                gauge.with_label_values(&[&before.major_minor()]).set(0);
+                gauge.with_label_values(&[&previous.major_minor()]).set(0);
             }
         }
         gauge.with_label_values(&[&text]).set(1);
         info!("cluster-version" = text, "enabled capabilities for version");
         let target = cluster.downgrade().target_version.as_str();
-        if Version::parse(target) == Some(now) {
+        if Version::parse(target) == Some(current) {
             info!(
                 "target-version" = target,
                 "server-version" = ETCD_VERSION,
@@ -345,9 +351,10 @@ impl Publisher {
             .map(|(member_id, alarm)| apply::Alarm { member_id, alarm })
             .collect();
         self.series.set_alarms(&self.metrics, &self.state.alarms.read(), &alarms);
-        let lacks_space = |alarms: &[apply::Alarm]| alarms.iter().any(|it| it.alarm == NOSPACE);
+        let lacks_space =
+            |alarms: &[apply::Alarm]| alarms.iter().any(|entry| entry.alarm == NOSPACE);
         if lacks_space(&alarms) && !lacks_space(&self.state.alarms.read()) {
-            leases::warn_if_filling(applier);
+            leases::warn_if_leases_fill_db(applier);
         }
         *self.state.alarms.write() = alarms;
     }

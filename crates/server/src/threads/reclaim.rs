@@ -25,7 +25,7 @@ const STEP_BYTES: u64 = 1 << 20;
 /// The longest pause between two steps. Below that, it is as long as the step.
 const PAUSE_MAX: Duration = Duration::from_millis(5);
 /// The time after which requests have stopped reading a replaced file.
-const READERS_TIME: Duration = Duration::from_millis(100);
+const READER_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
 /// Passes files to the thread. As a layer of a disk, it does so for each file that is removed.
 #[derive(Clone, Debug)]
@@ -45,24 +45,24 @@ pub(crate) fn start(clock: OsClock) -> Result<Reclaimer, LaunchError> {
     let (queue, files) = mpsc::sync_channel(RECLAIM_FILES_MAX);
     start_thread("reclaim", move || {
         for OldFile { file, view } in files {
-            sleep(READERS_TIME);
+            sleep(READER_GRACE_PERIOD);
             drop(view);
             // After an error, closing the file frees the rest.
-            let _ = shorten(&file, clock);
+            let _ = truncate_gradually(&file, clock);
         }
     })?;
     Ok(Reclaimer(queue))
 }
 
-fn shorten(file: &OsFile, clock: OsClock) -> io::Result<()> {
+fn truncate_gradually(file: &OsFile, clock: OsClock) -> io::Result<()> {
     // A snapshot that is still being sent, or a backup program, must find the file unchanged.
     if !file.is_last_reference()? {
         return Ok(());
     }
     for step in (0..file.len()?.div_ceil(STEP_BYTES)).rev() {
-        let begin = clock.monotonic();
+        let started_at = clock.monotonic();
         file.set_len(step * STEP_BYTES)?;
-        sleep((clock.monotonic() - begin).min(PAUSE_MAX));
+        sleep((clock.monotonic() - started_at).min(PAUSE_MAX));
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ impl OldFile {
         let file = OsDisk.open(path, Open::ReadWrite).ok()?;
         let len = file.len().ok()?;
         let free = OsDisk.free_bytes(path.parent()?)?;
-        (len > STEP_BYTES && free / 4 > len).then_some(Self { file, view: None })
+        if len > STEP_BYTES && free / 4 > len { Some(Self { file, view: None }) } else { None }
     }
 }
 
@@ -95,10 +95,10 @@ impl Layer for Reclaimer {
         &self,
         path: &Path,
         call: Call<'_>,
-        go: impl FnOnce() -> io::Result<T>,
+        operation: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
         let old = if call == Call::Remove { OldFile::open(path) } else { None };
-        go().inspect(|_| self.reclaim(old))
+        operation().inspect(|_| self.reclaim(old))
     }
 }
 
@@ -107,12 +107,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_not_shortened_while_it_can_be_read() {
+    fn a_file_is_not_truncated_while_it_can_be_read() {
         let path = std::env::temp_dir().join(format!("reclaim-{}", std::process::id()));
         let file = OsDisk.open(&path, Open::Truncate(0o600)).expect("a file");
         file.set_len(3 * STEP_BYTES).expect("a length");
         let steps_left = || {
-            shorten(&file, OsClock::new()).expect("an attempt");
+            truncate_gradually(&file, OsClock::new()).expect("an attempt");
             file.len().expect("a length") / STEP_BYTES
         };
         assert_eq!(steps_left(), 3, "it has a name");

@@ -33,9 +33,9 @@ pub(crate) fn start(
 
 /// Reads the ranges of a reply. Its client is charged for the time.
 pub(super) fn finish(unfinished: UnfinishedReply, clock: &impl Clock) -> Reply {
-    let begin = clock.monotonic();
+    let started_at = clock.monotonic();
     let yielder = Yielder::default();
     let mut reply = unfinished.finish(&|| yielder.yield_if_due());
-    reply.took = clock.monotonic() - begin;
+    reply.took = clock.monotonic() - started_at;
     reply
 }

@@ -54,10 +54,10 @@ pub(crate) fn start(
         scrubber: Scrubber::new(interval, now),
         progress: ProgressFile::scrub(shared.config),
         saved_at: now,
-        has_met_damage: false,
+        has_seen_corruption: false,
         has_read_cache: false,
         logged_reasons: Vec::new(),
-        healing: shared.self_heal.clone().filter(|record| !record.is_dry_run),
+        heal_record: shared.self_heal.clone().filter(|record| !record.is_dry_run),
         advice: shared.config.placeholders().fill(ADVICE),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
@@ -85,13 +85,13 @@ struct ScrubThread {
     progress: ProgressFile,
     saved_at: Duration,
     /// [`mvcc::Reader::has_met_damage`] at the last step.
-    has_met_damage: bool,
+    has_seen_corruption: bool,
     /// Whether a read since the end of the last pass may have come from a cache.
     has_read_cache: bool,
     /// Each reason for such reads is logged once.
     logged_reasons: Vec<Discriminant<CachedRead>>,
     /// Set with `--self-heal`.
-    healing: Option<Arc<HealRecord>>,
+    heal_record: Option<Arc<HealRecord>>,
     /// What to do about corruption without self-healing.
     advice: String,
     clock: OsClock,
@@ -108,31 +108,32 @@ impl ScrubThread {
     }
 
     fn step(&mut self, store: &mvcc::Reader) {
-        let Self { scrubber, metrics, healing, clock, .. } = self;
-        let has_met_damage = store.has_met_damage();
-        if !mem::replace(&mut self.has_met_damage, has_met_damage) && has_met_damage {
+        let Self { scrubber, metrics, heal_record, clock, .. } = self;
+        let has_seen_corruption = store.has_met_damage();
+        if !mem::replace(&mut self.has_seen_corruption, has_seen_corruption) && has_seen_corruption
+        {
             scrubber.hurry();
         }
         scrubber.set_revision(store.current_revision());
-        let bytes = scrubber.bytes();
-        let passes = scrubber.passes();
-        let damaged = scrubber.damaged_pages();
+        let bytes_before = scrubber.bytes();
+        let passes_before = scrubber.passes();
+        let corrupted_before = scrubber.damaged_pages();
         let file = store.backend().snapshot();
-        let advice = if healing.is_some() { HEALING_ADVICE } else { &self.advice };
-        let mut found = 0;
-        let mut mended = 0;
-        let report = |hole: &bolt::Hole| {
-            found += 1;
-            if found <= LOGGED_MAX {
-                let rows = mvcc::describe_hole(hole);
-                error!(error = %hole.damage, rows, advice, "scrub: found a damaged page");
+        let advice = if heal_record.is_some() { HEALING_ADVICE } else { &self.advice };
+        let mut corrupted = 0;
+        let mut repaired = 0;
+        let report = |page: &bolt::Hole| {
+            corrupted += 1;
+            if corrupted <= LOGGED_MAX {
+                let key_range = mvcc::describe_hole(page);
+                error!(error = %page.damage, rows = key_range, advice, "scrub: found a damaged page");
             }
             // Without a good copy in the cache, this read makes self-healing query the other
             // members.
-            if healing.is_some() {
-                match file.mend_from_cache(hole) {
-                    Ok(is_mended) => mended += u64::from(is_mended),
-                    Err(error) if found <= LOGGED_MAX => {
+            if heal_record.is_some() {
+                match file.mend_from_cache(page) {
+                    Ok(is_repaired) => repaired += u64::from(is_repaired),
+                    Err(error) if corrupted <= LOGGED_MAX => {
                         warn!(%error, advice = self.advice.as_str(), "scrub: failed to mend a page");
                     }
                     Err(_) => {}
@@ -148,25 +149,25 @@ impl ScrubThread {
                 warn!(%reason, advice = CACHE_ADVICE, "scrub: may read a cache instead of the disk");
             }
         }
-        if let Some(record) = healing.as_ref()
-            && mended > 0
+        if let Some(record) = heal_record.as_ref()
+            && repaired > 0
         {
             // The error may be that of a commit's pages, and the system reports it only once.
             if let Err(err) = file.sync_mended() {
                 fatal("scrub: failed to sync mended pages", &err);
             }
-            record.mended.fetch_add(mended, Ordering::Relaxed);
-            info!(pages = mended, "scrub: wrote damaged pages again from the system's cache");
+            record.repaired_pages.fetch_add(repaired, Ordering::Relaxed);
+            info!(pages = repaired, "scrub: wrote damaged pages again from the system's cache");
         }
         // Corruption that the scrub found itself must not speed it up.
-        self.has_met_damage |= found > 0;
-        if damaged > 0 && scrubber.damaged_pages() == 0 {
+        self.has_seen_corruption |= corrupted > 0;
+        if corrupted_before > 0 && scrubber.damaged_pages() == 0 {
             info!("scrub: the damaged pages are gone");
         }
         metrics.is_sealed.set(file.is_sealed().into());
         metrics.damaged_pages.set(scrubber.damaged_pages() as i64);
-        metrics.read_bytes.inc_by(scrubber.bytes() - bytes);
-        if scrubber.passes() > passes {
+        metrics.read_bytes.inc_by(scrubber.bytes() - bytes_before);
+        if scrubber.passes() > passes_before {
             metrics.reads_cache.set(mem::take(&mut self.has_read_cache).into());
             metrics.last_pass.set(clock.unix_time().as_secs().cast_signed());
         }

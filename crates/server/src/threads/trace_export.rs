@@ -2,7 +2,7 @@
 //! collector.
 
 mod collector;
-mod report;
+mod export_log;
 mod retry;
 
 use std::thread::JoinHandle;
@@ -20,7 +20,7 @@ use crate::shared::queues::SPANS_MAX;
 use crate::shared::spawn::{join, new_runtime, start_thread};
 use crate::{LaunchError, Tracing};
 use collector::Collector;
-use report::Report;
+use export_log::ExportLog;
 
 /// The maximum number of spans in a batch, and the batch timeout.
 const BATCH_SPANS_MAX: usize = 512;
@@ -70,23 +70,27 @@ pub(crate) fn start(settings: &Tracing) -> Result<(Tracer, Exporter), LaunchErro
 
 async fn run(settings: Tracing, mut queue: mpsc::Receiver<Span>) {
     let mut collector = Collector::new(&settings.address);
-    let mut report = Report::new(&settings.address);
+    let mut export_log = ExportLog::new(&settings.address);
     while let Some(batch) = next_batch(&mut queue).await {
-        send(&request(&settings, batch), &mut collector, &mut report).await;
+        send(&request(&settings, batch), &mut collector, &mut export_log).await;
     }
 }
 
 /// Retries a batch until the collector accepts it or the exporter gives up.
-async fn send(request: &ExportRequest, collector: &mut Collector<'_>, report: &mut Report<'_>) {
+async fn send(
+    request: &ExportRequest,
+    collector: &mut Collector<'_>,
+    export_log: &mut ExportLog<'_>,
+) {
     for attempt in 0.. {
         let failure = match collector.export(request).await {
-            Ok(partial) => return report.on_success(&partial, Instant::now()),
+            Ok(partial) => return export_log.on_success(&partial, Instant::now()),
             Err(failure) => failure,
         };
-        report.on_failure(&failure);
-        let next = retry::after(&failure, attempt);
-        sleep(next.pause).await;
-        if !next.repeats {
+        export_log.on_failure(&failure);
+        let decision = retry::decide(&failure, attempt);
+        sleep(decision.delay).await;
+        if !decision.should_retry {
             return;
         }
     }

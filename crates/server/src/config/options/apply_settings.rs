@@ -20,7 +20,7 @@ pub(crate) fn apply_settings(
         )));
     }
     let prefix_quotas = mvcc::quota::Rules::parse(&extra.prefix_quotas())
-        .map_err(|why| LaunchError::Unsupported(format!("--prefix-quotas: {why}")))?;
+        .map_err(|reason| LaunchError::Unsupported(format!("--prefix-quotas: {reason}")))?;
     Ok(apply::Settings {
         quota: config.quota(),
         compaction_batch_limit: config.compaction_batch_limit,

@@ -15,47 +15,48 @@ const FILE_BYTES_MAX: u64 = 64 << 20;
 /// The TLS files that were pipes or devices at startup. They were read then, and are not read
 /// again.
 #[derive(Clone, Debug)]
-pub(crate) struct StartPipes(Vec<PathBuf>);
+pub(crate) struct StartupPipes(Vec<PathBuf>);
 
-impl StartPipes {
+impl StartupPipes {
     pub(crate) fn find(config: &Config) -> Self {
-        let sides = sides(config);
-        let paths = sides.iter().flat_map(paths).flatten();
+        let options = tls_options(config);
+        let paths = options.iter().flat_map(paths).flatten();
         let pipes = paths.filter(|path| fs::metadata(path).is_ok_and(|file| !file.is_file()));
         Self(pipes.map(Path::to_owned).collect())
     }
 
-    /// Checks the files whose paths change in `wanted`, and those that are reloaded with them.
+    /// Checks the files whose paths change in `requested`, and those that are reloaded with them.
     /// `has_client_tls` is set if a client port uses TLS.
     pub(super) fn check_change(
         &self,
         running: &Config,
-        wanted: &Config,
+        requested: &Config,
         has_client_tls: bool,
     ) -> Result<(), String> {
         // These options have the contents of the pipes of both sides.
         let client_tls = &running.client_tls;
-        let sides = sides(running).into_iter().zip(sides(wanted));
-        for ((running, mut wanted), may_be_loaded) in sides.zip([has_client_tls, true]) {
-            let is_loaded = may_be_loaded && (wanted.has_cert() || wanted.trusted_ca.is_some());
-            for (old, new) in paths(&running).into_iter().zip(paths(&wanted)) {
+        let pairs = tls_options(running).into_iter().zip(tls_options(requested));
+        for ((running, mut requested), may_be_loaded) in pairs.zip([has_client_tls, true]) {
+            let is_loaded =
+                may_be_loaded && (requested.has_cert() || requested.trusted_ca.is_some());
+            for (old, new) in paths(&running).into_iter().zip(paths(&requested)) {
                 let Some(path) = new else { continue };
                 if old != new || (is_loaded && !self.0.iter().any(|pipe| pipe == path)) {
                     check_file(path)?;
                 }
             }
             for (old, new) in
-                [(&running.cert, &wanted.cert), (&running.client_cert, &wanted.client_cert)]
+                [(&running.cert, &requested.cert), (&running.client_cert, &requested.client_cert)]
             {
                 if let Some(path) = new
                     && old != new
                 {
-                    wanted.check_dates(path).map_err(|error| error.to_string())?;
+                    requested.check_dates(path).map_err(|error| error.to_string())?;
                 }
             }
-            if is_loaded || running.crl != wanted.crl {
-                wanted.share_pipes_with(client_tls);
-                wanted.check_crl().map_err(|error| error.to_string())?;
+            if is_loaded || running.crl != requested.crl {
+                requested.share_pipes_with(client_tls);
+                requested.check_crl().map_err(|error| error.to_string())?;
             }
         }
         Ok(())
@@ -63,7 +64,7 @@ impl StartPipes {
 }
 
 /// The options for clients, and those for peers.
-pub(super) fn sides(config: &Config) -> [Options; 2] {
+pub(super) fn tls_options(config: &Config) -> [Options; 2] {
     let peers = config.peer_tls.as_ref().map_or_else(|| config.peer_security.clone(), Into::into);
     [config.client_tls.clone(), peers]
 }
@@ -75,17 +76,17 @@ pub(super) fn paths(options: &Options) -> [Option<&Path>; 6] {
 
 /// Checks that the path names a regular file that can be read, without opening anything else.
 fn check_file(path: &Path) -> Result<(), String> {
-    let refusal = |why: &str| format!("cannot use {path:?}: {why}");
-    let failed = |error| refusal(&format!("{}; check the path", gotext::os_error(&error)));
-    let file = fs::metadata(path).map_err(failed)?;
+    let unusable = |reason: &str| format!("cannot use {path:?}: {reason}");
+    let io_error = |error| unusable(&format!("{}; check the path", gotext::os_error(&error)));
+    let file = fs::metadata(path).map_err(io_error)?;
     if !file.is_file() {
-        return Err(refusal("it is a directory, a pipe or a device; name a regular file"));
+        return Err(unusable("it is a directory, a pipe or a device; name a regular file"));
     }
     if file.len() == 0 {
-        return Err(refusal("the file is empty"));
+        return Err(unusable("the file is empty"));
     }
     if file.len() > FILE_BYTES_MAX {
-        return Err(refusal(&format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+        return Err(unusable(&format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20)));
     }
-    File::open(path).map(drop).map_err(failed)
+    File::open(path).map(drop).map_err(io_error)
 }

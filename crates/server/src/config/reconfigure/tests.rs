@@ -11,10 +11,10 @@ use super::*;
 /// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
 fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
     let resources = Resources::new(1, None);
-    let limits = options::front_door(config, extra, resources);
+    let limits = options::client_limits(config, extra, resources);
     let apply = options::apply_settings(config, extra).expect("valid settings");
-    let sides = files::sides(config);
-    format!("{limits:?} {apply:?} {:?}", sides.each_ref().map(files::paths))
+    let tls_options = files::tls_options(config);
+    format!("{limits:?} {apply:?} {:?}", tls_options.each_ref().map(files::paths))
 }
 
 /// The defaults, but with another value for this setting.
@@ -50,11 +50,11 @@ fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
         if matches!(setting.destination, Destination::Program(_)) {
             continue;
         }
-        let (wanted_config, wanted_extra) = with_other_value(setting);
+        let (requested_config, requested_extra) = with_other_value(setting);
         let mut config = Config::default();
-        config.take_changeable(&wanted_config);
+        config.take_changeable(&requested_config);
         let mut extra = ExtraSettings::default();
-        extra.take_changeable(&wanted_extra);
+        extra.take_changeable(&requested_extra);
         let is_reached = handed_over(&config, &extra) != before;
         assert_eq!(is_reached, setting.is_changeable(), "{}", setting.name);
     }

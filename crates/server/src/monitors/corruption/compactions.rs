@@ -7,16 +7,19 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{error, info, warn};
 
-use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
+use super::hashes::{Peer, PeerHashes, fetch_all, hash_of};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
+/// The member ID in a CORRUPT alarm if no hash has a majority, as in etcd.
+const UNIDENTIFIED_MEMBER: u64 = 0;
+
 /// Compares the hashes of recent compactions, newest first, until a comparison is conclusive.
-/// `checked` is the revision up to which all members are known to match.
+/// `verified_revision` is the revision up to which all members are known to match.
 pub(super) async fn check(
     requests: &PeerRequests,
     learners: &DifferingLearners,
-    checked: &mut i64,
+    verified_revision: &mut i64,
 ) {
     let local_id = requests.state.member_id;
     info!(
@@ -25,7 +28,7 @@ pub(super) async fn check(
         "starting compact hash check"
     );
     let mut hashes = requests.reader().compaction_hashes();
-    hashes.retain(|hash| hash.revision > *checked);
+    hashes.retain(|hash| hash.revision > *verified_revision);
     hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.revision));
     let mut count = hashes.len();
     for (number, local) in (1..).zip(hashes) {
@@ -35,13 +38,13 @@ pub(super) async fn check(
         if peers.is_empty() {
             continue;
         }
-        let verdict = compare_hashes(local_id, local, &peers);
-        match &verdict {
+        let result = compare_hashes(local_id, local, &peers);
+        match &result {
             CheckResult::Unknown => continue,
             // The comparison is repeated, so that it raises the alarm if such a learner is
             // promoted.
             CheckResult::Equal if !differing_learners.is_empty() => {}
-            CheckResult::Equal => *checked = local.revision,
+            CheckResult::Equal => *verified_revision = local.revision,
             CheckResult::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
         }
         count = number;
@@ -64,8 +67,8 @@ pub(super) enum CheckResult {
 pub(super) fn compare_hashes(local_id: u64, local: KvHash, peers: &[Peer]) -> CheckResult {
     let mut votes = vec![(local_id, local.hash)];
     for peer in peers {
-        let reason = match &peer.answer {
-            Ok(remote) if hash_in(remote).is_comparable(to_hash(local)) => {
+        let reason = match &peer.response {
+            Ok(remote) if hash_of(remote).is_comparable(to_hash(local)) => {
                 votes.push((peer.id, remote.hash));
                 continue;
             }
@@ -84,12 +87,12 @@ pub(super) fn compare_hashes(local_id: u64, local: KvHash, peers: &[Peer]) -> Ch
         );
     }
     if votes.iter().any(|(_, hash)| *hash != local.hash) {
-        return CheckResult::Differ(minorities(local_id, local, &votes, peers.len() + 1));
+        return CheckResult::Differ(minority_members(local_id, local, &votes, peers.len() + 1));
     }
-    let known = votes.len() - 1;
-    if known < peers.len() {
+    let peers_checked = votes.len() - 1;
+    if peers_checked < peers.len() {
         warn!(
-            "number-of-peers-checked" = known,
+            "number-of-peers-checked" = peers_checked,
             "number-of-peers" = peers.len(),
             revision = local.revision,
             "compactRevision" = local.compact_revision,
@@ -98,7 +101,7 @@ pub(super) fn compare_hashes(local_id: u64, local: KvHash, peers: &[Peer]) -> Ch
         return CheckResult::Unknown;
     }
     info!(
-        "number-of-peers-checked" = known,
+        "number-of-peers-checked" = peers_checked,
         revision = local.revision,
         "compactRevision" = local.compact_revision,
         "successfully checked hash on whole cluster"
@@ -107,11 +110,16 @@ pub(super) fn compare_hashes(local_id: u64, local: KvHash, peers: &[Peer]) -> Ch
 }
 
 /// The members whose hash is not that of the majority; 0 if no hash has a majority.
-fn minorities(local_id: u64, local: KvHash, votes: &[(u64, u32)], members: usize) -> Vec<u64> {
-    let most = majority(votes.iter().copied(), members);
-    let mut by_hash = tally(votes.iter().copied().filter(|(_, hash)| Some(*hash) != most));
+fn minority_members(
+    local_id: u64,
+    local: KvHash,
+    votes: &[(u64, u32)],
+    members: usize,
+) -> Vec<u64> {
+    let majority_hash = majority(votes.iter().copied(), members);
+    let mut by_hash = tally(votes.iter().copied().filter(|(_, hash)| Some(*hash) != majority_hash));
     by_hash.sort_unstable();
-    if most.is_none() {
+    if majority_hash.is_none() {
         error!(
             "leader-id" = hex(local_id),
             "leader-revision" = local.revision,
@@ -129,12 +137,12 @@ fn minorities(local_id: u64, local: KvHash, votes: &[(u64, u32)], members: usize
             "leader-hash" = local.hash,
             "peer-hash" = *hash,
             "peer-ids" = ids.join(","),
-            "quorum-exist" = most.is_some(),
+            "quorum-exist" = majority_hash.is_some(),
             "Detected compaction hash mismatch"
         );
     }
-    match most {
+    match majority_hash {
         Some(_) => by_hash.into_iter().flat_map(|(_, ids)| ids).collect(),
-        None => vec![0],
+        None => vec![UNIDENTIFIED_MEMBER],
     }
 }

@@ -10,28 +10,28 @@ use tokio::task::JoinSet;
 use tracing::{error, warn};
 use transport::{HashKv, Tls};
 
-use crate::peers::pages::{HashRefusal, PeerHttpClient};
+use crate::peers::http_client::{HashError, PeerHttpClient};
 
 /// A peer and its response.
 #[derive(Clone, Debug)]
 pub(super) struct Peer {
     pub(super) id: u64,
     pub(super) urls: Vec<String>,
-    pub(super) answer: Result<HashKv, HashRefusal>,
+    pub(super) response: Result<HashKv, HashError>,
 }
 
 /// The responses of the peers.
 #[derive(Debug, Default)]
 pub(super) struct PeerHashes {
-    /// The members that [count](counts).
+    /// The members that [can raise the alarm](is_alarm_eligible).
     pub(super) peers: Vec<Peer>,
-    /// The IDs of the members that do not count, and whose data differs.
+    /// The IDs of the members that cannot raise it, and whose data differs.
     pub(super) differing_learners: Vec<u64>,
 }
 
 /// The hash in a member's response.
-pub(super) fn hash_in(answer: &HashKv) -> Hash {
-    let HashKv { hash: value, compact_revision, hash_revision: revision, .. } = *answer;
+pub(super) fn hash_of(response: &HashKv) -> Hash {
+    let HashKv { hash: value, compact_revision, hash_revision: revision, .. } = *response;
     Hash { value, compact_revision, revision }
 }
 
@@ -55,37 +55,40 @@ pub(super) async fn fetch_all(
         let member = member.clone();
         let peer_client = PeerHttpClient::new(tls, timeout);
         in_flight.spawn(async move {
-            let hashing = async {
-                let mut answer = Err(HashRefusal::Failed("no URL".to_owned()));
+            let fetch_hash = async {
+                let mut response = Err(HashError::Failed("no URL".to_owned()));
                 for url in &urls {
-                    answer = peer_client.hash(url, cluster_id, revision).await;
-                    let Err(refusal) = &answer else { break };
+                    response = peer_client.hash(url, cluster_id, revision).await;
+                    let Err(err) = &response else { break };
                     warn!(
                         "local-member-id" = hex(local_id),
                         "requested-revision" = revision,
                         "remote-peer-endpoint" = url,
-                        error = %refusal,
+                        error = %err,
                         "failed hash kv request"
                     );
                 }
-                answer
+                response
             };
-            let (answer, known) = tokio::join!(hashing, counts(&member, &peer_client));
-            let is_counted = match known {
-                Some(is_counted) => is_counted,
+            let (response, eligibility) =
+                tokio::join!(fetch_hash, is_alarm_eligible(&member, &peer_client));
+            let is_eligible = match eligibility {
+                Some(is_eligible) => is_eligible,
                 // A learner that returned a hash counts unless it reports being a standby. The
                 // query is retried once, since an alarm stops all writes.
-                None if answer.is_ok() => counts(&member, &peer_client).await.unwrap_or(true),
+                None if response.is_ok() => {
+                    is_alarm_eligible(&member, &peer_client).await.unwrap_or(true)
+                }
                 None => false,
             };
-            (Peer { id, urls, answer }, is_counted)
+            (Peer { id, urls, response }, is_eligible)
         });
     }
-    let mut answers = PeerHashes::default();
-    for (peer, is_counted) in in_flight.join_all().await {
-        if is_counted {
-            answers.peers.push(peer);
-        } else if peer.answer.is_ok_and(|remote| hash_in(&remote).contradicts(to_hash(local))) {
+    let mut hashes = PeerHashes::default();
+    for (peer, is_eligible) in in_flight.join_all().await {
+        if is_eligible {
+            hashes.peers.push(peer);
+        } else if peer.response.is_ok_and(|remote| hash_of(&remote).contradicts(to_hash(local))) {
             error!(
                 "remote-peer-id" = hex(peer.id),
                 "remote-peer-name" = cluster.member(peer.id).map(|member| member.name.as_str()),
@@ -93,17 +96,17 @@ pub(super) async fn fetch_all(
                 advice = "if the voters agree with each other, replace that learner before it gets a vote; see docs/tasks/corrupt.md",
                 "a learner has other data than this member; no alarm is raised for it"
             );
-            answers.differing_learners.push(peer.id);
+            hashes.differing_learners.push(peer.id);
         }
     }
-    answers.peers.sort_unstable_by_key(|peer| peer.id);
-    answers
+    hashes.peers.sort_unstable_by_key(|peer| peer.id);
+    hashes
 }
 
 /// Whether a member's hash can raise CORRUPT or fail startup; `None` for a learner that does not
 /// say whether it is a standby.
 // DIFF(etcd): in etcd every learner counts.
-async fn counts(member: &Member, peer_client: &PeerHttpClient) -> Option<bool> {
+async fn is_alarm_eligible(member: &Member, peer_client: &PeerHttpClient) -> Option<bool> {
     if !member.is_learner {
         return Some(true);
     }

@@ -5,7 +5,7 @@ use mvcc::KvHash;
 use replica::to_hash;
 use tracing::{info, warn};
 
-use super::hashes::{Peer, PeerHashes, fetch_all, hash_in};
+use super::hashes::{Peer, PeerHashes, fetch_all, hash_of};
 use super::learners::DifferingLearners;
 use crate::peers::requests::PeerRequests;
 
@@ -20,11 +20,11 @@ pub(super) async fn check(
     learners.add(&differing_learners);
     requests.linearizable_read().await.map_err(|err| err.to_string())?;
     let (after, current) = requests.hash_kv(0).await?;
-    let answered = peers.iter().filter(|peer| peer.answer.is_ok()).count();
+    let peers_checked = peers.iter().filter(|peer| peer.response.is_ok()).count();
     if let Some(id) = find_corrupt(requests.state.member_id, before, after, current, &peers) {
         requests.raise_corrupt_alarm(id);
     }
-    info!("number-of-peers-checked" = answered, "finished peer corruption check");
+    info!("number-of-peers-checked" = peers_checked, "finished peer corruption check");
     Ok(())
 }
 
@@ -38,7 +38,7 @@ pub(super) fn find_corrupt(
     current: i64,
     peers: &[Peer],
 ) -> Option<u64> {
-    let mut found = None;
+    let mut corrupt_id = None;
     if to_hash(after).contradicts(to_hash(before)) {
         warn!(
             "revision-1" = before.revision,
@@ -49,9 +49,10 @@ pub(super) fn find_corrupt(
             "hash-2" = after.hash,
             "found hash mismatch"
         );
-        found = Some(local_id);
+        corrupt_id = Some(local_id);
     }
-    for (peer, remote) in peers.iter().filter_map(|peer| Some((peer, peer.answer.as_ref().ok()?))) {
+    for (peer, remote) in peers.iter().filter_map(|peer| Some((peer, peer.response.as_ref().ok()?)))
+    {
         let id = hex(peer.id);
         if remote.revision > current {
             warn!(
@@ -60,7 +61,7 @@ pub(super) fn find_corrupt(
                 "follower-peer-id" = id,
                 "revision from follower must be less than or equal to leader's"
             );
-            found = found.or(Some(peer.id));
+            corrupt_id = corrupt_id.or(Some(peer.id));
         }
         if remote.compact_revision > after.compact_revision {
             warn!(
@@ -69,9 +70,9 @@ pub(super) fn find_corrupt(
                 "follower-peer-id" = id,
                 "compact revision from follower must be less than or equal to leader's"
             );
-            found = found.or(Some(peer.id));
+            corrupt_id = corrupt_id.or(Some(peer.id));
         }
-        if hash_in(remote).contradicts(to_hash(before)) {
+        if hash_of(remote).contradicts(to_hash(before)) {
             warn!(
                 "leader-compact-revision" = after.compact_revision,
                 "leader-hash" = before.hash,
@@ -80,8 +81,8 @@ pub(super) fn find_corrupt(
                 "follower-peer-id" = id,
                 "same compact revision then hashes must match"
             );
-            found = found.or(Some(peer.id));
+            corrupt_id = corrupt_id.or(Some(peer.id));
         }
     }
-    found
+    corrupt_id
 }

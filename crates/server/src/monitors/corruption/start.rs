@@ -10,9 +10,9 @@ use replica::to_hash;
 use tracing::{error, info, warn};
 use transport::Tls;
 
-use super::hashes::{Peer, fetch_all, hash_in};
+use super::hashes::{Peer, fetch_all, hash_of};
 use crate::LaunchError;
-use crate::peers::pages::HashRefusal;
+use crate::peers::http_client::HashError;
 use crate::shared::spawn::block_on;
 
 /// Compares the data with that of the other members before clients are served. A member that is
@@ -24,7 +24,7 @@ pub(crate) fn check_at_start(
     tls: &Tls,
 ) -> Result<(), LaunchError> {
     let local_id = hex(cluster.local_id());
-    let failed = |err: &dyn fmt::Display| {
+    let check_failed = |err: &dyn fmt::Display| {
         error!(error = %err, "checkInitialHashKV failed");
         LaunchError::Corrupt(err.to_string())
     };
@@ -35,11 +35,11 @@ pub(crate) fn check_at_start(
     );
     let (local, _) = reader
         .hash_kv(0)
-        .map_err(|err| failed(&format!("{local_id} failed to fetch hash ({err})")))?;
+        .map_err(|err| check_failed(&format!("{local_id} failed to fetch hash ({err})")))?;
     let peers = block_on(fetch_all(cluster, local, timeout, tls));
-    let peers = peers.map_err(|err| failed(&err))?.peers;
+    let peers = peers.map_err(|err| check_failed(&err))?.peers;
     if peers.iter().filter(|peer| differs(&local_id, local, peer)).count() > 0 {
-        return Err(failed(&format!("{local_id} found data inconsistency with peers")));
+        return Err(check_failed(&format!("{local_id} found data inconsistency with peers")));
     }
     info!("local-member-id" = local_id, "initial corruption checking passed; no corruption");
     Ok(())
@@ -47,21 +47,21 @@ pub(crate) fn check_at_start(
 
 /// Whether a member's data differs at the same revision and compact revision.
 pub(super) fn differs(local_id: &str, local: KvHash, peer: &Peer) -> bool {
-    let (differs, message) = match &peer.answer {
+    let (differs, message) = match &peer.response {
         Ok(remote) if remote.hash == local.hash => return false,
-        Ok(remote) if hash_in(remote).contradicts(to_hash(local)) => {
+        Ok(remote) if hash_of(remote).contradicts(to_hash(local)) => {
             (true, "found different hash values from remote peer")
         }
         Ok(_) => (false, "found different compact revision values from remote peer"),
-        Err(HashRefusal::Future) => (false, "cannot fetch hash from slow remote peer"),
-        Err(HashRefusal::Compacted) => {
+        Err(HashError::Future) => (false, "cannot fetch hash from slow remote peer"),
+        Err(HashError::Compacted) => {
             (false, "cannot fetch hash from remote peer; local member is behind")
         }
-        Err(HashRefusal::OtherCluster) => (false, "cluster ID mismatch"),
-        Err(HashRefusal::Failed(_)) => return false,
+        Err(HashError::OtherCluster) => (false, "cluster ID mismatch"),
+        Err(HashError::Failed(_)) => return false,
     };
-    let remote = peer.answer.clone().unwrap_or_default();
-    let error = peer.answer.as_ref().err().map(ToString::to_string);
+    let remote = peer.response.clone().unwrap_or_default();
+    let error = peer.response.as_ref().err().map(ToString::to_string);
     warn!(
         "local-member-id" = local_id,
         "local-member-revision" = local.revision,

@@ -10,7 +10,7 @@ use super::compactions::{CheckResult, compare_hashes};
 use super::hashes::{Peer, fetch_all};
 use super::revisions::find_corrupt;
 use super::start::differs;
-use crate::peers::pages::HashRefusal as Refusal;
+use crate::peers::http_client::HashError as Refusal;
 
 /// Hash, compact revision, revision.
 fn local(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
@@ -19,12 +19,12 @@ fn local(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
 
 /// A member at `revision` that was queried for revision 9.
 fn peer(id: u64, hash: u32, compact_revision: i64, revision: i64) -> Peer {
-    let answer = HashKv { revision, hash, compact_revision, hash_revision: 9 };
-    Peer { id, urls: Vec::new(), answer: Ok(answer) }
+    let response = HashKv { revision, hash, compact_revision, hash_revision: 9 };
+    Peer { id, urls: Vec::new(), response: Ok(response) }
 }
 
-fn silent(id: u64, why: Refusal) -> Peer {
-    Peer { id, urls: Vec::new(), answer: Err(why) }
+fn unresponsive(id: u64, reason: Refusal) -> Peer {
+    Peer { id, urls: Vec::new(), response: Err(reason) }
 }
 
 #[test]
@@ -35,10 +35,10 @@ fn only_a_hash_mismatch_prevents_a_start() {
         (peer(2, 8, 3, 9), true),
         // The two have compacted different revisions, so their hashes may differ.
         (peer(2, 8, 5, 9), false),
-        (silent(2, Refusal::Future), false),
-        (silent(2, Refusal::Compacted), false),
-        (silent(2, Refusal::OtherCluster), false),
-        (silent(2, Refusal::Failed("EOF".to_owned())), false),
+        (unresponsive(2, Refusal::Future), false),
+        (unresponsive(2, Refusal::Compacted), false),
+        (unresponsive(2, Refusal::OtherCluster), false),
+        (unresponsive(2, Refusal::Failed("EOF".to_owned())), false),
     ] {
         assert_eq!(differs("1", here, &there), expected, "{there:?}");
     }
@@ -51,7 +51,7 @@ fn the_first_member_inconsistent_with_the_leader_is_found() {
     for (peers, expected) in [
         (vec![], None),
         (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 11)], None),
-        (vec![silent(2, Refusal::Future), peer(3, 5, 3, 11)], Some(3)),
+        (vec![unresponsive(2, Refusal::Future), peer(3, 5, 3, 11)], Some(3)),
         // A member may lack the leader's last compaction, but not have one that the leader lacks.
         (vec![peer(2, 5, 2, 9)], None),
         (vec![peer(2, 5, 4, 9)], Some(2)),
@@ -70,14 +70,14 @@ fn members_that_differ_from_the_majority_get_an_alarm() {
     let here = local(7, 3, 9);
     for (peers, expected) in [
         (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 9)], CheckResult::Equal),
-        (vec![peer(2, 7, 3, 9), silent(3, Refusal::Future)], CheckResult::Unknown),
+        (vec![peer(2, 7, 3, 9), unresponsive(3, Refusal::Future)], CheckResult::Unknown),
         (vec![peer(2, 7, 3, 9), peer(3, 8, 2, 9)], CheckResult::Unknown),
         (vec![peer(2, 7, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![3])),
         (vec![peer(2, 8, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![1])),
         (vec![peer(2, 8, 3, 9), peer(3, 9, 3, 9)], CheckResult::Differ(vec![0])),
         (vec![peer(2, 8, 3, 9)], CheckResult::Differ(vec![0])),
         // One member is down and the other differs, so it is unknown which data is right.
-        (vec![silent(2, Refusal::Future), peer(3, 8, 3, 9)], CheckResult::Differ(vec![0])),
+        (vec![unresponsive(2, Refusal::Future), peer(3, 8, 3, 9)], CheckResult::Differ(vec![0])),
         (
             vec![peer(2, 8, 3, 9), peer(3, 7, 3, 9), peer(4, 9, 3, 9), peer(5, 7, 3, 9)],
             CheckResult::Differ(vec![2, 4]),
@@ -127,12 +127,12 @@ async fn the_hash_of_a_learner_counts_unless_it_says_that_it_is_a_standby() {
         let learner = Member { id: 2, peer_urls, is_learner: true, ..Member::default() };
         let cluster = Cluster::from_members(1, vec![learner]);
         let here = local(7, 3, 9);
-        let answers = fetch_all(&cluster, here, Duration::from_secs(600), &tls).await;
+        let responses = fetch_all(&cluster, here, Duration::from_secs(600), &tls).await;
         assert_eq!(
-            find_corrupt(1, here, here, 9, &answers.peers).is_some(),
+            find_corrupt(1, here, here, 9, &responses.peers).is_some(),
             counts,
             "{versions:?}"
         );
-        assert_eq!(answers.differing_learners.is_empty(), counts, "{versions:?}");
+        assert_eq!(responses.differing_learners.is_empty(), counts, "{versions:?}");
     }
 }

@@ -4,7 +4,7 @@ use replica::{Event, LeaseAnswer, LeaseQuestion};
 use transport::LeaseRefusal;
 
 use super::PeerRequests;
-use crate::shared::failpoint::reach_in_task;
+use crate::shared::failpoint::failpoint_async;
 
 /// The maximum number of concurrent key-list requests to apply, so that a burst cannot fill its
 /// queue.
@@ -17,35 +17,35 @@ impl PeerRequests {
     }
 
     /// Passes the response from consensus to the task that waits for it.
-    pub(crate) fn on_lease_response(&self, token: u64, answer: LeaseAnswer) {
-        self.waiting.lock().leases.answer(token, answer);
+    pub(crate) fn on_lease_response(&self, token: u64, response: LeaseAnswer) {
+        self.pending.lock().leases.complete(token, response);
     }
 
     /// Renews a lease. Returns its new TTL.
     pub(crate) async fn renew(&self, id: i64) -> Result<i64, LeaseRefusal> {
-        reach_in_task!(beforeServeHTTPLeaseRenew);
-        reach_in_task!(beforeCheckpointInLeaseRenew);
+        failpoint_async!(beforeServeHTTPLeaseRenew);
+        failpoint_async!(beforeCheckpointInLeaseRenew);
         let lease = self.query_consensus(LeaseQuestion::Renew(id)).await?;
         self.metrics.debugging_lease_renewed_total.inc();
         Ok(lease.ttl)
     }
 
-    /// The remaining TTL of a lease, with its keys if they are wanted.
+    /// The remaining TTL of a lease, with its keys if they are requested.
     pub(crate) async fn time_to_live(
         &self,
         id: i64,
-        wants_keys: bool,
+        with_keys: bool,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        reach_in_task!(beforeLookupWhenLeaseTimeToLive);
-        reach_in_task!(beforeLookupWhenForwardLeaseTimeToLive);
-        if !wants_keys {
+        failpoint_async!(beforeLookupWhenLeaseTimeToLive);
+        failpoint_async!(beforeLookupWhenForwardLeaseTimeToLive);
+        if !with_keys {
             return self.query_consensus(LeaseQuestion::TimeToLive(id)).await;
         }
         let lease = self.query_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
         let _permit = self.key_lists.acquire().await;
         // Without the box, every keep-alive future would be large enough for a command.
-        let listing = Box::pin(self.command(apply::Command::KeysOfLease(id)));
-        let Some(apply::Answer::KeysOfLease(keys)) = listing.await else {
+        let list_keys = Box::pin(self.command(apply::Command::KeysOfLease(id)));
+        let Some(apply::Answer::KeysOfLease(keys)) = list_keys.await else {
             return Err(LeaseRefusal::Timeout);
         };
         Ok(apply::LeaseTtl { keys: keys.ok_or(LeaseRefusal::NotFound)?, ..lease })
@@ -55,17 +55,17 @@ impl PeerRequests {
     /// and retries a rejected request.
     async fn query_consensus(
         &self,
-        question: LeaseQuestion,
+        request: LeaseQuestion,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
         let _open = self.open_lease_requests.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
         let queued =
             self.queued_lease_requests.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
-        let place = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
-        let (token, answer) = self.waiting.lock().add_lease_request();
+        let slot = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
+        let (token, response) = self.pending.lock().add_lease_request();
         // Consensus gives the permit back, so a request holds none while it waits for a quorum.
         queued.forget();
-        place.send(Event::Lease { token, question });
-        match answer.await {
+        slot.send(Event::Lease { token, question: request });
+        match response.await {
             Ok(LeaseAnswer::Alive { remaining, granted }) => {
                 Ok(apply::LeaseTtl { ttl: remaining, granted_ttl: granted, keys: Vec::new() })
             }

@@ -49,7 +49,7 @@ pub(super) fn resume<D: Disk>(
 }
 
 fn log_correction(correction: &Correction) {
-    let (id, what) = match correction {
+    let (id, message) = match correction {
         Correction::Added(member) => {
             (member.id, "added a member that an old release had not stored")
         }
@@ -63,5 +63,5 @@ fn log_correction(correction: &Correction) {
             (member.id, "removed a member that an old release had left in the database")
         }
     };
-    warn!("member-id" = format!("{id:x}"), "{what}");
+    warn!("member-id" = format!("{id:x}"), "{message}");
 }

@@ -20,28 +20,28 @@ pub(super) fn members(
     domain: &str,
     suffix: &str,
 ) -> Result<InitialCluster, LaunchError> {
-    let failed = |why: String| {
+    let discovery_error = |reason: String| {
         let dash = if suffix.is_empty() { "" } else { "-" };
         let name = shell::word(&format!("{dash}{suffix}._tcp.{domain}"));
         let advice = format!(
             "check the records of --discovery-srv with `dig _etcd-server-ssl{name} SRV _etcd-server{name} SRV`, or list the members in --initial-cluster instead"
         );
         warn!(domain, advice, "DNS does not provide the initial cluster");
-        LaunchError::Join(format!("error setting up initial cluster: {why}"))
+        LaunchError::Join(format!("error setting up initial cluster: {reason}"))
     };
     let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
-    let endpoints =
-        endpoints.map_err(|err| failed(format!("error querying DNS SRV records: {err}")))?;
+    let endpoints = endpoints
+        .map_err(|err| discovery_error(format!("error querying DNS SRV records: {err}")))?;
     let advertised =
         config.advertise_peer_urls.iter().map(|url| Ok((url, resolve(url.address())?)));
-    let advertised: Vec<_> = advertised.collect::<Result<_, _>>().map_err(failed)?;
+    let advertised: Vec<_> = advertised.collect::<Result<_, _>>().map_err(discovery_error)?;
     // DIFF(etcd): etcd numbers each of the two services from 0, and so merges different members.
     let mut numbers =
         (0_u32..).map(|number| number.to_string()).filter(|name| *name != config.name);
     let mut entries = Vec::new();
     for endpoint in &endpoints {
         let url = format!("{}://{}", endpoint.scheme(), address(endpoint));
-        let name = match is_own(endpoint, &advertised) {
+        let name = match is_local(endpoint, &advertised) {
             Ok(true) => config.name.clone(),
             Ok(false) => numbers.next().expect("an endless sequence"),
             Err(error) => {
@@ -58,7 +58,7 @@ pub(super) fn members(
         warn!(
             "one SRV record must have the address and the scheme of --initial-advertise-peer-urls"
         );
-        return Err(failed(format!(
+        return Err(discovery_error(format!(
             "cannot find local etcd member {:?} in SRV records",
             config.name
         )));
@@ -73,13 +73,16 @@ fn address(endpoint: &Endpoint) -> String {
 }
 
 /// Whether a record leads to one of the advertised URLs, which are given with their addresses.
-fn is_own(endpoint: &Endpoint, advertised: &[(&Url, Vec<SocketAddr>)]) -> Result<bool, String> {
-    let found = resolve(&address(endpoint))?;
-    match advertised.iter().find(|(_, own)| own.iter().any(|own| found.contains(own))) {
+fn is_local(endpoint: &Endpoint, advertised: &[(&Url, Vec<SocketAddr>)]) -> Result<bool, String> {
+    let resolved = resolve(&address(endpoint))?;
+    match advertised
+        .iter()
+        .find(|(_, addresses)| addresses.iter().any(|local| resolved.contains(local)))
+    {
         Some((url, _)) if url.scheme() != endpoint.scheme() => {
             Err(format!("scheme mismatch with expected peer {url}"))
         }
-        own => Ok(own.is_some()),
+        matching => Ok(matching.is_some()),
     }
 }
 

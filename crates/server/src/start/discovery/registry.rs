@@ -35,7 +35,7 @@ pub(super) struct Keys {
     pub(super) size: String,
     /// The prefix of all registrations.
     pub(super) members: String,
-    pub(super) own: String,
+    pub(super) local_member: String,
 }
 
 impl Keys {
@@ -45,7 +45,7 @@ impl Keys {
         Self {
             size: format!("{root}/_config/size"),
             members: format!("{root}/members"),
-            own: format!("{root}/members/{member_id:x}"),
+            local_member: format!("{root}/members/{member_id:x}"),
         }
     }
 }
@@ -64,13 +64,11 @@ impl Registry {
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).trim().to_owned();
         let size = text(&size.ok_or(Error::NoSize)?.value).parse::<NonZeroUsize>();
         let size = size.map_err(|_| Error::BadSize)?.get();
-        members.sort_by_key(|row| row.create_revision);
-        let initial_members = members.iter().filter(|row| row.value.contains(&b'=')).take(size);
+        members.sort_by_key(|kv| kv.create_revision);
+        let initial_members = members.iter().filter(|kv| kv.value.contains(&b'=')).take(size);
         Ok(Self {
             size,
-            initial_members: initial_members
-                .map(|row| (text(&row.key), text(&row.value)))
-                .collect(),
+            initial_members: initial_members.map(|kv| (text(&kv.key), text(&kv.value))).collect(),
         })
     }
 
@@ -79,8 +77,8 @@ impl Registry {
     }
 
     /// Whether this is the key of an initial member.
-    pub(super) fn has(&self, key: &str) -> bool {
-        self.initial_members.iter().any(|(found, _)| found == key)
+    pub(super) fn contains(&self, key: &str) -> bool {
+        self.initial_members.iter().any(|(other, _)| other == key)
     }
 
     pub(super) fn initial_cluster(&self) -> Result<InitialCluster, Error> {

@@ -34,16 +34,16 @@ pub(super) fn members(
     }
     info!("Bootstrapping cluster using v3 discovery.");
     let urls = config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let own = InitialCluster { members: [(config.name.clone(), urls)].into() };
-    let alone = Cluster::bootstrap(&own, &settings.token)?;
-    let id = alone.member_by_name(&config.name).expect("the only member").id;
+    let local_entry = InitialCluster { members: [(config.name.clone(), urls)].into() };
+    let single_member_cluster = Cluster::bootstrap(&local_entry, &settings.token)?;
+    let id = single_member_cluster.member_by_name(&config.name).expect("the only member").id;
     let keys = Keys::new(&settings.token, id);
     let runtime = new_runtime()?;
-    let work = join(settings, &keys, own.to_string());
+    let work = join(settings, &keys, local_entry.to_string());
     // The caller's thread may belong to another runtime, within which this one must not block.
-    let joined = thread::scope(|scope| scope.spawn(move || runtime.block_on(work)).join());
-    let joined = joined.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-    let cluster = joined.map_err(|error| {
+    let result = thread::scope(|scope| scope.spawn(move || runtime.block_on(work)).join());
+    let result = result.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let cluster = result.map_err(|error| {
         log_advice(&error, settings, &keys);
         LaunchError::Join(format!("failed to join discovery cluster ({error})"))
     })?;
@@ -57,11 +57,11 @@ async fn join(
     registration: String,
 ) -> Result<InitialCluster, Error> {
     let client = Client::connect(client_config(settings)).await?;
-    let mut candidate =
-        Candidate { client, keys, registration, has_registered: false, logged: BTreeSet::new() };
+    let mut registrant =
+        Registrant { client, keys, registration, has_registered: false, logged: BTreeSet::new() };
     let mut backoff = BACKOFF_MIN;
     loop {
-        match candidate.step().await {
+        match registrant.step().await {
             Ok(Some(cluster)) => return Ok(cluster),
             Ok(None) => backoff = BACKOFF_MIN,
             Err(Error::Client(error)) => {
@@ -75,7 +75,7 @@ async fn join(
 }
 
 /// A member that wants to be an initial member.
-struct Candidate<'a> {
+struct Registrant<'a> {
     client: Client,
     keys: &'a Keys,
     /// The value for its key.
@@ -86,21 +86,21 @@ struct Candidate<'a> {
     logged: BTreeSet<String>,
 }
 
-impl Candidate<'_> {
+impl Registrant<'_> {
     /// Reads the registry. Then returns the cluster, registers, or waits for a change. Each step
     /// begins with what the service has, so that neither a lost connection nor a compaction can
     /// hide an initial member.
     async fn step(&mut self) -> Result<Option<InitialCluster>, Error> {
-        let Keys { size, members, own } = self.keys;
+        let Keys { size, members, local_member } = self.keys;
         let size = self.client.get(size.as_str()).await?;
-        let rows = self.client.get(members.as_str()).prefix().await?;
-        let registry = Registry::new(size.kvs.first(), rows.kvs)?;
+        let registrations = self.client.get(members.as_str()).prefix().await?;
+        let registry = Registry::new(size.kvs.first(), registrations.kvs)?;
         for (key, value) in &registry.initial_members {
             if self.logged.insert(key.clone()) {
                 info!(memberKey = key, memberInfo = value, "found peer from discovery service");
             }
         }
-        let is_initial_member = registry.has(own);
+        let is_initial_member = registry.contains(local_member);
         if !is_initial_member && registry.is_complete() {
             return Err(Error::Full);
         }
@@ -109,13 +109,13 @@ impl Candidate<'_> {
         } else if registry.is_complete() {
             return registry.initial_cluster().map(Some);
         } else {
-            self.wait(&registry, rows.header.unwrap_or_default().revision).await?;
+            self.wait(&registry, registrations.header.unwrap_or_default().revision).await?;
         }
         Ok(None)
     }
 
     async fn register(&mut self) -> client::Result<()> {
-        let key = self.keys.own.as_str();
+        let key = self.keys.local_member.as_str();
         let value = self.registration.as_str();
         self.client.put(key, value).await?;
         self.has_registered = true;
@@ -125,10 +125,10 @@ impl Candidate<'_> {
 
     /// Waits for a registration after `revision`.
     async fn wait(&self, registry: &Registry, revision: i64) -> client::Result<()> {
-        let found = registry.initial_members.len();
+        let peers_found = registry.initial_members.len();
         info!(
             clusterSize = registry.size,
-            "found-peers" = found,
+            "found-peers" = peers_found,
             "waiting for peers from discovery service"
         );
         let watch = self.client.watch(self.keys.members.as_str()).prefix();

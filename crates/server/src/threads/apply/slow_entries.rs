@@ -14,7 +14,7 @@ use rpc::State;
 use tracing::warn;
 
 /// A request that is applied faster is not charged for its time.
-const COSTLY: Duration = Duration::from_micros(50);
+const CHARGE_THRESHOLD: Duration = Duration::from_micros(50);
 
 /// Measures the entries of a batch one by one.
 pub(super) struct Stopwatch<'a, C> {
@@ -25,8 +25,8 @@ pub(super) struct Stopwatch<'a, C> {
     pub(super) expected: Duration,
     /// When the previous entry was applied.
     pub(super) since: Duration,
-    /// The IDs of the requests that took at least [`COSTLY`], with their times.
-    pub(super) costly: Vec<(u64, Duration)>,
+    /// The IDs of the requests that took at least [`CHARGE_THRESHOLD`], with their times.
+    pub(super) expensive: Vec<(u64, Duration)>,
 }
 
 impl<C: Clock> Stopwatch<'_, C> {
@@ -40,15 +40,15 @@ impl<C: Clock> Stopwatch<'_, C> {
         let now = self.clock.monotonic();
         let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
         let is_slow = took > self.expected;
-        let failed = result.and_then(|result| result.as_ref().err());
+        let failure = result.and_then(|result| result.as_ref().err());
         let is_request = entry.entry_type == EntryType::Normal && !entry.data.is_empty();
-        if took >= COSTLY
+        if took >= CHARGE_THRESHOLD
             && is_request
             && let Ok(request) = InternalRequestRef::decode(&entry.data)
         {
-            self.costly.push((request.id, took));
+            self.expensive.push((request.id, took));
         }
-        if !is_request || (!is_slow && failed.is_none()) {
+        if !is_request || (!is_slow && failure.is_none()) {
             return;
         }
         let took = format!("{took:?}");
@@ -59,7 +59,7 @@ impl<C: Clock> Stopwatch<'_, C> {
             }
             _ => String::new(),
         };
-        let error = failed.map(|err| err.internal_message());
+        let error = failure.map(|err| err.internal_message());
         if is_slow {
             self.metrics.server_slow_apply_total.inc();
             let expected = format!("{:?}", self.expected);
@@ -73,17 +73,18 @@ impl<C: Clock> Stopwatch<'_, C> {
                 "apply request took too long"
             );
         }
-        if failed.is_some_and(|err| *err != api::Error::Compacted) {
+        if failure.is_some_and(|err| *err != api::Error::Compacted) {
             warn!(took, request, response, error, "failed to apply request");
         }
     }
 
     /// Writes the times into the replies of the batch.
-    pub(super) fn charge(mut self, replies: &mut [Reply]) {
-        self.costly.sort_unstable();
+    pub(super) fn attribute_times(mut self, replies: &mut [Reply]) {
+        self.expensive.sort_unstable();
         for reply in replies {
-            if let Ok(at) = self.costly.binary_search_by_key(&reply.id, |(id, _)| *id) {
-                reply.took = reply.took.max(self.costly[at].1);
+            if let Ok(index) = self.expensive.binary_search_by_key(&reply.id, |(id, _)| *id) {
+                let (_, took) = self.expensive[index];
+                reply.took = reply.took.max(took);
             }
         }
     }

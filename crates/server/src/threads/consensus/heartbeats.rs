@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// A follower that has had no heartbeat for this many intervals is taken to be removed.
-const FORGOTTEN_INTERVALS: u32 = 1000;
+const EXPIRY_INTERVALS: u32 = 1000;
 
 /// When the last heartbeat to each follower was sent.
 #[derive(Debug)]
@@ -27,13 +27,13 @@ impl Heartbeats {
     /// Records that a heartbeat to `follower` is sent at `now`. Returns by how much the time since
     /// the last one exceeds the expected time.
     pub(super) fn on_sent(&mut self, follower: u64, now: Duration) -> Option<Duration> {
-        let Some(before) = self.sent_at.insert(follower, now) else {
-            let oldest = now.saturating_sub(self.interval * FORGOTTEN_INTERVALS);
+        let Some(previous) = self.sent_at.insert(follower, now) else {
+            let oldest = now.saturating_sub(self.interval * EXPIRY_INTERVALS);
             self.sent_at.retain(|_, at| *at >= oldest);
             return None;
         };
-        let exceeded = now.saturating_sub(before).saturating_sub(self.expected());
-        (!exceeded.is_zero()).then_some(exceeded)
+        let exceeded = now.saturating_sub(previous).saturating_sub(self.expected());
+        if exceeded.is_zero() { None } else { Some(exceeded) }
     }
 
     /// Forgets all heartbeats, because the leader or the term has changed.

@@ -18,7 +18,7 @@ use super::heartbeats::Heartbeats;
 struct Transfer {
     from: u64,
     to: u64,
-    since: Duration,
+    started_at: Duration,
 }
 
 /// Sees every event and every effect before it is handled.
@@ -100,21 +100,21 @@ impl Observer {
     fn on_leader_changed(&mut self, term: u64, leader: u64, now: Duration) {
         self.heartbeats.clear();
         let id = self.state.member_id;
-        let before = self.state.leader.load(Ordering::Relaxed);
-        match (before, leader) {
-            _ if before == leader => {}
-            (_, 0) => info!("raft.node: {id:x} lost leader {before:x} at term {term}"),
+        let previous = self.state.leader.load(Ordering::Relaxed);
+        match (previous, leader) {
+            _ if previous == leader => {}
+            (_, 0) => info!("raft.node: {id:x} lost leader {previous:x} at term {term}"),
             (0, _) => info!("raft.node: {id:x} elected leader {leader:x} at term {term}"),
             _ => info!(
-                "raft.node: {id:x} changed leader from {before:x} to {leader:x} at term {term}"
+                "raft.node: {id:x} changed leader from {previous:x} to {leader:x} at term {term}"
             ),
         }
-        if let Some(done) = self.transfer.take_if(|transfer| transfer.to == leader) {
+        if let Some(finished) = self.transfer.take_if(|transfer| transfer.to == leader) {
             info!(
                 "local-member-id" = hex(id),
-                "old-leader-member-id" = hex(done.from),
+                "old-leader-member-id" = hex(finished.from),
                 "new-leader-member-id" = hex(leader),
-                took = std_duration(now.saturating_sub(done.since)),
+                took = std_duration(now.saturating_sub(finished.started_at)),
                 "leadership transfer finished"
             );
         }
@@ -123,17 +123,17 @@ impl Observer {
     fn log_skipped_transfer(&self) {
         let id = self.state.member_id;
         let leader = self.state.leader.load(Ordering::Relaxed);
-        let why = if id == leader {
+        let message = if id == leader {
             "skipped leadership transfer for single voting member cluster"
         } else {
             "skipped leadership transfer; local server is not leader"
         };
-        info!("local-member-id" = hex(id), "current-leader-member-id" = hex(leader), "{why}");
+        info!("local-member-id" = hex(id), "current-leader-member-id" = hex(leader), "{message}");
     }
 
     fn log_transfer(&mut self, target: u64, now: Duration) {
         let leader = self.state.leader.load(Ordering::Relaxed);
-        self.transfer = Some(Transfer { from: leader, to: target, since: now });
+        self.transfer = Some(Transfer { from: leader, to: target, started_at: now });
         info!(
             "local-member-id" = hex(self.state.member_id),
             "current-leader-member-id" = hex(leader),
@@ -163,7 +163,7 @@ impl Observer {
 
 /// Logs a message. Heartbeats are left out, because there are many and they say less than other
 /// messages.
-fn log_message(what: &'static str, message: &Message) {
+fn log_message(description: &'static str, message: &Message) {
     if matches!(message.msg_type, MessageType::Heartbeat | MessageType::HeartbeatResp) {
         return;
     }
@@ -177,6 +177,6 @@ fn log_message(what: &'static str, message: &Message) {
         entries = message.entries.len(),
         commit = message.commit,
         reject = message.reject,
-        "{what}"
+        "{description}"
     );
 }

@@ -16,39 +16,39 @@ use crate::shared::spawn::start_thread;
 pub(super) struct Timer {
     thread: Sender<Duration>,
     /// The deadline last sent to the thread.
-    due: Option<Duration>,
+    deadline: Option<Duration>,
 }
 
 impl Timer {
     pub(super) fn start(consensus: SharedTask, clock: impl Clock) -> Result<Self, LaunchError> {
-        let (thread, times) = mpsc::channel();
-        start_thread("ticks", move || run(&times, &consensus, &clock))?;
-        Ok(Self { thread, due: None })
+        let (thread, deadlines) = mpsc::channel();
+        start_thread("ticks", move || run(&deadlines, &consensus, &clock))?;
+        Ok(Self { thread, deadline: None })
     }
 
-    /// Makes the timer fire no later than `due`. Resetting it wakes the thread, so an earlier
+    /// Makes the timer fire no later than `deadline`. Resetting it wakes the thread, so an earlier
     /// deadline is kept.
-    pub(super) fn set(&mut self, due: Duration) {
-        if self.due.is_none_or(|set| due < set) {
-            self.due = Some(due);
-            let _ = self.thread.send(due);
+    pub(super) fn set(&mut self, deadline: Duration) {
+        if self.deadline.is_none_or(|armed| deadline < armed) {
+            self.deadline = Some(deadline);
+            let _ = self.thread.send(deadline);
         }
     }
 
     /// Returns whether the timer has fired, and disarms it if so.
-    pub(super) fn take_end(&mut self, now: Duration) -> bool {
-        self.due.take_if(|due| *due <= now).is_some()
+    pub(super) fn take_expired(&mut self, now: Duration) -> bool {
+        self.deadline.take_if(|deadline| *deadline <= now).is_some()
     }
 }
 
-fn run(times: &Receiver<Duration>, consensus: &SharedTask, clock: &impl Clock) {
-    let mut due = Duration::MAX;
+fn run(deadlines: &Receiver<Duration>, consensus: &SharedTask, clock: &impl Clock) {
+    let mut deadline = Duration::MAX;
     loop {
-        match times.recv_timeout(due.saturating_sub(clock.monotonic())) {
-            Ok(time) => due = time,
-            Err(RecvTimeoutError::Timeout) if clock.monotonic() >= due => {
-                due = Duration::MAX;
-                let _visit = consensus.visit();
+        match deadlines.recv_timeout(deadline.saturating_sub(clock.monotonic())) {
+            Ok(time) => deadline = time,
+            Err(RecvTimeoutError::Timeout) if clock.monotonic() >= deadline => {
+                deadline = Duration::MAX;
+                let _inline_run = consensus.visit();
                 consensus.wake();
             }
             Err(RecvTimeoutError::Timeout) => {}

@@ -19,25 +19,25 @@ const LAST: u64 = 2;
 /// Notifies consensus of each index as `ApplyStage::notify_consensus` does. The entry at `change`
 /// is a membership change.
 fn run_apply(applied: &AppliedIndex, queue: &SyncSender<Event>, change: Option<u64>) {
-    let mut untold = Untold::new(0);
-    let tell = |untold: &mut Untold| {
+    let mut consensus_outbox = Untold::new(0);
+    let flush = |consensus_outbox: &mut Untold| {
         let send = |event| match queue.try_send(event) {
             Err(TrySendError::Full(event)) => Some(event),
             _ => None,
         };
-        untold.tell(|index| applied.publish(index), send);
+        consensus_outbox.tell(|index| applied.publish(index), send);
     };
     for index in 1..=LAST {
         let mut out = apply::Output::default();
         if change == Some(index) {
             out.conf_changes.push((index, ConfChangeV2::default()));
         }
-        untold.add(&mut out, index);
-        tell(&mut untold);
+        consensus_outbox.add(&mut out, index);
+        flush(&mut consensus_outbox);
     }
-    while !untold.is_empty() {
+    while !consensus_outbox.is_empty() {
         loom::thread::yield_now();
-        tell(&mut untold);
+        flush(&mut consensus_outbox);
     }
 }
 
@@ -49,27 +49,27 @@ fn run_consensus(
     change: Option<u64>,
     first_waiting: usize,
 ) -> u64 {
-    let mut known = 0;
+    let mut last_applied = 0;
     let mut missing_change = change;
-    for turn in 0.. {
+    for iteration in 0.. {
         let mut batch = VecDeque::new();
-        if !applied.set_awaited(turn >= first_waiting, known) {
+        if !applied.set_awaited(iteration >= first_waiting, last_applied) {
             let Ok(event) = queue.recv_timeout(Duration::MAX) else { break };
             batch.push_back(event);
         }
         let index = applied.get();
         batch.extend(std::iter::from_fn(|| queue.try_recv().ok()));
-        if index > known {
+        if index > last_applied {
             lazy::add_applied(&mut batch, index);
         }
         for event in batch {
             let Event::Applied { index, conf_changes, .. } = event else { continue };
             missing_change.take_if(|_| !conf_changes.is_empty());
             assert!(missing_change.is_none_or(|at| index < at), "{index} has overtaken a change");
-            known = known.max(index);
+            last_applied = last_applied.max(index);
         }
     }
-    known
+    last_applied
 }
 
 /// With `is_waiting`, consensus waits for the applied index from the start. Otherwise it does so

@@ -13,7 +13,7 @@ use transport::human_size;
 /// Measures the compaction that is in progress.
 #[derive(Debug, Default)]
 pub(super) struct CompactionMeter {
-    began: Option<Duration>,
+    started_at: Option<Duration>,
     /// How many ticks have done work for compactions.
     steps: u64,
     /// How many of them have pruned the key index.
@@ -35,11 +35,11 @@ impl CompactionMeter {
         let index_steps = std::mem::replace(&mut self.index_steps, stats.index_prunes);
         if self.steps == steps {
             if !was_busy {
-                self.began = None;
+                self.started_at = None;
             }
             return;
         }
-        self.began.get_or_insert(now);
+        self.started_at.get_or_insert(now);
         let pause = took.as_secs_f64() * 1e3;
         metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.observe(pause);
         if self.index_steps > index_steps {
@@ -52,12 +52,12 @@ impl CompactionMeter {
         &mut self,
         state: &State,
         metrics: &Metrics,
-        Compacted { revision, hash, rows }: &Compacted,
+        Compacted { revision, hash, rows: keys_removed }: &Compacted,
         now: Duration,
         unix_time: Duration,
     ) {
-        metrics.debugging_mvcc_db_compaction_keys_total.inc_by(*rows);
-        let took = now.saturating_sub(self.began.take().unwrap_or(now));
+        metrics.debugging_mvcc_db_compaction_keys_total.inc_by(*keys_removed);
+        let took = now.saturating_sub(self.started_at.take().unwrap_or(now));
         metrics.debugging_mvcc_db_compaction_last.set(unix_time.as_secs() as i64);
         metrics
             .debugging_mvcc_db_compaction_total_duration_milliseconds
@@ -67,7 +67,7 @@ impl CompactionMeter {
         info!(
             "compact-revision" = revision,
             took = std_duration(took),
-            "number-of-keys-compacted" = rows,
+            "number-of-keys-compacted" = keys_removed,
             hash = hash.map_or(0, |hash| hash.hash),
             "current-db-size-bytes" = bytes,
             "current-db-size" = human_size(bytes),

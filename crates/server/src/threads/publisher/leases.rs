@@ -7,7 +7,7 @@ use transport::human_size;
 
 /// Warns if leases take at least half of the database, and returns whether they do.
 #[cold]
-pub(super) fn warn_if_filling(applier: &Applier) -> bool {
+pub(super) fn warn_if_leases_fill_db(applier: &Applier) -> bool {
     let leases = applier.leases().table().ids().count() as u64;
     let in_use = applier.backend().live_size();
     let is_filling = leases * LEASE_COST > in_use / 2;

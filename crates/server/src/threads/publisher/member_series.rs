@@ -35,12 +35,12 @@ impl MemberSeries {
         }
         self.removed.extend(self.current.difference(&current));
         self.current = current;
-        let known = &metrics.network_known_peers;
+        let known_peers = &metrics.network_known_peers;
         let alarms = &metrics.debugging_server_alarms;
         let labels = |id| [hex(local_id), hex(id)];
         // A removal fails only if there is no such series.
         for id in self.removed.drain(..self.removed.len().saturating_sub(REMOVED_MAX)) {
-            let _ = known.remove_label_values(&labels(id));
+            let _ = known_peers.remove_label_values(&labels(id));
             for kind in ALARM_TYPES {
                 let alarm = [hex(id), kind.to_owned()];
                 if alarms.with_label_values(&alarm).get() == 0 {
@@ -49,18 +49,20 @@ impl MemberSeries {
             }
         }
         for id in self.removed.iter().chain(&self.current) {
-            known.with_label_values(&labels(*id)).set(self.current.contains(id).into());
+            known_peers.with_label_values(&labels(*id)).set(self.current.contains(id).into());
         }
     }
 
     /// Exports all active alarms. A disarmed alarm stays at 0 as long as its member has series.
-    pub(super) fn set_alarms(&self, metrics: &Metrics, before: &[Alarm], active: &[Alarm]) {
+    pub(super) fn set_alarms(&self, metrics: &Metrics, previous: &[Alarm], active: &[Alarm]) {
         let gauge = &metrics.debugging_server_alarms;
-        for ended in before.iter().filter(|alarm| !active.contains(alarm)) {
-            if self.current.contains(&ended.member_id) || self.removed.contains(&ended.member_id) {
-                gauge.with_label_values(&alarm_labels(ended)).set(0);
+        for disarmed in previous.iter().filter(|alarm| !active.contains(alarm)) {
+            if self.current.contains(&disarmed.member_id)
+                || self.removed.contains(&disarmed.member_id)
+            {
+                gauge.with_label_values(&alarm_labels(disarmed)).set(0);
             } else {
-                let _ = gauge.remove_label_values(&alarm_labels(ended));
+                let _ = gauge.remove_label_values(&alarm_labels(disarmed));
             }
         }
         for alarm in active {

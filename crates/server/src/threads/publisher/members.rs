@@ -5,7 +5,7 @@ use daemon::log::List;
 use tracing::info;
 
 /// Logs the members that were found in the store.
-pub(super) fn log_found(cluster: &Cluster) {
+pub(super) fn log_recovered(cluster: &Cluster) {
     let (cluster_id, local_id) = ids(cluster);
     for member in cluster.members() {
         info!(
@@ -20,10 +20,10 @@ pub(super) fn log_found(cluster: &Cluster) {
 }
 
 /// Logs the members that were added, changed or removed between two states of a cluster.
-pub(super) fn log_changes(before: &Cluster, now: &Cluster) {
-    let (cluster_id, local_id) = ids(now);
-    for member in now.members() {
-        match before.member(member.id) {
+pub(super) fn log_changes(previous: &Cluster, current: &Cluster) {
+    let (cluster_id, local_id) = ids(current);
+    for member in current.members() {
+        match previous.member(member.id) {
             None => info!(
                 "cluster-id" = cluster_id,
                 "local-member-id" = local_id,
@@ -32,10 +32,10 @@ pub(super) fn log_changes(before: &Cluster, now: &Cluster) {
                 "added-peer-is-learner" = member.is_learner,
                 "added member"
             ),
-            Some(known) => log_change(&cluster_id, &local_id, known, member),
+            Some(old_member) => log_change(&cluster_id, &local_id, old_member, member),
         }
     }
-    for member in before.members().filter(|member| now.member(member.id).is_none()) {
+    for member in previous.members().filter(|member| current.member(member.id).is_none()) {
         info!(
             "cluster-id" = cluster_id,
             "local-member-id" = local_id,
@@ -47,22 +47,22 @@ pub(super) fn log_changes(before: &Cluster, now: &Cluster) {
     }
 }
 
-fn log_change(cluster_id: &str, local_id: &str, before: &Member, now: &Member) {
-    if before.is_learner && !now.is_learner {
+fn log_change(cluster_id: &str, local_id: &str, previous: &Member, current: &Member) {
+    if previous.is_learner && !current.is_learner {
         info!(
             "cluster-id" = cluster_id,
             "local-member-id" = local_id,
-            "promoted-member-id" = cluster::hex(now.id),
+            "promoted-member-id" = cluster::hex(current.id),
             "promote member"
         );
     }
-    if before.peer_urls != now.peer_urls {
+    if previous.peer_urls != current.peer_urls {
         info!(
             "cluster-id" = cluster_id,
             "local-member-id" = local_id,
-            "updated-remote-peer-id" = cluster::hex(now.id),
-            "updated-remote-peer-urls" = ?List::new(&now.peer_urls),
-            "updated-remote-peer-is-learner" = now.is_learner,
+            "updated-remote-peer-id" = cluster::hex(current.id),
+            "updated-remote-peer-urls" = ?List::new(&current.peer_urls),
+            "updated-remote-peer-is-learner" = current.is_learner,
             "updated member"
         );
     }

@@ -23,23 +23,24 @@ const PREFIXES_MAX: usize = 5;
 
 /// What a scrape reads.
 #[derive(Clone)]
-struct Source {
+struct ScrapeState {
     reader: mvcc::Reader,
     retention: Option<Duration>,
-    room: Room,
+    capacity: Room,
     is_disk_full: bool,
 }
 
 /// Apply's side of the metrics.
-pub(super) struct SpaceMeter(Arc<Mutex<Option<Source>>>);
+pub(super) struct SpaceMeter(Arc<Mutex<Option<ScrapeState>>>);
 
 impl SpaceMeter {
     pub(super) fn new(metrics: &Metrics) -> Self {
         let source = Arc::default();
-        let mut described = Quotas::default().collectors();
-        let room = Room { disk: Some(DiskSpace::default()), ..Room::default() };
-        described.extend(auto_free(Duration::ZERO, room, false));
-        let descriptions = described.iter().flat_map(|it| it.desc()).cloned().collect();
+        let mut prototypes = Quotas::default().collectors();
+        let capacity = Room { disk: Some(DiskSpace::default()), ..Room::default() };
+        prototypes.extend(auto_free(Duration::ZERO, capacity, false));
+        let descriptions =
+            prototypes.iter().flat_map(|prototype| prototype.desc()).cloned().collect();
         let collector = SpaceCollector { source: Arc::downgrade(&source), descriptions };
         metrics.show(vec![Box::new(collector)]);
         Self(source)
@@ -47,10 +48,10 @@ impl SpaceMeter {
 
     pub(super) fn publish(&self, applier: &Applier) {
         let retention = applier.settings().auto_free_retention;
-        *self.0.lock() = Some(Source {
+        *self.0.lock() = Some(ScrapeState {
             reader: applier.reader(),
             retention,
-            room: applier.room(),
+            capacity: applier.room(),
             is_disk_full: applier.is_disk_full(),
         });
     }
@@ -58,7 +59,7 @@ impl SpaceMeter {
 
 struct SpaceCollector {
     /// The metrics may outlive the member, and must not keep its database open.
-    source: Weak<Mutex<Option<Source>>>,
+    source: Weak<Mutex<Option<ScrapeState>>>,
     descriptions: Vec<Desc>,
 }
 
@@ -69,12 +70,18 @@ impl Collector for SpaceCollector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let source = self.source.upgrade().and_then(|source| source.lock().clone());
-        let Some(Source { reader, retention, room, is_disk_full }) = source else {
+        let Some(ScrapeState { reader, retention, capacity, is_disk_full }) = source else {
             return Vec::new();
         };
-        let of_quotas = reader.quotas().map(|report| quotas(&report).collectors());
-        let of_auto_free = retention.map(|retention| auto_free(retention, room, is_disk_full));
-        of_quotas.iter().chain(&of_auto_free).flatten().flat_map(|it| it.collect()).collect()
+        let quota_collectors = reader.quotas().map(|report| quotas(&report).collectors());
+        let auto_free_collectors =
+            retention.map(|retention| auto_free(retention, capacity, is_disk_full));
+        quota_collectors
+            .iter()
+            .chain(&auto_free_collectors)
+            .flatten()
+            .flat_map(|collector| collector.collect())
+            .collect()
     }
 }
 
@@ -83,7 +90,10 @@ fn quotas(report: &Report) -> Quotas {
         prefix: usage.name(),
         bytes: Amount { used: usage.bytes, limit: usage.limits.bytes },
         keys: Amount { used: usage.keys, limit: usage.limits.keys },
-        written: Amount { used: usage.written, limit: usage.limits.written.map(|(it, _)| it) },
+        written: Amount {
+            used: usage.written,
+            limit: usage.limits.written.map(|(limit, _)| limit),
+        },
         enforced: !usage.limits.is_report_only,
         refused: usage.refused,
     });
@@ -91,7 +101,7 @@ fn quotas(report: &Report) -> Quotas {
     Quotas { rules_checksum, counting: is_counting, prefixes: prefixes.collect() }
 }
 
-fn auto_free(retention: Duration, room: Room, is_disk_full: bool) -> Vec<Box<dyn Collector>> {
+fn auto_free(retention: Duration, capacity: Room, is_disk_full: bool) -> Vec<Box<dyn Collector>> {
     let gauge = |name: &str, help: &str, value: f64| {
         let gauge = Gauge::new(format!("etcd_server_auto_free_{name}"), help);
         let gauge = gauge.expect("a fixed description");
@@ -102,7 +112,7 @@ fn auto_free(retention: Duration, room: Room, is_disk_full: bool) -> Vec<Box<dyn
     let mut gauges = vec![gauge("retention_seconds", help, retention.as_secs_f64())];
     let help = "1 if a disk of this member is so full that it can be the cause of NOSPACE.";
     gauges.push(gauge("disk_full", help, f64::from(is_disk_full)));
-    if let Some((free, needed)) = room.disk_free_and_needed() {
+    if let Some((free, needed)) = capacity.disk_free_and_needed() {
         let help = "The free space on the disk of the database, or on that of the log if it has less to spare.";
         gauges.push(gauge("disk_available_bytes", help, free as f64));
         let help = "The free space that the log and a defragmentation need on that disk.";
@@ -112,9 +122,9 @@ fn auto_free(retention: Duration, room: Room, is_disk_full: bool) -> Vec<Box<dyn
 }
 
 #[cold]
-pub(super) fn log(out: &mut Output, room: Room) {
+pub(super) fn log(out: &mut Output, capacity: Room) {
     out.reached_quotas.drain(..).for_each(|usage| log_quota(&usage));
-    out.space_events.drain(..).for_each(|event| log_event(&event, room));
+    out.space_events.drain(..).for_each(|event| log_event(&event, capacity));
 }
 
 fn log_quota(usage: &Usage) {
@@ -128,30 +138,33 @@ fn log_quota(usage: &Usage) {
     warn!(prefix = usage.name(), limits = %usage.limits, "{message}");
 }
 
-fn log_event(event: &SpaceEvent, room: Room) {
+fn log_event(event: &SpaceEvent, capacity: Room) {
     let size = |bytes: Option<u64>| bytes.map_or_else(|| "none".to_owned(), human_size);
     match event {
         SpaceEvent::Compaction(revision) => info!(
             revision,
-            "db-size-in-use" = human_size(room.in_use),
-            quota = size(room.quota),
-            "disk-available" = size(room.disk_free_and_needed().map(|(free, _)| free)),
+            "db-size-in-use" = human_size(capacity.in_use),
+            quota = size(capacity.quota),
+            "disk-available" = size(capacity.disk_free_and_needed().map(|(free, _)| free)),
             "auto-free: compacting to make room"
         ),
         SpaceEvent::Disk(DiskLevel::Roomy) => info!("auto-free: the disk has room again"),
         SpaceEvent::Disk(DiskLevel::Short) => log_disk(
             "the disk is short of space, so this member keeps its log small, and leads only if no voter has more room",
-            room,
+            capacity,
         ),
         SpaceEvent::Disk(DiskLevel::Full) => {
-            log_disk("the disk is nearly full; writes go on only while a quorum has room", room);
+            log_disk(
+                "the disk is nearly full; writes go on only while a quorum has room",
+                capacity,
+            );
         }
         SpaceEvent::RaiseForDisk => {
-            log_disk("the disk is nearly full, and no quorum has room, so writes stop", room);
+            log_disk("the disk is nearly full, and no quorum has room, so writes stop", capacity);
         }
         SpaceEvent::Join => warn!(
-            "db-size" = human_size(room.size),
-            quota = size(room.quota),
+            "db-size" = human_size(capacity.size),
+            quota = size(capacity.quota),
             "auto-free: raising NOSPACE, because this member has no room either"
         ),
         SpaceEvent::Clear(id) => info!("member-id" = hex(*id), "auto-free: clearing NOSPACE"),
@@ -159,7 +172,7 @@ fn log_event(event: &SpaceEvent, room: Room) {
             "member-ids" = ids.iter().map(|id| hex(*id)).collect::<Vec<_>>().join(","),
             "auto-free: other members keep NOSPACE raised; see \"If the alarm stays\" in docs/tasks/auto-free.md"
         ),
-        SpaceEvent::Census(prefixes) => log_prefix_scan(prefixes, room),
+        SpaceEvent::Census(prefixes) => log_prefix_scan(prefixes, capacity),
     }
 }
 
@@ -178,38 +191,38 @@ fn disk_advice(disk: &DiskSpace, db_size: u64) -> &'static str {
     }
 }
 
-fn log_disk(what: &str, room: Room) {
-    let disk = room.disk.unwrap_or_default();
-    let advice = disk_advice(&disk, room.size);
+fn log_disk(message: &str, capacity: Room) {
+    let disk = capacity.disk.unwrap_or_default();
+    let advice = disk_advice(&disk, capacity.size);
     warn!(
         "data-dir-available" = human_size(disk.free),
         "wal-dir-available" = human_size(disk.log_free),
-        "db-size" = human_size(room.size),
+        "db-size" = human_size(capacity.size),
         "wal-size" = human_size(disk.log_bytes),
         advice,
-        "auto-free: {what}"
+        "auto-free: {message}"
     );
 }
 
-fn log_prefix_scan(prefixes: &[PrefixSize], room: Room) {
-    let current: u64 = prefixes.iter().map(|it| it.bytes).sum();
+fn log_prefix_scan(prefixes: &[PrefixSize], capacity: Room) {
+    let current: u64 = prefixes.iter().map(|size| size.bytes).sum();
     // Pages can be half empty.
-    let message = if current >= room.in_use * 2 / 5 {
+    let message = if current >= capacity.in_use * 2 / 5 {
         "auto-free: current keys fill the database; delete some, or raise --quota-backend-bytes"
     } else {
         "auto-free: recent history fills the database; wait, shorten --auto-free-retention, or raise --quota-backend-bytes"
     };
-    let describe = |it: &PrefixSize| {
+    let describe = |size: &PrefixSize| {
         let name =
-            if it.prefix.is_empty() { "(no folder)".into() } else { show_prefix(&it.prefix) };
-        let growth = human_size(it.new_bytes);
-        format!("{name} grew by {growth} to {} in {} keys", human_size(it.bytes), it.keys)
+            if size.prefix.is_empty() { "(no folder)".into() } else { show_prefix(&size.prefix) };
+        let growth = human_size(size.new_bytes);
+        format!("{name} grew by {growth} to {} in {} keys", human_size(size.bytes), size.keys)
     };
-    let grown: Vec<String> = prefixes.iter().take(PREFIXES_MAX).map(describe).collect();
+    let descriptions: Vec<String> = prefixes.iter().take(PREFIXES_MAX).map(describe).collect();
     warn!(
-        "db-size-in-use" = human_size(room.in_use),
+        "db-size-in-use" = human_size(capacity.in_use),
         "current-keys" = human_size(current),
-        prefixes = grown.join(", "),
+        prefixes = descriptions.join(", "),
         "{message}"
     );
 }

@@ -46,7 +46,7 @@ pub(super) fn log(message: LogMessage) {
         LogMessage::PermissionGranted(role, permission) => info!(
             "user-name" = role,
             "permission-name" =
-                Type::try_from(permission.perm_type).map_or("", |it| it.as_str_name()),
+                Type::try_from(permission.perm_type).map_or("", |kind| kind.as_str_name()),
             key = text(&permission.key),
             "range-end" = text(&permission.range_end),
             "granted/updated a permission to a user"

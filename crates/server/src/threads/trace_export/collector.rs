@@ -63,8 +63,8 @@ impl<'a> Collector<'a> {
             return Ok((connection, (response, end)));
         }
         let mut connection = Connection::open(self.address).await?;
-        let answer = connection.call(request).await?;
-        Ok((connection, answer))
+        let result = connection.call(request).await?;
+        Ok((connection, result))
     }
 }
 
@@ -79,10 +79,13 @@ enum Target<'a> {
 impl<'a> Target<'a> {
     /// Reads an address in one of the forms of gRPC, or a URL with `http`.
     fn parse(address: &'a str) -> Self {
-        let after = |schemes: &[&str]| schemes.iter().find_map(|it| address.strip_prefix(it));
-        match after(&["unix://", "unix:"]) {
+        let strip_scheme =
+            |schemes: &[&str]| schemes.iter().find_map(|scheme| address.strip_prefix(scheme));
+        match strip_scheme(&["unix://", "unix:"]) {
             Some(path) => Self::Unix(path),
-            None => Self::Tcp(after(&["dns:///", "passthrough:///", "http://"]).unwrap_or(address)),
+            None => Self::Tcp(
+                strip_scheme(&["dns:///", "passthrough:///", "http://"]).unwrap_or(address),
+            ),
         }
     }
 }
@@ -90,7 +93,7 @@ impl<'a> Target<'a> {
 struct Connection {
     socket: Box<dyn transport::Connection>,
     grpc: grpc::Connection,
-    opened: Instant,
+    opened_at: Instant,
 }
 
 impl Connection {
@@ -102,7 +105,7 @@ impl Connection {
                 (Box::new(dial::connect(address, DIAL_TIMEOUT).await?), address)
             }
         };
-        Ok(Self { socket, grpc: grpc::Connection::new(authority), opened: Instant::now() })
+        Ok(Self { socket, grpc: grpc::Connection::new(authority), opened_at: Instant::now() })
     }
 
     /// Returns the response, which is empty after an error, and the RPC's status.
@@ -135,7 +138,7 @@ impl Connection {
             0 => return Err(io::ErrorKind::UnexpectedEof.into()),
             len => &buffer[..len],
         };
-        let now_ms = self.opened.elapsed().as_millis() as u64;
+        let now_ms = self.opened_at.elapsed().as_millis() as u64;
         while self.grpc.receive(now_ms, &mut input).map_err(io::Error::other)?.is_some() {}
         Ok(())
     }

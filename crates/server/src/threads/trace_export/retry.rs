@@ -44,7 +44,9 @@ fn throttle(details: &[u8]) -> Option<Duration> {
     // gRPC allows base64 with and without padding.
     base64::decode(details, Alphabet::Standard, details.ends_with(b"="), &mut bytes).ok()?;
     let details = ErrorDetails::decode(&bytes[..]).ok()?.details;
-    let info = details.iter().find(|it| it.type_url.rsplit('/').next() == Some(RetryInfo::NAME))?;
+    let info = details
+        .iter()
+        .find(|detail| detail.type_url.rsplit('/').next() == Some(RetryInfo::NAME))?;
     let delay = RetryInfo::decode(&info.value[..]).ok()?.retry_delay;
     let seconds = Duration::from_secs(delay.seconds.try_into().unwrap_or(0));
     let nanos = Duration::from_nanos(delay.nanos.try_into().unwrap_or(0));
@@ -53,15 +55,15 @@ fn throttle(details: &[u8]) -> Option<Duration> {
 
 /// What follows a failure.
 #[derive(Debug)]
-pub(super) struct Next {
+pub(super) struct RetryDecision {
     /// The time before the next request, with this batch or another one.
-    pub(super) pause: Duration,
+    pub(super) delay: Duration,
     /// Whether to send this batch again.
-    pub(super) repeats: bool,
+    pub(super) should_retry: bool,
 }
 
 /// Decides what follows the failure of an attempt. The first attempt of a batch has the number 0.
-pub(super) fn after(failure: &Failure, attempt: usize) -> Next {
+pub(super) fn decide(failure: &Failure, attempt: usize) -> RetryDecision {
     use Code::{Aborted, Canceled, DataLoss, DeadlineExceeded, OutOfRange, Unavailable};
     let is_temporary = match failure.status.code {
         Canceled | DeadlineExceeded | Aborted | OutOfRange | Unavailable | DataLoss => true,
@@ -70,17 +72,17 @@ pub(super) fn after(failure: &Failure, attempt: usize) -> Next {
         _ => false,
     };
     if !is_temporary {
-        return Next { pause: Duration::ZERO, repeats: false };
+        return RetryDecision { delay: Duration::ZERO, should_retry: false };
     }
     let backoff = BACKOFF_SECONDS.get(attempt).map(|seconds| Duration::from_secs(*seconds));
-    let pause = backoff.max(failure.throttle).unwrap_or_default();
-    Next { pause: with_jitter(pause), repeats: backoff.is_some() }
+    let delay = backoff.max(failure.throttle).unwrap_or_default();
+    RetryDecision { delay: with_jitter(delay), should_retry: backoff.is_some() }
 }
 
 /// Adds up to 20 % of jitter, so that the members of a cluster do not all retry at once.
-fn with_jitter(pause: Duration) -> Duration {
+fn with_jitter(delay: Duration) -> Duration {
     let thousandths = (RandomState::new().hash_one(()) % 200) as u32;
-    pause + pause * thousandths / 1000
+    delay + delay * thousandths / 1000
 }
 
 #[cfg(test)]
@@ -96,20 +98,21 @@ mod tests {
     #[test]
     fn only_the_codes_that_otlp_names_are_retried() {
         let retried = |throttle| -> Vec<u64> {
-            let repeats = |code| after(&failure(Code::from_number(code), throttle), 0).repeats;
-            (1..=16).filter(|code| repeats(*code)).collect()
+            let should_retry =
+                |code| decide(&failure(Code::from_number(code), throttle), 0).should_retry;
+            (1..=16).filter(|code| should_retry(*code)).collect()
         };
         assert_eq!(retried(None), [1, 4, 10, 11, 14, 15]);
         assert_eq!(retried(Some(0)), [1, 4, 8, 10, 11, 14, 15]);
     }
 
     #[test]
-    fn pauses_grow_and_are_never_shorter_than_the_collector_has_asked() {
+    fn backoffs_grow_and_are_never_shorter_than_the_collector_has_requested() {
         for (throttle, seconds) in [(None, [1, 2, 4, 8, 16, 0]), (Some(9), [9, 9, 9, 9, 16, 9])] {
             for (attempt, least) in seconds.map(Duration::from_secs).into_iter().enumerate() {
-                let next = after(&failure(Code::Unavailable, throttle), attempt);
-                assert!((least..=least * 6 / 5).contains(&next.pause), "{attempt}: {next:?}");
-                assert_eq!(next.repeats, attempt < 5);
+                let next = decide(&failure(Code::Unavailable, throttle), attempt);
+                assert!((least..=least * 6 / 5).contains(&next.delay), "{attempt}: {next:?}");
+                assert_eq!(next.should_retry, attempt < 5);
             }
         }
     }

@@ -12,7 +12,7 @@ use rpc::{Inbox, ReactorMessage, State, Token, WatchInput};
 
 use super::sync::{AtomicBool, Mutex, Receiver};
 #[cfg(feature = "failpoints")]
-use crate::shared::failpoint::reach;
+use crate::shared::failpoint::failpoint;
 use crate::shared::inboxes::deliver_all;
 
 /// How many inputs the hub takes before its responses are passed on.
@@ -20,11 +20,11 @@ const BATCH_MAX: usize = 64;
 
 /// Runs the thread until all senders of its queue are gone.
 pub(super) fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
-    stage.lock().pass_users();
+    stage.lock().load_auth_state();
     let mut first = None;
     loop {
-        let waiting = std::iter::from_fn(|| inputs.try_recv().ok());
-        let idle_time = stage.lock().run_turn(first.into_iter().chain(waiting).take(BATCH_MAX));
+        let queued = std::iter::from_fn(|| inputs.try_recv().ok());
+        let idle_time = stage.lock().run_iteration(first.into_iter().chain(queued).take(BATCH_MAX));
         first = match inputs.recv_timeout(idle_time) {
             Ok(input) => Some(input),
             Err(RecvTimeoutError::Timeout) => None,
@@ -39,7 +39,7 @@ pub(super) struct WatchStage {
     pub(super) hub: Hub,
     pub(super) responses: Vec<Response>,
     /// How many of apply's inputs the hub has taken from the queue.
-    pub(super) taken: u64,
+    pub(super) dequeued: u64,
     pub(super) clock: OsClock,
     state: Arc<State>,
     /// Whether the hub has streams. Without them, apply drops its events.
@@ -57,21 +57,21 @@ impl WatchStage {
         metrics: Arc<Metrics>,
     ) -> Self {
         let is_watched = Arc::default();
-        Self { hub, responses: Vec::new(), taken: 0, clock, state, is_watched, inboxes, metrics }
+        Self { hub, responses: Vec::new(), dequeued: 0, clock, state, is_watched, inboxes, metrics }
     }
 
     /// Handles inputs and expired timers. Returns how long the thread may wait for the next input.
-    pub(super) fn run_turn(&mut self, inputs: impl Iterator<Item = WatchInput>) -> Duration {
+    pub(super) fn run_iteration(&mut self, inputs: impl Iterator<Item = WatchInput>) -> Duration {
         for input in inputs {
-            let is_of_apply = matches!(input, WatchInput::Events(_) | WatchInput::Restored(_));
-            self.taken += u64::from(is_of_apply);
+            let is_from_apply = matches!(input, WatchInput::Events(_) | WatchInput::Restored(_));
+            self.dequeued += u64::from(is_from_apply);
             self.handle(input);
         }
-        self.refresh_users();
+        self.refresh_auth_state();
         let now = self.clock.monotonic();
         #[cfg(feature = "failpoints")]
         if self.hub.has_work() {
-            reach!(beforeSyncWatchers);
+            failpoint!(beforeSyncWatchers);
         }
         if let Err(err) = self.hub.sync(now, &mut self.responses) {
             tracing::error!(error = %err, "failed to read the store for watchers");
@@ -80,31 +80,31 @@ impl WatchStage {
         self.hub.idle_time(self.clock.monotonic())
     }
 
-    /// Passes the responses to the reactors. `begun` is when work on them started.
-    pub(super) fn send_responses(&mut self, begun: Duration) {
+    /// Passes the responses to the reactors. `started_at` is when work on them started.
+    pub(super) fn send_responses(&mut self, started_at: Duration) {
         if !self.responses.is_empty() {
-            let sent = Sent::count(&self.responses);
+            let sent = SendCounts::count(&self.responses);
             self.deliver();
-            self.measure(&sent, self.clock.monotonic() - begun);
+            self.measure(&sent, self.clock.monotonic() - started_at);
         }
         self.publish();
     }
 
     /// Updates the hub's RBAC state if it has changed. Apply publishes such a change before it
     /// sends later events.
-    fn refresh_users(&mut self) {
+    fn refresh_auth_state(&mut self) {
         if self.hub.needs_users() {
-            self.pass_users();
+            self.load_auth_state();
         }
     }
 
-    fn pass_users(&mut self) {
+    fn load_auth_state(&mut self) {
         let users = self.state.auth.read().clone();
         self.hub.set_users(&users, &mut self.responses);
     }
 
     pub(super) fn handle(&mut self, input: WatchInput) {
-        self.refresh_users();
+        self.refresh_auth_state();
         match input {
             WatchInput::Events(batches) => {
                 for batch in batches {
@@ -112,9 +112,9 @@ impl WatchStage {
                 }
             }
             WatchInput::Restored(reader) => self.hub.handle_restore(reader),
-            WatchInput::WatchedKeys { from, key_bytes_max, answer } => {
+            WatchInput::WatchedKeys { from, key_bytes_max, answer: reply } => {
                 // The endpoint may have stopped waiting.
-                let _ = answer.send(self.hub.watched_keys(from, key_bytes_max));
+                let _ = reply.send(self.hub.watched_keys(from, key_bytes_max));
             }
             WatchInput::Commands(commands) => {
                 if !self.is_watched.swap(true, Ordering::SeqCst) {
@@ -124,7 +124,7 @@ impl WatchStage {
                 }
                 for command in commands {
                     #[cfg(feature = "failpoints")]
-                    reach_command(&command);
+                    command_failpoints(&command);
                     self.hub.command(command, &mut self.responses);
                 }
             }
@@ -144,7 +144,7 @@ impl WatchStage {
 
     /// Records how long sending took. etcd measures each message; here, all messages of an event
     /// loop iteration are sent together.
-    fn measure(&self, sent: &Sent, took: Duration) {
+    fn measure(&self, sent: &SendCounts, took: Duration) {
         let metrics = &self.metrics;
         metrics.debugging_mvcc_events_total.inc_by(sent.events);
         let seconds = took.as_secs_f64();
@@ -166,7 +166,7 @@ impl WatchStage {
 
     fn deliver(&mut self) {
         #[cfg(feature = "failpoints")]
-        reach_responses(&self.responses);
+        response_failpoints(&self.responses);
         let responses =
             self.responses.drain(..).map(|response| (Token(response.stream).reactor(), response));
         deliver_all(&self.inboxes, responses, ReactorMessage::Watch);
@@ -176,13 +176,13 @@ impl WatchStage {
 /// Evaluates the failpoints before a command. An `Ack` lets the hub resume stalled watchers, which
 /// etcd calls victims.
 #[cfg(feature = "failpoints")]
-fn reach_command(command: &mvcc::watch::Command) {
+fn command_failpoints(command: &mvcc::watch::Command) {
     match command {
         mvcc::watch::Command::Ack { .. } => {
-            reach!(beforeMoveVictims);
+            failpoint!(beforeMoveVictims);
         }
         mvcc::watch::Command::Progress { .. } => {
-            reach!(beforeProgressIfSync);
+            failpoint!(beforeProgressIfSync);
         }
         _ => {}
     }
@@ -191,23 +191,23 @@ fn reach_command(command: &mvcc::watch::Command) {
 /// Evaluates the failpoint before responses are sent. In etcd it does not apply to command
 /// responses.
 #[cfg(feature = "failpoints")]
-fn reach_responses(responses: &[Response]) {
+fn response_failpoints(responses: &[Response]) {
     let is_counted = |kind: &Kind| matches!(kind, Kind::Events { .. } | Kind::Progress);
     if responses.iter().any(|response| is_counted(&response.kind)) {
-        reach!(beforeSendWatchResponse);
+        failpoint!(beforeSendWatchResponse);
     }
 }
 
 /// The numbers of events and messages that an event loop iteration sends.
 #[derive(Default)]
-struct Sent {
+struct SendCounts {
     events: u64,
     event_messages: u64,
     progress: u64,
     controls: u64,
 }
 
-impl Sent {
+impl SendCounts {
     fn count(responses: &[Response]) -> Self {
         let mut sent = Self::default();
         for response in responses {

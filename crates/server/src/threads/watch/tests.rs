@@ -23,7 +23,7 @@ fn watched(prev_kv: bool) -> (Watchers, Arc<Mutex<WatchStage>>, Receiver<WatchIn
     let metrics = Arc::new(Metrics::new());
     let mut stage = WatchStage::new(hub, OsClock::default(), state, Arc::new([]), metrics);
     let create = Command::Create(Create { key: "k".into(), prev_kv, ..Create::default() });
-    stage.run_turn([WatchInput::Commands(vec![create])].into_iter());
+    stage.run_iteration([WatchInput::Commands(vec![create])].into_iter());
     let (queue, inputs) = sync_channel(8);
     let stage = Arc::new(Mutex::new(stage));
     (Watchers::new(queue, Arc::clone(&stage)), stage, inputs)
@@ -50,7 +50,7 @@ fn events_never_overtake_those_in_the_queue() {
     drop(busy_thread);
     let received = inputs.try_recv().expect("revision 3");
     assert_eq!(notify(&mut watchers, 4, 1), None, "the thread has not handled revision 3 yet");
-    stage.lock().run_turn([received].into_iter().chain(inputs.try_iter()));
+    stage.lock().run_iteration([received].into_iter().chain(inputs.try_iter()));
     assert_eq!(notify(&mut watchers, 5, 1), Some(vec![5]));
 
     assert_eq!(notify(&mut watchers, 6, NOTIFICATIONS_MAX + 1), None, "too long for apply");
@@ -61,8 +61,8 @@ fn events_never_overtake_those_in_the_queue() {
 fn the_thread_is_woken_for_a_watcher_that_falls_behind_and_for_new_users() {
     let (mut watchers, stage, inputs) = watched(true);
     watchers.on_users_changed();
-    stage.lock().run_turn(inputs.try_iter());
-    assert_eq!(stage.lock().taken, 1);
+    stage.lock().run_iteration(inputs.try_iter());
+    assert_eq!(stage.lock().dequeued, 1);
     assert_eq!(notify(&mut watchers, 2, 1), Some(Vec::new()), "the event lacks the previous row");
     assert_eq!(inputs.try_iter().count(), 1);
 }
@@ -83,7 +83,7 @@ fn events_wait_for_a_full_queue_up_to_the_limit() {
         inputs.try_recv().expect("the first revision");
         unsent.send(&watch);
         let Ok(WatchInput::Events(batches)) = inputs.try_recv() else { panic!("no events") };
-        assert_eq!(batches.iter().map(|it| it.revision).collect::<Vec<_>>(), expected);
+        assert_eq!(batches.iter().map(|batch| batch.revision).collect::<Vec<_>>(), expected);
         assert!(unsent.is_empty());
     }
 }

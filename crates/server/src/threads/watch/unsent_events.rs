@@ -42,7 +42,7 @@ impl UnsentEvents {
             return true;
         };
         let new_events = batches[self.counted..].iter().flat_map(|batch| batch.events.iter());
-        self.bytes += new_events.map(memory_of).sum::<usize>();
+        self.bytes += new_events.map(memory_size).sum::<usize>();
         if self.bytes > UNSENT_EVENT_BYTES_MAX {
             // The hub notices the gap before the last batch, and reads the missing events from the
             // store.
@@ -55,6 +55,6 @@ impl UnsentEvents {
     }
 }
 
-fn memory_of(event: &Event) -> usize {
-    size_of::<Event>() + event.kv.len() + event.prev_kv.as_ref().map_or(0, |row| row.len())
+fn memory_size(event: &Event) -> usize {
+    size_of::<Event>() + event.kv.len() + event.prev_kv.as_ref().map_or(0, |kv| kv.len())
 }

@@ -31,7 +31,7 @@ pub(crate) struct Watchers {
 /// The hub's responses to events. Dropping this delivers them, and lets the hub's thread go on.
 pub(crate) struct Notified<'a> {
     stage: MutexGuard<'a, WatchStage>,
-    begun: Duration,
+    started_at: Duration,
 }
 
 impl Watchers {
@@ -59,16 +59,16 @@ impl Watchers {
                 return None;
             }
             if let Some(mut stage) = self.stage.try_lock()
-                && stage.taken == self.queued
-                && is_short(&stage, events)
+                && stage.dequeued == self.queued
+                && is_cheap_enough(&stage, events)
             {
-                let begun = stage.clock.monotonic();
+                let started_at = stage.clock.monotonic();
                 stage.handle(WatchInput::Events(std::mem::take(events)));
                 if stage.hub.has_work() {
                     // A watcher has fallen behind.
                     wake(&self.queue, &mut self.queued);
                 }
-                return Some(Notified { stage, begun });
+                return Some(Notified { stage, started_at });
             }
         }
         self.unsent.append(events);
@@ -92,7 +92,7 @@ fn wake(queue: &SyncSender<WatchInput>, queued: &mut u64) {
     *queued += u64::from(queue.try_send(WatchInput::Events(Vec::new())).is_ok());
 }
 
-fn is_short(stage: &WatchStage, batches: &[Arc<EventBatch>]) -> bool {
+fn is_cheap_enough(stage: &WatchStage, batches: &[Arc<EventBatch>]) -> bool {
     #[cfg(feature = "failpoints")]
     if failpoints::points::beforeSendWatchResponse.is_set() {
         return false;
@@ -109,6 +109,6 @@ impl Notified<'_> {
 
 impl Drop for Notified<'_> {
     fn drop(&mut self) {
-        self.stage.send_responses(self.begun);
+        self.stage.send_responses(self.started_at);
     }
 }

@@ -22,41 +22,46 @@ use tracing::{error, info, warn};
 use transport::SUCCESSOR_HEADER;
 
 use crate::Config;
-use crate::peers::pages::{PeerHttpClient, read_members};
+use crate::peers::hedging;
+use crate::peers::http_client::{PeerHttpClient, read_members};
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits;
 
 /// The time after which the warning is logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(60);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The failover detector, which its task shares with the transport.
-pub(crate) struct SharedLookout {
-    lookout: Mutex<Lookout>,
+pub(crate) struct FailoverDetector {
+    failover_detector: Mutex<Lookout>,
     /// Notified when the messages of a leader wait for a round.
-    held: Notify,
+    round_needed: Notify,
     files: StandbyFiles<OsDisk>,
 }
 
-impl SharedLookout {
+impl FailoverDetector {
     pub(crate) fn new(config: &Config, is_standby: bool, cluster_id: u64) -> Arc<Self> {
         let files = StandbyFiles(config.files());
         let limits = config.timeouts().lookout();
-        let mut lookout = Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
+        let mut failover_detector =
+            Lookout::new(is_standby, limits, files.successor(cluster_id), uptime());
         if is_standby {
-            lookout.on_announcement(files.announcement(cluster_id));
+            failover_detector.on_announcement(files.announcement(cluster_id));
         }
-        Arc::new(Self { lookout: Mutex::new(lookout), held: Notify::new(), files })
+        Arc::new(Self {
+            failover_detector: Mutex::new(failover_detector),
+            round_needed: Notify::new(),
+            files,
+        })
     }
 
     pub(crate) fn lock(&self) -> MutexGuard<'_, Lookout> {
-        self.lookout.lock()
+        self.failover_detector.lock()
     }
 
     /// See [`Lookout::admits`].
     pub(super) fn admits(&self, message: &raft::Message, is_learner: bool) -> bool {
         let is_admitted = self.lock().admits(message, is_learner, uptime());
         if !is_admitted {
-            self.held.notify_one();
+            self.round_needed.notify_one();
         }
         is_admitted
     }
@@ -69,7 +74,7 @@ impl SharedLookout {
         metrics: Arc<Metrics>,
         runtime: &Handle,
     ) {
-        self.change(&requests.state, |_, _| ());
+        self.update(&requests.state, |_, _| ());
         let stored = self.lock().successor().cloned();
         let reporter = Reporter { metrics, gauge: None, logged: None, stored, has_failed: false };
         runtime.spawn(self.run(requests, reporter));
@@ -77,40 +82,42 @@ impl SharedLookout {
 
     /// Calls the failover detector. The RPC layer learns the outcome before the transport can give
     /// another message to Raft.
-    fn change<T>(&self, state: &State, call: impl FnOnce(&mut Lookout, &Cluster) -> T) -> T {
-        let own = state.cluster();
-        let mut lookout = self.lock();
-        let result = call(&mut lookout, &own);
-        state.set_superseded(lookout.is_superseded(&own));
+    fn update<T>(&self, state: &State, call: impl FnOnce(&mut Lookout, &Cluster) -> T) -> T {
+        let local_cluster = state.cluster();
+        let mut failover_detector = self.lock();
+        let result = call(&mut failover_detector, &local_cluster);
+        state.set_superseded(failover_detector.is_superseded(&local_cluster));
         result
     }
 
     /// Runs as long as the runtime. It sets no timer while there is no member to query.
     async fn run(self: Arc<Self>, requests: Arc<PeerRequests>, mut reporter: Reporter) {
         let state = &requests.state;
-        let is_connected = |id| waits::is_connected(state, id);
+        let is_connected = |id| hedging::is_connected(state, id);
         let mut in_flight = JoinSet::new();
-        let mut questions = Vec::new();
+        let mut queries = Vec::new();
         loop {
             let now = uptime();
-            questions.extend(self.change(state, |it, own| it.poll(own, is_connected, now)));
-            for question in std::mem::take(&mut questions) {
-                let peer_client = PeerHttpClient::new(&requests.tls, question.limit);
+            queries.extend(self.update(state, |detector, local_cluster| {
+                detector.poll(local_cluster, is_connected, now)
+            }));
+            for query in std::mem::take(&mut queries) {
+                let peer_client = PeerHttpClient::new(&requests.tls, query.limit);
                 in_flight.spawn(async move {
-                    let answer = sighting(&peer_client, &question.url).await;
-                    (question, answer)
+                    let response = query_cluster(&peer_client, &query.url).await;
+                    (query, response)
                 });
             }
             reporter.report(&self, state).await;
-            let pause = self.lock().due_at(now).map(|at| at - now);
+            let delay = self.lock().due_at(now).map(|at| at - now);
             tokio::select! {
-                Some(Ok((question, answer))) = in_flight.join_next() => {
-                    questions =
-                        self.change(state, |it, own| it.on_answer(own, question, answer, uptime()));
+                Some(Ok((query, response))) = in_flight.join_next() => {
+                    queries =
+                        self.update(state, |detector, local_cluster| detector.on_answer(local_cluster, query, response, uptime()));
                 }
-                () = self.held.notified() => {}
+                () = self.round_needed.notified() => {}
                 () = state.peer_releases().members_changed() => {}
-                () = sleep(pause.unwrap_or_default()), if pause.is_some() => {}
+                () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
             }
         }
     }
@@ -129,24 +136,24 @@ struct Reporter {
 }
 
 impl Reporter {
-    async fn report(&mut self, lookout: &SharedLookout, state: &State) {
-        let successor = lookout.lock().successor().cloned();
+    async fn report(&mut self, failover_detector: &FailoverDetector, state: &State) {
+        let successor = failover_detector.lock().successor().cloned();
         if successor != self.stored {
-            self.store(lookout.files.clone(), successor).await;
+            self.store(failover_detector.files.clone(), successor).await;
         }
-        let id = lookout.lock().successor_id();
+        let id = failover_detector.lock().successor_id();
         if id.is_some() || self.gauge.is_some() {
-            let gauge = self.gauge.get_or_insert_with(|| show_gauge(&self.metrics));
+            let gauge = self.gauge.get_or_insert_with(|| register_gauge(&self.metrics));
             gauge.set(i64::from(id.is_some()));
         }
         let now = uptime();
         match (id, self.logged) {
             (None, None) => {}
-            (None, Some((former, _))) => {
-                info!("successor-cluster-id" = hex(former), "standby: the takeover was undone");
+            (None, Some((previous, _))) => {
+                info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
                 self.logged = None;
             }
-            (Some(id), Some((logged, at))) if id == logged && now < at + REMINDER_INTERVAL => {}
+            (Some(id), Some((logged, at))) if id == logged && now < at + LOG_REPEAT_INTERVAL => {}
             (Some(id), _) => {
                 log_successor(id, state.is_superseded());
                 self.logged = Some((id, now));
@@ -155,9 +162,9 @@ impl Reporter {
     }
 
     async fn store(&mut self, files: StandbyFiles<OsDisk>, successor: Option<Successor>) {
-        let storing =
+        let task =
             spawn_blocking(move || files.note_successor(successor.as_ref()).map(|()| successor));
-        match storing.await {
+        match task.await {
             Ok(Ok(successor)) => {
                 self.stored = successor;
                 self.has_failed = false;
@@ -171,7 +178,7 @@ impl Reporter {
     }
 }
 
-fn show_gauge(metrics: &Metrics) -> IntGauge {
+fn register_gauge(metrics: &Metrics) -> IntGauge {
     let help = "Whether this member knows of a cluster that has taken over from its own.";
     let gauge = IntGauge::new("etcd_server_standby_successor_known", help);
     let gauge = gauge.expect("the name is valid");
@@ -197,9 +204,9 @@ fn log_successor(id: u64, is_superseded: bool) {
 }
 
 /// The cluster of the member at `url`, with its successor if the member knows of one.
-async fn sighting(peer_client: &PeerHttpClient, url: &str) -> Option<Sighting> {
-    let page = peer_client.get(url, PeerPage::Members).await.ok()?;
-    let successor = page.headers.get(SUCCESSOR_HEADER);
+async fn query_cluster(peer_client: &PeerHttpClient, url: &str) -> Option<Sighting> {
+    let response = peer_client.get(url, PeerPage::Members).await.ok()?;
+    let successor = response.headers.get(SUCCESSOR_HEADER);
     let successor = successor.and_then(|id| u64::from_str_radix(id.to_str().ok()?, 16).ok());
-    Some(Sighting { cluster: read_members(page).ok()?, successor })
+    Some(Sighting { cluster: read_members(response).ok()?, successor })
 }

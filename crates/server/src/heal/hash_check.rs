@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::timeout;
 
-use super::inquiry::{PeerQuerier, PeerQuery};
+use super::peer_query::{PeerQuerier, PeerQuery};
 use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::fatal;
 use crate::shared::heal_record::HealRecord;
@@ -23,20 +23,20 @@ pub(super) struct HashChecker {
 }
 
 impl HashChecker {
-    /// Returns the findings. Unless `hears_all` is set, it does not wait for voters that cannot
+    /// Returns the findings. Unless `wait_for_all` is set, it does not wait for voters that cannot
     /// change a confirmation.
-    pub(super) async fn audit(&self, revisions: Vec<i64>, hears_all: bool) -> Audit {
+    pub(super) async fn run(&self, revisions: Vec<i64>, wait_for_all: bool) -> Audit {
         let read =
             timeout(self.querier.peer_client.timeout, self.requests.linearizable_read()).await;
         let is_current = matches!(read, Ok(Ok(())));
-        let Some(own) = self.requests.self_heal_report(&self.record).await else {
+        let Some(local_report) = self.requests.self_heal_report(&self.record).await else {
             return Audit::default();
         };
-        let mut audit = Audit { is_current, own, ..Audit::default() };
+        let mut audit = Audit { is_current, own: local_report, ..Audit::default() };
 
         // All members hash concurrently, so that a compaction rarely intervenes.
         let state = &self.requests.state;
-        let question = PeerQuery {
+        let query = PeerQuery {
             cluster_id: state.cluster_id,
             revisions: revisions.clone(),
             database_bytes: state.db_size.load(Ordering::Relaxed).unsigned_abs(),
@@ -47,23 +47,23 @@ impl HashChecker {
             let id = voter.id;
             let urls = voter.peer_urls.clone();
             let querier = self.querier.clone();
-            let question = question.clone();
+            let query = query.clone();
             in_flight.spawn(async move {
-                Some((id, fetch_hash(&querier, &urls, &question, is_current).await?))
+                Some((id, fetch_hash(&querier, &urls, &query, is_current).await?))
             });
         }
         let hash_checker = self.clone();
         let runtime = Handle::current();
-        let checked =
+        let result =
             spawn_blocking(move || hash_checker.check_and_repair(&revisions, &runtime)).await;
-        match checked.unwrap_or_else(|panic| Err(panic.to_string())) {
+        match result.unwrap_or_else(|panic| Err(panic.to_string())) {
             Ok(hashes) => audit.hashes = hashes,
-            Err(damage) => audit.damage = Some(damage),
+            Err(corruption) => audit.damage = Some(corruption),
         }
-        while (hears_all || !audit.is_confirmed(&cluster))
-            && let Some(answer) = in_flight.join_next().await
+        while (wait_for_all || !audit.is_confirmed(&cluster))
+            && let Some(response) = in_flight.join_next().await
         {
-            audit.witnesses.extend(answer.ok().flatten());
+            audit.witnesses.extend(response.ok().flatten());
         }
         audit
     }
@@ -75,38 +75,39 @@ impl HashChecker {
         runtime: &Handle,
     ) -> Result<Vec<mvcc::KvHash>, String> {
         let reader = self.requests.reader();
-        let checked = check_database(&reader, revisions);
-        if checked.is_ok() || self.record.is_dry_run {
-            return checked;
+        let result = check_database(&reader, revisions);
+        if result.is_ok() || self.record.is_dry_run {
+            return result;
         }
         let cluster = self.requests.state.cluster();
-        let mut mender = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
+        let mut repairer = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
         // Learners come last, since they may be in a site that is distant or down.
         let members = cluster.voters().chain(cluster.members().filter(|member| member.is_learner));
         let others = members.filter(|member| member.id != cluster.local_id());
         for url in others.flat_map(|member| &member.peer_urls) {
-            let query = |question| {
+            let query = |request| {
                 let querier = self.querier.clone();
                 let url = url.clone();
                 let cluster_id = cluster.id();
                 // Spawned as a task, so that runtime shutdown cancels the request.
-                let in_flight = async move { querier.rows(&url, cluster_id, question).await };
+                let in_flight =
+                    async move { querier.fetch_records(&url, cluster_id, request).await };
                 runtime.block_on(runtime.spawn(in_flight)).ok().flatten()
             };
-            let written = mender.write_pages(query);
+            let written = repairer.write_pages(query);
             let is_unchanged = written.as_ref().is_ok_and(Vec::is_empty);
-            if !is_unchanged && let Err(err) = mender.sync() {
+            if !is_unchanged && let Err(err) = repairer.sync() {
                 fatal("self-heal: failed to sync mended pages", &err);
             }
-            let mended = match written {
-                Ok(mended) => mended,
+            let repaired = match written {
+                Ok(repaired) => repaired,
                 Err(error) => {
                     tracing::warn!(%error, "self-heal: failed to mend a page; check this member's disk");
                     break;
                 }
             };
-            super::log_repaired(&mended);
-            self.record.mended.fetch_add(mended.len() as u64, Ordering::Relaxed);
+            super::log_repaired(&repaired);
+            self.record.repaired_pages.fetch_add(repaired.len() as u64, Ordering::Relaxed);
         }
         check_database(&reader, revisions)
     }
@@ -116,13 +117,13 @@ impl HashChecker {
 async fn fetch_hash(
     querier: &PeerQuerier,
     urls: &[String],
-    question: &PeerQuery,
+    query: &PeerQuery,
     has_quorum: bool,
 ) -> Option<Witness> {
     for url in urls {
         let is_current = has_quorum && querier.peer_client.catch_up(url).await.is_ok();
-        if let Some(witness) = querier.fetch_hash(url, question, is_current).await {
-            return Some(witness);
+        if let Some(report) = querier.fetch_hash(url, query, is_current).await {
+            return Some(report);
         }
     }
     None

@@ -16,7 +16,7 @@ pub(super) struct PromotionLogEntry<'a> {
 }
 
 impl<'a> PromotionLogEntry<'a> {
-    pub(super) fn begin(
+    pub(super) fn start(
         requests: &'a PeerRequests,
         member: u64,
         caller: &Caller,
@@ -28,7 +28,7 @@ impl<'a> PromotionLogEntry<'a> {
         Self { log, member, result: Err(Error::Stopped) }
     }
 
-    pub(super) fn end(mut self, result: Result<(), Error>) {
+    pub(super) fn finish(mut self, result: Result<(), Error>) {
         self.result = result;
     }
 }

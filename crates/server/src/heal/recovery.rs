@@ -16,8 +16,8 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
-use super::donor::Data;
-use super::inquiry::{EMPTY, HEALING, PeerQuerier, Replies, WAITING};
+use super::donor::DataSnapshot;
+use super::peer_query::{EMPTY, HEALING, HashTarget, PeerQuerier, Replies, WAITING};
 use super::{disk_error, log_repaired};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
@@ -28,14 +28,24 @@ use crate::start::systemd_report::StartReport;
 use crate::start::{discovery, resolve};
 use crate::{Config, LaunchError};
 
-/// The pause between two rounds of peer queries.
-const ROUND_PAUSE: Duration = Duration::from_millis(200);
-/// The pause is at least this multiple of the time that peers spent hashing in the last round.
-const PAUSE_PER_HASHING: u32 = 4;
+/// The delay between two rounds of peer queries.
+const ROUND_DELAY: Duration = Duration::from_millis(200);
+/// The delay is at least this multiple of the time that peers spent hashing in the last round.
+const DELAY_PER_HASH_TIME: u32 = 4;
 /// How many incoming peer requests are queued until a round ends. Each peer sends many per second.
-const CALLS_MAX: usize = 256;
+const INCOMING_REQUESTS_MAX: usize = 256;
 /// The time after which the same line is logged again.
-const REMINDER_INTERVAL: Duration = Duration::from_secs(10);
+const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10);
+
+/// The headers of a request that a peer has sent during recovery.
+struct IncomingRequest {
+    /// The sender's member ID.
+    from: u64,
+    /// The ID by which the sender knows this member.
+    to: u64,
+    /// The sender's peer URLs.
+    peer_urls: Vec<String>,
+}
 
 /// Returns how the member starts. Blocks until it is safe to start.
 pub(super) fn admit(
@@ -46,32 +56,33 @@ pub(super) fn admit(
     report: &StartReport,
 ) -> Result<Start, LaunchError> {
     report.working("self-heal: checking the data directory");
-    let failed = |err| disk_error(files, err);
-    let resumed = Clearance::resume(files, config.force_new_cluster).map_err(failed)?;
+    let to_launch_error = |err| disk_error(files, err);
+    let resumed = Clearance::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
     if config.force_new_cluster && !matches!(resumed, Some(Start::Forced)) {
         warn!(
             advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
             "self-heal: ignoring --force-new-cluster, because this member has no sound data"
         );
     }
-    let short_wait = config.timeouts().short_request();
+    let request_timeout = config.timeouts().short_request();
     match resumed {
-        Some(Start::Ordinary) if !precheck(PeerQuerier::new(tls, short_wait), files)? => {}
+        Some(Start::Ordinary) if !precheck(PeerQuerier::new(tls, request_timeout), files)? => {}
         Some(start) => return Ok(start),
         None => {}
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
-    let _probes = extra.join().then(|| ProbePort::open(config)).transpose()?;
-    let has_journal = OsDisk.exists(&files.journal_path()).map_err(failed)?;
-    let mut clearance =
-        Clearance::new(files.clone(), applicant(config, extra, has_journal)?).map_err(failed)?;
+    let _probes = if extra.join() { Some(ProbePort::open(config)?) } else { None };
+    let has_journal = OsDisk.exists(&files.journal_path()).map_err(to_launch_error)?;
+    let mut recovery =
+        Clearance::new(files.clone(), local_member_info(config, extra, has_journal)?)
+            .map_err(to_launch_error)?;
     if extra.join() {
-        clearance = clearance.with_join(join_options(config, extra));
+        recovery = recovery.with_join(join_options(config, extra));
     }
-    let cluster_id = clearance.cluster_id();
-    let text = match cluster_id {
-        0 if clearance.is_empty_founder() => EMPTY,
+    let cluster_id = recovery.cluster_id();
+    let unavailable_message = match cluster_id {
+        0 if recovery.is_empty_founder() => EMPTY,
         0 => WAITING,
         _ => HEALING,
     };
@@ -80,41 +91,46 @@ pub(super) fn admit(
     let handle = runtime.handle().clone();
     let port_tls = tls.clone();
     let limit = ConnectionLimits::by_descriptors(config)?.peers;
-    let (called, mut calls) = mpsc::channel(CALLS_MAX);
-    let donor = clearance.rows().map(|rows| Arc::new(Data { cluster_id, rows }) as Arc<dyn Donor>);
+    let (incoming_tx, mut incoming) = mpsc::channel(INCOMING_REQUESTS_MAX);
+    let donor = recovery
+        .rows()
+        .map(|reader| Arc::new(DataSnapshot { cluster_id, reader }) as Arc<dyn Donor>);
     let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
         let tls = is_secure.then(|| port_tls.clone());
-        let called = called.clone();
+        let incoming_tx = incoming_tx.clone();
         let donor = donor.clone();
         handle.spawn(async move {
-            let request = transport::decline_or_donate(socket, tls.as_ref(), text, donor).await;
+            let request =
+                transport::decline_or_donate(socket, tls.as_ref(), unavailable_message, donor)
+                    .await;
             if let Declined { ids: Some((from, to)), peer_urls, .. } = request {
-                let _ = called.try_send((from, to, peer_urls.unwrap_or_default()));
+                let peer_urls = peer_urls.unwrap_or_default();
+                let _ = incoming_tx.try_send(IncomingRequest { from, to, peer_urls });
             }
             drop(permit);
         });
     })?;
-    let querier = PeerQuerier::new(tls, short_wait);
+    let querier = PeerQuerier::new(tls, request_timeout);
     let work = move || {
         // If there are other members, they dial this one ten times a second.
-        if !clearance.knows_others()
-            && let Ok(Some((from, to, urls))) =
-                runtime.block_on(async { timeout(short_wait, calls.recv()).await })
+        if !recovery.knows_others()
+            && let Ok(Some(request)) =
+                runtime.block_on(async { timeout(request_timeout, incoming.recv()).await })
         {
-            clearance.on_call(from, to, urls);
+            recovery.on_call(request.from, request.to, request.peer_urls);
         }
-        Rounds {
+        RecoveryLoop {
             placeholders: config.placeholders(),
-            clearance,
+            recovery,
             querier,
             files,
             report,
             runtime,
-            begun: Instant::now(),
+            started_at: Instant::now(),
         }
-        .run(calls)
+        .run(incoming)
     };
-    let start = on_own_thread(work);
+    let start = on_scoped_thread(work);
     stopper.stop();
     join(acceptor);
     start
@@ -123,21 +139,21 @@ pub(super) fn admit(
 /// Returns whether a member with intact data may join the members that run at the URLs of its
 /// cluster.
 fn precheck(querier: PeerQuerier, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
-    let failed = |err| disk_error(files, err);
-    let check = Precheck::new(files).map_err(failed)?;
+    let to_launch_error = |err| disk_error(files, err);
+    let check = Precheck::new(files).map_err(to_launch_error)?;
     let runtime = new_runtime()?;
-    let open = &check;
-    let testimonies = on_own_thread(move || runtime.block_on(querier.testimonies(open)));
-    check.finish(&testimonies).map_err(failed)
+    let check_ref = &check;
+    let reports = on_scoped_thread(move || runtime.block_on(querier.fetch_reports(check_ref)));
+    check.finish(&reports).map_err(to_launch_error)
 }
 
 /// The calling thread may belong to another runtime, inside which ours must not block.
-fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+fn on_scoped_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let result = thread::scope(|scope| scope.spawn(work).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
-fn applicant(
+fn local_member_info(
     config: &Config,
     extra: &ExtraSettings,
     has_journal: bool,
@@ -192,117 +208,122 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 
 /// The peer queries of startup recovery. The peer port is served only while they block on the
 /// runtime.
-struct Rounds<'a> {
-    clearance: Clearance<OsDisk>,
+struct RecoveryLoop<'a> {
+    recovery: Clearance<OsDisk>,
     querier: PeerQuerier,
     placeholders: shell::Placeholders,
     files: &'a Files<OsDisk>,
     report: &'a StartReport,
     runtime: Runtime,
-    begun: Instant,
+    started_at: Instant,
 }
 
-impl Rounds<'_> {
-    fn run(
-        mut self,
-        mut calls: mpsc::Receiver<(u64, u64, Vec<String>)>,
-    ) -> Result<Start, LaunchError> {
+impl RecoveryLoop<'_> {
+    fn run(mut self, mut incoming: mpsc::Receiver<IncomingRequest>) -> Result<Start, LaunchError> {
         let files = self.files;
         let report = self.report;
-        let failed = |err| disk_error(files, err);
+        let to_launch_error = |err| disk_error(files, err);
         let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
-        let mut last_line = LastLine::default();
+        let mut log_throttle = LogThrottle::default();
         loop {
-            self.mend().map_err(failed)?;
-            let Self { clearance, querier, runtime, begun, .. } = &mut self;
-            let compared =
-                clearance.revision_to_compare().map(|revision| (revision, database_bytes));
-            let Replies { mut round, failures, reached, hashing } =
-                runtime.block_on(querier.query_all(clearance.urls(), compared));
-            if clearance.needs_releases(&round) {
+            self.repair_pages().map_err(to_launch_error)?;
+            let Self { recovery, querier, runtime, started_at, .. } = &mut self;
+            let hash_target = recovery
+                .revision_to_compare()
+                .map(|revision| HashTarget { revision, database_bytes });
+            let Replies { mut round, failures, reached, hash_duration } =
+                runtime.block_on(querier.query_all(recovery.urls(), hash_target));
+            if recovery.needs_releases(&round) {
                 runtime.block_on(querier.query_releases(reached, &mut round));
             }
-            round.elapsed = begun.elapsed();
-            while let Ok((from, to, urls)) = calls.try_recv() {
-                clearance.on_call(from, to, urls);
+            round.elapsed = started_at.elapsed();
+            while let Ok(request) = incoming.try_recv() {
+                recovery.on_call(request.from, request.to, request.peer_urls);
             }
-            let mut step = clearance.step(&round).map_err(failed)?;
+            let mut step = recovery.step(&round).map_err(to_launch_error)?;
             if let Step::Copy(url) = &step {
-                step = self.copy(url).map_err(failed)?;
+                step = self.copy(url).map_err(to_launch_error)?;
             }
             match step {
                 Step::Start(start) => {
-                    announce(&start);
+                    log_start_mode(&start);
                     return Ok(start);
                 }
                 Step::Propose { url, cluster_id, purpose, message } => {
                     report.working(&format!("self-heal: proposing to {purpose}"));
                     let proposing = self.querier.propose(&url, cluster_id, &message);
-                    let error = self.runtime.block_on(proposing).err().map(|it| it.to_string());
-                    if last_line.is_due(&purpose) {
+                    let error =
+                        self.runtime.block_on(proposing).err().map(|cause| cause.to_string());
+                    if log_throttle.is_due(&purpose) {
                         info!(through = url, error, "self-heal: proposed to {purpose}");
                     }
                 }
                 Step::Copy(_) => unreachable!("a copy leads to another step"),
-                Step::Wait(obstacle) => {
-                    let reason = self.placeholders.fill(&obstacle.to_string());
-                    match obstacle {
+                Step::Wait(blocker) => {
+                    let reason = self.placeholders.fill(&blocker.to_string());
+                    match blocker {
                         // A restart would reset the backoff.
                         Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
                     // The first requests from peers may take a moment to arrive.
-                    let is_early = matches!(obstacle, Obstacle::NotCalled | Obstacle::Unasked)
+                    let is_early = matches!(blocker, Obstacle::NotCalled | Obstacle::Unasked)
                         && round.elapsed < self.querier.peer_client.timeout;
-                    if !is_early && last_line.is_due(&reason) {
-                        let damaged = self.clearance.holes().first().map(mvcc::describe_hole);
-                        warn!(reason, damaged, unanswered = ?List::new(&failures), "self-heal: waiting");
+                    if !is_early && log_throttle.is_due(&reason) {
+                        let corrupted = self.recovery.holes().first().map(mvcc::describe_hole);
+                        warn!(reason, damaged = corrupted, unanswered = ?List::new(&failures), "self-heal: waiting");
                     }
                 }
-                Step::Refuse(refusal) => {
-                    let refusal = self.placeholders.fill(&refusal.to_string());
-                    return Err(LaunchError::Join(format!("self-heal: {refusal}")));
+                Step::Refuse(rejection) => {
+                    let rejection = self.placeholders.fill(&rejection.to_string());
+                    return Err(LaunchError::Join(format!("self-heal: {rejection}")));
                 }
             }
-            self.runtime
-                .block_on(async { sleep(ROUND_PAUSE.max(PAUSE_PER_HASHING * hashing)).await });
+            self.runtime.block_on(async {
+                sleep(ROUND_DELAY.max(DELAY_PER_HASH_TIME * hash_duration)).await
+            });
         }
     }
 
-    fn mend(&mut self) -> io::Result<()> {
-        let Self { clearance, querier, runtime, .. } = self;
-        let cluster_id = clearance.cluster_id();
-        let query = |url: &str, question| runtime.block_on(querier.rows(url, cluster_id, question));
-        clearance.mend(query).map(|mended| log_repaired(&mended))
+    fn repair_pages(&mut self) -> io::Result<()> {
+        let Self { recovery, querier, runtime, .. } = self;
+        let cluster_id = recovery.cluster_id();
+        let query =
+            |url: &str, request| runtime.block_on(querier.fetch_records(url, cluster_id, request));
+        recovery.mend(query).map(|repaired| log_repaired(&repaired))
     }
 
     /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction
     /// rarely intervenes.
     fn copy(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
-        let fetching = async {
-            let download = self.querier.database(url, self.clearance.cluster_id()).await?;
+        let fetch = async {
+            let download = self.querier.database(url, self.recovery.cluster_id()).await?;
             let revision = download.revision;
             let bytes = download.bytes;
             let file = self.files.receive_copy(bytes)?;
             info!(from = url, bytes, "self-heal: copying the database of another member");
-            let mut logged = Instant::now();
-            let writing = download.finish(|part, offset| {
-                if logged.elapsed() > REMINDER_INTERVAL {
-                    logged = Instant::now();
+            let mut logged_at = Instant::now();
+            let write = download.finish(|chunk, offset| {
+                if logged_at.elapsed() > LOG_REPEAT_INTERVAL {
+                    logged_at = Instant::now();
                     info!("copied-bytes" = offset, bytes, "self-heal: still copying the database");
                 }
-                file.write_all_at(part, offset)
+                file.write_all_at(chunk, offset)
             });
-            let in_flight = self.querier.query_all(self.clearance.urls(), Some((revision, bytes)));
-            let (written, replies) = tokio::join!(writing, in_flight);
+            let in_flight = self.querier.query_all(
+                self.recovery.urls(),
+                Some(HashTarget { revision, database_bytes: bytes }),
+            );
+            let (written, replies) = tokio::join!(write, in_flight);
             written.and_then(|()| file.sync_all()).map(|()| replies.round)
         };
-        let round = self.runtime.block_on(fetching).unwrap_or_else(|error| {
+        let round = self.runtime.block_on(fetch).unwrap_or_else(|error| {
             warn!(from = url, %error, "self-heal: failed to copy the database");
             Round::default()
         });
-        let step = self.clearance.take_copy(&Round { elapsed: self.begun.elapsed(), ..round })?;
+        let step =
+            self.recovery.take_copy(&Round { elapsed: self.started_at.elapsed(), ..round })?;
         if matches!(step, Step::Start(_)) {
             info!("self-heal: a majority confirms the copy, and it has replaced the database");
         }
@@ -310,7 +331,7 @@ impl Rounds<'_> {
     }
 }
 
-fn announce(start: &Start) {
+fn log_start_mode(start: &Start) {
     match start {
         Start::Successor(cluster) => {
             let role = if cluster.is_local_learner() {
@@ -332,12 +353,13 @@ fn announce(start: &Start) {
 
 /// The line that was logged last, and when.
 #[derive(Default)]
-struct LastLine(Option<(String, Instant)>);
+struct LogThrottle(Option<(String, Instant)>);
 
-impl LastLine {
+impl LogThrottle {
     fn is_due(&mut self, line: &str) -> bool {
         let last = self.0.as_ref();
-        let is_due = last.is_none_or(|(last, at)| last != line || at.elapsed() > REMINDER_INTERVAL);
+        let is_due =
+            last.is_none_or(|(last, at)| last != line || at.elapsed() > LOG_REPEAT_INTERVAL);
         if is_due {
             self.0 = Some((line.to_owned(), Instant::now()));
         }

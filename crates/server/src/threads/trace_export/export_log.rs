@@ -15,7 +15,7 @@ const PARTIAL_INTERVAL: Duration = Duration::from_secs(60);
 const TEXT_CHARS_MAX: usize = 1024;
 
 /// Tracks what has been logged about a collector.
-pub(super) struct Report<'a> {
+pub(super) struct ExportLog<'a> {
     address: &'a str,
     /// The code of the failure that was logged last, until an export succeeds.
     failure: Option<Code>,
@@ -25,7 +25,7 @@ pub(super) struct Report<'a> {
     rejected: u64,
 }
 
-impl<'a> Report<'a> {
+impl<'a> ExportLog<'a> {
     pub(super) fn new(address: &'a str) -> Self {
         Self { address, failure: None, partial_at: None, rejected: 0 }
     }
@@ -36,11 +36,11 @@ impl<'a> Report<'a> {
             return;
         }
         let address = self.address;
-        let error = shortened(&status.to_string());
+        let error = truncated(&status.to_string());
         let hint = match throttle {
-            Some(pause) => format!(
+            Some(delay) => format!(
                 "the collector asks for a pause of {}; give it more capacity, or lower --distributed-tracing-sampling-rate",
-                std_duration(*pause)
+                std_duration(*delay)
             ),
             None => "check that an OTLP/gRPC collector listens at --distributed-tracing-address, and see its log"
                 .to_owned(),
@@ -55,7 +55,7 @@ impl<'a> Report<'a> {
             info!(address, "resumed exporting traces");
         }
         if let Some(rejected) = self.rejected_to_log(partial, now) {
-            let error = shortened(&partial.error_message);
+            let error = truncated(&partial.error_message);
             warn!(address, error, "rejected-spans" = rejected, "OTLP partial success");
         }
     }
@@ -74,7 +74,7 @@ impl<'a> Report<'a> {
     }
 }
 
-fn shortened(text: &str) -> String {
+fn truncated(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
@@ -84,8 +84,8 @@ mod tests {
 
     #[test]
     fn partial_successes_are_summed_up_once_a_minute() {
-        let mut report = Report::new("collector");
-        let begun = Instant::now();
+        let mut export_log = ExportLog::new("collector");
+        let started_at = Instant::now();
         for (seconds, rejected_spans, text, want) in [
             (0, 0, "", None),
             (1, 0, "a warning", Some(0)),
@@ -94,8 +94,8 @@ mod tests {
             (61, 4, "", Some(7)),
         ] {
             let partial = PartialSuccess { rejected_spans, error_message: text.to_owned() };
-            let now = begun + Duration::from_secs(seconds);
-            assert_eq!(report.rejected_to_log(&partial, now), want, "after {seconds} s");
+            let now = started_at + Duration::from_secs(seconds);
+            assert_eq!(export_log.rejected_to_log(&partial, now), want, "after {seconds} s");
         }
     }
 }

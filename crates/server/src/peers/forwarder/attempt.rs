@@ -18,20 +18,20 @@ use crate::peers::requests::PeerRequests;
 /// What an attempt reports.
 pub(super) enum Progress {
     /// The definitive response to the request at `position`.
-    Answer { attempt: u64, position: usize, answer: LeaderAnswer },
+    Response { attempt: u64, position: usize, response: LeaderAnswer },
     /// No more responses will come.
     End { attempt: u64, end: End },
 }
 
 /// Sends one attempt and reports its progress.
-pub(super) struct Sender {
+pub(super) struct AttemptTask {
     pub(super) attempt: Attempt,
     pub(super) connections: Connections,
     pub(super) requests: Arc<PeerRequests>,
     pub(super) progress: mpsc::UnboundedSender<Progress>,
 }
 
-impl Sender {
+impl AttemptTask {
     pub(super) async fn run(self) {
         let end = if self.attempt.leader == self.requests.state.member_id {
             // Requests without a response by then are retried.
@@ -53,45 +53,45 @@ impl Sender {
     /// Handles the requests locally, because this member is the leader. One task per request would
     /// delay consensus, which shares the thread.
     async fn run_locally(&self) {
-        let ask = async |(position, &request)| {
-            if let Some(answer) = handle_locally(request, &self.requests).await {
-                self.answer(position, answer);
+        let handle = async |(position, &request)| {
+            if let Some(response) = handle_locally(request, &self.requests).await {
+                self.respond(position, response);
             }
         };
         let requests = self.attempt.requests.iter().enumerate();
         // The size of an attempt bounds the work. Under tokio's cooperative scheduling budget, each
         // step would poll all remaining futures.
-        unconstrained(requests.map(ask).collect::<FuturesUnordered<_>>().count()).await;
+        unconstrained(requests.map(handle).collect::<FuturesUnordered<_>>().count()).await;
     }
 
     async fn forward_to_leader(&self) -> io::Result<End> {
         let url = self.url()?;
-        let mut renewals = Vec::new();
+        let mut renew_ids = Vec::new();
         let mut times_to_live = Vec::new();
         for request in &self.attempt.requests {
             match *request {
-                Request::Renew(id) => renewals.push(id),
+                Request::Renew(id) => renew_ids.push(id),
                 Request::TimeToLive { id, keys } => times_to_live.push((id, keys)),
             }
         }
-        let taken = if times_to_live.is_empty() {
-            let on_answers = |answers: Vec<Renewed>| {
-                for Renewed { position, ttl, .. } in answers {
-                    self.answer(position, LeaderAnswer::Renewed(ttl));
+        let batching = if times_to_live.is_empty() {
+            let on_responses = |responses: Vec<Renewed>| {
+                for Renewed { position, ttl, .. } in responses {
+                    self.respond(position, LeaderAnswer::Renewed(ttl));
                 }
             };
-            self.connections.renew(url, &renewals, self.timeout(), on_answers).await?
+            self.connections.renew(url, &renew_ids, self.timeout(), on_responses).await?
         } else {
-            let on_answer = |position: usize, lease: Option<LeaseTtl>| {
+            let on_response = |position: usize, lease: Option<LeaseTtl>| {
                 let lease = lease.map(|LeaseTtl { ttl, granted_ttl, keys }| {
                     let keys = keys.into_iter().map(Into::into).collect();
                     apply::LeaseTtl { ttl, granted_ttl, keys }
                 });
-                self.answer(position, LeaderAnswer::LeaseTtl(lease));
+                self.respond(position, LeaderAnswer::LeaseTtl(lease));
             };
-            self.connections.times_to_live(url, &times_to_live, self.timeout(), on_answer).await?
+            self.connections.times_to_live(url, &times_to_live, self.timeout(), on_response).await?
         };
-        Ok(match taken {
+        Ok(match batching {
             LeasesPerRequest::One => End::Single,
             LeasesPerRequest::Many => End::Whole,
         })
@@ -105,8 +105,8 @@ impl Sender {
         PeerUrl::parse(&urls[index]).map_err(io::Error::other)
     }
 
-    fn answer(&self, position: usize, answer: LeaderAnswer) {
-        self.report(Progress::Answer { attempt: self.attempt.id, position, answer });
+    fn respond(&self, position: usize, response: LeaderAnswer) {
+        self.report(Progress::Response { attempt: self.attempt.id, position, response });
     }
 
     fn report(&self, progress: Progress) {

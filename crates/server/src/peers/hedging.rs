@@ -12,7 +12,7 @@ use tokio::time::timeout;
 /// How often a wait checks whether its response is still expected.
 const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The hedging delay: how long to wait for a URL before also trying the next one.
-const HEAD_START: Duration = Duration::from_millis(300);
+const HEDGE_DELAY: Duration = Duration::from_millis(300);
 
 /// Whether Raft's messages pass between this member and another. That distinguishes a distant
 /// member from one that is down.
@@ -23,14 +23,14 @@ pub(crate) fn is_connected(state: &State, id: u64) -> bool {
 /// Waits for a response for [`TimeLimits::GRACE`], and then for as long as it is expected. The
 /// request must have a timeout of its own.
 pub(crate) async fn while_expected<T>(
-    answer: impl Future<Output = T>,
+    response: impl Future<Output = T>,
     is_expected: impl Fn() -> bool,
 ) -> Option<T> {
-    let mut answer = pin!(answer);
+    let mut response = pin!(response);
     let mut limit = TimeLimits::GRACE;
     loop {
-        match timeout(limit, &mut answer).await {
-            Ok(answer) => return Some(answer),
+        match timeout(limit, &mut response).await {
+            Ok(response) => return Some(response),
             Err(_) if is_expected() => limit = CHECK_INTERVAL,
             Err(_) => return None,
         }
@@ -56,13 +56,13 @@ where
         let next = match urls.next() {
             Some(url) => {
                 in_flight.spawn(query(url.clone()));
-                timeout(HEAD_START, in_flight.join_next()).await.ok().flatten()
+                timeout(HEDGE_DELAY, in_flight.join_next()).await.ok().flatten()
             }
             None if in_flight.is_empty() => return Err(last_error),
             None => in_flight.join_next().await,
         };
         match next {
-            Some(Ok(Ok(answer))) => return Ok(answer),
+            Some(Ok(Ok(response))) => return Ok(response),
             Some(Ok(Err(error))) => last_error = Some(error),
             Some(Err(_)) | None => {}
         }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[tokio::test(start_paused = true)]
-    async fn only_an_answer_that_is_expected_is_waited_for_beyond_the_grace() {
+    async fn only_a_response_that_is_expected_is_waited_for_beyond_the_grace() {
         // When the response arrives and until when it is expected, then whether it counts and when
         // the wait ends, in milliseconds.
         let cases = [
@@ -86,16 +86,17 @@ mod tests {
             (9000, 4950, false, 5000),
         ];
         for (answer_at, expected_until, counts, end) in cases {
-            let begun = Instant::now();
-            let answer = sleep(Duration::from_millis(answer_at));
-            let answer =
-                while_expected(answer, || begun.elapsed().as_millis() < expected_until).await;
-            assert_eq!((answer.is_some(), begun.elapsed().as_millis()), (counts, end));
+            let started_at = Instant::now();
+            let response = sleep(Duration::from_millis(answer_at));
+            let response =
+                while_expected(response, || started_at.elapsed().as_millis() < expected_until)
+                    .await;
+            assert_eq!((response.is_some(), started_at.elapsed().as_millis()), (counts, end));
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn a_silent_url_does_not_hold_up_the_others_and_a_distant_one_still_counts() {
+    async fn an_unresponsive_url_does_not_hold_up_the_others_and_a_distant_one_still_counts() {
         // Each URL says whether it responds or fails, and after how many milliseconds.
         let cases: [(&[&str], _, _); 6] = [
             (&["+200", "+0"], Ok(200), 200),
@@ -112,9 +113,9 @@ mod tests {
                 sleep(Duration::from_millis(millis)).await;
                 if url.starts_with('+') { Ok(millis) } else { Err(millis) }
             };
-            let begun = Instant::now();
+            let started_at = Instant::now();
             assert_eq!(hedged_request(&urls, query).await, expected, "{urls:?}");
-            assert_eq!(begun.elapsed().as_millis(), end, "{urls:?}");
+            assert_eq!(started_at.elapsed().as_millis(), end, "{urls:?}");
         }
     }
 }

@@ -11,9 +11,9 @@ use crate::VERSION;
 /// The highest cluster version that this member allows, if it has a limit.
 // DIFF(etcd): etcd always raises the cluster's version to that of its oldest member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct VersionHold(Option<Version>);
+pub(crate) struct VersionPin(Option<Version>);
 
-impl VersionHold {
+impl VersionPin {
     /// Reads the setting. A patch number is accepted and ignored.
     ///
     /// # Errors
@@ -44,11 +44,11 @@ impl VersionHold {
     ///
     /// Every leader, even an etcd leader or one without the setting, raises the cluster's version
     /// no higher than the lowest reported one. So one member with a limit pins the whole cluster.
-    /// The result is not below `current`, because a leader refuses a downgrade while a member seems
+    /// The result is not below `current`, because a leader rejects a downgrade while a member seems
     /// to be older than the cluster.
     pub(crate) fn version_for_peers(self, current: Option<Version>) -> Version {
-        let held = self.highest().max(current.unwrap_or_default());
-        if held < VERSION.cluster() { held } else { VERSION }
+        let pinned = self.highest().max(current.unwrap_or_default());
+        if pinned < VERSION.cluster() { pinned } else { VERSION }
     }
 
     /// Whether the setting is absent although it could pin the cluster at version `current`.
@@ -74,14 +74,14 @@ impl VersionHold {
 mod tests {
     use super::*;
 
-    fn read(text: &str) -> Result<VersionHold, String> {
-        VersionHold::read(&ExtraSettings::default().with_max_cluster_version(text.to_owned()))
+    fn read(text: &str) -> Result<VersionPin, String> {
+        VersionPin::read(&ExtraSettings::default().with_max_cluster_version(text.to_owned()))
     }
 
     #[test]
     fn only_versions_of_known_formats_are_accepted() {
         for (text, minor) in [("", 7), ("3.5", 5), ("3.5.21", 5), ("3.6.0", 6), ("3.7", 7)] {
-            assert_eq!(read(text).map(VersionHold::highest), Ok(Version::new(3, minor, 0)));
+            assert_eq!(read(text).map(VersionPin::highest), Ok(Version::new(3, minor, 0)));
         }
         for text in ["3.4", "3.8", "3.50", "4.5", "3", "v3.5", "3,5", " ", "latest"] {
             assert!(read(text).is_err(), "{text}");
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn peers_are_told_the_limit_unless_the_cluster_is_beyond_it() {
+    fn peers_see_the_limit_unless_the_cluster_is_beyond_it() {
         let told = |text, minor: Option<u64>| {
             let current = minor.map(|minor| Version::new(3, minor, 0));
             read(text).expect("valid").version_for_peers(current).to_string()

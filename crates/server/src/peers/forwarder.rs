@@ -20,8 +20,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 use tracing::debug;
 use transport::{Call, Connections, PeerUrl, RENEWALS_PER_REQUEST_MAX, Refusal};
 
-use self::attempt::{Progress, Sender};
-use super::promotion::OwnPromotions;
+use self::attempt::{AttemptTask, Progress};
+use super::promotion::LocalPromoter;
 use super::requests::PeerRequests;
 use crate::ports::connection_limit::Descriptors;
 use crate::shared::inboxes::deliver;
@@ -31,43 +31,48 @@ const PROMOTIONS_MAX: usize = 4;
 
 /// Forwards requests until the RPC layer, which limits their number, shuts down.
 pub(crate) async fn run(
-    mut questions: mpsc::Receiver<AskLeader>,
+    mut incoming: mpsc::Receiver<AskLeader>,
     requests: Arc<PeerRequests>,
-    own_promotions: OwnPromotions,
+    local_promoter: LocalPromoter,
     inboxes: Arc<[Arc<Inbox>]>,
     descriptors: Arc<Descriptors>,
 ) {
     // It holds at most one message for each in-flight request, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
     let mut forwarder =
-        Forwarder::new(requests, own_promotions, inboxes, descriptors, progress_sender);
+        Forwarder::new(requests, local_promoter, inboxes, descriptors, progress_sender);
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
         let now = forwarder.epoch.elapsed();
         forwarder.advance(now);
-        let due = forwarder.relay.next_due(now).map(|due| forwarder.epoch + due);
+        let deadline = forwarder.relay.next_due(now).map(|deadline| forwarder.epoch + deadline);
         // Resetting the timer can cost a system call, so an earlier deadline is kept.
-        if let Some(due) = due.filter(|due| *due < timer.deadline() || timer.is_elapsed()) {
-            timer.as_mut().reset(due);
+        if let Some(deadline) =
+            deadline.filter(|deadline| *deadline < timer.deadline() || timer.is_elapsed())
+        {
+            timer.as_mut().reset(deadline);
         }
         let mut first_progress = None;
         tokio::select! {
             biased;
             received = progress.recv() => first_progress = received,
-            () = &mut timer, if due.is_some() => {}
-            question = questions.recv() => {
-                let Some(question) = question else { return };
-                forwarder.add(question);
+            () = &mut timer, if deadline.is_some() => {}
+            forwarded = incoming.recv() => {
+                let Some(forwarded) = forwarded else { return };
+                forwarder.add(forwarded);
             }
         }
         // Requests that arrive meanwhile wait for the next pass, so that a flood does not hold up
         // the thread.
-        let waiting = questions.len();
-        std::iter::from_fn(|| questions.try_recv().ok())
-            .take(waiting)
-            .for_each(|it| forwarder.add(it));
+        let queued = incoming.len();
+        std::iter::from_fn(|| incoming.try_recv().ok())
+            .take(queued)
+            .for_each(|request| forwarder.add(request));
         let more_progress = std::iter::from_fn(|| progress.try_recv().ok());
-        first_progress.into_iter().chain(more_progress).for_each(|it| forwarder.on_progress(it));
+        first_progress
+            .into_iter()
+            .chain(more_progress)
+            .for_each(|update| forwarder.on_progress(update));
     }
 }
 
@@ -83,13 +88,13 @@ struct Forwarder {
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
     promotions: Arc<Semaphore>,
-    own_promotions: Arc<OwnPromotions>,
+    local_promoter: Arc<LocalPromoter>,
 }
 
 impl Forwarder {
     fn new(
         requests: Arc<PeerRequests>,
-        own_promotions: OwnPromotions,
+        local_promoter: LocalPromoter,
         inboxes: Arc<[Arc<Inbox>]>,
         descriptors: Arc<Descriptors>,
         progress: mpsc::UnboundedSender<Progress>,
@@ -104,20 +109,20 @@ impl Forwarder {
             attempts: JoinSet::new(),
             progress,
             promotions: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
-            own_promotions: Arc::new(own_promotions),
+            local_promoter: Arc::new(local_promoter),
         }
     }
 
-    fn add(&mut self, question: AskLeader) {
-        let request = match question.request {
-            LeaderRequest::Promote(id) => return self.spawn_promotion(id, question),
+    fn add(&mut self, forwarded: AskLeader) {
+        let request = match forwarded.request {
+            LeaderRequest::Promote(id) => return self.spawn_promotion(id, forwarded),
             LeaderRequest::LeaseRenew(id) => Request::Renew(id),
             LeaderRequest::LeaseTimeToLive { id, keys } => Request::TimeToLive { id, keys },
         };
-        let deadline = question.deadline.saturating_duration_since(self.epoch);
+        let deadline = forwarded.deadline.saturating_duration_since(self.epoch);
         self.relay.add(Question {
-            token: question.token,
-            client: question.client,
+            token: forwarded.token,
+            client: forwarded.client,
             deadline,
             request,
         });
@@ -130,55 +135,55 @@ impl Forwarder {
             self.connections = new_connections(&self.requests, &self.descriptors);
         }
         for token in self.relay.expire(now) {
-            answer(&self.inboxes, token, Err(too_late(&self.requests)));
+            respond(&self.inboxes, token, Err(deadline_error(&self.requests)));
         }
         while self.attempts.try_join_next().is_some() {}
         let extra_max = self.descriptors.extra_attempts_max();
         while let Some(attempt) = self.relay.begin(extra_max, now) {
-            let sender = Sender {
+            let task = AttemptTask {
                 attempt,
                 connections: self.connections.clone(),
                 requests: Arc::clone(&self.requests),
                 progress: self.progress.clone(),
             };
-            self.attempts.spawn(sender.run());
+            self.attempts.spawn(task.run());
         }
     }
 
     fn on_progress(&mut self, progress: Progress) {
         match progress {
-            Progress::Answer { attempt, position, answer: result } => {
+            Progress::Response { attempt, position, response: result } => {
                 if let Some(token) = self.relay.on_answer(attempt, position) {
-                    answer(&self.inboxes, token, Ok(result));
+                    respond(&self.inboxes, token, Ok(result));
                 }
             }
             Progress::End { attempt, end } => self.relay.on_end(attempt, end, self.epoch.elapsed()),
         }
     }
 
-    fn spawn_promotion(&self, id: u64, question: AskLeader) {
+    fn spawn_promotion(&self, id: u64, forwarded: AskLeader) {
         let requests = Arc::clone(&self.requests);
         let inboxes = Arc::clone(&self.inboxes);
         let promotions = Arc::clone(&self.promotions);
-        let own_promotions = Arc::clone(&self.own_promotions);
+        let local_promoter = Arc::clone(&self.local_promoter);
         tokio::spawn(async move {
-            let auth_token = question.auth_token.as_ref().map(auth::Token::as_str);
-            let result = match timeout_at(question.deadline, promotions.acquire()).await {
+            let auth_token = forwarded.auth_token.as_ref().map(auth::Token::as_str);
+            let result = match timeout_at(forwarded.deadline, promotions.acquire()).await {
                 // The RPC layer has already checked the user, who presented a client certificate.
                 Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
-                    let promoting = Box::pin(own_promotions.promote(id));
-                    match timeout_at(question.deadline, promoting).await {
+                    let promotion = Box::pin(local_promoter.promote(id));
+                    match timeout_at(forwarded.deadline, promotion).await {
                         // Its read times out at about the same time, and must give the same error.
-                        Err(_) | Ok(Err(Error::Timeout)) => Err(too_late(&requests)),
+                        Err(_) | Ok(Err(Error::Timeout)) => Err(deadline_error(&requests)),
                         Ok(result) => result,
                     }
                 }
                 Ok(_permit) => {
-                    Box::pin(request_promotion(id, auth_token, question.deadline, &requests)).await
+                    Box::pin(request_promotion(id, auth_token, forwarded.deadline, &requests)).await
                 }
-                Err(_) => Err(too_late(&requests)),
+                Err(_) => Err(deadline_error(&requests)),
             };
-            answer(&inboxes, question.token, result.map(LeaderAnswer::Members));
+            respond(&inboxes, forwarded.token, result.map(LeaderAnswer::Members));
         });
     }
 }
@@ -189,12 +194,12 @@ fn new_connections(requests: &PeerRequests, descriptors: &Descriptors) -> Connec
         .counted_in(Arc::clone(&descriptors.to_leader))
 }
 
-fn answer(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error>) {
+fn respond(inboxes: &[Arc<Inbox>], token: u64, result: Result<LeaderAnswer, Error>) {
     deliver(inboxes, Token(token).reactor(), ReactorMessage::Leader { token, result });
 }
 
 /// The error of a request whose deadline has passed.
-fn too_late(requests: &PeerRequests) -> Error {
+fn deadline_error(requests: &PeerRequests) -> Error {
     if requests.state.leader.load(Ordering::Relaxed) == 0 {
         Error::NoLeader
     } else {
@@ -216,7 +221,7 @@ pub(crate) async fn promote(
 }
 
 /// The response on the peer port to a promotion that has failed.
-pub(crate) fn promote_refusal(error: Error) -> Refusal {
+pub(crate) fn promotion_error_response(error: Error) -> Refusal {
     let status = match error {
         Error::MemberNotFound => 404,
         Error::MemberNotLearner | Error::LearnerNotReady => 412,
@@ -228,8 +233,8 @@ pub(crate) fn promote_refusal(error: Error) -> Refusal {
     Refusal { status, text: error.internal_message().to_owned() }
 }
 
-/// The members after a promotion, or why it was refused.
-type Promoted = Result<Vec<cluster::Member>, Error>;
+/// The members after a promotion, or why it was rejected.
+type PromotionResult = Result<Vec<cluster::Member>, Error>;
 
 /// Sends the promotion to the current leader, and retries until there is a definitive response or
 /// the deadline has passed.
@@ -238,7 +243,7 @@ async fn request_promotion(
     auth_token: Option<&str>,
     deadline: Instant,
     requests: &PeerRequests,
-) -> Promoted {
+) -> PromotionResult {
     while Instant::now() < deadline {
         let leader = requests.state.leader.load(Ordering::Relaxed);
         let result = if leader == requests.state.member_id {
@@ -247,7 +252,7 @@ async fn request_promotion(
             tokio::select! {
                 biased;
                 result = forward_promotion(id, auth_token, leader, deadline, requests) => result,
-                () = until_replaced(leader, requests) => continue,
+                () = wait_for_new_leader(leader, requests) => continue,
             }
         };
         match result {
@@ -255,11 +260,11 @@ async fn request_promotion(
             None => sleep_until(deadline.min(Instant::now() + RETRY_INTERVAL)).await,
         }
     }
-    Err(too_late(requests))
+    Err(deadline_error(requests))
 }
 
 /// Waits until a member other than `leader` is known to be the leader.
-async fn until_replaced(leader: u64, requests: &PeerRequests) {
+async fn wait_for_new_leader(leader: u64, requests: &PeerRequests) {
     while [0, leader].contains(&requests.state.leader.load(Ordering::Relaxed)) {
         sleep(CHECK_INTERVAL).await;
     }
@@ -267,7 +272,7 @@ async fn until_replaced(leader: u64, requests: &PeerRequests) {
 
 /// Promotes here, because this member has become the leader. Returns `None` if that is not possible
 /// now.
-async fn promote_locally(id: u64, requests: &PeerRequests) -> Option<Promoted> {
+async fn promote_locally(id: u64, requests: &PeerRequests) -> Option<PromotionResult> {
     match requests.promote(id).await {
         Err(Error::NotLeader | Error::NoLeader) => None,
         result => Some(result.map(|cluster| cluster.members().cloned().collect())),
@@ -281,7 +286,7 @@ async fn forward_promotion(
     leader: u64,
     deadline: Instant,
     requests: &PeerRequests,
-) -> Option<Promoted> {
+) -> Option<PromotionResult> {
     let urls = PeerUrl::parse_all(&requests.state.cluster().member(leader)?.peer_urls).ok()?;
     for url in urls {
         let timeout = deadline.saturating_duration_since(Instant::now());
@@ -293,8 +298,8 @@ async fn forward_promotion(
         }
         // Without the box, the future of every peer request would be large enough for a handshake.
         match Box::pin(call.with_tls(Some(&requests.tls)).send()).await {
-            Ok(answer) => {
-                if let Some(result) = read_promoted(answer.status, &answer.body) {
+            Ok(response) => {
+                if let Some(result) = parse_promotion_response(response.status, &response.body) {
                     return Some(result);
                 }
             }
@@ -304,7 +309,7 @@ async fn forward_promotion(
     None
 }
 
-fn read_promoted(status: u16, body: &[u8]) -> Option<Promoted> {
+fn parse_promotion_response(status: u16, body: &[u8]) -> Option<PromotionResult> {
     match status {
         200 => cluster::members_from_json(body).ok().map(Ok),
         404 => Some(Err(Error::MemberNotFound)),

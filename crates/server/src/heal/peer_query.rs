@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 
-use crate::peers::pages::{HashRefusal, PeerHttpClient, PeerHttpError, expect_status};
+use crate::peers::http_client::{HashError, PeerHttpClient, PeerHttpError, expect_status};
 
 /// The minimum hashing throughput expected of a member, in bytes per second.
 const HASH_SPEED_MIN: u64 = 20 << 20;
@@ -42,6 +42,14 @@ pub(super) struct PeerQuery {
     pub(super) database_bytes: u64,
 }
 
+/// The revision at which [`PeerQuerier::query_all`] fetches hashes.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct HashTarget {
+    pub(super) revision: i64,
+    /// The size of the local database, as an estimate of the peer's.
+    pub(super) database_bytes: u64,
+}
+
 /// The result of [`PeerQuerier::query_all`].
 #[derive(Debug, Default)]
 pub(super) struct Replies {
@@ -51,7 +59,7 @@ pub(super) struct Replies {
     /// The URLs that have responded, even if only with an error.
     pub(super) reached: BTreeSet<String>,
     /// The longest time that a member has spent on its hash.
-    pub(super) hashing: Duration,
+    pub(super) hash_duration: Duration,
 }
 
 /// A member's response, with its cluster's fencing state.
@@ -72,45 +80,45 @@ impl PeerQuerier {
         Self { peer_client: PeerHttpClient::new(tls, timeout) }
     }
 
-    /// Fetches the member list from all URLs concurrently. Given a revision and a database size, it
-    /// also fetches their hashes.
+    /// Fetches the member list from all URLs concurrently. Given a `hash_target`, it also fetches
+    /// their hashes.
     pub(super) async fn query_all(
         &self,
         urls: BTreeSet<String>,
-        compared: Option<(i64, u64)>,
+        hash_target: Option<HashTarget>,
     ) -> Replies {
         let mut in_flight = JoinSet::new();
         for url in urls {
             let querier = self.clone();
             in_flight.spawn(async move {
-                let answer = querier.query_member(&url).await;
-                let begun = Instant::now();
-                let given = answer.as_ref().ok().map(|response| &response.body);
-                let witness = querier.fetch_sender_hash(&url, given, compared).await;
-                (url, answer, witness, begun.elapsed())
+                let result = querier.query_member(&url).await;
+                let started_at = Instant::now();
+                let membership = result.as_ref().ok().map(|response| &response.body);
+                let report = querier.fetch_sender_hash(&url, membership, hash_target).await;
+                (url, result, report, started_at.elapsed())
             });
         }
         let mut replies = Replies::default();
-        for (url, answer, witness, hashing) in in_flight.join_all().await {
-            replies.hashing = replies.hashing.max(hashing);
-            replies.round.witnesses.extend(witness.map(|witness| (url.clone(), witness)));
-            if !matches!(answer, Err(PeerHttpError::Unreachable(_))) {
+        for (url, result, report, hash_duration) in in_flight.join_all().await {
+            replies.hash_duration = replies.hash_duration.max(hash_duration);
+            replies.round.witnesses.extend(report.map(|report| (url.clone(), report)));
+            if !matches!(result, Err(PeerHttpError::Unreachable(_))) {
                 replies.reached.insert(url.clone());
             }
-            if matches!(&answer, Err(PeerHttpError::Status(503, text)) if text == WAITING) {
+            if matches!(&result, Err(PeerHttpError::Status(503, text)) if text == WAITING) {
                 replies.round.waiting_urls.insert(url.clone());
             }
-            match answer {
-                Ok(PeerResponse { body: answer, is_fenced }) => {
+            match result {
+                Ok(PeerResponse { body: result, is_fenced }) => {
                     if is_fenced {
                         replies.round.superseded_urls.insert(url.clone());
                     }
-                    replies.round.answers.insert(url, answer);
+                    replies.round.answers.insert(url, result);
                 }
                 Err(PeerHttpError::Status(404, _)) => {
                     replies.failures.push(format!("{url}: {NOT_A_PEER}"))
                 }
-                Err(why) => replies.failures.push(format!("{url}: {why}")),
+                Err(reason) => replies.failures.push(format!("{url}: {reason}")),
             }
         }
         replies
@@ -121,49 +129,51 @@ impl PeerQuerier {
         let mut in_flight = JoinSet::new();
         for url in urls {
             let peer_client = self.peer_client.clone();
-            in_flight.spawn(async move { peer_client.version(&url).await.map(|it| (url, it)) });
+            in_flight.spawn(async move {
+                peer_client.version(&url).await.map(|version| (url, version))
+            });
         }
-        for (url, page) in in_flight.join_all().await.into_iter().flatten() {
+        for (url, response) in in_flight.join_all().await.into_iter().flatten() {
             let is_healing =
-                page.status == 503 && [EMPTY, WAITING, HEALING].contains(&page.text.trim());
-            if !matches!(page.contact, Contact::Silent | Contact::Ordinary) {
+                response.status == 503 && [EMPTY, WAITING, HEALING].contains(&response.text.trim());
+            if !matches!(response.contact, Contact::Silent | Contact::Ordinary) {
                 round.standby_urls.insert(url.clone());
             }
-            if is_healing || matches!(page.release, Some(PeerRelease::Quorate { .. })) {
+            if is_healing || matches!(response.release, Some(PeerRelease::Quorate { .. })) {
                 round.quorate_urls.insert(url);
             }
-            round.cluster_version = round.cluster_version.max(page.cluster);
+            round.cluster_version = round.cluster_version.max(response.cluster);
         }
     }
 
     /// The voters' self-healing reports, by URL. After [`TimeLimits::GRACE`], this waits only for
     /// voters that could block the member's admission.
-    pub(super) async fn testimonies(
+    pub(super) async fn fetch_reports(
         &self,
         check: &Precheck<'_, OsDisk>,
     ) -> BTreeMap<String, Testimony> {
-        let begun = Instant::now();
-        let mut awaited = BTreeSet::from_iter(check.urls());
+        let started_at = Instant::now();
+        let mut pending = BTreeSet::from_iter(check.urls());
         let mut in_flight = JoinSet::new();
-        for url in awaited.clone() {
+        for url in pending.clone() {
             let querier = self.clone();
-            in_flight.spawn(async move { (querier.testimony(&url).await, url) });
+            in_flight.spawn(async move { (querier.fetch_report(&url).await, url) });
         }
-        let mut testimonies = BTreeMap::new();
+        let mut reports = BTreeMap::new();
         loop {
-            let next = if check.is_in_doubt(&testimonies, &awaited) {
+            let next = if check.is_in_doubt(&reports, &pending) {
                 in_flight.join_next().await
             } else {
-                let left = TimeLimits::GRACE.saturating_sub(begun.elapsed());
-                timeout(left, in_flight.join_next()).await.ok().flatten()
+                let remaining = TimeLimits::GRACE.saturating_sub(started_at.elapsed());
+                timeout(remaining, in_flight.join_next()).await.ok().flatten()
             };
-            let Some(Ok((testimony, url))) = next else { return testimonies };
-            awaited.remove(&url);
-            testimonies.extend(testimony.map(|testimony| (url, testimony)));
+            let Some(Ok((heal_report, url))) = next else { return reports };
+            pending.remove(&url);
+            reports.extend(heal_report.map(|heal_report| (url, heal_report)));
         }
     }
 
-    pub(super) async fn testimony(&self, url: &str) -> Option<Testimony> {
+    pub(super) async fn fetch_report(&self, url: &str) -> Option<Testimony> {
         Testimony::from_json(&self.peer_client.get(url, PeerPage::History).await.ok()?.body)
     }
 
@@ -176,34 +186,34 @@ impl PeerQuerier {
             result => result?,
         };
         // A cluster that is bootstrapping may have no leader, and a read would wait for one.
-        let answer = if !stale.members().any(Member::is_published) {
+        let membership = if !stale.members().any(Member::is_published) {
             self.probe_for_keys(url, stale).await?
         } else if self.peer_client.catch_up(url).await.is_err() {
             Answer::Stale(stale)
         } else {
             Answer::Current(self.members(url).await?.body)
         };
-        Ok(PeerResponse { body: answer, is_fenced })
+        Ok(PeerResponse { body: membership, is_fenced })
     }
 
     /// Like [`PeerHttpClient::members`], with the barred URLs, and with whether the member knows of
     /// a failover.
     async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
-        let page = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
-        let id = page.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
+        let response = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
+        let id = response.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
         let id = id.unwrap_or_default();
         let id =
             u64::from_str_radix(id, 16).map_err(|_| PeerHttpError::ClusterId(id.to_owned()))?;
         Ok(PeerResponse {
-            body: Cluster::from_page(id, &page.body)?,
-            is_fenced: page.headers.contains_key(SUCCESSOR_HEADER),
+            body: Cluster::from_page(id, &response.body)?,
+            is_fenced: response.headers.contains_key(SUCCESSOR_HEADER),
         })
     }
 
     /// Checks whether a member has keys even though its cluster has never served clients.
     async fn probe_for_keys(&self, url: &str, cluster: Cluster) -> Result<Answer, PeerHttpError> {
         // A member with a large database is slow to hash it, but one without keys responds at once.
-        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashRefusal::Future) {
+        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashError::Future) {
             return Ok(Answer::Stale(cluster));
         }
         // The keys may also have been written since the first response, or the member may be gone.
@@ -215,18 +225,18 @@ impl PeerQuerier {
     async fn fetch_sender_hash(
         &self,
         url: &str,
-        answer: Option<&Answer>,
-        compared: Option<(i64, u64)>,
+        membership: Option<&Answer>,
+        hash_target: Option<HashTarget>,
     ) -> Option<Witness> {
-        let (revision, database_bytes) = compared?;
-        let (cluster, is_current) = match answer? {
+        let HashTarget { revision, database_bytes } = hash_target?;
+        let (cluster, is_current) = match membership? {
             Answer::Empty => return None,
             Answer::Restored(cluster) | Answer::Stale(cluster) => (cluster, false),
             Answer::Current(cluster) => (cluster, true),
         };
-        let question =
+        let query =
             PeerQuery { cluster_id: cluster.id(), revisions: vec![revision], database_bytes };
-        self.fetch_hash(url, &question, is_current).await
+        self.fetch_hash(url, &query, is_current).await
     }
 
     /// Fetches a member's self-healing report and hashes. `is_current` says whether it has just
@@ -234,33 +244,31 @@ impl PeerQuerier {
     pub(super) async fn fetch_hash(
         &self,
         url: &str,
-        question: &PeerQuery,
+        query: &PeerQuery,
         is_current: bool,
     ) -> Option<Witness> {
-        let page = self.peer_client.get(url, PeerPage::History).await.ok()?;
-        let testimony = match page.status {
-            200 => Some(Testimony::from_json(&page.body)?),
+        let response = self.peer_client.get(url, PeerPage::History).await.ok()?;
+        let heal_report = match response.status {
+            200 => Some(Testimony::from_json(&response.body)?),
             404 => None,
             _ => return None,
         };
-        let hashing = Duration::from_secs(question.database_bytes / HASH_SPEED_MIN);
+        let hash_duration = Duration::from_secs(query.database_bytes / HASH_SPEED_MIN);
         let long_timeout_client =
-            self.peer_client.with_timeout(2 * self.peer_client.timeout + hashing);
+            self.peer_client.with_timeout(2 * self.peer_client.timeout + hash_duration);
         let mut hashes = Vec::new();
-        for revision in &question.revisions {
-            hashes.push(
-                match long_timeout_client.hash(url, question.cluster_id, *revision).await {
-                    Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
-                        Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
-                    }
-                    Err(HashRefusal::Compacted) => Some(PeerHash::Compacted),
-                    Err(HashRefusal::Future) => Some(PeerHash::Future),
-                    Err(HashRefusal::Failed(_)) => None,
-                    Err(HashRefusal::OtherCluster) => return None,
-                },
-            );
+        for revision in &query.revisions {
+            hashes.push(match long_timeout_client.hash(url, query.cluster_id, *revision).await {
+                Ok(HashKv { hash, compact_revision, hash_revision: revision, .. }) => {
+                    Some(PeerHash::Known(KvHash { hash, compact_revision, revision }))
+                }
+                Err(HashError::Compacted) => Some(PeerHash::Compacted),
+                Err(HashError::Future) => Some(PeerHash::Future),
+                Err(HashError::Failed(_)) => None,
+                Err(HashError::OtherCluster) => return None,
+            });
         }
-        Some(Witness { is_current, testimony, hashes })
+        Some(Witness { is_current, testimony: heal_report, hashes })
     }
 
     pub(super) async fn propose(
@@ -276,11 +284,16 @@ impl PeerQuerier {
     }
 
     /// Sends the repair request of a [`backend::Mender`] to a member.
-    pub(super) async fn rows(&self, url: &str, cluster_id: u64, question: Bytes) -> Option<Bytes> {
+    pub(super) async fn fetch_records(
+        &self,
+        url: &str,
+        cluster_id: u64,
+        request: Bytes,
+    ) -> Option<Bytes> {
         let call =
-            Call::rows(PeerUrl::parse(url).ok()?, cluster_id, question, self.peer_client.timeout);
-        let page = self.peer_client.connections.send(call).await.ok()?;
-        (page.status == 200).then_some(page.body)
+            Call::rows(PeerUrl::parse(url).ok()?, cluster_id, request, self.peer_client.timeout);
+        let response = self.peer_client.connections.send(call).await.ok()?;
+        if response.status == 200 { Some(response.body) } else { None }
     }
 
     /// Requests a member's database.

@@ -36,7 +36,7 @@ pub(crate) fn start(
         reader,
         leases,
         state: Arc::clone(&shared.state),
-        limits: Arc::new(options::front_door(shared.config, shared.extra, shared.resources)),
+        limits: Arc::new(options::client_limits(shared.config, shared.extra, shared.resources)),
         metrics: Arc::clone(&shared.metrics),
         tracer,
         activity: Arc::new(Activity::new(access_log)),

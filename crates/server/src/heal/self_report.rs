@@ -10,12 +10,18 @@ use crate::shared::heal_record::HealRecord;
 impl PeerRequests {
     /// This member's self-healing report; `None` if apply is busy or has stopped.
     pub(crate) async fn self_heal_report(&self, record: &HealRecord) -> Option<Testimony> {
-        let hashing = self.command(apply::Command::HashTables);
-        let answer = tokio::time::timeout(self.timeout, hashing).await.ok()??;
-        let apply::Answer::Tables { index, hash } = answer else { return None };
+        let hash_tables = self.command(apply::Command::HashTables);
+        let response = tokio::time::timeout(self.timeout, hash_tables).await.ok()??;
+        let apply::Answer::Tables { index, hash } = response else { return None };
         let cluster = self.state.cluster();
         let history = record.history.lock().for_testimony(&cluster);
-        let is_sound = record.is_sound.load(Ordering::SeqCst);
-        Some(Testimony { index, history, is_sound, tables: hash, repairs: !record.is_dry_run })
+        let is_verified = record.is_verified.load(Ordering::SeqCst);
+        Some(Testimony {
+            index,
+            history,
+            is_sound: is_verified,
+            tables: hash,
+            repairs: !record.is_dry_run,
+        })
     }
 }

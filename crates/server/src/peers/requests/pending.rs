@@ -8,29 +8,29 @@ use replica::LeaseAnswer;
 use rpc::{PEER_REACTOR, RequestIds, Token};
 use tokio::sync::oneshot;
 
-use crate::shared::own_request_durations::OwnRequestDurations;
+use crate::shared::internal_request_durations::InternalRequestDurations;
 
 /// All tasks that wait, by what they wait for.
-pub(super) struct Waiting {
+pub(super) struct PendingRequests {
     pub(super) ids: RequestIds,
     last_token: Token,
     pub(super) reads: Waiters<Result<(), Error>>,
-    pub(super) answers: Waiters<apply::Answer>,
+    pub(super) commands: Waiters<apply::Answer>,
     pub(super) leases: Waiters<LeaseAnswer>,
     pub(super) proposals: Waiters<Result<(), Error>>,
-    pub(super) own_requests: OwnRequestDurations,
+    pub(super) internal_requests: InternalRequestDurations,
 }
 
-impl Waiting {
-    pub(super) fn new(ids: RequestIds, own_requests: OwnRequestDurations) -> Self {
+impl PendingRequests {
+    pub(super) fn new(ids: RequestIds, internal_requests: InternalRequestDurations) -> Self {
         Self {
             ids,
             last_token: Token::start(PEER_REACTOR),
             reads: Waiters::default(),
-            answers: Waiters::default(),
+            commands: Waiters::default(),
             leases: Waiters::default(),
             proposals: Waiters::default(),
-            own_requests,
+            internal_requests,
         }
     }
 
@@ -48,7 +48,7 @@ impl Waiting {
     /// Adds a task that waits for apply's response to a command. Returns the command's token.
     pub(super) fn add_command(&mut self) -> (u64, oneshot::Receiver<apply::Answer>) {
         let token = self.next_token();
-        (token, self.answers.add(token))
+        (token, self.commands.add(token))
     }
 
     /// Registers a task that waits for consensus to handle a lease request. Returns the request's
@@ -78,7 +78,7 @@ impl<T> Waiters<T> {
     fn add(&mut self, id: u64) -> oneshot::Receiver<T> {
         // IDs increase and every task eventually times out, so abandoned entries collect at the
         // front.
-        while let Some(oldest) = self.0.first_entry().filter(|it| it.get().is_closed()) {
+        while let Some(oldest) = self.0.first_entry().filter(|entry| entry.get().is_closed()) {
             oldest.remove();
         }
         let (sender, receiver) = oneshot::channel();
@@ -87,10 +87,10 @@ impl<T> Waiters<T> {
     }
 
     /// Sends the response to the task with this ID, if there is one.
-    pub(super) fn answer(&mut self, id: u64, answer: T) {
+    pub(super) fn complete(&mut self, id: u64, response: T) {
         if let Some(sender) = self.0.remove(&id) {
             // The task may have given up.
-            let _ = sender.send(answer);
+            let _ = sender.send(response);
         }
     }
 }

@@ -7,13 +7,13 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 use transport::{Caller, HashKv, LeaseRefusal, LeaseTtl, Request, Versions};
 
-use super::ask_leader;
-use super::promotion_line::PromotionLogEntry;
+use super::forwarder;
+use super::promotion_log::PromotionLogEntry;
 use super::requests::PeerRequests;
 
 impl PeerRequests {
     /// Handles a peer's request.
-    pub(crate) async fn answer(self: Arc<Self>, request: Request, caller: Caller) {
+    pub(crate) async fn handle(self: Arc<Self>, request: Request, caller: Caller) {
         match request {
             Request::Members { reply } => send(reply, self.state.cluster().to_page()),
             Request::Version { reply } => {
@@ -22,10 +22,10 @@ impl PeerRequests {
                 send(reply, Versions { cluster, storage });
             }
             Request::Promote { id, token, reply } => {
-                let line = PromotionLogEntry::begin(&self, id, &caller, token.as_deref());
-                let result = ask_leader::promote(id, token, self.timeout, &self).await;
-                line.end(result.as_ref().map(drop).map_err(|error| *error));
-                send(reply, result.map_err(ask_leader::promote_refusal));
+                let log_entry = PromotionLogEntry::start(&self, id, &caller, token.as_deref());
+                let result = forwarder::promote(id, token, self.timeout, &self).await;
+                log_entry.finish(result.as_ref().map(drop).map_err(|error| *error));
+                send(reply, result.map_err(forwarder::promotion_error_response));
             }
             Request::HashKv { revision, reply } => {
                 let result = self.hash_kv(revision).await;
@@ -42,13 +42,13 @@ impl PeerRequests {
                 send(reply, result.map(|()| self.state.cluster().downgrade().enabled));
             }
             Request::LeaseRenew { id, reply } => {
-                send(reply, in_time(self.limits.lease_answer(), self.renew(id)).await);
+                send(reply, with_timeout(self.limits.lease_answer(), self.renew(id)).await);
             }
             Request::LeaseTimeToLive { id, keys, reply } => {
-                let listing = if keys { self.timeout } else { Duration::ZERO };
-                let limit = self.limits.lease_answer() + listing;
+                let key_list_timeout = if keys { self.timeout } else { Duration::ZERO };
+                let limit = self.limits.lease_answer() + key_list_timeout;
                 let result =
-                    in_time(limit, self.time_to_live(id, keys)).await.map(|lease| LeaseTtl {
+                    with_timeout(limit, self.time_to_live(id, keys)).await.map(|lease| LeaseTtl {
                         ttl: lease.ttl,
                         granted_ttl: lease.granted_ttl,
                         keys: lease.keys.iter().map(|key| key.to_vec()).collect(),
@@ -60,14 +60,14 @@ impl PeerRequests {
 }
 
 /// Applies a timeout to a lease request, so that the peer can retry it.
-async fn in_time<T>(
+async fn with_timeout<T>(
     limit: Duration,
-    answer: impl Future<Output = Result<T, LeaseRefusal>>,
+    future: impl Future<Output = Result<T, LeaseRefusal>>,
 ) -> Result<T, LeaseRefusal> {
-    timeout(limit, answer).await.unwrap_or(Err(LeaseRefusal::Timeout))
+    timeout(limit, future).await.unwrap_or(Err(LeaseRefusal::Timeout))
 }
 
 /// Sends a response. The receiver may be gone.
-fn send<T>(reply: oneshot::Sender<T>, answer: T) {
-    let _ = reply.send(answer);
+fn send<T>(reply: oneshot::Sender<T>, response: T) {
+    let _ = reply.send(response);
 }

@@ -13,9 +13,9 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::defrag_slots::fetch_report;
-use crate::peers::pages::PeerHttpClient;
+use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
-use crate::peers::waits::{is_connected, while_expected};
 
 /// The minimum interval between searches for the cause.
 const SEARCH_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,10 +33,13 @@ enum Cause {
     Unknown,
 }
 
-/// Runs as long as the runtime. `own` says whether this member's disks are full.
-pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<DefragState>) {
+/// Runs as long as the runtime. `local_defrag_state` says whether this member's disks are full.
+pub(crate) async fn run(
+    requests: Arc<PeerRequests>,
+    local_defrag_state: watch::Receiver<DefragState>,
+) {
     let state = &requests.state;
-    let mut prefixes = Prefixes::default();
+    let mut prefixes = PrefixRejections::default();
     let mut warned_at: BTreeMap<u64, Instant> = BTreeMap::new();
     loop {
         tokio::select! {
@@ -46,12 +49,12 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<Defrag
                 continue;
             }
         }
-        let has_prefix = prefixes.warn(&requests);
+        let has_prefix_rejection = prefixes.warn(&requests);
         let alarms = state.alarms.read().clone();
-        let alarms = alarms.iter().filter(|it| it.alarm == i32::from(AlarmType::Nospace));
+        let alarms = alarms.iter().filter(|entry| entry.alarm == i32::from(AlarmType::Nospace));
         let mut ids: Vec<u64> = alarms.map(|alarm| alarm.member_id).collect();
-        // Without a leader, a member refuses writes over its quota, but cannot raise the alarm.
-        if ids.is_empty() && !has_prefix && !state.has_leader() {
+        // Without a leader, a member rejects writes over its quota, but cannot raise the alarm.
+        if ids.is_empty() && !has_prefix_rejection && !state.has_leader() {
             ids.push(state.member_id);
         }
         warned_at.retain(|_, at| at.elapsed() < WARNING_INTERVAL);
@@ -59,12 +62,12 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, own: watch::Receiver<Defrag
         for id in ids {
             let cause = if id != state.member_id {
                 query_cause(&requests, id).await
-            } else if own.borrow().disk_limit == Some(0) {
+            } else if local_defrag_state.borrow().disk_limit == Some(0) {
                 Cause::Disk
             } else {
                 Cause::Database
             };
-            warn_of_member(&requests, id, cause);
+            warn_about_member(&requests, id, cause);
             warned_at.insert(id, Instant::now());
         }
         sleep(SEARCH_INTERVAL).await;
@@ -84,7 +87,7 @@ async fn query_cause(requests: &PeerRequests, id: u64) -> Cause {
     }
 }
 
-fn warn_of_member(requests: &PeerRequests, id: u64, cause: Cause) {
+fn warn_about_member(requests: &PeerRequests, id: u64, cause: Cause) {
     let name = name_of(requests, id);
     let (label, text) = match cause {
         Cause::Database => ("database", format!("the database of {name} has reached its quota")),
@@ -108,9 +111,9 @@ fn name_of(requests: &PeerRequests, id: u64) -> String {
     }
 }
 
-/// Finds the prefixes whose quotas have refused writes.
+/// Finds the prefixes whose quotas have rejected writes.
 #[derive(Default)]
-struct Prefixes {
+struct PrefixRejections {
     /// The rejection count of each prefix at the last search.
     counts: BTreeMap<String, u64>,
     /// The prefixes for the next warning.
@@ -118,7 +121,7 @@ struct Prefixes {
     warned_at: Option<Instant>,
 }
 
-impl Prefixes {
+impl PrefixRejections {
     /// Waits until a deferred warning is due. If it were logged at the next rejection, it would
     /// appear to explain that one.
     async fn until_warning_is_due(&self) {
@@ -128,14 +131,14 @@ impl Prefixes {
         }
     }
 
-    /// Logs a warning if one is due. Returns whether any prefix has refused writes since the last
+    /// Logs a warning if one is due. Returns whether any prefix has rejected writes since the last
     /// warning.
     fn warn(&mut self, requests: &PeerRequests) -> bool {
-        let before = std::mem::take(&mut self.counts);
+        let previous_counts = std::mem::take(&mut self.counts);
         let usages = requests.reader().quotas().into_iter().flat_map(|report| report.usages);
         for usage in usages.filter(|usage| usage.refused > 0) {
             let name = usage.name();
-            if before.get(&name) != Some(&usage.refused) {
+            if previous_counts.get(&name) != Some(&usage.refused) {
                 self.unreported.insert(name.clone());
             }
             self.counts.insert(name, usage.refused);
@@ -145,14 +148,15 @@ impl Prefixes {
         }
         if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
-            let all = std::mem::take(&mut self.unreported);
-            let named: Vec<&str> = all.iter().take(PREFIXES_MAX).map(String::as_str).collect();
+            let prefixes = std::mem::take(&mut self.unreported);
+            let listed_prefixes: Vec<&str> =
+                prefixes.iter().take(PREFIXES_MAX).map(String::as_str).collect();
             let id = requests.state.member_id;
             warn!(
                 cause = "prefix",
                 "member-id" = hex(id),
-                prefixes = named.join(" "),
-                "prefix-count" = all.len(),
+                prefixes = listed_prefixes.join(" "),
+                "prefix-count" = prefixes.len(),
                 advice = "see docs/tasks/quotas.md",
                 "refused writes with database space exceeded: a prefix is at its quota on {}",
                 name_of(requests, id)

@@ -12,7 +12,7 @@ use transport::{
     STANDBY_HEADER, Tls,
 };
 
-use super::waits::hedged_request;
+use super::hedging::hedged_request;
 
 const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
@@ -41,7 +41,7 @@ pub(crate) enum PeerHttpError {
 
 /// Why a member does not return its hash.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum HashRefusal {
+pub(crate) enum HashError {
     #[error("{}", api::Error::Compacted.internal_message())]
     Compacted,
     #[error("{}", api::Error::FutureRev.internal_message())]
@@ -81,22 +81,22 @@ impl PeerHttpClient {
     }
 
     pub(crate) async fn version(&self, url: &str) -> io::Result<VersionResponse> {
-        self.get(url, PeerPage::Version).await.map(|page| VersionResponse::read(&page))
+        self.get(url, PeerPage::Version).await.map(|response| VersionResponse::read(&response))
     }
 
     /// Reads `/version` at the first URL of a member that responds. Those that fail are logged if
-    /// `warns` is set.
+    /// `log_failures` is set.
     pub(crate) async fn version_of(
         &self,
         member: &Member,
-        warns: bool,
+        log_failures: bool,
     ) -> io::Result<VersionResponse> {
         let id = member.id;
         let query = |url: String| {
             let peer_client = self.clone();
             async move {
-                let page = peer_client.version(&url).await;
-                if warns && let Err(error) = &page {
+                let response = peer_client.version(&url).await;
+                if log_failures && let Err(error) = &response {
                     warn!(
                         address = format!("{url}/version"),
                         "remote-member-id" = hex(id),
@@ -104,11 +104,11 @@ impl PeerHttpClient {
                         "failed to reach the peer URL"
                     );
                 }
-                page
+                response
             }
         };
-        let page = hedged_request(&member.peer_urls, query).await;
-        page.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
+        let response = hedged_request(&member.peer_urls, query).await;
+        response.map_err(|last| last.unwrap_or_else(|| io::Error::other(InitialError::NoUrls)))
     }
 
     /// The cluster as the member at `url` knows it.
@@ -119,9 +119,9 @@ impl PeerHttpClient {
     /// Waits until a member has applied all committed entries. `/downgrade/enabled` is the only
     /// endpoint of etcd's peer port that makes a linearizable read.
     pub(crate) async fn catch_up(&self, url: &str) -> Result<CaughtUp, PeerHttpError> {
-        let page = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
-        let is_downgrading = page.body.trim_ascii() == b"true";
-        Ok(CaughtUp { cluster_id: cluster_id(&page).ok(), is_downgrading })
+        let response = expect_status(self.get(url, PeerPage::DowngradeEnabled).await?, 200)?;
+        let is_downgrading = response.body.trim_ascii() == b"true";
+        Ok(CaughtUp { cluster_id: cluster_id(&response).ok(), is_downgrading })
     }
 
     /// Like [`PeerHttpClient::catch_up`], at the first URL of a member that responds.
@@ -140,87 +140,91 @@ impl PeerHttpClient {
         url: &str,
         cluster_id: u64,
         revision: i64,
-    ) -> Result<HashKv, HashRefusal> {
-        let failed = |err: &dyn std::fmt::Display| HashRefusal::Failed(err.to_string());
-        let cluster_id = HeaderValue::try_from(hex(cluster_id)).map_err(|err| failed(&err))?;
+    ) -> Result<HashKv, HashError> {
+        let to_error = |err: &dyn std::fmt::Display| HashError::Failed(err.to_string());
+        let cluster_id = HeaderValue::try_from(hex(cluster_id)).map_err(|err| to_error(&err))?;
         // Written as in Go's JSON, where a zero is left out.
         let content =
             if revision == 0 { "{}".to_owned() } else { format!("{{\"revision\":{revision}}}") };
         let call = Call {
             headers: vec![(CLUSTER_ID, cluster_id)],
             content: Some(("application/json", content.into())),
-            ..self.call(url, PeerPage::HashKv).map_err(|err| failed(&err))?
+            ..self.call(url, PeerPage::HashKv).map_err(|err| to_error(&err))?
         };
         // Hashing is slow and rare. On a pooled connection, the delay would trigger a hedged
         // request, and the member would hash twice.
-        let page = call.with_tls(Some(&self.tls)).send().await.map_err(|err| failed(&err))?;
-        if page.status == 200 {
-            let mut hash = HashKv::from_json(&page.body).map_err(|err| failed(&err))?;
+        let response = call.with_tls(Some(&self.tls)).send().await.map_err(|err| to_error(&err))?;
+        if response.status == 200 {
+            let mut hash = HashKv::from_json(&response.body).map_err(|err| to_error(&err))?;
             if hash.hash_revision == 0 {
                 hash.hash_revision = hashes::hashed_revision(revision, hash.revision);
             }
             return Ok(hash);
         }
-        let text = String::from_utf8_lossy(&page.body);
-        Err(match page.status {
-            400 if text.contains(&mvcc::Error::Compacted.to_string()) => HashRefusal::Compacted,
-            400 if text.contains(&mvcc::Error::Future.to_string()) => HashRefusal::Future,
-            412 if text.contains("cluster ID mismatch") => HashRefusal::OtherCluster,
-            _ => HashRefusal::Failed(format!("unknown error: {text}")),
+        let text = String::from_utf8_lossy(&response.body);
+        Err(match response.status {
+            400 if text.contains(&mvcc::Error::Compacted.to_string()) => HashError::Compacted,
+            400 if text.contains(&mvcc::Error::Future.to_string()) => HashError::Future,
+            412 if text.contains("cluster ID mismatch") => HashError::OtherCluster,
+            _ => HashError::Failed(format!("unknown error: {text}")),
         })
     }
 
     /// Sends a GET request, and returns the response whatever its status.
-    pub(crate) async fn get(&self, url: &str, page: PeerPage) -> io::Result<Answer> {
-        self.connections.send(self.call(url, page)?).await
+    pub(crate) async fn get(&self, url: &str, endpoint: PeerPage) -> io::Result<Answer> {
+        self.connections.send(self.call(url, endpoint)?).await
     }
 
-    pub(crate) fn call(&self, url: &str, page: PeerPage) -> io::Result<Call> {
-        Ok(Call::get(PeerUrl::parse(url).map_err(io::Error::other)?, page.path(), self.timeout))
+    pub(crate) fn call(&self, url: &str, endpoint: PeerPage) -> io::Result<Call> {
+        Ok(Call::get(PeerUrl::parse(url).map_err(io::Error::other)?, endpoint.path(), self.timeout))
     }
 }
 
 impl VersionResponse {
-    fn read(page: &Answer) -> Self {
-        let text = String::from_utf8_lossy(&page.body).into_owned();
+    fn read(response: &Answer) -> Self {
+        let text = String::from_utf8_lossy(&response.body).into_owned();
         let server = field(&text, "etcdserver").and_then(Version::parse);
         let cluster = field(&text, "etcdcluster").and_then(Version::parse);
-        let learners = page.headers.get(MAX_LEARNERS_HEADER);
-        let release = match learners.and_then(|value| value.to_str().ok()?.parse().ok()) {
+        let max_learners_header = response.headers.get(MAX_LEARNERS_HEADER);
+        let release = match max_learners_header.and_then(|value| value.to_str().ok()?.parse().ok())
+        {
             Some(max_learners) => PeerRelease::Quorate { max_learners },
             None => server.map_or(PeerRelease::Unnamed, PeerRelease::Other),
         };
-        let standby = page.headers.get(STANDBY_HEADER).map(HeaderValue::as_bytes);
+        let standby = response.headers.get(STANDBY_HEADER).map(HeaderValue::as_bytes);
         // An error comes from a proxy, or from a member that takes no part in its cluster.
-        let takes_part = page.status < 500;
+        let is_participating = response.status < 500;
         Self {
-            status: page.status,
+            status: response.status,
             text,
             server,
             cluster,
-            release: takes_part.then_some(release),
-            contact: if takes_part { Contact::from_header(standby) } else { Contact::Silent },
-            awaits_redundancy: page.headers.contains_key(AWAITS_REDUNDANCY_HEADER),
+            release: if is_participating { Some(release) } else { None },
+            contact: if is_participating { Contact::from_header(standby) } else { Contact::Silent },
+            awaits_redundancy: response.headers.contains_key(AWAITS_REDUNDANCY_HEADER),
         }
     }
 }
 
 /// Parses the cluster from a `/members` response.
-pub(crate) fn read_members(page: Answer) -> Result<Cluster, PeerHttpError> {
-    let page = expect_status(page, 200)?;
-    let members = cluster::members_from_json(&page.body)?;
-    Ok(Cluster::from_members(cluster_id(&page)?, members))
+pub(crate) fn read_members(response: Answer) -> Result<Cluster, PeerHttpError> {
+    let response = expect_status(response, 200)?;
+    let members = cluster::members_from_json(&response.body)?;
+    Ok(Cluster::from_members(cluster_id(&response)?, members))
 }
 
-pub(crate) fn expect_status(page: Answer, status: u16) -> Result<Answer, PeerHttpError> {
-    if page.status == status {
-        return Ok(page);
+pub(crate) fn expect_status(response: Answer, status: u16) -> Result<Answer, PeerHttpError> {
+    if response.status == status {
+        return Ok(response);
     }
-    Err(PeerHttpError::Status(page.status, String::from_utf8_lossy(&page.body).trim().to_owned()))
+    Err(PeerHttpError::Status(
+        response.status,
+        String::from_utf8_lossy(&response.body).trim().to_owned(),
+    ))
 }
 
-fn cluster_id(page: &Answer) -> Result<u64, PeerHttpError> {
-    let text = page.headers.get(CLUSTER_ID).and_then(|id| id.to_str().ok());
+fn cluster_id(response: &Answer) -> Result<u64, PeerHttpError> {
+    let text = response.headers.get(CLUSTER_ID).and_then(|id| id.to_str().ok());
     let text = text.unwrap_or("no such header");
     u64::from_str_radix(text, 16).map_err(|_| PeerHttpError::ClusterId(text.to_owned()))
 }
@@ -237,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn versions_are_found() {
+    fn version_fields_are_parsed() {
         let json = r#"{"etcdserver":"3.7.5","etcdcluster": "3.6.0","storage":"3.6.0"}"#;
         assert_eq!(field(json, "etcdcluster"), Some("3.6.0"));
         assert_eq!(field(json, "etcd"), None);

@@ -10,13 +10,19 @@ use metrics::Metrics;
 
 /// The in-flight requests, by ID.
 #[derive(Debug)]
-pub(crate) struct OwnRequestDurations {
+pub(crate) struct InternalRequestDurations {
     metrics: Arc<Metrics>,
     timeout: Duration,
-    in_flight: BTreeMap<u64, (&'static str, Instant)>,
+    in_flight: BTreeMap<u64, InFlight>,
 }
 
-impl OwnRequestDurations {
+#[derive(Debug)]
+struct InFlight {
+    op: &'static str,
+    proposed_at: Instant,
+}
+
+impl InternalRequestDurations {
     /// `timeout` is the client request timeout. A request that takes longer counts as lost.
     pub(crate) fn new(metrics: &Arc<Metrics>, timeout: Duration) -> Self {
         Self { metrics: Arc::clone(metrics), timeout, in_flight: BTreeMap::new() }
@@ -27,14 +33,15 @@ impl OwnRequestDurations {
         self.count_lost();
         if let Ok(InternalRequestRef { id, op: Some(op), .. }) = InternalRequestRef::decode(request)
         {
-            self.in_flight.insert(id, (apply::op_name(op), Instant::now()));
+            self.in_flight
+                .insert(id, InFlight { op: apply::op_name(op), proposed_at: Instant::now() });
         }
     }
 
     /// Records that a request was applied, with or without success.
     pub(crate) fn on_applied(&mut self, id: u64) {
-        if let Some((op, since)) = self.in_flight.remove(&id) {
-            self.observe(op, "true", since);
+        if let Some(InFlight { op, proposed_at }) = self.in_flight.remove(&id) {
+            self.observe(op, "true", proposed_at);
         }
     }
 
@@ -43,16 +50,16 @@ impl OwnRequestDurations {
     fn count_lost(&mut self) {
         // IDs ascend with time.
         while let Some(oldest) = self.in_flight.first_entry()
-            && oldest.get().1.elapsed() > self.timeout
+            && oldest.get().proposed_at.elapsed() > self.timeout
         {
-            let (op, since) = oldest.remove();
-            self.observe(op, "false", since);
+            let InFlight { op, proposed_at } = oldest.remove();
+            self.observe(op, "false", proposed_at);
         }
     }
 
-    fn observe(&self, op: &str, success: &str, since: Instant) {
+    fn observe(&self, op: &str, success: &str, proposed_at: Instant) {
         let durations = &self.metrics.server_request_duration_seconds;
-        durations.with_label_values(&[op, success]).observe(since.elapsed().as_secs_f64());
+        durations.with_label_values(&[op, success]).observe(proposed_at.elapsed().as_secs_f64());
     }
 }
 
@@ -76,7 +83,7 @@ mod tests {
                 durations.with_label_values(&["LeaseRevoke", success]).get_sample_count()
             })
         };
-        let mut own = OwnRequestDurations::new(&metrics, Duration::MAX);
+        let mut own = InternalRequestDurations::new(&metrics, Duration::MAX);
         own.on_proposed(&request(1));
         own.on_proposed(&request(2));
         own.on_proposed(b"junk");

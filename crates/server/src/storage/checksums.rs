@@ -11,7 +11,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Adds checksums unless the database has them. A member calls this before it reads the keys: at
 /// startup, and after a snapshot.
-pub(crate) fn seal<D: Disk>(
+pub(crate) fn add_checksums<D: Disk>(
     backend: &mut Backend,
     committer: &mut Committer<D>,
 ) -> Result<(), backend::Error> {
@@ -21,11 +21,11 @@ pub(crate) fn seal<D: Disk>(
     }
     let path = file.path().display();
     let size = file.size();
-    let begun = Instant::now();
-    let mut due = PROGRESS_INTERVAL;
+    let started_at = Instant::now();
+    let mut next_log_at = PROGRESS_INTERVAL;
     committer.seal(backend, |bytes| {
-        if begun.elapsed() >= due {
-            due = begun.elapsed() + PROGRESS_INTERVAL;
+        if started_at.elapsed() >= next_log_at {
+            next_log_at = started_at.elapsed() + PROGRESS_INTERVAL;
             info!(%path, "read-bytes" = bytes, "size-bytes" = size, "sealing the database");
         }
     })?;
@@ -33,7 +33,7 @@ pub(crate) fn seal<D: Disk>(
         let advice = "make room on this disk, and restart the member";
         warn!(%path, advice, "the disk is too full to seal the database, so damage in it goes unnoticed");
     } else if backend.consistent_index().index > 0 {
-        info!(%path, "size-bytes" = size, took = std_duration(begun.elapsed()), "sealed the database");
+        info!(%path, "size-bytes" = size, took = std_duration(started_at.elapsed()), "sealed the database");
     }
     Ok(())
 }
