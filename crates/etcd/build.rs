@@ -9,26 +9,29 @@ fn main() {
     println!("cargo::rerun-if-changed=build.rs");
     println!("cargo::rerun-if-env-changed=GIT_SHA");
     // A build from an archive can name its commit.
-    let given = env::var("GIT_SHA").ok().filter(|sha| !sha.is_empty());
-    let sha = given.or_else(commit).unwrap_or_else(|| "unknown".to_owned());
+    let from_env = env::var("GIT_SHA").ok().filter(|sha| !sha.is_empty());
+    let sha = from_env.or_else(commit).unwrap_or_else(|| "unknown".to_owned());
     println!("cargo::rustc-env=GIT_SHA={sha}");
 }
 
 /// The current commit, if this is a checkout of the project and not an archive unpacked inside
 /// another repository.
 fn commit() -> Option<String> {
-    let answer = git(&["rev-parse", "--show-prefix", "--short", "HEAD"])?;
-    let sha = answer.strip_prefix("crates/etcd/\n")?.trim().to_owned();
+    let output = git(&["rev-parse", "--show-prefix", "--short", "HEAD"])?;
+    let sha = output.strip_prefix("crates/etcd/\n")?.trim().to_owned();
     // The reflog changes whenever `HEAD` moves. If it were missing, Cargo would rerun this script
     // on every build.
-    let log = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
-    if Path::new(log.trim()).exists() {
-        println!("cargo::rerun-if-changed={}", log.trim());
+    let reflog = git(&["rev-parse", "--git-path", "logs/HEAD"])?;
+    if Path::new(reflog.trim()).exists() {
+        println!("cargo::rerun-if-changed={}", reflog.trim());
     }
     Some(sha)
 }
 
 fn git(arguments: &[&str]) -> Option<String> {
     let output = Command::new("git").args(arguments).output().ok()?;
-    output.status.success().then(|| String::from_utf8(output.stdout).ok())?
+    if !output.status.success() {
+        return None;
+    }
+    String::from_utf8(output.stdout).ok()
 }

@@ -20,8 +20,8 @@ use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions};
 
 use self::source::{Launch, Source};
-use crate::commandline::{Mistake, UsageError};
-use crate::options::{self, Options, Refusal, Request};
+use crate::commandline::{FlagError, UsageError};
+use crate::options::{self, Options, OptionsError, Request};
 use crate::{Environment, commandline};
 
 pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID] [flags]
@@ -55,17 +55,17 @@ impl Problem {
 
 /// Exits with 0 if the member would start, with 1 if not, and with 2 if the source of the settings
 /// cannot be read.
-pub(crate) fn main(arguments: &[String], own_environment: Environment) -> ExitCode {
-    let sources: Vec<_> = arguments.iter().map_while(|it| Source::parse(it)).collect();
+pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
+    let sources: Vec<_> = arguments.iter().map_while(|argument| Source::parse(argument)).collect();
     let flags = &arguments[sources.len()..];
     if matches!(commandline::parse(flags), Err(UsageError::Help)) {
         print!("Usage:\n\n{USAGE}");
         return ExitCode::SUCCESS;
     }
-    let mut launch = match read_launch(&sources, own_environment) {
+    let mut launch = match read_launch(&sources, process_env) {
         Ok(launch) => launch,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             return ExitCode::from(crate::EXIT_USAGE);
         }
     };
@@ -79,25 +79,26 @@ pub(crate) fn main(arguments: &[String], own_environment: Environment) -> ExitCo
 }
 
 /// The settings of the sources, which take the place of this process's own variables.
-fn read_launch(sources: &[Source<'_>], own: Environment) -> Result<Launch, String> {
+fn read_launch(sources: &[Source<'_>], process_env: Environment) -> Result<Launch, String> {
     if sources.is_empty() {
-        return Ok(Launch { variables: own.into_iter().collect(), ..Launch::default() });
+        return Ok(Launch { variables: process_env.into_iter().collect(), ..Launch::default() });
     }
     let mut launch = source::read(sources)?;
     launch.variables.retain(|name, _| name.starts_with("ETCD_"));
     if let Some(directory) = &launch.directory {
-        let failed = |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
+        let describe_error =
+            |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
         #[expect(
             clippy::disallowed_methods,
             reason = "no thread has started, and the process only checks settings"
         )]
-        std::env::set_current_dir(directory).map_err(failed)?;
+        std::env::set_current_dir(directory).map_err(describe_error)?;
     }
     Ok(launch)
 }
 
 fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
-    let (flags, mut problems) = separate_refused(arguments);
+    let (flags, mut problems) = split_invalid_flags(arguments);
     match options::read(&flags, environment) {
         Ok(Request::Run(options)) => {
             let (errors, warnings) = warnings::collect(|| check_options(&options));
@@ -106,8 +107,8 @@ fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
         Ok(Request::Version) => {
             problems.push(Problem::error("with --version, the server prints its version and ends"));
         }
-        Err(Refusal::Usage(error)) => problems.push(usage_problem(error)),
-        Err(Refusal::Variables { message, names }) => {
+        Err(OptionsError::Usage(error)) => problems.push(usage_problem(error)),
+        Err(OptionsError::Variables { message, names }) => {
             problems.push(Problem { details: vec![names], ..Problem::error(message) });
         }
     }
@@ -116,7 +117,7 @@ fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
 
 /// Returns the arguments without the flags that the parser rejects, and its error for each. A real
 /// startup fails at the first error.
-fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
+fn split_invalid_flags(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
     let mut accepted = Vec::new();
     let mut problems = Vec::new();
     while let [first, rest @ ..] = arguments {
@@ -141,7 +142,7 @@ fn separate_refused(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
 fn usage_problem(error: UsageError) -> Problem {
     match error {
         UsageError::Help => Problem::error("with --help, the server prints its help and ends"),
-        UsageError::Mistake(Mistake { message, advice }) => {
+        UsageError::FlagError(FlagError { message, advice }) => {
             Problem { advice, ..Problem::error(message) }
         }
     }
@@ -149,9 +150,9 @@ fn usage_problem(error: UsageError) -> Problem {
 
 /// Runs the checks of `run` and of the member's launch, and returns their errors.
 fn check_options(options: &Options) -> Vec<Problem> {
-    options.log_notes();
-    if let Some(why) = options.invalid.clone().or(platform::Resources::check_variable().err()) {
-        return vec![Problem::error(why)];
+    options.log_diagnostics();
+    if let Some(reason) = options.invalid.clone().or(platform::Resources::check_variable().err()) {
+        return vec![Problem::error(reason)];
     }
     let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
     let problem = |error: LaunchError| {

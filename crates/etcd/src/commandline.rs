@@ -9,7 +9,7 @@ use cobra::go;
 use cobra::goflag::{self, Parsed, number, unsigned};
 use settings::{Declaration, Given, Kind, Source, Values, table};
 
-pub(crate) use advice::{Place, advice};
+pub(crate) use advice::{Origin, advice};
 
 /// Adapts a setting to the command-line parser.
 struct Flag(&'static Declaration);
@@ -34,19 +34,19 @@ impl goflag::Flag for Flag {
 pub(crate) enum UsageError {
     /// `-h` or `-help` was given.
     Help,
-    Mistake(Mistake),
+    FlagError(FlagError),
 }
 
 /// A flag that is unknown or malformed, or has a wrong value.
 #[derive(Debug)]
-pub(crate) struct Mistake {
+pub(crate) struct FlagError {
     /// Go's error.
     pub(crate) message: String,
     /// The [`advice()`] about an unknown flag.
     pub(crate) advice: Option<String>,
 }
 
-impl fmt::Display for Mistake {
+impl fmt::Display for FlagError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.advice {
             Some(advice) => write!(f, "{}; {advice}", self.message),
@@ -60,28 +60,28 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
     // The parser stops at the first name that is not found.
     let unknown = Cell::new(None);
     let parsed = goflag::parse(arguments, |name| {
-        let found = settings::find_flag(name);
-        if found.is_none() {
+        let setting = settings::find_flag(name);
+        if setting.is_none() {
             unknown.set(Some(name.to_owned()));
         }
-        found.map(Flag)
+        setting.map(Flag)
     });
     parsed.map_err(|error| match error {
         goflag::UsageError::Help => UsageError::Help,
         goflag::UsageError::Message(message) => {
-            let advice = unknown.take().and_then(|name| advice(&name, Place::Flag));
-            UsageError::Mistake(Mistake { message, advice })
+            let advice = unknown.take().and_then(|name| advice(&name, Origin::Flag));
+            UsageError::FlagError(FlagError { message, advice })
         }
     })
 }
 
 /// The values of the flags that [`parse`] has found.
 pub(crate) fn values(parsed: &Parsed) -> Values {
-    let given = parsed.values.iter().filter_map(|(name, text)| {
+    let assignments = parsed.values.iter().filter_map(|(name, text)| {
         let setting = settings::find_flag(name)?;
         Some(Given { setting, text: text.clone(), source: Source::CommandLine })
     });
-    Values(given.collect())
+    Values(assignments.collect())
 }
 
 /// Checks that a string is a valid value for the flag; the error is Go's reason.
@@ -100,14 +100,14 @@ pub(crate) fn check(flag: &Declaration, value: &str) -> Result<(), String> {
         Kind::Uint32 => match go::parse_uint(value, 0) {
             Ok(number) if u32::try_from(number).is_ok() => Ok(()),
             Ok(_) => Err(format!("strconv.ParseUint: parsing {value:?}: value out of range")),
-            Err(why) => Err(why.to_string()),
+            Err(reason) => Err(reason.to_string()),
         },
         Kind::Duration => go::parse_duration(value).map(drop).map_err(|_| "parse error".to_owned()),
         Kind::Urls if value.is_empty() => Ok(()),
         Kind::Urls => server::Url::parse_list(value).map(drop),
-        Kind::Choice(words) if words.contains(&value) => Ok(()),
-        Kind::Choice(words) if flag.is(&table::V2_DEPRECATION) => {
-            match value.split(',').find(|word| !words.contains(word)) {
+        Kind::Choice(choices) if choices.contains(&value) => Ok(()),
+        Kind::Choice(choices) if flag.is(&table::V2_DEPRECATION) => {
+            match value.split(',').find(|choice| !choices.contains(choice)) {
                 Some(unknown) => Err(format!("invalid value {unknown:?}")),
                 None => Ok(()),
             }

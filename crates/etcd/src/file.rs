@@ -15,7 +15,7 @@ use std::rc::Rc;
 use settings::{Declaration, FileSection, Given, Source, Values, table};
 use stdio::encoding::decode;
 
-use crate::options::Note;
+use crate::options::Diagnostic;
 use value::to_text;
 use yaml::{Node, Value};
 
@@ -26,7 +26,7 @@ const FILE_BYTES_MAX: u64 = 1 << 20;
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) values: Values,
-    pub(crate) notes: Vec<Note>,
+    pub(crate) diagnostics: Vec<Diagnostic>,
     /// All errors, each with its line number.
     errors: Vec<String>,
 }
@@ -37,7 +37,7 @@ pub(crate) fn read(path: &str) -> Result<Contents, String> {
         io::ErrorKind::IsADirectory => format!("read {path}: is a directory"),
         _ => format!("open {path}: {}", gotext::os_error(&err)),
     })?;
-    parse(&bytes).map_err(|why| format!("{path}: {why}"))
+    parse(&bytes).map_err(|reason| format!("{path}: {reason}"))
 }
 
 /// Reads a file that is no larger than a configuration file may be.
@@ -72,10 +72,11 @@ fn parse(bytes: &[u8]) -> Result<Contents, String> {
 
 /// Sorts the entries so that the ones that take effect come last. Of keys that differ only in
 /// letter case, that is the lowercase one. Of equal keys, only the last is kept.
-fn in_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
-    let is_last = |at: usize| entries[at + 1..].iter().all(|(key, _)| *key != entries[at].0);
+fn in_precedence_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
+    let is_last =
+        |index: usize| entries[index + 1..].iter().all(|(key, _)| *key != entries[index].0);
     let mut last: Vec<_> =
-        (0..entries.len()).filter(|&at| is_last(at)).map(|at| &entries[at]).collect();
+        (0..entries.len()).filter(|&index| is_last(index)).map(|index| &entries[index]).collect();
     last.sort_by(|(a, _), (b, _)| a.cmp(b));
     last
 }
@@ -89,7 +90,7 @@ fn fold(key: &str) -> String {
 impl Contents {
     fn read_root(&mut self, entries: &[(String, Rc<Node>)]) {
         self.check_repeated_rules(entries);
-        let (fields, keys): (Vec<_>, Vec<_>) = in_order(entries)
+        let (fields, keys): (Vec<_>, Vec<_>) = in_precedence_order(entries)
             .into_iter()
             .partition(|(key, node)| go_fields::is_field(&fold(key), node));
         for (key, node) in keys {
@@ -103,7 +104,7 @@ impl Contents {
                     self.read_value(setting, key.clone(), node);
                 }
                 _ if node.is_null() => {}
-                _ => self.notes.push(Note::unknown_key(key, node.line)),
+                _ => self.diagnostics.push(Diagnostic::unknown_key(key, node.line)),
             }
         }
         for (key, node) in fields {
@@ -117,7 +118,7 @@ impl Contents {
         let lines = (1..).zip(text.lines()).skip(first_line);
         let mut later = lines.skip_while(|(_, line)| !line.starts_with("---"));
         if let Some((line, _)) = later.find(|(_, line)| fold(line).starts_with(key)) {
-            self.notes.push(Note::Warning(format!(
+            self.diagnostics.push(Diagnostic::Warning(format!(
                 "line {line}: {key} is not read after a line ---; remove that line"
             )));
         }
@@ -126,13 +127,16 @@ impl Contents {
     /// Warns of a second key for the per-prefix quotas, which drops the rules of the first.
     fn check_repeated_rules(&mut self, entries: &[(String, Rc<Node>)]) {
         let setting = &table::PREFIX_QUOTAS;
-        let mut given = entries.iter().filter(|(key, _)| fold(key) == setting.name);
-        let Some((key, last)) = given.next_back() else { return };
+        let mut occurrences = entries.iter().filter(|(key, _)| fold(key) == setting.name);
+        let Some((key, last)) = occurrences.next_back() else { return };
         let rules = |node: &Node| to_text(setting, node).ok().flatten();
-        let kept = rules(last);
-        if given.filter_map(|(_, node)| rules(node)).any(|text| Some(&text) != kept.as_ref()) {
+        let effective = rules(last);
+        if occurrences
+            .filter_map(|(_, node)| rules(node))
+            .any(|text| Some(&text) != effective.as_ref())
+        {
             let line = last.line;
-            self.notes.push(Note::Warning(format!("line {line}: {key} is given twice, and only the last counts; put all rules into one")));
+            self.diagnostics.push(Diagnostic::Warning(format!("line {line}: {key} is given twice, and only the last counts; put all rules into one")));
         }
     }
 
@@ -148,7 +152,7 @@ impl Contents {
                 return;
             }
         };
-        for (key, node) in in_order(entries) {
+        for (key, node) in in_precedence_order(entries) {
             let name = fold(key);
             let path = format!("{section_path}.{key}");
             if let (Value::Section(_), "client") = (&node.value, name.as_str()) {
@@ -158,7 +162,7 @@ impl Contents {
             } else if let Some(setting) = section.setting(&name) {
                 self.read_value(setting, path, node);
             } else {
-                self.notes.push(Note::unknown_key(&path, node.line));
+                self.diagnostics.push(Diagnostic::unknown_key(&path, node.line));
             }
         }
     }
@@ -170,7 +174,7 @@ impl Contents {
                 self.values.0.push(Given { setting, text, source });
             }
             Ok(None) => {}
-            Err(why) => self.errors.push(format!("line {}: {key}: {why}", node.line)),
+            Err(reason) => self.errors.push(format!("line {}: {key}: {reason}", node.line)),
         }
     }
 }

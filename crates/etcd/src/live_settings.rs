@@ -18,8 +18,8 @@ use settings::types::Optional;
 use settings::{Declaration, Given, Kind, Setting, Source, Values, table};
 use tracing::{info, warn};
 
-use crate::commandline::{self, Place};
-use crate::options::{self, Note};
+use crate::commandline::{self, Origin};
+use crate::options::{self, Diagnostic};
 use crate::restart::Restarter;
 use crate::{file, size};
 
@@ -47,7 +47,7 @@ type RequestedValues = BTreeMap<String, String>;
 
 /// What a change may do.
 #[derive(Clone, Copy)]
-struct Permit {
+struct ChangePermissions {
     /// The permissions of the client that has chosen the values; `None` if they are from the
     /// configuration file.
     rights: Option<SettingsRights>,
@@ -63,12 +63,12 @@ impl LiveSettings {
     }
 
     fn handle_request(&mut self, call: SettingsCall) {
-        let SettingsCall { action, requester, force, rights, answer, .. } = call;
+        let SettingsCall { action, requester, force, rights, answer: responder, .. } = call;
         let result = match &action {
             SettingsAction::List => Ok(self.list().into()),
-            SettingsAction::Set(wanted) => {
-                let permit = Permit { rights: Some(rights), force };
-                self.change(wanted, permit, Vec::new())
+            SettingsAction::Set(requested) => {
+                let permissions = ChangePermissions { rights: Some(rights), force };
+                self.change(requested, permissions, Vec::new())
             }
             SettingsAction::Reload => self.reload(force),
         };
@@ -78,20 +78,20 @@ impl LiveSettings {
                 let changed = changed.iter().map(|change| format!("{}={}", change.name, change.to));
                 self.member.record(&requester, &changed.collect::<Vec<_>>(), None);
             }
-            Err(refusal) => {
-                let error = refusal.to_string();
+            Err(rejection) => {
+                let error = rejection.to_string();
                 warn!(error, "refused to change settings; all stay as they were");
                 // A rejected value may be a password.
                 let names = match action {
-                    SettingsAction::Set(wanted) => wanted.into_keys().collect(),
+                    SettingsAction::Set(requested) => requested.into_keys().collect(),
                     SettingsAction::List | SettingsAction::Reload => Vec::new(),
                 };
                 self.member.record(&requester, &names, Some(&error));
             }
         }
-        if let Some(answer) = answer {
+        if let Some(responder) = responder {
             // The client may have disconnected.
-            let _ = answer.send(result);
+            let _ = responder.send(result);
         }
     }
 
@@ -100,7 +100,7 @@ impl LiveSettings {
             let value = match self.member.config().quota() {
                 // The setting's value 0 stands for the default.
                 Some(quota) if setting.is(&table::QUOTA_BACKEND_BYTES) => quota.to_string(),
-                _ => plain(setting, self.values.text(setting)),
+                _ => normalize(setting, self.values.text(setting)),
             };
             SettingValue { name: setting.name, value }
         };
@@ -113,27 +113,27 @@ impl LiveSettings {
     /// Applies the changeable settings from the configuration file. Reports other settings that
     /// differ, and unknown keys.
     fn reload(&mut self, force: bool) -> Result<SettingsReply, SettingsRefusal> {
-        let without_file = || "this member was started without --config-file".to_owned();
-        let path = self.file.as_ref().ok_or_else(without_file)?;
+        let no_file_error = || "this member was started without --config-file".to_owned();
+        let path = self.file.as_ref().ok_or_else(no_file_error)?;
         info!(path, "reading the configuration file again");
         // Opening a pipe would block this thread until a writer comes.
         if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
             return Err(format!("{path} is not a regular file, so it cannot be read again").into());
         }
         let contents = file::read(path)?;
-        contents.notes.iter().for_each(Note::log);
-        let unknown_keys = contents.notes.iter().filter_map(|note| match note {
-            Note::UnknownKey { key, .. } => Some(key.clone()),
+        contents.diagnostics.iter().for_each(Diagnostic::log);
+        let unknown_keys = contents.diagnostics.iter().filter_map(|diagnostic| match diagnostic {
+            Diagnostic::UnknownKey { key, .. } => Some(key.clone()),
             _ => None,
         });
         let unknown_keys: Vec<String> = unknown_keys.take(UNKNOWN_KEYS_MAX).collect();
         let mut in_file = contents.values;
         // A setting that the file does not override keeps its value.
-        let beside = self.values.0.iter().filter(|given| {
-            given.setting.is(&table::MAX_CLUSTER_VERSION)
-                && !matches!(given.source, Source::File { .. })
+        let from_flags = self.values.0.iter().filter(|assignment| {
+            assignment.setting.is(&table::MAX_CLUSTER_VERSION)
+                && !matches!(assignment.source, Source::File { .. })
         });
-        in_file.0.splice(..0, beside.cloned());
+        in_file.0.splice(..0, from_flags.cloned());
         let dropped_list = REVOCATION_LISTS
             .into_iter()
             .find(|list| in_file.get(list).is_none() && self.values.get(list).is_some());
@@ -156,23 +156,24 @@ impl LiveSettings {
             }
         };
         let need_restart = needing_restart().filter(differs).map(|setting| setting.name).collect();
-        let wanted = settings::changeable()
+        let requested = settings::changeable()
             .into_iter()
             .map(|setting| (setting.name.to_owned(), in_file.text(setting).to_owned()))
             .collect();
-        match self.change(&wanted, Permit { rights: None, force }, need_restart) {
+        match self.change(&requested, ChangePermissions { rights: None, force }, need_restart) {
             Ok(mut reply) => {
                 reply.unknown_keys = unknown_keys;
-                let warnings = contents.notes.into_iter().filter_map(|note| match note {
-                    Note::Warning(text) => Some(text),
-                    _ => None,
-                });
+                let warnings =
+                    contents.diagnostics.into_iter().filter_map(|diagnostic| match diagnostic {
+                        Diagnostic::Warning(text) => Some(text),
+                        _ => None,
+                    });
                 Ok(reply.with_warnings(warnings))
             }
-            Err(refusal) if unknown_keys.is_empty() => Err(refusal),
+            Err(rejection) if unknown_keys.is_empty() => Err(rejection),
             // A mistyped key leaves its setting at the default, which may be the cause.
-            Err(why) => {
-                Err(format!("{why}; the file has the unknown keys {unknown_keys:?}").into())
+            Err(reason) => {
+                Err(format!("{reason}; the file has the unknown keys {unknown_keys:?}").into())
             }
         }
     }
@@ -180,29 +181,29 @@ impl LiveSettings {
     /// Applies these settings atomically.
     fn change(
         &mut self,
-        wanted: &RequestedValues,
-        permit: Permit,
+        requested: &RequestedValues,
+        permissions: ChangePermissions,
         need_restart: Vec<&'static str>,
     ) -> Result<SettingsReply, SettingsRefusal> {
         let mut values = self.values.clone();
         let mut changed = Vec::new();
-        for (name, value) in wanted {
-            let given = check(name, value)?;
-            let from = plain(given.setting, self.values.text(given.setting));
-            if from != given.text {
-                let name = given.setting.name;
-                changed.push(SettingChange { name, from, to: given.text.clone() });
-                values.replace(given);
+        for (name, value) in requested {
+            let assignment = check(name, value)?;
+            let from = normalize(assignment.setting, self.values.text(assignment.setting));
+            if from != assignment.text {
+                let name = assignment.setting.name;
+                changed.push(SettingChange { name, from, to: assignment.text.clone() });
+                values.replace(assignment);
             }
         }
         let (config, extra, log) = options::convert(&values)?;
         let config = self.member.preview(&config)?;
         // This comes before any file is opened, so that an unauthorised client learns nothing about
         // files.
-        if let Some(rights) = permit.rights {
+        if let Some(rights) = permissions.rights {
             changed.iter().try_for_each(|change| rights.check_change(change.name))?;
         }
-        self.check_quota(&config, permit)?;
+        self.check_quota(&config, permissions)?;
         self.member.reconfigure_with(&config, &extra)?;
         if let Some(restarter) = &self.restarter {
             restarter.record_values(values.clone());
@@ -235,18 +236,22 @@ impl LiveSettings {
 
     /// Validates a new quota. A quota that the database has already reached stops writes across the
     /// cluster.
-    fn check_quota(&self, config: &Config, permit: Permit) -> Result<(), SettingsRefusal> {
+    fn check_quota(
+        &self,
+        config: &Config,
+        permissions: ChangePermissions,
+    ) -> Result<(), SettingsRefusal> {
         let running = self.member.config().quota();
         let Some(quota) = config.quota().filter(|quota| Some(*quota) != running) else {
             return Ok(());
         };
-        if let Some(rights) = permit.rights
+        if let Some(rights) = permissions.rights
             && running.is_none_or(|running| quota < running)
         {
             rights.check_lower_quota()?;
         }
         let size = self.member.database_bytes();
-        if quota > size || permit.force {
+        if quota > size || permissions.force {
             return Ok(());
         }
         Err(SettingsRefusal::Invalid(format!(
@@ -271,8 +276,8 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
         if matches!(name, "bytes" | "keys" | "written") {
             return format!("unknown setting {name:?}; put quotes around 'prefix-quotas=...'");
         }
-        let meant = commandline::advice(name, Place::Change);
-        format!("unknown setting {name:?}; {}", meant.as_deref().unwrap_or(advice))
+        let suggestion = commandline::advice(name, Origin::Change);
+        format!("unknown setting {name:?}; {}", suggestion.as_deref().unwrap_or(advice))
     })?;
     if !setting.is_changeable() {
         return Err(format!("changing {name} needs a restart; {advice}"));
@@ -282,12 +287,12 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
         Ok(()) if setting.is(&table::AUTO_COMPACTION_RETENTION) => {
             commandline::days_as_hours(value).unwrap_or_else(|| value.to_owned())
         }
-        Ok(()) => plain(setting, value),
-        Err(why) => {
+        Ok(()) => normalize(setting, value),
+        Err(reason) => {
             let bytes = if is_size { size::parse(value) } else { None };
             let bytes = bytes.ok_or_else(|| {
                 let expected = if is_size { size::EXPECTED.to_owned() } else { setting.expected() };
-                format!("invalid value {value:?} for {name}: {why} (expected {expected})")
+                format!("invalid value {value:?} for {name}: {reason} (expected {expected})")
             });
             bytes?.to_string()
         }
@@ -296,13 +301,13 @@ fn check(name: &str, value: &str) -> Result<Given, String> {
 }
 
 /// Writes a valid number or boolean in its plain form, which shows how it was read: `010` is 8.
-fn plain(setting: &Declaration, text: &str) -> String {
-    let plain = match setting.kind {
+fn normalize(setting: &Declaration, text: &str) -> String {
+    let normalized = match setting.kind {
         Kind::Bool => server::parse_bool(text).map(|value| value.to_string()),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
             cobra::goflag::number::<i128>(text).ok().map(|number| number.to_string())
         }
         _ => None,
     };
-    plain.unwrap_or_else(|| text.to_owned())
+    normalized.unwrap_or_else(|| text.to_owned())
 }

@@ -33,7 +33,7 @@ use tracing::{error, info, warn};
 
 use crate::commandline::UsageError;
 use crate::live_settings::LiveSettings;
-use crate::options::{Note, Options, Refusal, Request};
+use crate::options::{Diagnostic, Options, OptionsError, Request};
 use crate::restart::Restarter;
 use crate::signals::{ImmediateExit, Signals};
 
@@ -44,11 +44,11 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 /// Freed buffers of at least this many KiB are returned to the OS immediately. With mimalloc's
 /// default of 32 MiB, a buffer that grows with a request doubles its footprint for seconds.
-const RETURNED_BUFFER_KIB: u64 = 8 << 10;
+const PURGE_THRESHOLD_KIB: u64 = 8 << 10;
 
 /// Under a memory limit, the threshold is 1 KiB per this many bytes of the limit: 64 KiB at 128
 /// MiB. With large values, retained memory would otherwise add 50 % to the member's usage.
-const LIMIT_BYTES_PER_RETURNED_KIB: u64 = 2 << 20;
+const LIMIT_BYTES_PER_THRESHOLD_KIB: u64 = 2 << 20;
 
 /// How often freed memory is returned to the system. mimalloc does that only while threads free
 /// more, so an idle member or proxy would keep what its last burst has needed.
@@ -65,13 +65,13 @@ const RAISE_LIMITS: &str = "raise the limits on open files and threads that `uli
 fn main() -> ExitCode {
     tune_allocator();
     platform::raise_descriptor_limit();
-    let handed_over = restart::take_options().map(|options| Request::Run(Box::new(options)));
+    let inherited = restart::take_options().map(|options| Request::Run(Box::new(options)));
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
         println!("{err}");
         return ExitCode::FAILURE;
     }
-    let (arguments, environment) = match read_process() {
+    let (arguments, environment) = match read_args_and_env() {
         Ok(texts) => texts,
         Err(message) => {
             eprintln!("{message}");
@@ -79,30 +79,30 @@ fn main() -> ExitCode {
         }
     };
     let mut arguments = arguments.into_iter();
-    let program = arguments.next().unwrap_or_else(|| "etcd".to_owned());
+    let binary = arguments.next().unwrap_or_else(|| "etcd".to_owned());
     let arguments: Vec<String> = arguments.collect();
     if let Some("gateway" | "grpc-proxy") = arguments.first().map(String::as_str) {
         exit_on_panic(None, false);
-        return proxy::main(&arguments, purge_regularly());
+        return proxy::main(&arguments, purge_periodically());
     }
-    if arguments.first().is_some_and(|word| word == "check-config") {
+    if arguments.first().is_some_and(|argument| argument == "check-config") {
         return check_config::main(&arguments[1..], environment);
     }
-    match handed_over.map_or_else(|| options::read(&arguments, &environment), Ok) {
+    match inherited.map_or_else(|| options::read(&arguments, &environment), Ok) {
         Ok(Request::Version) => {
             print!("{}", help::version());
             ExitCode::SUCCESS
         }
-        Ok(Request::Run(options)) => run(&program, &arguments, *options),
-        Err(Refusal::Usage(UsageError::Help)) => {
+        Ok(Request::Run(options)) => run(&binary, &arguments, *options),
+        Err(OptionsError::Usage(UsageError::Help)) => {
             println!("{}", help::help());
             ExitCode::SUCCESS
         }
-        Err(Refusal::Usage(UsageError::Mistake(mistake))) => {
-            eprintln!("{mistake}\n{}", help::usage());
+        Err(OptionsError::Usage(UsageError::FlagError(error))) => {
+            eprintln!("{error}\n{}", help::usage());
             ExitCode::from(EXIT_USAGE)
         }
-        Err(Refusal::Variables { message, names }) => {
+        Err(OptionsError::Variables { message, names }) => {
             let _ = server::log::init(&server::log::LogOptions::default());
             let advice = format!(
                 "remove the flag, or remove the variable with `unset {}`. `etcd check-config FLAGS` checks the result without starting",
@@ -116,14 +116,14 @@ fn main() -> ExitCode {
 
 fn tune_allocator() {
     let limit = platform::Resources::read().memory_bytes.unwrap_or(u64::MAX);
-    let kib = (limit / LIMIT_BYTES_PER_RETURNED_KIB).clamp(1, RETURNED_BUFFER_KIB);
+    let kib = (limit / LIMIT_BYTES_PER_THRESHOLD_KIB).clamp(1, PURGE_THRESHOLD_KIB);
     let option = mimalloc::sys::mi_option_arena_purge_immediate_size;
     mimalloc::option_set(option, kib as std::ffi::c_long);
 }
 
 /// Returns a proxy's freed memory to the system. It runs on the proxy's thread, because each thread
 /// collects its own pages.
-async fn purge_regularly() {
+async fn purge_periodically() {
     loop {
         tokio::time::sleep(PURGE_INTERVAL).await;
         mimalloc::collect(true);
@@ -137,28 +137,28 @@ async fn purge_regularly() {
 /// and retain them even if mostly unused. A member that is catching up would also retain the last
 /// few seconds of entries, which can be its whole backlog.
 struct ImmediatePurge {
-    usual_delay: std::ffi::c_long,
+    default_delay: std::ffi::c_long,
 }
 
 impl ImmediatePurge {
-    fn begin() -> Self {
-        let usual_delay = mimalloc::option_get(mimalloc::sys::mi_option_purge_delay);
-        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, usual_delay.min(0));
-        Self { usual_delay }
+    fn enable() -> Self {
+        let default_delay = mimalloc::option_get(mimalloc::sys::mi_option_purge_delay);
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, default_delay.min(0));
+        Self { default_delay }
     }
 }
 
 impl Drop for ImmediatePurge {
     fn drop(&mut self) {
-        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, self.usual_delay);
+        mimalloc::option_set(mimalloc::sys::mi_option_purge_delay, self.default_delay);
     }
 }
 
 /// Enables the failpoints of gofail's environment variables.
 #[cfg(feature = "failpoints")]
 fn start_failpoints() -> Result<(), failpoints::StartError> {
-    for complaint in failpoints::start(|name| std::env::var(name).ok())? {
-        println!("{complaint}");
+    for warning in failpoints::start(|name| std::env::var(name).ok())? {
+        println!("{warning}");
     }
     Ok(())
 }
@@ -169,15 +169,15 @@ type Environment = Vec<(String, String)>;
 /// The command line, and the environment variables that begin with `ETCD_`. Text that is not UTF-8
 /// is rejected: it may be a path, and a converted one could make the member start with a new, empty
 /// data directory.
-fn read_process() -> Result<(Vec<String>, Environment), String> {
+fn read_args_and_env() -> Result<(Vec<String>, Environment), String> {
     let arguments = std::env::args_os().map(|argument| {
         let text = argument.into_string();
         text.map_err(|argument| {
             format!("the argument {argument:?} is not in UTF-8; rename such a path with `mv`")
         })
     });
-    let of_etcd = |(key, value): (OsString, OsString)| Some((key.into_string().ok()?, value));
-    let variables = std::env::vars_os().filter_map(of_etcd);
+    let with_utf8_key = |(key, value): (OsString, OsString)| Some((key.into_string().ok()?, value));
+    let variables = std::env::vars_os().filter_map(with_utf8_key);
     let variables = variables.filter(|(key, _)| key.starts_with("ETCD_")).map(|(key, value)| {
         let text = value.into_string();
         let text = text.map_err(|value| {
@@ -190,16 +190,16 @@ fn read_process() -> Result<(Vec<String>, Environment), String> {
     Ok((arguments, variables))
 }
 
-fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
-    let Some((signals, immediate_exit, restarter)) = prepare_process(program, &mut options) else {
+fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
+    let Some((signals, immediate_exit, restarter)) = prepare_process(binary, &mut options) else {
         return ExitCode::FAILURE;
     };
-    options.log_notes();
-    let line = std::iter::once(program).chain(arguments.iter().map(String::as_str));
-    info!(args = ?List::new(secrets::hide_in_line(line)), "Running: ");
-    if let Some(why) = options.invalid.take().or(platform::Resources::check_variable().err()) {
+    options.log_diagnostics();
+    let line = std::iter::once(binary).chain(arguments.iter().map(String::as_str));
+    info!(args = ?List::new(secrets::redact_args(line)), "Running: ");
+    if let Some(reason) = options.invalid.take().or(platform::Resources::check_variable().err()) {
         let advice = "correct the setting. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
-        warn!(error = why.as_str(), advice, "failed to verify flags");
+        warn!(error = reason.as_str(), advice, "failed to verify flags");
         return ExitCode::FAILURE;
     }
     if let Err(error) = restart::guard(&mut options) {
@@ -221,9 +221,9 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
     };
     let launch = LaunchOptions::default()
         .with_extra_settings(options.extra)
-        .with_pages(options::debug_pages(&options.values).with_settings(to_settings))
+        .with_pages(options::debug_endpoints(&options.values).with_settings(to_settings))
         .reporting_to_systemd(true);
-    let purge = ImmediatePurge::begin();
+    let purge = ImmediatePurge::enable();
     let member = match Member::try_launch(&options.config, notify, &launch) {
         Ok(member) => member,
         Err(err) => {
@@ -248,20 +248,20 @@ fn run(program: &str, arguments: &[String], mut options: Options) -> ExitCode {
 /// Initialises logging, and installs the handlers for panics and signals. Returns `None` after a
 /// failure, which it has reported.
 fn prepare_process(
-    program: &str,
+    binary: &str,
     options: &mut Options,
 ) -> Option<(Signals, ImmediateExit, Option<Arc<Restarter>>)> {
     // This comes first, because a restart blocks signals until then, and opening the log may take
     // seconds.
-    let caught = signals::catch(options.file.is_some());
-    if let Err(err) = open_log(program, options) {
+    let registration = signals::catch(options.file.is_some());
+    if let Err(err) = open_log(binary, options) {
         daemon::log::print_error(&format!(
             "cannot open the log: {err}; check the path in --log-outputs with `ls -ld PATH`, or start with --log-outputs=stderr"
         ));
         return None;
     }
-    let (signals, exit) = match caught {
-        Ok(caught) => caught,
+    let (signals, exit) = match registration {
+        Ok(registration) => registration,
         Err(err) => {
             error!(level = "fatal", error = %err, advice = RAISE_LIMITS, "cannot wait for signals");
             return None;
@@ -344,16 +344,20 @@ fn serve(member: Member, events: &Receiver<Event>, purge: ImmediatePurge) -> Exi
     }
 }
 
-fn open_log(program: &str, options: &mut Options) -> io::Result<()> {
+fn open_log(binary: &str, options: &mut Options) -> io::Result<()> {
     // Go's variable for logging HTTP/2 frames, which lets users see what their clients send.
     options.log.http2_debug = std::env::var("GODEBUG")
-        .is_ok_and(|value| value.split(',').any(|word| word == "http2debug=2"));
-    let name = program.rsplit('/').next().unwrap_or(program);
-    let journal = options.uses_journal.then(|| Journal::open(Path::new(Journal::SOCKET), name));
+        .is_ok_and(|value| value.split(',').any(|option| option == "http2debug=2"));
+    let name = binary.rsplit('/').next().unwrap_or(binary);
+    let journal = if options.uses_journal {
+        Journal::open(Path::new(Journal::SOCKET), name).map(Some)
+    } else {
+        Ok(None)
+    };
     // DIFF(etcd): etcd does not start without the journal.
-    let journal = journal.transpose().unwrap_or_else(|err| {
+    let journal = journal.unwrap_or_else(|err| {
         let text = format!("can't find journal ({err}); logging to standard error instead");
-        options.notes.push(Note::Warning(text));
+        options.diagnostics.push(Diagnostic::Warning(text));
         options.log_to_stderr();
         None
     });

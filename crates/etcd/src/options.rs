@@ -1,10 +1,10 @@
 //! Builds a [`Config`] from the command line, the environment and the configuration file.
 
 mod config;
+mod diagnostic;
 mod discovery;
 mod environment;
 mod logging;
-mod note;
 mod security;
 mod traces;
 
@@ -22,7 +22,7 @@ use settings::{Declaration, Destination, ExtraSettings, Given, Source, Values, t
 
 use crate::commandline::{self, UsageError};
 use crate::restart::DirectoryId;
-pub(crate) use note::Note;
+pub(crate) use diagnostic::Diagnostic;
 pub(crate) use security::join_names;
 
 /// What the command line asks for.
@@ -45,18 +45,18 @@ pub(crate) struct Options {
     /// The configuration file, if the settings came from one.
     pub(crate) file: Option<String>,
     /// The data directory that the member had before the process restarted itself.
-    pub(crate) former_directory: Option<DirectoryId>,
+    pub(crate) previous_dir: Option<DirectoryId>,
     /// Whether the log also goes to systemd's journal.
     pub(crate) uses_journal: bool,
     /// Lines to log once the log is open.
-    pub(crate) notes: Vec<Note>,
+    pub(crate) diagnostics: Vec<Diagnostic>,
     /// Why the configuration is invalid, if it is; logged with `failed to verify flags`.
     pub(crate) invalid: Option<String>,
 }
 
 /// Why the process exits without running a member.
 #[derive(Debug)]
-pub(crate) enum Refusal {
+pub(crate) enum OptionsError {
     /// Print an error and the usage to stderr and exit with code 2, or print the help.
     Usage(UsageError),
     /// Log a fatal error about environment variables and exit with code 1.
@@ -75,10 +75,10 @@ impl Options {
         Self { values, ..options }
     }
 
-    /// Logs the notes about settings.
-    pub(crate) fn log_notes(&self) {
-        for note in &self.notes {
-            note.log();
+    /// Logs the diagnostics about settings.
+    pub(crate) fn log_diagnostics(&self) {
+        for diagnostic in &self.diagnostics {
+            diagnostic.log();
         }
     }
 }
@@ -87,8 +87,8 @@ impl Options {
 pub(crate) fn read(
     arguments: &[String],
     environment: &[(String, String)],
-) -> Result<Request, Refusal> {
-    let parsed = commandline::parse(arguments).map_err(Refusal::Usage)?;
+) -> Result<Request, OptionsError> {
+    let parsed = commandline::parse(arguments).map_err(OptionsError::Usage)?;
     let mut options = Options::default();
     if let Some(argument) = parsed.rest.first() {
         let is_limit = matches!(argument.split_once('='), Some(("bytes" | "keys" | "written", _)));
@@ -107,29 +107,29 @@ pub(crate) fn read(
     if let Some(path) = file.map(str::to_owned) {
         // A configuration file replaces all flags and variables, except for the pinned cluster
         // version.
-        options.notes.extend(Note::ignored_beside_file(&values, environment));
-        let held = held_version(&values, environment);
+        options.diagnostics.extend(Diagnostic::overridden_by_file(&values, environment));
+        let pinned = pinned_cluster_version(&values, environment);
         values = Values::default();
-        options.notes.push(Note::File(path.clone()));
+        options.diagnostics.push(Diagnostic::File(path.clone()));
         options.file = Some(path.clone());
         match crate::file::read(&path) {
             Ok(contents) => {
                 values = contents.values;
-                options.notes.extend(contents.notes);
+                options.diagnostics.extend(contents.diagnostics);
             }
-            Err(why) => errors.push(why),
+            Err(reason) => errors.push(reason),
         }
-        if let Some(held) = held {
-            match values.non_empty(held.setting) {
-                None => values.0.push(held),
-                Some(in_file) if in_file == held.text => {}
+        if let Some(pinned) = pinned {
+            match values.non_empty(pinned.setting) {
+                None => values.0.push(pinned),
+                Some(in_file) if in_file == pinned.text => {}
                 Some(in_file) => {
-                    errors.push(format!("{held} contradicts {in_file} in {path}; remove one"))
+                    errors.push(format!("{pinned} contradicts {in_file} in {path}; remove one"))
                 }
             }
         }
     } else {
-        environment::merge(&mut values, environment, &mut options.notes, &mut errors)?;
+        environment::merge(&mut values, environment, &mut options.diagnostics, &mut errors)?;
         if values.given(&table::LISTEN_CLIENT_URLS).is_some()
             && values.given(&table::ADVERTISE_CLIENT_URLS).is_none()
         {
@@ -139,7 +139,7 @@ pub(crate) fn read(
             );
         }
     }
-    options.notes.extend(without_effect(&values));
+    options.diagnostics.extend(no_effect_warnings(&values));
     options.fill(&values, errors);
     options.values = values;
     Ok(Request::Run(Box::new(options)))
@@ -147,7 +147,7 @@ pub(crate) fn read(
 
 /// `--max-cluster-version` or its variable. Ignoring it would let the cluster's version rise, which
 /// cannot be undone.
-fn held_version(flags: &Values, environment: &[(String, String)]) -> Option<Given> {
+fn pinned_cluster_version(flags: &Values, environment: &[(String, String)]) -> Option<Given> {
     let setting: &'static Declaration = &table::MAX_CLUSTER_VERSION;
     let flag = flags.non_empty(setting).map(|text| (text, Source::CommandLine));
     let variable =
@@ -165,11 +165,13 @@ pub(crate) fn convert(values: &Values) -> Result<(Config, ExtraSettings, LogOpti
 
 /// A warning for each likely typo in a value of `--prefix-quotas`.
 pub(crate) fn rule_warnings(rules: &str) -> impl Iterator<Item = String> {
-    mvcc::quota::Rules::warnings(rules).into_iter().map(|why| format!("--prefix-quotas: {why}"))
+    mvcc::quota::Rules::warnings(rules)
+        .into_iter()
+        .map(|reason| format!("--prefix-quotas: {reason}"))
 }
 
 /// The options of the `/debug` HTTP endpoints.
-pub(crate) fn debug_pages(values: &Values) -> DebugPages {
+pub(crate) fn debug_endpoints(values: &Values) -> DebugPages {
     DebugPages::default()
         .enabled(values.get(&table::ENABLE_DEBUG_PAGES))
         .allowing_tls_path_changes(values.get(&table::ALLOW_TLS_PATH_CHANGES))
@@ -178,19 +180,20 @@ pub(crate) fn debug_pages(values: &Values) -> DebugPages {
 impl Options {
     /// Makes the configuration from the values. `errors` are those found so far.
     fn fill(&mut self, values: &Values, mut errors: Vec<String>) {
-        let given = settings::all().filter(|setting| values.given(setting).is_some());
-        let warnings = given.filter_map(|setting| setting.deprecation);
-        self.notes.extend(warnings.map(|warning| Note::Warning(warning.to_owned())));
-        self.notes.extend(rule_warnings(values.text(&table::PREFIX_QUOTAS)).map(Note::Warning));
+        let configured = settings::all().filter(|setting| values.given(setting).is_some());
+        let warnings = configured.filter_map(|setting| setting.deprecation);
+        self.diagnostics.extend(warnings.map(|warning| Diagnostic::Warning(warning.to_owned())));
+        self.diagnostics
+            .extend(rule_warnings(values.text(&table::PREFIX_QUOTAS)).map(Diagnostic::Warning));
         self.extra = ExtraSettings::from_values(values);
         self.uses_journal = logging::uses_journal(values);
         match logging::read(values) {
             Ok(log) => self.log = log,
-            Err(why) => errors.push(why),
+            Err(reason) => errors.push(reason),
         }
-        match config::read(values, &mut self.notes) {
+        match config::read(values, &mut self.diagnostics) {
             Ok(config) => self.config = config,
-            Err(why) => errors.push(why),
+            Err(reason) => errors.push(reason),
         }
         if !errors.is_empty() {
             self.invalid = Some(errors.join("; "));
@@ -209,11 +212,11 @@ impl Options {
 }
 
 /// A warning for each setting that has no meaning outside of Go.
-fn without_effect(values: &Values) -> impl Iterator<Item = Note> {
-    values.0.iter().filter_map(|given| match given.setting.destination {
+fn no_effect_warnings(values: &Values) -> impl Iterator<Item = Diagnostic> {
+    values.0.iter().filter_map(|assignment| match assignment.setting.destination {
         // DIFF(etcd): etcd has the components that these flags control.
-        Destination::Nowhere(why) if values.is_changed(given.setting) => {
-            Some(Note::Warning(format!("{given} has no effect: {why}")))
+        Destination::Nowhere(reason) if values.is_changed(assignment.setting) => {
+            Some(Diagnostic::Warning(format!("{assignment} has no effect: {reason}")))
         }
         _ => None,
     })

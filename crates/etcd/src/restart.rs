@@ -21,39 +21,40 @@ use crate::options::Options;
 use crate::signals::ImmediateExit;
 
 /// The environment variable that counts the restarts after short runs.
-const COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
+const RESTART_COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
 /// A run longer than this resets the count.
 const SHORT_RUN: Duration = Duration::from_secs(60);
 /// The crash loop limit: the maximum number of consecutive restarts after short runs. Repeated
 /// member replacements stay below it because they back off.
-const COUNT_MAX: u32 = 8;
+const RESTARTS_MAX: u32 = 8;
 
 /// The device and the inode of a directory.
 pub(crate) type DirectoryId = (u64, u64);
 /// The name of a setting, its value as a string, and its key and line if it is from the
 /// configuration file.
-type Row = (String, String, Option<(String, usize)>);
+type SettingRecord = (String, String, Option<(String, usize)>);
 /// What the restarted process gets, as JSON: the settings, the path of their file, the data
 /// directory, and the contents of pipes.
-type InheritedState = (Vec<Row>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
+type InheritedState =
+    (Vec<SettingRecord>, Option<String>, Option<DirectoryId>, Vec<(PathBuf, Vec<u8>)>);
 
 /// Re-execs the binary with its current settings.
 #[derive(Debug)]
 pub(crate) struct Restarter {
-    program: Program,
+    executable: Program,
     /// A second thread that panics waits for this lock until the `exec`.
-    current: Mutex<Current>,
+    current: Mutex<RuntimeState>,
     file: Option<String>,
     data_dir: PathBuf,
     /// These options keep the contents of all pipes with certificates or keys.
     pipes: tls::Options,
     exit: ImmediateExit,
-    started: Instant,
+    started_at: Instant,
 }
 
 /// State that changes at runtime.
 #[derive(Debug)]
-struct Current {
+struct RuntimeState {
     values: Values,
     directory: Option<DirectoryId>,
 }
@@ -61,21 +62,22 @@ struct Current {
 impl Restarter {
     pub(crate) fn start(options: &Options, exit: ImmediateExit) -> io::Result<Self> {
         let data_dir = options.config.data_dir();
-        let current = Current { values: options.values.clone(), directory: identify(&data_dir) };
+        let current =
+            RuntimeState { values: options.values.clone(), directory: directory_id(&data_dir) };
         Ok(Self {
-            program: Program::find()?,
+            executable: Program::find()?,
             current: Mutex::new(current),
             file: options.file.clone(),
             data_dir,
             pipes: options.config.client_tls.clone(),
             exit,
-            started: Instant::now(),
+            started_at: Instant::now(),
         })
     }
 
     /// Records the data directory, which the launch may have created.
     pub(crate) fn record_directory(&self) {
-        self.current().directory = identify(&self.data_dir);
+        self.current().directory = directory_id(&self.data_dir);
     }
 
     /// Records settings that have changed.
@@ -83,7 +85,7 @@ impl Restarter {
         self.current().values = values;
     }
 
-    fn current(&self) -> MutexGuard<'_, Current> {
+    fn current(&self) -> MutexGuard<'_, RuntimeState> {
         self.current.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -102,20 +104,23 @@ impl Restarter {
     }
 
     /// Returns only if there was no `exec`, with the reason.
-    fn exec_self(&self, current: &Current, feature: &str) -> String {
-        let count = env::var(COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
-        let count = if self.started.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
-        if count >= COUNT_MAX {
+    fn exec_self(&self, current: &RuntimeState, feature: &str) -> String {
+        let count =
+            env::var(RESTART_COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
+        let count = if self.started_at.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
+        if count >= RESTARTS_MAX {
             return format!("{count} restarts in a row have not helped; see the errors above");
         }
         warn!("{feature}: restarting");
         daemon::log::flush_briefly();
-        let rows = current.values.0.iter().map(to_record).collect();
-        let handover: InheritedState =
-            (rows, self.file.clone(), current.directory, self.pipes.piped_files());
+        let records = current.values.0.iter().map(to_record).collect();
+        let state: InheritedState =
+            (records, self.file.clone(), current.directory, self.pipes.piped_files());
         let count = (count + 1).to_string();
-        match serde_json::to_vec(&handover) {
-            Ok(bytes) => self.program.restart((COUNT_VARIABLE, &count), &bytes).to_string(),
+        match serde_json::to_vec(&state) {
+            Ok(bytes) => {
+                self.executable.restart((RESTART_COUNT_VARIABLE, &count), &bytes).to_string()
+            }
             Err(error) => error.to_string(),
         }
     }
@@ -123,34 +128,34 @@ impl Restarter {
 
 /// The options inherited from a [`Restarter`]; `None` after a normal startup.
 pub(crate) fn take_options() -> Option<Options> {
-    let taken = Program::take_handover().transpose()?;
-    Some(taken.and_then(|bytes| to_options(&bytes)).unwrap_or_else(|error| {
-        let why = format!("cannot take the settings over after a restart: {error}");
-        Options { invalid: Some(why), ..Options::default() }
+    let inherited = Program::take_handover().transpose()?;
+    Some(inherited.and_then(|bytes| to_options(&bytes)).unwrap_or_else(|error| {
+        let reason = format!("cannot take the settings over after a restart: {error}");
+        Options { invalid: Some(reason), ..Options::default() }
     }))
 }
 
 fn to_options(bytes: &[u8]) -> io::Result<Options> {
-    let (rows, file, directory, pipes): InheritedState = serde_json::from_slice(bytes)?;
-    let given = rows.into_iter().map(from_record).collect::<Option<_>>();
-    let mut options = Options::of(Values(given.ok_or(io::ErrorKind::InvalidData)?), file);
-    options.former_directory = directory;
+    let (records, file, directory, pipes): InheritedState = serde_json::from_slice(bytes)?;
+    let assignments = records.into_iter().map(from_record).collect::<Option<_>>();
+    let mut options = Options::of(Values(assignments.ok_or(io::ErrorKind::InvalidData)?), file);
+    options.previous_dir = directory;
     for (path, contents) in pipes {
         options.config.client_tls.add_piped_file(path, contents);
     }
     Ok(options)
 }
 
-fn to_record(given: &Given) -> Row {
-    let place = match &given.source {
+fn to_record(assignment: &Given) -> SettingRecord {
+    let origin = match &assignment.source {
         Source::File { key, line } => Some((key.clone(), *line)),
         Source::CommandLine | Source::Variable => None,
     };
-    (given.setting.name.to_owned(), given.text.clone(), place)
+    (assignment.setting.name.to_owned(), assignment.text.clone(), origin)
 }
 
-fn from_record((name, text, place): Row) -> Option<Given> {
-    let source = place.map_or(Source::CommandLine, |(key, line)| Source::File { key, line });
+fn from_record((name, text, origin): SettingRecord) -> Option<Given> {
+    let source = origin.map_or(Source::CommandLine, |(key, line)| Source::File { key, line });
     Some(Given { setting: settings::find(&name)?, text, source })
 }
 
@@ -158,35 +163,38 @@ fn from_record((name, text, place): Row) -> Option<Given> {
 /// This does not rely on inherited state: an earlier release whose binary was replaced on disk
 /// re-execs into this one without passing any.
 pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
-    if env::var_os(COUNT_VARIABLE).is_none() {
+    if env::var_os(RESTART_COUNT_VARIABLE).is_none() {
         return Ok(());
     }
     // `--force-new-cluster` applies to the operator's startup only, not to automatic restarts.
     options.config.force_new_cluster = false;
     options.config.initial_cluster_existing = true;
     let path = options.config.data_dir();
-    if is_own_directory(&path, options.former_directory, options.config.self_heal) {
+    if is_same_data_dir(&path, options.previous_dir, options.config.self_heal) {
         return Ok(());
     }
     Err(format!(
-        "the program has restarted itself, as {COUNT_VARIABLE} shows, but {} is not the data directory that it had. Check that path and its volume with `findmnt -T {}`, and start the member again",
+        "the program has restarted itself, as {RESTART_COUNT_VARIABLE} shows, but {} is not the data directory that it had. Check that path and its volume with `findmnt -T {}`, and start the member again",
         path.display(),
         shell::path(&path)
     ))
 }
 
-/// Whether a member has run in this directory, and it is the `former` one if that is known.
-fn is_own_directory(path: &Path, former: Option<DirectoryId>, heals: bool) -> bool {
+/// Whether a member has run in this directory, and it is the `previous` one if that is known.
+fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool) -> bool {
     // Self-healing recreates a directory that was deleted while the member was running.
-    let is_emptied = heals && !path.join("member/snap/db").exists();
-    let is_same = |former: DirectoryId| {
-        identify(path).is_some_and(|id| id == former || (is_emptied && id.0 == former.0))
+    let is_emptied = self_heal && !path.join("member/snap/db").exists();
+    let is_same = |previous: DirectoryId| {
+        directory_id(path).is_some_and(|id| {
+            let ((device, _), (previous_device, _)) = (id, previous);
+            id == previous || (is_emptied && device == previous_device)
+        })
     };
-    path.join("member").is_dir() && former.is_none_or(is_same)
+    path.join("member").is_dir() && previous.is_none_or(is_same)
 }
 
-fn identify(directory: &Path) -> Option<DirectoryId> {
-    fs::metadata(directory).ok().map(|found| (found.dev(), found.ino()))
+fn directory_id(directory: &Path) -> Option<DirectoryId> {
+    fs::metadata(directory).ok().map(|metadata| (metadata.dev(), metadata.ino()))
 }
 
 #[cfg(test)]
@@ -199,15 +207,15 @@ mod tests {
     fn only_an_emptied_directory_on_the_same_disk_stands_for_the_former_one() {
         let scratch = Scratch::new("restart-directory");
         let data = scratch.data();
-        assert!(!is_own_directory(&data, None, true));
+        assert!(!is_same_data_dir(&data, None, true));
         fs::create_dir_all(data.join("member/snap")).expect("a folder");
-        let (device, inode) = identify(&data).expect("a folder");
+        let (device, inode) = directory_id(&data).expect("a folder");
         let other = Some((device, inode + 1));
-        assert!(is_own_directory(&data, other, true));
-        assert!(!is_own_directory(&data, other, false));
-        assert!(!is_own_directory(&data, Some((device + 1, inode)), true));
+        assert!(is_same_data_dir(&data, other, true));
+        assert!(!is_same_data_dir(&data, other, false));
+        assert!(!is_same_data_dir(&data, Some((device + 1, inode)), true));
         fs::write(data.join("member/snap/db"), "").expect("a file");
-        assert!(!is_own_directory(&data, other, true));
-        assert!(is_own_directory(&data, Some((device, inode)), false));
+        assert!(!is_same_data_dir(&data, other, true));
+        assert!(is_same_data_dir(&data, Some((device, inode)), false));
     }
 }

@@ -62,7 +62,7 @@ impl ImmediateExit {
     pub(crate) fn enable(&self) -> Option<Signal> {
         self.is_restarting.store(true, Ordering::SeqCst);
         let received = self.received.load(Ordering::SeqCst);
-        (received != 0).then_some(Signal(received as i32))
+        if received == 0 { None } else { Some(Signal(received as i32)) }
     }
 }
 
@@ -70,8 +70,8 @@ impl ImmediateExit {
 /// settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     // Registered first, because a signal that reached only the handlers below would be lost.
-    let awaited = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
-    let signals = iterator::Signals::new(awaited)?;
+    let handled = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
+    let signals = iterator::Signals::new(handled)?;
     let is_restarting = Arc::new(AtomicBool::new(false));
     let received = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {
@@ -83,9 +83,9 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
             flag::register_conditional_default(signal, Arc::clone(&is_restarting))?;
         }
     }
-    let is_noticed = Arc::new(AtomicBool::new(false));
+    let ignored_flag = Arc::new(AtomicBool::new(false));
     for signal in IGNORED.into_iter().chain(platform::signals::ignored()) {
-        flag::register(signal, Arc::clone(&is_noticed))?;
+        flag::register(signal, Arc::clone(&ignored_flag))?;
     }
     platform::Program::accept_signals();
     let is_starting = Arc::new(AtomicBool::new(true));

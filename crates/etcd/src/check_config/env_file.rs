@@ -42,7 +42,7 @@ pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String
             continue;
         }
         let (name, value) =
-            reader.assignment(variables).map_err(|why| format!("line {line}: {why}"))?;
+            reader.assignment(variables).map_err(|reason| format!("line {line}: {reason}"))?;
         let Some(value) = value else { continue };
         if !is_shell && name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #"))
         {
@@ -54,7 +54,7 @@ pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String
     }
 }
 
-fn is_in_name(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_'
 }
 
@@ -69,16 +69,16 @@ struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    fn take_while(&mut self, wanted: impl Fn(char) -> bool) -> &'a str {
-        let end = self.rest.find(|c| !wanted(c)).unwrap_or(self.rest.len());
-        let (taken, rest) = self.rest.split_at(end);
-        self.line += taken.matches('\n').count();
+    fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
+        let end = self.rest.find(|c| !predicate(c)).unwrap_or(self.rest.len());
+        let (prefix, rest) = self.rest.split_at(end);
+        self.line += prefix.matches('\n').count();
         self.rest = rest;
-        taken
+        prefix
     }
 
-    fn next_if(&mut self, wanted: impl Fn(char) -> bool) -> Option<char> {
-        let c = self.rest.chars().next().filter(|c| wanted(*c))?;
+    fn next_if(&mut self, predicate: impl Fn(char) -> bool) -> Option<char> {
+        let c = self.rest.chars().next().filter(|c| predicate(*c))?;
         self.line += usize::from(c == '\n');
         self.rest = &self.rest[c.len_utf8()..];
         Some(c)
@@ -86,11 +86,11 @@ impl<'a> Reader<'a> {
 
     /// Reads `NAME=value` or `export NAME=value`. `export NAME` has no value.
     fn assignment(&mut self, variables: &Variables) -> Result<(&'a str, Option<String>), String> {
-        let mut name = self.take_while(is_in_name);
+        let mut name = self.take_while(is_name_char);
         self.take_while(is_blank);
         let is_exported = name == "export";
         if is_exported {
-            name = self.take_while(is_in_name);
+            name = self.take_while(is_name_char);
         }
         match self.next_if(|c| c == '=') {
             Some(_) if !name.is_empty() => Ok((name, Some(self.value(variables)?))),
@@ -104,26 +104,28 @@ impl<'a> Reader<'a> {
         let mut value = String::new();
         // systemd drops spaces at both ends, and recognises quotes only before the first plain
         // character.
-        let mut kept = 0;
-        let mut has_plain = false;
-        let ends = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
-        while let Some(c) = self.next_if(|c| !ends(c)) {
+        let mut trimmed_len = 0;
+        let mut has_unquoted = false;
+        let is_terminator = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
+        while let Some(c) = self.next_if(|c| !is_terminator(c)) {
             match c {
-                '\'' | '"' if is_shell || !has_plain => self.quoted(c, variables, &mut value)?,
+                '\'' | '"' if is_shell || !has_unquoted => self.quoted(c, variables, &mut value)?,
                 '\\' => value.extend(self.next_if(|_| true).filter(|c| *c != '\n')),
                 '$' | '`' if is_shell => self.replace(c, variables, &mut value)?,
                 c if is_blank(c) => {
-                    value.extend(has_plain.then_some(c));
+                    if has_unquoted {
+                        value.push(c);
+                    }
                     continue;
                 }
                 c => {
-                    has_plain = true;
+                    has_unquoted = true;
                     value.push(c);
                 }
             }
-            kept = value.len();
+            trimmed_len = value.len();
         }
-        value.truncate(kept);
+        value.truncate(trimmed_len);
         if is_shell {
             self.next_if(|c| c == ';');
         }
@@ -133,14 +135,14 @@ impl<'a> Reader<'a> {
     /// Reads up to the closing quotation mark.
     fn quoted(
         &mut self,
-        mark: char,
+        quote: char,
         variables: &Variables,
         value: &mut String,
     ) -> Result<(), String> {
         loop {
             match self.next_if(|_| true).ok_or("a quotation mark is not closed")? {
-                c if c == mark => return Ok(()),
-                c if mark == '\'' => value.push(c),
+                c if c == quote => return Ok(()),
+                c if quote == '\'' => value.push(c),
                 '\\' => match self.next_if(|c| "\"\\`$\n".contains(c)) {
                     Some('\n') => {}
                     escaped => value.push(escaped.unwrap_or('\\')),
@@ -151,29 +153,29 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Expands the variable after `sign` to the value assigned on an earlier line.
+    /// Expands the variable after `sigil` to the value assigned on an earlier line.
     fn replace(
         &mut self,
-        sign: char,
+        sigil: char,
         variables: &Variables,
         value: &mut String,
     ) -> Result<(), String> {
         let has_braces = self.next_if(|c| c == '{').is_some();
-        let name = self.take_while(is_in_name);
-        let is_simple = sign == '$'
+        let name = self.take_while(is_name_char);
+        let is_simple = sigil == '$'
             && !name.is_empty()
             && (!has_braces || self.next_if(|c| c == '}').is_some());
-        let known = if is_simple { variables.get(name) } else { None };
-        let Some(known) = known else {
+        let expansion = if is_simple { variables.get(name) } else { None };
+        let Some(expansion) = expansion else {
             return Err(
                 "only a shell knows this value; source the file in one, and check without --env-file"
                     .to_owned(),
             );
         };
-        if value.len() + known.len() > VALUE_BYTES_MAX {
+        if value.len() + expansion.len() > VALUE_BYTES_MAX {
             return Err(format!("a value has at most {VALUE_BYTES_MAX} bytes"));
         }
-        value.push_str(known);
+        value.push_str(expansion);
         Ok(())
     }
 }

@@ -11,8 +11,9 @@ const BYTES_MAX: usize = 2 << 20;
 pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
     let pod = yaml::parse(manifest)?.ok_or("it is empty")?;
     let containers = items(&pod, "spec.containers");
-    let runs_server = |it: &&Rc<Node>| {
-        text(it, "name") == Some("etcd") || texts(it, "command").next().is_some_and(is_server)
+    let runs_server = |container_node: &&Rc<Node>| {
+        text(container_node, "name") == Some("etcd")
+            || texts(container_node, "command").next().is_some_and(is_server)
     };
     let container = containers.iter().find(runs_server);
     let container = container.ok_or("expected a pod with a container that runs etcd")?;
@@ -37,8 +38,8 @@ pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
         expander.variables.insert(name.to_owned(), value);
     }
     // Without a command, the arguments take the place of the image's own.
-    let words = texts(container, "command").chain(texts(container, "args"));
-    let mut command = words.map(|word| expander.expand(word)).collect::<Result<Vec<_>, _>>()?;
+    let args = texts(container, "command").chain(texts(container, "args"));
+    let mut command = args.map(|arg| expander.expand(arg)).collect::<Result<Vec<_>, _>>()?;
     if command.first().is_none_or(|first| first.starts_with('-')) {
         command.insert(0, "etcd".to_owned());
     }
@@ -66,12 +67,12 @@ impl Expander {
                 let end = inner.find([')', '$']).filter(|end| inner[*end..].starts_with(')'))?;
                 Some((&inner[..end], &inner[end + 1..]))
             });
-            let (part, left) = match reference {
-                Some((name, _)) if self.unknown.iter().any(|it| it == name) => {
+            let (part, tail) = match reference {
+                Some((name, _)) if self.unknown.iter().any(|unresolved| unresolved == name) => {
                     return Err(unknown(name));
                 }
-                Some((name, left)) if self.variables.contains_key(name) => {
-                    (&*self.variables[name], left)
+                Some((name, tail)) if self.variables.contains_key(name) => {
+                    (&*self.variables[name], tail)
                 }
                 _ => ("$", after.strip_prefix('$').unwrap_or(after)),
             };
@@ -80,7 +81,7 @@ impl Expander {
                 return Err("the command and its variables are too long".to_owned());
             }
             text.extend([before, part]);
-            rest = left;
+            rest = tail;
         }
         Ok(text + rest)
     }
@@ -89,7 +90,9 @@ impl Expander {
 /// The value at a path such as `spec.containers`.
 fn field<'a>(node: &'a Node, path: &str) -> Option<&'a Node> {
     path.split('.').try_fold(node, |node, key| match &node.value {
-        Value::Section(entries) => entries.iter().rfind(|it| it.0 == key).map(|it| &*it.1),
+        Value::Section(entries) => {
+            entries.iter().rfind(|(name, _)| name == key).map(|(_, value)| &**value)
+        }
         _ => None,
     })
 }
@@ -106,12 +109,12 @@ fn text<'a>(node: &'a Node, path: &str) -> Option<&'a str> {
 }
 
 fn items<'a>(node: &'a Node, path: &str) -> &'a [Rc<Node>] {
-    match field(node, path).map(|it| &it.value) {
+    match field(node, path).map(|list| &list.value) {
         Some(Value::List(items)) => items,
         _ => &[],
     }
 }
 
 fn texts<'a>(node: &'a Node, path: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-    items(node, path).iter().filter_map(|it| scalar(it))
+    items(node, path).iter().filter_map(|item| scalar(item))
 }

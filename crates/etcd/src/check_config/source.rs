@@ -54,9 +54,11 @@ pub(super) fn read(sources: &[Source<'_>]) -> Result<Launch, String> {
     match *sources {
         [Source::Unit(name)] => unit::read(name),
         [Source::Pod(path)] => {
-            pod::parse(&read_text(path)?).map_err(|why| format!("{path}: {why}"))
+            pod::parse(&read_text(path)?).map_err(|reason| format!("{path}: {reason}"))
         }
-        [Source::Process(id)] => read_process(id).map_err(|why| format!("process {id}: {why}")),
+        [Source::Process(id)] => {
+            read_process(id).map_err(|reason| format!("process {id}: {reason}"))
+        }
         _ => read_env_files(sources),
     }
 }
@@ -71,10 +73,10 @@ fn read_env_files(sources: &[Source<'_>]) -> Result<Launch, String> {
         launch.add_env_file(path, Reader::Unknown)?;
         paths.push(path);
     }
-    let in_files = |why: &str| format!("{}: {why}", paths.join(", "));
+    let in_files = |reason: &str| format!("{}: {reason}", paths.join(", "));
     if let Some(flags) = launch.variables.get(FLAGS_VARIABLE) {
-        launch.flags =
-            unit::words(flags).map_err(|why| in_files(&format!("{FLAGS_VARIABLE}: {why}")))?;
+        launch.flags = unit::split_args(flags)
+            .map_err(|reason| in_files(&format!("{FLAGS_VARIABLE}: {reason}")))?;
     }
     if launch.flags.is_empty() && !launch.variables.keys().any(|name| name.starts_with("ETCD_")) {
         return Err(in_files("no variable begins with ETCD_"));
@@ -90,7 +92,7 @@ fn read_process(id: &str) -> Result<Launch, String> {
             gotext::os_error(&error)
         )
     })?;
-    let pairs = start.variables.iter().filter_map(|it| it.split_once('='));
+    let pairs = start.variables.iter().filter_map(|entry| entry.split_once('='));
     Ok(Launch {
         variables: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         flags: flags_of(start.arguments)?,
@@ -101,16 +103,16 @@ fn read_process(id: &str) -> Result<Launch, String> {
 
 impl Launch {
     pub(super) fn add_env_file(&mut self, path: &str, reader: Reader) -> Result<(), String> {
-        let in_file = |why: String| format!("{path}: {why}");
+        let in_file = |reason: String| format!("{path}: {reason}");
         let mut bytes = read_bytes(path)?;
         let is_exported = |line: &[u8]| line.trim_ascii_start().starts_with(b"export ");
         let lines = || bytes.split(|byte| *byte == b'\n');
         if reader == Reader::Systemd && lines().any(is_exported) {
             self.warnings
                 .push(in_file("systemd ignores the lines that begin with export".to_owned()));
-            let kept: Vec<_> =
+            let remaining_lines: Vec<_> =
                 lines().map(|line| if is_exported(line) { &[] } else { line }).collect();
-            bytes = kept.join(&b'\n');
+            bytes = remaining_lines.join(&b'\n');
         }
         let warnings = env_file::read(&bytes, &mut self.variables).map_err(in_file)?;
         self.warnings.extend(warnings.into_iter().map(in_file));
@@ -121,18 +123,18 @@ impl Launch {
 /// The arguments after the binary. A wrapper script or a container runtime would generate flags of
 /// its own.
 pub(super) fn flags_of(mut command: Vec<String>) -> Result<Vec<String>, String> {
-    let program = command.first().ok_or("it names no program")?;
-    if !is_server(program) {
+    let binary = command.first().ok_or("it names no program")?;
+    if !is_server(binary) {
         return Err(format!(
-            "it runs {program}, not the server; name the server's process with --pid"
+            "it runs {binary}, not the server; name the server's process with --pid"
         ));
     }
     Ok(command.split_off(1))
 }
 
 /// Whether a binary has a name such as `etcd` or `etcd-3.5`.
-pub(super) fn is_server(program: &str) -> bool {
-    let rest = Path::new(program).file_name().and_then(|name| name.to_str()?.strip_prefix("etcd"));
+pub(super) fn is_server(binary: &str) -> bool {
+    let rest = Path::new(binary).file_name().and_then(|name| name.to_str()?.strip_prefix("etcd"));
     rest.is_some_and(|rest| !rest.contains(|c: char| c.is_alphabetic() && c != 'v'))
 }
 
@@ -142,6 +144,6 @@ fn read_bytes(path: &str) -> Result<Vec<u8>, String> {
 
 pub(super) fn read_text(path: &str) -> Result<String, String> {
     let bytes = read_bytes(path)?;
-    let text = stdio::encoding::decode(&bytes).map_err(|why| format!("{path}: {why}"))?;
+    let text = stdio::encoding::decode(&bytes).map_err(|reason| format!("{path}: {reason}"))?;
     Ok(text.replace("\r\n", "\n"))
 }

@@ -51,7 +51,7 @@ fn what_cannot_be_read_is_named_by_its_line() {
 }
 
 #[test]
-fn a_file_that_the_member_would_get_otherwise_is_refused() {
+fn a_file_that_the_member_would_get_otherwise_is_rejected() {
     for (text, cause) in
         [("\u{feff}A=1\n", "byte order mark"), ("A\0=\0", "UTF-16"), ("export A=1\r\n", "CRLF")]
     {
@@ -61,11 +61,11 @@ fn a_file_that_the_member_would_get_otherwise_is_refused() {
 }
 
 #[test]
-fn each_refused_flag_is_reported_and_the_others_are_kept() {
+fn each_rejected_flag_is_reported_and_the_others_are_kept() {
     let line =
         "--nope 1 --name --x --gone --pre-vote --max-txn-ops many --old=1 --data-dir=d --wal-dir";
     let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
-    let (kept, problems) = separate_refused(&arguments);
+    let (kept, problems) = split_invalid_flags(&arguments);
     assert_eq!(kept, ["--name", "--x", "--pre-vote", "--data-dir=d"]);
     let flags = ["-nope", "-gone", "-max-txn-ops", "-old", "-wal-dir"];
     assert_eq!(problems.len(), flags.len(), "{problems:?}");
@@ -76,7 +76,8 @@ fn each_refused_flag_is_reported_and_the_others_are_kept() {
 
 #[test]
 fn only_an_unknown_flag_has_advice() {
-    let (_, problems) = separate_refused(&["--data-dri=a", "--max-txn-ops=1; 2"].map(String::from));
+    let (_, problems) =
+        split_invalid_flags(&["--data-dri=a", "--max-txn-ops=1; 2"].map(String::from));
     let unknown = Problem {
         advice: Some("did you mean --data-dir?".to_owned()),
         ..Problem::error("flag provided but not defined: -data-dri")
@@ -94,7 +95,8 @@ fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
 }
 
 fn shown(launch: Result<Launch, String>) -> String {
-    launch.map_or_else(|why| why, |it| format!("{:?} {:?}", it.flags, it.variables))
+    launch
+        .map_or_else(|reason| reason, |parsed| format!("{:?} {:?}", parsed.flags, parsed.variables))
 }
 
 #[test]

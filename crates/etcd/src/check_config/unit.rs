@@ -18,10 +18,10 @@ const UNIT_DIRS: [&str; 5] = [
 const COMMAND_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a unit, given its name or its path.
-pub(super) fn read(given: &str) -> Result<Launch, String> {
-    let path = Path::new(given);
+pub(super) fn read(name_or_path: &str) -> Result<Launch, String> {
+    let path = Path::new(name_or_path);
     let mut name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let is_path = path.is_file() || given.contains('/');
+    let is_path = path.is_file() || name_or_path.contains('/');
     if !is_path && !name.ends_with(".service") {
         name += ".service";
     }
@@ -29,25 +29,31 @@ pub(super) fn read(given: &str) -> Result<Launch, String> {
     let parent = if is_path { path.parent() } else { None };
     // A unit in another directory is not installed, so the drop-ins of this machine are not its
     // own.
-    if let Some(parent) = parent.filter(|parent| !dirs.iter().any(|it| it == parent)) {
+    if let Some(parent) = parent.filter(|parent| !dirs.iter().any(|dir| dir == parent)) {
         dirs = vec![parent.to_owned()];
     }
     let template = name.split_once('@').map(|(stem, _)| format!("{stem}@.service"));
     let names: Vec<&String> = [&name].into_iter().chain(&template).collect();
-    let places = || names.iter().flat_map(|name| dirs.iter().map(move |it| it.join(name)));
-    let unit = if is_path { Some(path.to_owned()) } else { places().find(|it| it.is_file()) };
+    let candidates = || names.iter().flat_map(|name| dirs.iter().map(move |dir| dir.join(name)));
+    let unit = if is_path {
+        Some(path.to_owned())
+    } else {
+        candidates().find(|candidate| candidate.is_file())
+    };
     let unit = unit.ok_or_else(|| format!("there is no unit {name}; give its name or its path"))?;
     let mut drop_ins = BTreeMap::new();
-    for dir in places().map(|it| PathBuf::from(format!("{}.d", it.display()))) {
+    for dir in candidates().map(|candidate| PathBuf::from(format!("{}.d", candidate.display()))) {
         for file in dir.read_dir().into_iter().flatten().flatten() {
-            if file.path().extension().is_some_and(|it| it == "conf") {
+            if file.path().extension().is_some_and(|extension| extension == "conf") {
                 drop_ins.entry(file.file_name()).or_insert_with(|| file.path());
             }
         }
     }
     let files = [unit].into_iter().chain(drop_ins.into_values());
-    let texts: Result<Vec<_>, _> = files.map(|it| read_text(&it.to_string_lossy())).collect();
-    parse(&name, &platform::host_name(), &texts?).map_err(|why| format!("{given}: {why}"))
+    let texts: Result<Vec<_>, _> =
+        files.map(|candidate| read_text(&candidate.to_string_lossy())).collect();
+    parse(&name, &platform::host_name(), &texts?)
+        .map_err(|reason| format!("{name_or_path}: {reason}"))
 }
 
 /// `files` holds the contents of the unit and its drop-ins, in order.
@@ -57,13 +63,15 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, 
         files.iter().flat_map(|text| service_section(text, &mut launch.warnings)).collect();
     // An empty assignment clears the list.
     let list = |key: &str| -> Result<Vec<String>, String> {
-        let values: Vec<_> = assignments.iter().filter(|it| it.0 == key).map(|it| &it.1).collect();
-        let kept = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
-        kept.iter().map(|value| replace_specifiers(value, name, host)).collect()
+        let values: Vec<_> =
+            assignments.iter().filter(|(name, _)| name == key).map(|(_, value)| value).collect();
+        let effective = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
+        effective.iter().map(|value| replace_specifiers(value, name, host)).collect()
     };
     for line in list("Environment")? {
-        for word in words(&line)? {
-            let (name, value) = word.split_once('=').ok_or("Environment= needs NAME=value")?;
+        for assignment in split_args(&line)? {
+            let (name, value) =
+                assignment.split_once('=').ok_or("Environment= needs NAME=value")?;
             launch.variables.insert(name.to_owned(), value.to_owned());
         }
     }
@@ -76,11 +84,11 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, 
     let [command] = &list("ExecStart")?[..] else {
         return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
-    let command = words(command.trim_start_matches(['-', '+', '!']))?;
+    let command = split_args(command.trim_start_matches(['-', '+', '!']))?;
     launch.flags = flags_of(replace_variables(&command, &launch.variables)?)?;
     let directory = list("WorkingDirectory")?.pop();
     launch.directory =
-        Some(directory.as_deref().map_or("/", |it| it.trim_start_matches('-')).into());
+        Some(directory.as_deref().map_or("/", |dir| dir.trim_start_matches('-')).into());
     Ok(launch)
 }
 
@@ -136,25 +144,25 @@ fn replace_specifiers(text: &str, name: &str, host: &str) -> Result<String, Stri
 }
 
 /// Splits a string at spaces outside quotes, as systemd does.
-pub(super) fn words(text: &str) -> Result<Vec<String>, String> {
-    let mut words = Vec::new();
-    let mut word: Option<String> = None;
-    let mut mark = None;
+pub(super) fn split_args(text: &str) -> Result<Vec<String>, String> {
+    let mut args = Vec::new();
+    let mut arg: Option<String> = None;
+    let mut quote = None;
     let mut characters = text.chars();
     while let Some(c) = characters.next() {
         match c {
-            c if mark == Some(c) => mark = None,
-            '\'' | '"' if mark.is_none() => {
-                mark = Some(c);
-                word.get_or_insert_default();
+            c if quote == Some(c) => quote = None,
+            '\'' | '"' if quote.is_none() => {
+                quote = Some(c);
+                arg.get_or_insert_default();
             }
-            '\\' => word.get_or_insert_default().extend(characters.next()),
-            c if c.is_whitespace() && mark.is_none() => words.extend(word.take()),
-            c => word.get_or_insert_default().push(c),
+            '\\' => arg.get_or_insert_default().extend(characters.next()),
+            c if c.is_whitespace() && quote.is_none() => args.extend(arg.take()),
+            c => arg.get_or_insert_default().push(c),
         }
     }
-    words.extend(word);
-    if mark.is_none() { Ok(words) } else { Err("a quotation mark is not closed".to_owned()) }
+    args.extend(arg);
+    if quote.is_none() { Ok(args) } else { Err("a quotation mark is not closed".to_owned()) }
 }
 
 /// A word `$NAME` becomes the words of that variable. `${NAME}` stays within its word.
@@ -163,26 +171,28 @@ fn replace_variables(command: &[String], variables: &Variables) -> Result<Vec<St
     let mut value = |name: &str| {
         let value = variables.get(name).map_or("", String::as_str);
         bytes += value.len();
-        (bytes <= COMMAND_BYTES_MAX).then_some(value).ok_or("the command is too long")
+        if bytes <= COMMAND_BYTES_MAX { Ok(value) } else { Err("the command is too long") }
     };
     let mut replaced = Vec::new();
-    for word in command {
-        if let Some(name) = word.strip_prefix('$').filter(|it| !it.starts_with(['{', '$'])) {
-            replaced.extend(words(value(name)?)?);
+    for arg in command {
+        if let Some(name) =
+            arg.strip_prefix('$').filter(|reference| !reference.starts_with(['{', '$']))
+        {
+            replaced.extend(split_args(value(name)?)?);
             continue;
         }
         let mut text = String::new();
-        let mut rest = word.as_str();
+        let mut rest = arg.as_str();
         while let Some((before, after)) = rest.split_once('$') {
-            let (part, left) = match after.strip_prefix('{') {
+            let (part, tail) = match after.strip_prefix('{') {
                 Some(inner) => {
-                    let (name, left) = inner.split_once('}').ok_or("a ${ is not closed")?;
-                    (value(name)?, left)
+                    let (name, tail) = inner.split_once('}').ok_or("a ${ is not closed")?;
+                    (value(name)?, tail)
                 }
                 None => ("$", after.strip_prefix('$').unwrap_or(after)),
             };
             text.extend([before, part]);
-            rest = left;
+            rest = tail;
         }
         replaced.push(text + rest);
     }

@@ -6,7 +6,7 @@ use settings::{Declaration, Sources, table};
 
 /// Where a user has written the name of a setting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum Origin {
     /// On the command line. The name has no leading dashes.
     Flag,
     /// In the environment. The name begins with `ETCD_`.
@@ -19,7 +19,7 @@ pub(crate) enum Place {
 
 /// The replacement for a removed flag.
 #[derive(Clone, Copy)]
-enum Successor {
+enum Replacement {
     /// The feature gate of this name.
     Gate(&'static str),
     /// The flag of this name.
@@ -30,31 +30,33 @@ enum Successor {
     None(&'static str),
 }
 
-const V2_API: Successor = Successor::None("the v2 API is gone, so its clients must use the v3 API");
-const V2_PROXY: Successor =
-    Successor::None("the v2 proxy is gone, and `etcd grpc-proxy` or `etcd gateway` take its place");
-const V2_DISCOVERY: Successor = Successor::None(
+const V2_API: Replacement =
+    Replacement::None("the v2 API is gone, so its clients must use the v3 API");
+const V2_PROXY: Replacement = Replacement::None(
+    "the v2 proxy is gone, and `etcd grpc-proxy` or `etcd gateway` take its place",
+);
+const V2_DISCOVERY: Replacement = Replacement::None(
     "v2 discovery is gone; a member with data needs none, and a new cluster can use discovery-token and discovery-endpoints",
 );
 
 /// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix
 /// `experimental-`.
 #[rustfmt::skip]
-const REMOVED: [(&str, Successor); 20] = [
-    ("debug", Successor::LogLevel("debug")),
+const REMOVED: [(&str, Replacement); 20] = [
+    ("debug", Replacement::LogLevel("debug")),
     ("discovery", V2_DISCOVERY),
     ("discovery-proxy", V2_DISCOVERY),
     ("enable-v2", V2_API),
-    ("experimental-compact-hash-check-enabled", Successor::Gate("CompactHashCheck")),
-    ("experimental-enable-lease-checkpoint", Successor::Gate("LeaseCheckpoint")),
-    ("experimental-enable-lease-checkpoint-persist", Successor::Gate("LeaseCheckpointPersist")),
+    ("experimental-compact-hash-check-enabled", Replacement::Gate("CompactHashCheck")),
+    ("experimental-enable-lease-checkpoint", Replacement::Gate("LeaseCheckpoint")),
+    ("experimental-enable-lease-checkpoint-persist", Replacement::Gate("LeaseCheckpointPersist")),
     ("experimental-enable-v2v3", V2_API),
-    ("experimental-initial-corrupt-check", Successor::Gate("InitialCorruptCheck")),
-    ("experimental-stop-grpc-service-on-defrag", Successor::Gate("StopGRPCServiceOnDefrag")),
-    ("experimental-txn-mode-write-with-shared-buffer", Successor::Gate("TxnModeWriteWithSharedBuffer")),
-    ("log-output", Successor::Flag("log-outputs")),
-    ("log-package-levels", Successor::None("all parts have the same level, that of log-level")),
-    ("next-cluster-version-compatible", Successor::None("only etcd 3.4 needs it, for a downgrade from 3.5")),
+    ("experimental-initial-corrupt-check", Replacement::Gate("InitialCorruptCheck")),
+    ("experimental-stop-grpc-service-on-defrag", Replacement::Gate("StopGRPCServiceOnDefrag")),
+    ("experimental-txn-mode-write-with-shared-buffer", Replacement::Gate("TxnModeWriteWithSharedBuffer")),
+    ("log-output", Replacement::Flag("log-outputs")),
+    ("log-package-levels", Replacement::None("all parts have the same level, that of log-level")),
+    ("next-cluster-version-compatible", Replacement::None("only etcd 3.4 needs it, for a downgrade from 3.5")),
     ("proxy", V2_PROXY),
     ("proxy-dial-timeout", V2_PROXY),
     ("proxy-failure-wait", V2_PROXY),
@@ -65,27 +67,27 @@ const REMOVED: [(&str, Successor); 20] = [
 
 /// Says what to do about a name that is not accepted in this place; `None` if it resembles no
 /// setting.
-pub(crate) fn advice(name: &str, place: Place) -> Option<String> {
-    let name = match place {
-        Place::Variable => name.strip_prefix("ETCD_")?,
-        Place::Flag | Place::Key | Place::Change => name,
+pub(crate) fn advice(name: &str, origin: Origin) -> Option<String> {
+    let name = match origin {
+        Origin::Variable => name.strip_prefix("ETCD_")?,
+        Origin::Flag | Origin::Key | Origin::Change => name,
     };
     let name = name.to_ascii_lowercase().replace('_', "-");
-    if let Some((_, successor)) = REMOVED.iter().find(|(removed, _)| *removed == name) {
-        return successor.advice(place);
+    if let Some((_, replacement)) = REMOVED.iter().find(|(removed, _)| *removed == name) {
+        return replacement.advice(origin);
     }
     if let Some(stable) = name.strip_prefix("experimental-") {
-        return Some(place.renamed(resembling(stable)?));
+        return Some(origin.renamed(closest_setting(stable)?));
     }
-    let setting = resembling(&name)?;
-    Some(match place.spell(setting) {
-        Some(spelt) => format!("did you mean {spelt}?"),
-        None => elsewhere(setting),
+    let setting = closest_setting(&name)?;
+    Some(match origin.spelling(setting) {
+        Some(spelling) => format!("did you mean {spelling}?"),
+        None => wrong_origin_hint(setting),
     })
 }
 
 /// The setting whose name or key is closest to `name`.
-fn resembling(name: &str) -> Option<&'static Declaration> {
+fn closest_setting(name: &str) -> Option<&'static Declaration> {
     let settings = || settings::all().filter(|setting| !setting.is_ignored());
     let names = settings().map(|setting| (setting.name.to_owned(), setting));
     let keys = settings().filter_map(|setting| Some((setting.file_key()?, setting)));
@@ -93,32 +95,32 @@ fn resembling(name: &str) -> Option<&'static Declaration> {
 }
 
 /// Says where to give a setting that not all places accept.
-fn elsewhere(setting: &Declaration) -> String {
+fn wrong_origin_hint(setting: &Declaration) -> String {
     match setting.file_key() {
         Some(key) => format!("this is only a key of the configuration file: {key}"),
         None => format!("the configuration file cannot set --{}; remove the key", setting.name),
     }
 }
 
-impl Successor {
-    fn advice(self, place: Place) -> Option<String> {
+impl Replacement {
+    fn advice(self, origin: Origin) -> Option<String> {
         Some(match self {
             Self::Gate(gate) => {
-                let gates = place.assign(&table::FEATURE_GATES, &format!("{gate}=true"))?;
+                let gates = origin.assign(&table::FEATURE_GATES, &format!("{gate}=true"))?;
                 format!("it is now a feature gate; turn it on with {gates}")
             }
-            Self::Flag(name) => place.renamed(settings::find(name)?),
+            Self::Flag(name) => origin.renamed(settings::find(name)?),
             Self::LogLevel(level) => {
-                format!("it was replaced by {}", place.assign(&table::LOG_LEVEL, level)?)
+                format!("it was replaced by {}", origin.assign(&table::LOG_LEVEL, level)?)
             }
-            Self::None(why) => format!("remove it: {why}"),
+            Self::None(reason) => format!("remove it: {reason}"),
         })
     }
 }
 
-impl Place {
+impl Origin {
     /// The name of a setting in this place; `None` if it cannot be given here.
-    fn spell(self, setting: &Declaration) -> Option<String> {
+    fn spelling(self, setting: &Declaration) -> Option<String> {
         match self {
             Self::Flag | Self::Variable if setting.sources == Sources::FileOnly => None,
             Self::Flag => Some(format!("--{}", setting.name)),
@@ -131,12 +133,15 @@ impl Place {
     /// A setting with a value, as it is written in this place.
     fn assign(self, setting: &Declaration, value: &str) -> Option<String> {
         let separator = if self == Self::Key { ": " } else { "=" };
-        Some(format!("{}{separator}{value}", self.spell(setting)?))
+        Some(format!("{}{separator}{value}", self.spelling(setting)?))
     }
 
     fn renamed(self, setting: &Declaration) -> String {
-        let spelt = self.spell(setting);
-        spelt.map_or_else(|| elsewhere(setting), |spelt| format!("it is now called {spelt}"))
+        let spelling = self.spelling(setting);
+        spelling.map_or_else(
+            || wrong_origin_hint(setting),
+            |spelling| format!("it is now called {spelling}"),
+        )
     }
 }
 
@@ -155,12 +160,12 @@ mod tests {
     #[test]
     fn every_flag_of_an_earlier_release_has_a_successor_that_works() {
         for name in STABILISED.split_whitespace() {
-            let found = advice(&format!("experimental-{name}"), Place::Flag);
+            let found = advice(&format!("experimental-{name}"), Origin::Flag);
             assert_eq!(found, Some(format!("it is now called --{name}")));
         }
         for (name, _) in REMOVED {
             assert!(settings::find(name).is_none(), "{name} exists");
-            let found = advice(name, Place::Flag).expect(name);
+            let found = advice(name, Origin::Flag).expect(name);
             if let Some(flag) = found.split(' ').find(|word| word.starts_with("--")) {
                 let line = [flag.to_owned(), "value".to_owned()];
                 crate::commandline::parse(&line).expect(name);
@@ -169,29 +174,29 @@ mod tests {
     }
 
     #[test]
-    fn advice_is_spelt_as_its_place_needs_it() {
+    fn advice_is_spelt_as_its_origin_needs_it() {
         #[rustfmt::skip]
         let table = [
-            (Place::Flag, "data-dri", Some("did you mean --data-dir?")),
-            (Place::Flag, "Data_Dir", Some("did you mean --data-dir?")),
-            (Place::Flag, "peer-server-name", Some("this is only a key of the configuration file: PeerTLSInfo.ServerName")),
-            (Place::Flag, "experimental-nope", None),
-            (Place::Flag, "nope", None),
-            (Place::Variable, "ETCD_DATADIR", Some("did you mean ETCD_DATA_DIR?")),
-            (Place::Variable, "ETCD_DEBUG", Some("it was replaced by ETCD_LOG_LEVEL=debug")),
-            (Place::Variable, "ETCD_EXPERIMENTAL_MEMORY_MLOCK", Some("it is now called ETCD_MEMORY_MLOCK")),
+            (Origin::Flag, "data-dri", Some("did you mean --data-dir?")),
+            (Origin::Flag, "Data_Dir", Some("did you mean --data-dir?")),
+            (Origin::Flag, "peer-server-name", Some("this is only a key of the configuration file: PeerTLSInfo.ServerName")),
+            (Origin::Flag, "experimental-nope", None),
+            (Origin::Flag, "nope", None),
+            (Origin::Variable, "ETCD_DATADIR", Some("did you mean ETCD_DATA_DIR?")),
+            (Origin::Variable, "ETCD_DEBUG", Some("it was replaced by ETCD_LOG_LEVEL=debug")),
+            (Origin::Variable, "ETCD_EXPERIMENTAL_MEMORY_MLOCK", Some("it is now called ETCD_MEMORY_MLOCK")),
             // Kubernetes sets these for a service with the name etcd.
-            (Place::Variable, "ETCD_PORT", None),
-            (Place::Variable, "ETCD_SERVICE_HOST", None),
-            (Place::Key, "cert-file", Some("did you mean client-transport-security.cert-file?")),
-            (Place::Key, "peer-transport-security.keyfile", Some("did you mean peer-transport-security.key-file?")),
-            (Place::Key, "config-file", Some("the configuration file cannot set --config-file; remove the key")),
-            (Place::Key, "experimental-snapshot-catch-up-entries", Some("it is now called snapshot-catchup-entries")),
-            (Place::Key, "experimental-initial-corrupt-check", Some("it is now a feature gate; turn it on with feature-gates: InitialCorruptCheck=true")),
-            (Place::Change, "log-levle", Some("did you mean log-level?")),
+            (Origin::Variable, "ETCD_PORT", None),
+            (Origin::Variable, "ETCD_SERVICE_HOST", None),
+            (Origin::Key, "cert-file", Some("did you mean client-transport-security.cert-file?")),
+            (Origin::Key, "peer-transport-security.keyfile", Some("did you mean peer-transport-security.key-file?")),
+            (Origin::Key, "config-file", Some("the configuration file cannot set --config-file; remove the key")),
+            (Origin::Key, "experimental-snapshot-catch-up-entries", Some("it is now called snapshot-catchup-entries")),
+            (Origin::Key, "experimental-initial-corrupt-check", Some("it is now a feature gate; turn it on with feature-gates: InitialCorruptCheck=true")),
+            (Origin::Change, "log-levle", Some("did you mean log-level?")),
         ];
-        for (place, name, expected) in table {
-            assert_eq!(advice(name, place).as_deref(), expected, "{name}");
+        for (origin, name, expected) in table {
+            assert_eq!(advice(name, origin).as_deref(), expected, "{name}");
         }
     }
 }

@@ -5,7 +5,7 @@ fn parse_line(line: &str) -> String {
     match parse(&arguments) {
         Ok(parsed) => format!("{:?} {:?}", parsed.values, parsed.rest),
         Err(UsageError::Help) => "help".to_owned(),
-        Err(UsageError::Mistake(mistake)) => mistake.to_string(),
+        Err(UsageError::FlagError(error)) => error.to_string(),
     }
 }
 

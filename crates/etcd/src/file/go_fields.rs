@@ -8,10 +8,10 @@ use server::tls::CipherSuite;
 use settings::types::Urls;
 use settings::{Declaration, Given, Setting, Source, table};
 
-use super::value::{scalar, to_text, whole_number};
+use super::value::{parse_integer, scalar, to_text};
 use super::yaml::{Node, Value};
-use super::{Contents, fold, in_order};
-use crate::options::{Note, join_names};
+use super::{Contents, fold, in_precedence_order};
+use crate::options::{Diagnostic, join_names};
 
 /// Lists of Go's `url.URL`, and their flags. The key with the flag's name takes precedence.
 static URLS: [(&str, &Setting<Urls>); 6] = [
@@ -64,16 +64,18 @@ impl Contents {
         if node.is_null() {
             return;
         }
-        if let Some((_, instead)) = OVERRIDDEN.iter().find(|(field, _)| *field == name) {
-            self.warn_without_effect(key, node, instead);
+        if let Some((_, replacement)) = OVERRIDDEN.iter().find(|(field, _)| *field == name) {
+            self.warn_without_effect(key, node, replacement);
         } else if let Some(&(_, flag)) = URLS.iter().find(|(field, _)| *field == name) {
-            match self.given(flag) {
+            match self.non_empty_value(flag) {
                 Some(_) => self.warn_without_effect(key, node, &format!("only {}", flag.name)),
                 None => self.set(flag, key, node, urls(flag, node)),
             }
         } else if let Value::Section(entries) = &node.value {
             let side = if name == "peertlsinfo" { "peer" } else { "client" };
-            for (field, node) in in_order(entries).into_iter().filter(|(_, node)| !node.is_null()) {
+            for (field, node) in
+                in_precedence_order(entries).into_iter().filter(|(_, node)| !node.is_null())
+            {
                 self.read_tls_field(side, &fold(field), &format!("{key}.{field}"), node);
             }
         } else {
@@ -96,12 +98,13 @@ impl Contents {
             ("minversion", _) => return self.warn_without_effect(key, node, "tls-min-version"),
             ("maxversion", _) => return self.warn_without_effect(key, node, "tls-max-version"),
             _ => {
-                let Some((_, instead)) = OVERRIDDEN_TLS.iter().find(|(field, _)| *field == name)
+                let Some((_, replacement)) =
+                    OVERRIDDEN_TLS.iter().find(|(field, _)| *field == name)
                 else {
-                    return self.notes.push(Note::unknown_key(key, node.line));
+                    return self.diagnostics.push(Diagnostic::unknown_key(key, node.line));
                 };
-                let instead = format!("{side}-transport-security.{instead}");
-                return self.warn_without_effect(key, node, &instead);
+                let replacement = format!("{side}-transport-security.{replacement}");
+                return self.warn_without_effect(key, node, &replacement);
             }
         };
         let text = match (name, scalar(node)) {
@@ -117,15 +120,15 @@ impl Contents {
 
     /// Converts cipher suite IDs to names. Go skips unknown IDs.
     fn suites(&mut self, key: &str, node: &Node) -> Result<Option<String>, String> {
-        let wrong = "expected a list of numbers of cipher suites, like [0xc02f]";
-        let Value::List(items) = &node.value else { return Err(wrong.to_owned()) };
+        let type_error = "expected a list of numbers of cipher suites, like [0xc02f]";
+        let Value::List(items) = &node.value else { return Err(type_error.to_owned()) };
         let mut names = Vec::new();
         for item in items {
-            let number = scalar(item).and_then(whole_number).and_then(|it| u16::try_from(it).ok());
-            let number = number.ok_or(wrong)?;
+            let number = scalar(item).and_then(parse_integer).and_then(|id| u16::try_from(id).ok());
+            let number = number.ok_or(type_error)?;
             match CipherSuite::name_of(number) {
                 Some(name) => names.push(name),
-                None => self.notes.push(Note::Warning(format!(
+                None => self.diagnostics.push(Diagnostic::Warning(format!(
                     "{key} (line {}): skipping the unknown cipher suite {number:#06x}",
                     node.line
                 ))),
@@ -151,9 +154,9 @@ impl Contents {
         let text = match text {
             Ok(Some(text)) if !text.is_empty() => text,
             Ok(_) => return,
-            Err(why) => return self.errors.push(format!("line {line}: {key}: {why}")),
+            Err(reason) => return self.errors.push(format!("line {line}: {key}: {reason}")),
         };
-        if let Some(other) = self.given(flag).filter(|other| other.text != text) {
+        if let Some(other) = self.non_empty_value(flag).filter(|other| other.text != text) {
             let error = format!("line {line}: {key} contradicts {other}; remove one of them");
             return self.errors.push(error);
         }
@@ -162,14 +165,15 @@ impl Contents {
     }
 
     /// The value of a flag, unless it is missing or empty.
-    fn given(&self, flag: &Declaration) -> Option<&Given> {
-        let last = self.values.0.iter().rfind(|given| given.setting == flag);
-        last.filter(|given| !given.text.is_empty())
+    fn non_empty_value(&self, flag: &Declaration) -> Option<&Given> {
+        let last = self.values.0.iter().rfind(|non_empty_value| non_empty_value.setting == flag);
+        last.filter(|non_empty_value| !non_empty_value.text.is_empty())
     }
 
-    fn warn_without_effect(&mut self, key: &str, node: &Node, instead: &str) {
-        let text = format!("{key} (line {}) has no effect, as in etcd; use {instead}", node.line);
-        self.notes.push(Note::Warning(text));
+    fn warn_without_effect(&mut self, key: &str, node: &Node, replacement: &str) {
+        let text =
+            format!("{key} (line {}) has no effect, as in etcd; use {replacement}", node.line);
+        self.diagnostics.push(Diagnostic::Warning(text));
     }
 }
 
@@ -178,7 +182,8 @@ fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let url = |item: &Node| {
         let Value::Section(entries) = &item.value else { return None };
         let part = |name| {
-            let entry = in_order(entries).into_iter().rfind(|(key, _)| fold(key) == name);
+            let entry =
+                in_precedence_order(entries).into_iter().rfind(|(key, _)| fold(key) == name);
             entry
                 .and_then(|(_, node)| if node.is_null() { None } else { scalar(node) })
                 .unwrap_or_default()
@@ -189,8 +194,8 @@ fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
         Value::List(items) => items.iter().map(|item| url(item)).collect(),
         _ => None,
     };
-    let wrong =
+    let type_error =
         || format!("expected a list of sections with Scheme and Host; or use {}", flag.name);
-    let text = texts.ok_or_else(wrong)?.join(",");
+    let text = texts.ok_or_else(type_error)?.join(",");
     to_text(flag, &Node { line: node.line, value: Value::Scalar { text, is_plain: false } })
 }

@@ -14,7 +14,7 @@ fn check(text: &str, expected: &str) {
 }
 
 #[track_caller]
-fn check_refused(text: &str, expected: &str) {
+fn check_rejected(text: &str, expected: &str) {
     assert_eq!(read(text.as_bytes()).expect_err(text), expected);
 }
 
@@ -29,12 +29,12 @@ fn numbers_have_many_forms() {
     check("quota-backend-bytes: -1", "quota-backend-bytes=-1");
     for text in ["1e20", "99999999999999999999"] {
         let expected = format!("line 1: snapshot-count: {text:?} is too large");
-        check_refused(&format!("snapshot-count: {text}"), &expected);
+        check_rejected(&format!("snapshot-count: {text}"), &expected);
     }
     for text in ["5.5", "-1", "many", "5 000", "5,000", "1e99", "true"] {
         let expected =
             format!("line 1: snapshot-count: {text:?} is not a whole number of 0 or more");
-        check_refused(&format!("snapshot-count: {text}"), &expected);
+        check_rejected(&format!("snapshot-count: {text}"), &expected);
     }
 }
 
@@ -43,12 +43,12 @@ fn booleans_and_durations_have_many_forms() {
     for text in ["false", "False", "no", "off", "n", "\"false\"", "0"] {
         check(&format!("pre-vote: {text}"), "pre-vote=false");
     }
-    check_refused("\npre-vote: maybe", "line 2: pre-vote: \"maybe\" is not true or false");
+    check_rejected("\npre-vote: maybe", "line 2: pre-vote: \"maybe\" is not true or false");
     for text in ["100000000", "1e8", "\"100000000\""] {
         check(&format!("warning-apply-duration: {text}"), "warning-apply-duration=100000000ns");
     }
     check("warning-apply-duration: 100ms", "warning-apply-duration=100ms");
-    check_refused(
+    check_rejected(
         "warning-apply-duration: 5 s",
         "line 1: warning-apply-duration: \"5 s\" is not a duration like 100ms or 1h30m",
     );
@@ -101,8 +101,8 @@ fn lists_may_be_one_text() {
         "listen-client-urls=http://127.0.0.1:1,http://127.0.0.1:2",
     );
     check("feature-gates: {CompactHashCheck: true}", "feature-gates=CompactHashCheck=true");
-    check_refused("name: [a]", "line 1: name: expected a text, not a list");
-    check_refused("name: {a: b}", "line 1: name: expected a text, not a section");
+    check_rejected("name: [a]", "line 1: name: expected a text, not a list");
+    check_rejected("name: {a: b}", "line 1: name: expected a text, not a section");
 }
 
 #[test]
@@ -127,8 +127,12 @@ fn the_rules_of_quotas_stay_apart_and_none_is_dropped_silently() {
         ("/a/ keys=1\nprefix-quotas: /b/ keys=2", "line 2: prefix-quotas is given twice"),
         ("[]\n---\nprefix-quotas: /b/ keys=2", "line 3: prefix-quotas is not read after"),
     ] {
-        let notes = parse(format!("prefix-quotas: {value}").as_bytes()).expect(value).notes;
-        assert!(matches!(&notes[..], [Note::Warning(text)] if text.contains(cause)), "{notes:?}");
+        let diagnostics =
+            parse(format!("prefix-quotas: {value}").as_bytes()).expect(value).diagnostics;
+        assert!(
+            matches!(&diagnostics[..], [Diagnostic::Warning(text)] if text.contains(cause)),
+            "{diagnostics:?}"
+        );
     }
 }
 
@@ -161,7 +165,7 @@ fn sections_stand_for_flags() {
         "discovery-config: {client: {secure: {cacert: a}, auth: {token: t}}}",
         "discovery-auth-token=t discovery-cacert=a",
     );
-    check_refused(
+    check_rejected(
         "peer-transport-security: a",
         "line 1: peer-transport-security must be a section with keys",
     );
@@ -203,28 +207,28 @@ fn json_is_yaml() {
 fn anchors_are_followed() {
     check("name: &n a\ndata-dir: *n", "data-dir=a name=a");
     check("x: &x {name: a, wal-dir: b}\n<<: *x\nwal-dir: c", "name=a wal-dir=c");
-    check_refused("a: &a [*a]", "line 1: an alias refers to a node that contains it");
+    check_rejected("a: &a [*a]", "line 1: an alias refers to a node that contains it");
 }
 
 #[test]
-fn unrecognized_keys_are_noted() {
+fn unrecognized_keys_are_reported() {
     let text = "nope: 1\ncert-file: a\nconfig-file: b\nforce: c\npeer-transport-security: {d: e}\n";
     let contents = parse(text.as_bytes()).expect("contents");
     assert!(contents.values.0.is_empty());
     let keys = ["cert-file", "config-file", "force", "nope", "peer-transport-security.d"];
     let lines = [2, 3, 4, 1, 5];
-    let notes: Vec<_> =
-        keys.iter().zip(lines).map(|(key, line)| Note::unknown_key(key, line)).collect();
-    assert_eq!(contents.notes, notes);
+    let diagnostics: Vec<_> =
+        keys.iter().zip(lines).map(|(key, line)| Diagnostic::unknown_key(key, line)).collect();
+    assert_eq!(contents.diagnostics, diagnostics);
 }
 
 #[test]
 fn errors_come_together_and_name_key_line_and_value() {
-    check_refused(
+    check_rejected(
         "name: a\npre-vote: maybe\ninitial-cluster-state: old\nlisten-client-urls: http://a b:1\n",
         "line 3: initial-cluster-state: \"old\" is not one of new, existing; line 4: listen-client-urls: parse \"http://a b:1\": invalid character \" \" in host name; line 2: pre-vote: \"maybe\" is not true or false",
     );
-    check_refused(
+    check_rejected(
         "name=a",
         "line 1: the file must consist of keys and values, like \"name: etcd-1\"",
     );
@@ -233,8 +237,8 @@ fn errors_come_together_and_name_key_line_and_value() {
         ("a: b\nname:\u{a0}c\n", "no-break space"),
         ("name:\u{a0}c\n", "no-break space"),
     ] {
-        let why = read(text.as_bytes()).expect_err(text);
-        assert!(why.starts_with("line ") && why.contains(hint), "{why}");
+        let reason = read(text.as_bytes()).expect_err(text);
+        assert!(reason.starts_with("line ") && reason.contains(hint), "{reason}");
     }
 }
 
@@ -248,12 +252,12 @@ fn depth_is_bounded() {
 fn configuration(text: &str) -> Result<(server::Config, String), String> {
     let contents = parse(text.as_bytes())?;
     let (config, ..) = crate::options::convert(&contents.values)?;
-    Ok((config, format!("{:?}", contents.notes)))
+    Ok((config, format!("{:?}", contents.diagnostics)))
 }
 
 #[test]
 fn go_fields_that_restrict_access_take_effect() {
-    let (config, notes) = configuration(
+    let (config, diagnostics) = configuration(
         "client-transport-security: {cert-file: a, key-file: b}
 peer-transport-security: {cert-file: a, key-file: b}
 ClientTLSInfo: {CRLFile: one, AllowedCN: 'Example, Inc.', CipherSuites: [0xc02f, 47]}
@@ -270,7 +274,7 @@ advertise-client-urls: https://127.0.0.1:1",
     assert_eq!((clients.cipher_suites.len(), peers.cipher_suites.len()), (1, 0));
     assert_eq!(peers.server_name.as_deref(), Some("all.test"));
     assert_eq!(config.listen_client_urls[0].as_str(), "https://127.0.0.1:1");
-    assert_eq!(notes, "[]");
+    assert_eq!(diagnostics, "[]");
 }
 
 #[test]

@@ -46,32 +46,32 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     if text.trim().is_empty() && (flag.kind != Kind::Text || flag.is(&table::NAME)) {
         return Ok(None);
     }
-    let wrong = || format!("{text:?} is not {}", flag.expected());
+    let type_error = || format!("{text:?} is not {}", flag.expected());
     let value = match flag.kind {
-        Kind::Bool => boolean(&text).ok_or_else(wrong)?.to_string(),
+        Kind::Bool => boolean(&text).ok_or_else(type_error)?.to_string(),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
             let with_unit = || if flag.is_size() { size::parse(&text) } else { None };
-            let number = whole_number(&text).or_else(|| with_unit().map(i128::from));
-            number.ok_or_else(wrong)?.to_string()
+            let number = parse_integer(&text).or_else(|| with_unit().map(i128::from));
+            number.ok_or_else(type_error)?.to_string()
         }
-        Kind::Duration => match whole_number(&text) {
+        Kind::Duration => match parse_integer(&text) {
             Some(nanos) => format!("{nanos}ns"),
             None => text.clone(),
         },
-        Kind::Choice(words) => {
-            let word = text.to_ascii_lowercase();
-            words.iter().find(|known| **known == word).ok_or_else(wrong)?.to_string()
+        Kind::Choice(choices) => {
+            let lowercase = text.to_ascii_lowercase();
+            choices.iter().find(|choice| **choice == lowercase).ok_or_else(type_error)?.to_string()
         }
         Kind::Text | Kind::List | Kind::Names | Kind::Urls => text.clone(),
     };
-    commandline::check(flag, &value).map_err(|why| match flag.kind {
+    commandline::check(flag, &value).map_err(|reason| match flag.kind {
         // For these kinds, the error already contains the value and the reason.
-        Kind::Text | Kind::List | Kind::Names | Kind::Urls => why,
+        Kind::Text | Kind::List | Kind::Names | Kind::Urls => reason,
         // The value is an integer by now, so it can only be outside the setting's range.
         Kind::Int | Kind::Uint | Kind::Uint32 if !value.starts_with('-') => {
             format!("{text:?} is too large")
         }
-        _ => wrong(),
+        _ => type_error(),
     })?;
     Ok(Some(value))
 }
@@ -82,10 +82,10 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
 fn join_rules(items: &[Rc<Node>]) -> Option<String> {
     let is_plain = |node: &Node| matches!(node.value, Value::Scalar { is_plain: true, .. });
     let mut text = items.first().map_or(Some(""), |item| scalar(item))?.to_owned();
-    for (before, item) in items.iter().zip(items.iter().skip(1)) {
+    for (previous, item) in items.iter().zip(items.iter().skip(1)) {
         let rule = scalar(item)?;
-        let has_bare_comma = before.line == item.line && is_plain(before) && is_plain(item);
-        let needs_line = scalar(before)?.contains('#')
+        let has_bare_comma = previous.line == item.line && is_plain(previous) && is_plain(item);
+        let needs_line = scalar(previous)?.contains('#')
             || rule.trim_start().starts_with(|c: char| c == '#' || c.is_ascii_digit());
         text.push(if needs_line && !has_bare_comma { '\n' } else { ',' });
         text.push_str(rule);
@@ -110,7 +110,7 @@ fn boolean(text: &str) -> Option<bool> {
 }
 
 /// Parses an integer in any of YAML's forms: `5000`, `5_000`, `0x1388`, `5e3`, `5000.0`.
-pub(super) fn whole_number(text: &str) -> Option<i128> {
+pub(super) fn parse_integer(text: &str) -> Option<i128> {
     /// Above this, a floating-point number cannot represent every whole number.
     const EXACT_MAX: f64 = (1_u64 << 53) as f64;
     let text = text.trim();

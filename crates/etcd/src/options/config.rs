@@ -7,14 +7,14 @@ use cobra::go;
 use server::{AutoCompaction, Config, Url};
 use settings::{Declaration, Values, table};
 
-use super::{Note, default_host, discovery, logging, security, traces};
+use super::{Diagnostic, default_host, discovery, logging, security, traces};
 
 /// Minimum timeout for reads and writes between members. As in etcd, lower values are raised to it.
 const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// Starts with the fields that are simply the value of a setting, and adds those that etcd adjusts
 /// or that can be invalid.
-pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, String> {
+pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result<Config, String> {
     let mut config = Config::from_values(values);
     config.git_sha = env!("GIT_SHA").to_owned();
     advertise_default_host(
@@ -22,20 +22,20 @@ pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, Str
         &table::INITIAL_ADVERTISE_PEER_URLS,
         &config.listen_peer_urls,
         values,
-        notes,
+        diagnostics,
         default_host::find,
     );
     if config.initial_cluster == table::INITIAL_CLUSTER.default {
         config.initial_cluster = single_member_cluster(&config);
     }
-    raise_raft_timeout(&mut config.raft_read_timeout, &table::RAFT_READ_TIMEOUT, notes);
-    raise_raft_timeout(&mut config.raft_write_timeout, &table::RAFT_WRITE_TIMEOUT, notes);
+    raise_raft_timeout(&mut config.raft_read_timeout, &table::RAFT_READ_TIMEOUT, diagnostics);
+    raise_raft_timeout(&mut config.raft_write_timeout, &table::RAFT_WRITE_TIMEOUT, diagnostics);
     advertise_default_host(
         &mut config.advertise_client_urls,
         &table::ADVERTISE_CLIENT_URLS,
         &config.listen_client_urls,
         values,
-        notes,
+        diagnostics,
         default_host::find,
     );
     config.discovery = discovery::read(values)?;
@@ -43,10 +43,10 @@ pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, Str
     if let Ok(origins) = Url::parse_list(values.text(&table::CORS)) {
         config.cors = origins.iter().map(ToString::to_string).collect();
     }
-    security::complete(&mut config.peer_security, &security::PEERS, values, notes)?;
-    security::complete(&mut config.client_tls, &security::CLIENTS, values, notes)?;
+    security::complete(&mut config.peer_security, &security::PEERS, values, diagnostics)?;
+    security::complete(&mut config.client_tls, &security::CLIENTS, values, diagnostics)?;
     let ratio = values.text(&table::AUTO_DEFRAG_RATIO).parse();
-    config.auto_defrag_ratio = ratio.map_err(|why| format!("--auto-defrag-ratio: {why}"))?;
+    config.auto_defrag_ratio = ratio.map_err(|reason| format!("--auto-defrag-ratio: {reason}"))?;
     check_space(values)?;
     config.auto_compaction = auto_compaction(values)?;
     config.access_log = logging::access_log(values)?;
@@ -57,9 +57,14 @@ pub(super) fn read(values: &Values, notes: &mut Vec<Note>) -> Result<Config, Str
     Ok(config.with_defaults())
 }
 
-fn raise_raft_timeout(timeout: &mut Duration, setting: &Declaration, notes: &mut Vec<Note>) {
+fn raise_raft_timeout(
+    timeout: &mut Duration,
+    setting: &Declaration,
+    diagnostics: &mut Vec<Diagnostic>,
+) {
     if *timeout < RAFT_TIMEOUT_MIN {
-        notes.push(Note::Info(format!("{} increased to minimum value: 5s", setting.name)));
+        diagnostics
+            .push(Diagnostic::Info(format!("{} increased to minimum value: 5s", setting.name)));
         *timeout = RAFT_TIMEOUT_MIN;
     }
 }
@@ -72,27 +77,27 @@ fn advertise_default_host(
     setting: &Declaration,
     listen: &[Url],
     values: &Values,
-    notes: &mut Vec<Note>,
+    diagnostics: &mut Vec<Diagnostic>,
     find_host: impl FnOnce() -> Result<IpAddr, String>,
 ) {
     let Some(("0.0.0.0", port)) = listen.first().and_then(Url::host_port) else { return };
     let [url] = advertised else { return };
     // If `--initial-cluster` lists the default URL, it is kept. etcd would advertise another one
     // and then not start.
-    let listed = format!("{}={}", values.text(&table::NAME), setting.default);
+    let default_entry = format!("{}={}", values.text(&table::NAME), setting.default);
     let is_listed = values
         .given(&table::INITIAL_CLUSTER)
-        .is_some_and(|list| list.split(',').any(|pair| pair.trim() == listed));
+        .is_some_and(|list| list.split(',').any(|pair| pair.trim() == default_entry));
     if url.as_str() != setting.default || is_listed {
         return;
     }
     match find_host() {
         Ok(host) => {
-            notes.push(Note::DefaultHost(host));
+            diagnostics.push(Diagnostic::DefaultHost(host));
             let host = if host.is_ipv6() { format!("[{host}]") } else { host.to_string() };
             *url = url.with_address(&format!("{host}:{port}"));
         }
-        Err(why) => notes.push(Note::NoDefaultHost(why)),
+        Err(reason) => diagnostics.push(Diagnostic::NoDefaultHost(reason)),
     }
 }
 
@@ -129,10 +134,10 @@ fn auto_compaction(values: &Values) -> Result<Option<AutoCompaction>, String> {
     // number of revisions.
     let amount = match number {
         Some(number) => number.checked_mul(unit),
-        None => Some(go::parse_duration(retention).map_err(|why| {
+        None => Some(go::parse_duration(retention).map_err(|reason| {
             let hours = crate::commandline::days_as_hours(retention);
             let advice = hours.map(|hours| format!("; write the days as hours: {hours}"));
-            format!("error parsing CompactionRetention: {why}{}", advice.unwrap_or_default())
+            format!("error parsing CompactionRetention: {reason}{}", advice.unwrap_or_default())
         })?),
     };
     match amount {
@@ -156,8 +161,8 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
     }
     let nanos = values.nanos(&table::COMPACT_HASH_CHECK_TIME);
     if nanos <= 0 {
-        let shown = go::duration(nanos);
-        return Err(format!("--compact-hash-check-time must be >0 (set to {shown})"));
+        let formatted = go::duration(nanos);
+        return Err(format!("--compact-hash-check-time must be >0 (set to {formatted})"));
     }
     let learners = values.signed(&table::MAX_LEARNERS);
     if learners < 0 {
@@ -189,5 +194,5 @@ fn check_space(values: &Values) -> Result<(), String> {
     }
     // The server gets the rules after they have been split, and cannot see where the commas were.
     mvcc::quota::Rules::check_list(values.text(&table::PREFIX_QUOTAS))
-        .map_err(|why| format!("--prefix-quotas: {why}"))
+        .map_err(|reason| format!("--prefix-quotas: {reason}"))
 }

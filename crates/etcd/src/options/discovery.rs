@@ -4,10 +4,10 @@ use server::{Discovery, DiscoveryLogin, DiscoveryService, tls};
 use settings::{Declaration, Values, table};
 
 pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
-    let ways: [&Declaration; 3] =
+    let methods: [&Declaration; 3] =
         [&table::INITIAL_CLUSTER, &table::DISCOVERY_ENDPOINTS, &table::DISCOVERY_SRV];
-    if ways.iter().filter(|way| values.is_changed(way)).count() > 1 {
-        let [list, service, dns] = ways.map(|way| way.name);
+    if methods.iter().filter(|method| values.is_changed(method)).count() > 1 {
+        let [list, service, dns] = methods.map(|method| method.name);
         return Err(format!(
             "multiple discovery or bootstrap flags are set. Choose one of {list:?}, {service:?} or {dns:?}"
         ));
@@ -19,7 +19,10 @@ pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
     if has_token {
         return Ok(Some(Discovery::Service(Box::new(service(values)?))));
     }
-    Ok(values.is_changed(&table::DISCOVERY_SRV).then(|| Discovery::Dns {
+    if !values.is_changed(&table::DISCOVERY_SRV) {
+        return Ok(None);
+    }
+    Ok(Some(Discovery::Dns {
         domain: values.get(&table::DISCOVERY_SRV),
         suffix: values.get(&table::DISCOVERY_SRV_NAME),
     }))
@@ -38,7 +41,7 @@ fn service(values: &Values) -> Result<DiscoveryService, String> {
     service.keepalive_time = values.get(&table::DISCOVERY_KEEPALIVE_TIME);
     service.keepalive_timeout = values.get(&table::DISCOVERY_KEEPALIVE_TIMEOUT);
     service.tls = tls(values);
-    service.login = login(values);
+    service.login = credentials(values);
     Ok(service)
 }
 
@@ -50,12 +53,12 @@ fn tls(values: &Values) -> Option<tls::Options> {
     options.trusted_ca = values.get(&table::DISCOVERY_CACERT);
     options.server_name = values.get(&table::DISCOVERY_SERVER_NAME);
     options.insecure_skip_verify = values.get(&table::DISCOVERY_INSECURE_SKIP_TLS_VERIFY);
-    let is_plain =
+    let is_plaintext =
         options == tls::Options::default() && values.get(&table::DISCOVERY_INSECURE_TRANSPORT);
-    (!is_plain).then_some(options)
+    if is_plaintext { None } else { Some(options) }
 }
 
-fn login(values: &Values) -> Option<DiscoveryLogin> {
+fn credentials(values: &Values) -> Option<DiscoveryLogin> {
     if let Some(token) = values.get(&table::DISCOVERY_AUTH_TOKEN) {
         return Some(DiscoveryLogin::Token(token));
     }

@@ -46,7 +46,7 @@ fn candidates(setting: &Declaration) -> &'static [&'static str] {
 /// Everything that the binary derives from valid values.
 fn outcome(values: &Values) -> Option<String> {
     let converted = convert(values).ok()?;
-    Some(format!("{converted:?} {:?}", debug_pages(values)))
+    Some(format!("{converted:?} {:?}", debug_endpoints(values)))
 }
 
 /// Two sets of valid values that differ only in this setting, and have different outcomes.
@@ -96,11 +96,11 @@ fn a_running_member_takes_over_the_whole_effect_of_each_changeable_setting() {
         let name = setting.name;
         let (before, after) = effective_change(setting).expect(name);
         let (mut config, mut extra, mut log) = convert(&before).expect(name);
-        let wanted = convert(&after).expect(name);
-        config.take_changeable(&wanted.0);
-        extra.take_changeable(&wanted.1);
-        log.level = wanted.2.level;
-        let running = format!("{:?} {:?}", (config, extra, log), debug_pages(&before));
+        let expected = convert(&after).expect(name);
+        config.take_changeable(&expected.0);
+        extra.take_changeable(&expected.1);
+        log.level = expected.2.level;
+        let running = format!("{:?} {:?}", (config, extra, log), debug_endpoints(&before));
         assert_eq!(Some(running), outcome(&after), "{name}");
     }
 }

@@ -2,7 +2,7 @@
 
 use settings::{Given, Source, Values};
 
-use super::{Note, Refusal};
+use super::{Diagnostic, OptionsError};
 use crate::{commandline, secrets};
 
 /// Variables that etcd uses, but that are not settings.
@@ -18,19 +18,20 @@ const SHADOWED: &str = "conflicting environment variable is shadowed by correspo
 pub(super) fn merge(
     values: &mut Values,
     environment: &[(String, String)],
-    notes: &mut Vec<Note>,
+    diagnostics: &mut Vec<Diagnostic>,
     errors: &mut Vec<String>,
-) -> Result<(), Refusal> {
+) -> Result<(), OptionsError> {
     let mut conflicts = Vec::new();
-    let mut found = Vec::new();
+    let mut from_env = Vec::new();
     for (name, value) in environment.iter().filter(|(_, value)| !value.is_empty()) {
         if name == "ETCD_VERSION" {
-            notes.push(Note::SpecialVariable { name: name.clone(), value: value.clone() });
+            diagnostics
+                .push(Diagnostic::SpecialVariable { name: name.clone(), value: value.clone() });
             continue;
         }
         let Some(flag) = settings::flags().find(|flag| flag.variable() == *name) else {
             if !NOT_SETTINGS.contains(&name.as_str()) {
-                notes.push(Note::UnknownVariable(format!("{name}={value}")));
+                diagnostics.push(Diagnostic::UnknownVariable(format!("{name}={value}")));
             }
             continue;
         };
@@ -40,21 +41,25 @@ pub(super) fn merge(
         }
         match commandline::check(flag, value) {
             Ok(()) => {
-                let shown = secrets::hide(flag.name, value);
-                notes.push(Note::Variable { name: name.clone(), value: shown });
-                found.push(Given { setting: flag, text: value.clone(), source: Source::Variable });
+                let redacted = secrets::redact(flag.name, value);
+                diagnostics.push(Diagnostic::Variable { name: name.clone(), value: redacted });
+                from_env.push(Given {
+                    setting: flag,
+                    text: value.clone(),
+                    source: Source::Variable,
+                });
             }
-            Err(why) => {
+            Err(reason) => {
                 let expected = flag.expected();
                 errors.push(format!(
-                    "invalid value {value:?} for {name}: {why} (expected {expected})"
+                    "invalid value {value:?} for {name}: {reason} (expected {expected})"
                 ));
             }
         }
     }
-    values.0.extend(found);
+    values.0.extend(from_env);
     if conflicts.is_empty() {
         return Ok(());
     }
-    Err(Refusal::Variables { message: SHADOWED, names: conflicts.join(",") })
+    Err(OptionsError::Variables { message: SHADOWED, names: conflicts.join(",") })
 }

@@ -49,7 +49,7 @@ pub(super) fn access_log(values: &Values) -> Result<Option<AccessLogFile>, Strin
     let Some(path) = values.get(&table::ACCESS_LOG) else { return Ok(None) };
     let setting = &table::ACCESS_LOG_ROTATION_CONFIG_JSON;
     let rotation =
-        rotation(values.text(setting)).map_err(|why| format!("--{}: {why}", setting.name))?;
+        rotation(values.text(setting)).map_err(|reason| format!("--{}: {reason}", setting.name))?;
     Ok(Some(AccessLogFile { path, rotation }))
 }
 
@@ -93,11 +93,11 @@ fn rotation(text: &str) -> Result<Rotation, String> {
     };
     let mut rotation = Rotation::default();
     for (key, value) in fields.iter().filter(|(_, value)| !value.is_null()) {
-        let wrong = |expected| {
+        let type_error = |expected| {
             format!("invalid log rotation config: {key} must be {expected}, not {value}")
         };
-        let number = || value.as_u64().ok_or_else(|| wrong("a whole number of 0 or more"));
-        let boolean = || value.as_bool().ok_or_else(|| wrong("true or false"));
+        let number = || value.as_u64().ok_or_else(|| type_error("a whole number of 0 or more"));
+        let boolean = || value.as_bool().ok_or_else(|| type_error("true or false"));
         match key.to_ascii_lowercase().as_str() {
             "maxsize" => rotation.max_megabytes = number()?,
             "maxage" => rotation.max_days = number()?,

@@ -11,7 +11,7 @@ use mvcc::quota::Rules;
 use server::LaunchOptions;
 use settings::table;
 
-use super::{Note, Request, read};
+use super::{Diagnostic, Request, read};
 
 /// The settings that a command line gives, in a form that does not depend on their spelling.
 fn meaning(command_line: &str) -> Vec<String> {
@@ -20,8 +20,11 @@ fn meaning(command_line: &str) -> Vec<String> {
         panic!("refused: {command_line}")
     };
     assert_eq!(options.invalid, None, "{command_line}");
-    let has_unknown_key = options.notes.iter().any(|note| matches!(note, Note::UnknownKey { .. }));
-    assert!(!has_unknown_key, "{:?}", options.notes);
+    let has_unknown_key = options
+        .diagnostics
+        .iter()
+        .any(|diagnostic| matches!(diagnostic, Diagnostic::UnknownKey { .. }));
+    assert!(!has_unknown_key, "{:?}", options.diagnostics);
     let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
     let errors = options.config.launch_errors(&launch);
     assert!(errors.is_empty(), "{command_line}: {errors:?}");

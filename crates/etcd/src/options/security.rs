@@ -4,24 +4,24 @@ use server::tls::{CipherSuite, Options, Version};
 use settings::types::{Bool, List, Names, Text};
 use settings::{Setting, Values, table};
 
-use super::Note;
+use super::Diagnostic;
 
 /// The TLS settings that exist separately for clients and peers.
-pub(super) struct Side {
+pub(super) struct TlsSettings {
     auto_tls: &'static Setting<Bool>,
     allowed_common_names: &'static Setting<Names>,
     allowed_host_names: &'static Setting<Names>,
     cipher_suites: &'static Setting<List>,
 }
 
-pub(super) static CLIENTS: Side = Side {
+pub(super) static CLIENTS: TlsSettings = TlsSettings {
     auto_tls: &table::AUTO_TLS,
     allowed_common_names: &table::CLIENT_CERT_ALLOWED_CN,
     allowed_host_names: &table::CLIENT_CERT_ALLOWED_HOSTNAME,
     cipher_suites: &table::CLIENT_CIPHER_SUITES,
 };
 
-pub(super) static PEERS: Side = Side {
+pub(super) static PEERS: TlsSettings = TlsSettings {
     auto_tls: &table::PEER_AUTO_TLS,
     allowed_common_names: &table::PEER_CERT_ALLOWED_CN,
     allowed_host_names: &table::PEER_CERT_ALLOWED_HOSTNAME,
@@ -31,9 +31,9 @@ pub(super) static PEERS: Side = Side {
 /// Adds the allowed names, the versions and the cipher suites to the options of one side.
 pub(super) fn complete(
     options: &mut Options,
-    side: &Side,
+    side: &TlsSettings,
     values: &Values,
-    notes: &mut Vec<Note>,
+    diagnostics: &mut Vec<Diagnostic>,
 ) -> Result<(), String> {
     options.allowed_common_names = allowed_names(values, side.allowed_common_names);
     options.allowed_host_names = allowed_names(values, side.allowed_host_names);
@@ -47,8 +47,9 @@ pub(super) fn complete(
             CipherSuite::parse_list(&names).map_err(|error| error.to_string())?;
         options.cipher_suites = suites;
         // Clients and peers usually have the same list.
-        let warning = warning.map(Note::Warning).filter(|warning| !notes.contains(warning));
-        notes.extend(warning);
+        let warning =
+            warning.map(Diagnostic::Warning).filter(|warning| !diagnostics.contains(warning));
+        diagnostics.extend(warning);
     }
     Ok(())
 }
@@ -64,9 +65,9 @@ fn allowed_names(values: &Values, setting: &Setting<Names>) -> Vec<String> {
 /// Formats a list of allowed names. It is a JSON array if a comma-separated list would change a
 /// name, such as `Example, Inc.`.
 pub(crate) fn join_names(names: &[&str]) -> String {
-    let is_plain =
+    let needs_no_quoting =
         |name: &&str| !name.is_empty() && name.trim() == *name && !name.contains([',', '[']);
-    if names.iter().all(is_plain) {
+    if names.iter().all(needs_no_quoting) {
         names.join(",")
     } else {
         serde_json::Value::from(names).to_string()
@@ -74,13 +75,13 @@ pub(crate) fn join_names(names: &[&str]) -> String {
 }
 
 /// The suites of both sides, or those that the configuration file has for one. The error is etcd's.
-fn suite_names(values: &Values, side: &Side) -> Result<Vec<String>, String> {
+fn suite_names(values: &Values, side: &TlsSettings) -> Result<Vec<String>, String> {
     let shared = values.get(&table::CIPHER_SUITES);
-    let own = values.get(side.cipher_suites);
-    if own.is_empty() {
+    let specific = values.get(side.cipher_suites);
+    if specific.is_empty() {
         Ok(shared)
     } else if shared.is_empty() {
-        Ok(own)
+        Ok(specific)
     } else {
         Err(format!("TLSInfo.CipherSuites is already specified (given [{}])", shared.join(" ")))
     }

@@ -8,7 +8,7 @@ use server::{AutoCompaction, Discovery, DiscoveryLogin, DiscoveryService};
 
 use super::*;
 
-fn run(line: &str, environment: &[(&str, &str)]) -> Result<Options, Refusal> {
+fn run(line: &str, environment: &[(&str, &str)]) -> Result<Options, OptionsError> {
     let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
     let environment: Vec<(String, String)> =
         environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
@@ -19,7 +19,7 @@ fn run(line: &str, environment: &[(&str, &str)]) -> Result<Options, Refusal> {
 }
 
 /// The error for an invalid command line.
-fn refusal(line: &str) -> String {
+fn rejection(line: &str) -> String {
     run(line, &[]).expect("options").invalid.unwrap_or_default()
 }
 
@@ -32,10 +32,10 @@ fn defaults_are_etcds() {
     let options = run("", &[]).expect("options");
     assert_eq!(options.config, defaults());
     assert_eq!(options.invalid, None);
-    assert_eq!(options.notes, []);
+    assert_eq!(options.diagnostics, []);
     // These types belong to crates that do not read the table.
     assert_eq!(format!("{:?}", options.log), format!("{:?}", LogOptions::default()));
-    let pages = debug_pages(&options.values);
+    let pages = debug_endpoints(&options.values);
     assert_eq!(format!("{pages:?}"), format!("{:?}", DebugPages::default()));
 }
 
@@ -49,9 +49,9 @@ fn bounds_of_tls_versions_are_etcds() {
         ("--tls-min-version=TLS1.3 --tls-max-version=TLS1.2", Some("min version (TLS1.3) is greater than max version (TLS1.2)")),
         ("--tls-min-version=TLS1.3 --cipher-suites=TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", Some("cipher suites cannot be configured when only TLS1.3 is enabled")),
     ];
-    for (line, refusal) in table {
+    for (line, rejection) in table {
         let options = run(line, &[]).expect("options");
-        assert_eq!(options.invalid.as_deref(), refusal, "{line}");
+        assert_eq!(options.invalid.as_deref(), rejection, "{line}");
     }
 }
 
@@ -60,7 +60,9 @@ fn what_has_no_effect_here_is_accepted_with_a_warning() {
     for line in ["--enable-pprof", "--backend-bbolt-freelist-type=array"] {
         let options = run(line, &[]).expect("options");
         assert_eq!(options.invalid, None, "{line}");
-        let [Note::Warning(text)] = &options.notes[..] else { panic!("{:?}", options.notes) };
+        let [Diagnostic::Warning(text)] = &options.diagnostics[..] else {
+            panic!("{:?}", options.diagnostics)
+        };
         assert!(text.contains(" has no effect: this server "), "{text}");
     }
 }
@@ -73,7 +75,7 @@ fn settings_of_tls_are_those_of_clients_or_of_members() {
         --self-signed-cert-validity=3 --tls-min-version=TLS1.3 --auth-token=jwt,sign-method=RS256 --bcrypt-cost=12 \
         --auth-token-ttl=7";
     let options = run(line, &[]).expect("options");
-    assert_eq!((options.invalid, options.notes), (None, Vec::new()));
+    assert_eq!((options.invalid, options.diagnostics), (None, Vec::new()));
     let config = options.config;
     let shown = "cert = a, key = b, client-cert=, client-key=, trusted-ca = c, client-cert-auth = true, crl-file = d";
     assert_eq!(config.client_tls.to_string(), shown);
@@ -117,7 +119,7 @@ fn numbers_beyond_what_is_used_are_the_largest_one() {
     assert_eq!((config.max_txn_ops, config.max_learners), (usize::MAX, i64::MAX as usize));
     assert_eq!(config.bootstrap_defrag_threshold_bytes, u64::MAX);
     assert_eq!(config.backend_batch_limit, 10_000);
-    assert!(refusal("--heartbeat-interval=18446744073709551615").contains("--election-timeout"));
+    assert!(rejection("--heartbeat-interval=18446744073709551615").contains("--election-timeout"));
 }
 
 #[test]
@@ -126,10 +128,10 @@ fn a_variable_sets_a_flag_but_conflicts_with_an_explicit_one() {
     let options = run("--name a", &variables).expect("options");
     assert_eq!(options.config.data_dir, PathBuf::from("/d"));
     assert_eq!(options.config.initial_cluster, "a=http://localhost:2380");
-    let used = Note::Variable { name: "ETCD_DATA_DIR".to_owned(), value: "/d".to_owned() };
-    assert_eq!(options.notes, [used]);
+    let used = Diagnostic::Variable { name: "ETCD_DATA_DIR".to_owned(), value: "/d".to_owned() };
+    assert_eq!(options.diagnostics, [used]);
     let variables = [("ETCD_NAME", "b"), ("ETCD_DATA_DIR", "/d")];
-    let Err(Refusal::Variables { message, names }) = run("--name a --data-dir=b", &variables)
+    let Err(OptionsError::Variables { message, names }) = run("--name a --data-dir=b", &variables)
     else {
         panic!("not refused");
     };
@@ -142,10 +144,12 @@ fn variables_that_are_no_settings_do_no_harm() {
     let variables = [("ETCD_NOPE", "1"), ("ETCD_VERSION", "v3.5.9"), ("ETCD_FORCE", "x")];
     let options = run("", &variables).expect("options");
     assert_eq!(options.invalid, None);
-    let [unknown, special, used] = &options.notes[..] else { panic!("{:?}", options.notes) };
-    assert_eq!(*unknown, Note::UnknownVariable("ETCD_NOPE=1".to_owned()));
-    assert!(matches!(special, Note::SpecialVariable { name, .. } if name == "ETCD_VERSION"));
-    assert!(matches!(used, Note::Variable { name, .. } if name == "ETCD_FORCE"));
+    let [unknown, special, used] = &options.diagnostics[..] else {
+        panic!("{:?}", options.diagnostics)
+    };
+    assert_eq!(*unknown, Diagnostic::UnknownVariable("ETCD_NOPE=1".to_owned()));
+    assert!(matches!(special, Diagnostic::SpecialVariable { name, .. } if name == "ETCD_VERSION"));
+    assert!(matches!(used, Diagnostic::Variable { name, .. } if name == "ETCD_FORCE"));
 }
 
 #[test]
@@ -172,9 +176,9 @@ fn log_settings_do_not_hide_startup_errors() {
 }
 
 #[test]
-fn what_has_no_effect_is_not_refused() {
+fn what_has_no_effect_is_not_rejected() {
     for line in ["--discovery-dial-timeout=1s", "--distributed-tracing-sampling-rate=5"] {
-        assert_eq!(refusal(line), "", "{line}");
+        assert_eq!(rejection(line), "", "{line}");
     }
 }
 
@@ -187,7 +191,7 @@ fn the_discovery_user_may_include_the_password() {
     service.endpoints = vec!["a:1".to_owned()];
     service.login = Some(DiscoveryLogin::Password("u".to_owned(), "p:q".to_owned()));
     assert_eq!(config.discovery, Some(Discovery::Service(Box::new(service))));
-    let shown = crate::secrets::hide_in_line(line.split(' ')).last();
+    let shown = crate::secrets::redact_args(line.split(' ')).last();
     assert_eq!(shown.as_deref(), Some("--discovery-user=u:(secret)"));
 }
 
@@ -204,7 +208,10 @@ fn deprecated_flags_are_warned_of() {
         "--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8.",
         "--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input.",
     ];
-    assert_eq!(options.notes, warnings.map(|warning| Note::Warning(warning.to_owned())));
+    assert_eq!(
+        options.diagnostics,
+        warnings.map(|warning| Diagnostic::Warning(warning.to_owned()))
+    );
 }
 
 #[test]
@@ -224,7 +231,7 @@ fn outputs_of_the_log() {
 }
 
 #[test]
-fn a_log_that_can_not_rotate_is_refused() {
+fn a_log_that_can_not_rotate_is_rejected() {
     for (line, expected) in [
         ("--log-outputs=stderr", "--log-outputs requires a single file path"),
         ("--log-outputs=a,b", "--log-outputs requires a single file path"),
@@ -237,7 +244,7 @@ fn a_log_that_can_not_rotate_is_refused() {
             "invalid log rotation config: maxsize must be a whole number of 0 or more, not \"1\"",
         ),
     ] {
-        let text = refusal(&format!("--enable-log-rotation {line}"));
+        let text = rejection(&format!("--enable-log-rotation {line}"));
         assert!(text.starts_with(expected), "{text}");
     }
 }
@@ -269,7 +276,7 @@ fn cipher_suites_go_by_gos_names() {
         assert_eq!(options.invalid.as_deref(), expected);
     }
     for flag in ["--auto-tls", "--peer-cert-file=a"] {
-        let text = refusal(&format!("{flag} --cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA"));
+        let text = rejection(&format!("{flag} --cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA"));
         assert!(
             text.contains("\"TLS_RSA_WITH_AES_128_CBC_SHA\" is weak and not supported"),
             "{text}"
@@ -330,6 +337,6 @@ fn retention_is_hours_a_duration_or_revisions() {
         ("-1h", "error parsing CompactionRetention: \"-1h\" is out of range"),
         ("9999999999", "error parsing CompactionRetention: \"9999999999\" is out of range"),
     ] {
-        assert_eq!(refusal(&format!("--auto-compaction-retention={retention}")), expected);
+        assert_eq!(rejection(&format!("--auto-compaction-retention={retention}")), expected);
     }
 }

@@ -13,9 +13,9 @@ use testkit::etcd::{Client, Launch, Server};
 use testkit::process::{Signal, signal_id};
 
 use crate::frames::{
-    ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, Heard,
-    INITIAL_WINDOW_SIZE, PADDED, PING, PREFACE, PRIORITY, SETTINGS, block, call, frame, head,
-    message, reset, settings, window_update,
+    ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
+    PADDED, PING, PREFACE, PRIORITY, Received, SETTINGS, block, call, frame, head, message, reset,
+    settings, window_update,
 };
 use crate::measure::{be_honest, calls, usage, wait_until};
 use crate::processors::Processor;
@@ -85,7 +85,7 @@ fn withstand(server: &Server, attack: &Attack) {
     let name = attack.name;
     let address = &*server.address;
     let before = usage(server.pid());
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let calls_done = AtomicUsize::new(0);
     let is_over = AtomicBool::new(false);
     let frames = AtomicUsize::new(0);
@@ -101,7 +101,7 @@ fn withstand(server: &Server, attack: &Attack) {
                         let attacker = (attack.act)(address);
                         frames.fetch_add(attacker.frames as usize, Ordering::Relaxed);
                         bytes.fetch_add(attacker.bytes as usize, Ordering::Relaxed);
-                        judge(attack, &attacker.leave());
+                        check_outcome(attack, &attacker.leave());
                         if calls_done.load(Ordering::Relaxed) >= HONEST_CALLS {
                             return;
                         }
@@ -112,7 +112,7 @@ fn withstand(server: &Server, attack: &Attack) {
         wait_until(&format!("{name}: the honest client waits"), || {
             peak_mib = peak_mib.max(usage(server.pid()).memory_mib);
             let is_done = calls_done.load(Ordering::Relaxed) >= HONEST_CALLS;
-            honest.is_finished() || (is_done && attackers.iter().all(|it| it.is_finished()))
+            honest.is_finished() || (is_done && attackers.iter().all(|thread| thread.is_finished()))
         });
     });
     wait_until(&format!("{name}: connections and calls are left over"), || {
@@ -123,23 +123,26 @@ fn withstand(server: &Server, attack: &Attack) {
     let bytes = bytes.into_inner() as u32;
     let cpu = usage(server.pid()).cpu.saturating_sub(before.cpu);
     let grown_mib = peak_mib - before.memory_mib;
-    let took = begun.elapsed();
+    let took = started_at.elapsed();
     eprintln!("{name}: {frames} frames, {bytes} bytes, {cpu:?} of {took:.1?}, +{grown_mib} MiB");
     assert!(grown_mib <= attack.memory_mib, "{name}: {grown_mib} MiB");
     let allowed = CPU_BASE + attack.frame_cpu * frames + CPU_PER_BYTE * bytes;
     assert!(cpu <= allowed, "{name}: {cpu:?} for {frames} frames and {bytes} bytes");
 }
 
-fn judge(attack: &Attack, heard: &Heard) {
+fn check_outcome(attack: &Attack, received: &Received) {
     let name = attack.name;
-    match (attack.end, &heard.go_away) {
-        (End::SentAway(code, text), Some((found, why))) => {
-            assert!(*found == code && why.contains(text), "{name}: {found} {why}");
+    match (attack.end, &received.go_away) {
+        (End::SentAway(code, text), Some((found, reason))) => {
+            assert!(*found == code && reason.contains(text), "{name}: {found} {reason}");
         }
         (End::Stays(codes), None) => {
-            assert!(heard.resets.iter().all(|code| codes.contains(code)), "{name}: {heard:?}");
+            assert!(
+                received.resets.iter().all(|code| codes.contains(code)),
+                "{name}: {received:?}"
+            );
         }
-        _ => panic!("{name}: {heard:?}"),
+        _ => panic!("{name}: {received:?}"),
     }
 }
 
@@ -198,7 +201,7 @@ macro_rules! flood {
                 let mut attacker = Attacker::greet(address, &[]);
                 // All frames must arrive, however long a busy machine takes.
                 if matches!($end, End::SentAway(..)) {
-                    attacker.be_patient();
+                    attacker.extend_timeout();
                 }
                 attacker.say(&call(1, "KV/Range"));
                 attacker.flood($times, $bytes);
@@ -213,39 +216,47 @@ fn streams_that_come_and_go() {
     withstand_all(
         "resets",
         &[
-            flood!("rapid reset", RESETS, |turn| {
-                let stream = 2 * turn + 3;
+            flood!("rapid reset", RESETS, |iteration| {
+                let stream = 2 * iteration + 3;
                 [call(stream, "KV/Range"), reset(stream)].concat()
             }),
-            flood!("rapid reset of watches", RESETS, |turn| {
-                let stream = 2 * turn + 3;
+            flood!("rapid reset of watches", RESETS, |iteration| {
+                let stream = 2 * iteration + 3;
                 [call(stream, "Watch/Watch"), reset(stream)].concat()
             }),
-            flood!("resets that the server is made to send: window of nothing", RESETS, |turn| {
-                let stream = 2 * turn + 3;
-                [call(stream, "KV/Range"), window_update(stream, 0)].concat()
-            }),
-            flood!("resets that the server is made to send: window too large", RESETS, |turn| {
-                let stream = 2 * turn + 3;
-                [call(stream, "KV/Range"), window_update(stream, 0x7fff_ffff)].concat()
-            }),
-            flood!("resets that the server is made to send: a head twice", RESETS, |turn| {
-                let stream = 2 * turn + 3;
+            flood!(
+                "resets that the server is made to send: window of nothing",
+                RESETS,
+                |iteration| {
+                    let stream = 2 * iteration + 3;
+                    [call(stream, "KV/Range"), window_update(stream, 0)].concat()
+                }
+            ),
+            flood!(
+                "resets that the server is made to send: window too large",
+                RESETS,
+                |iteration| {
+                    let stream = 2 * iteration + 3;
+                    [call(stream, "KV/Range"), window_update(stream, 0x7fff_ffff)].concat()
+                }
+            ),
+            flood!("resets that the server is made to send: a head twice", RESETS, |iteration| {
+                let stream = 2 * iteration + 3;
                 [call(stream, "KV/Range"), call(stream, "KV/Range")].concat()
             }),
-            flood!("heads with nothing in them", RESETS, |turn| {
-                frame(HEADERS, END_HEADERS, 2 * turn + 3, &[])
+            flood!("heads with nothing in them", RESETS, |iteration| {
+                frame(HEADERS, END_HEADERS, 2 * iteration + 3, &[])
             }),
-            flood!("data on closed streams", RESETS, |turn| {
-                [whole_call(2 * turn + 3), frame(DATA, 0, 2 * turn + 3, b"late")].concat()
+            flood!("data on closed streams", RESETS, |iteration| {
+                [whole_call(2 * iteration + 3), frame(DATA, 0, 2 * iteration + 3, b"late")].concat()
             }),
-            flood!("trailers before data", 4000, End::Stays(&[]), |turn| {
-                let stream = 2 * turn + 3;
+            flood!("trailers before data", 4000, End::Stays(&[]), |iteration| {
+                let stream = 2 * iteration + 3;
                 let trailers = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[]);
                 [call(stream, "KV/Range"), trailers].concat()
             }),
-            flood!("data behind trailers", 4000, End::Stays(&[STREAM_CLOSED]), |turn| {
-                let stream = 2 * turn + 3;
+            flood!("data behind trailers", 4000, End::Stays(&[STREAM_CLOSED]), |iteration| {
+                let stream = 2 * iteration + 3;
                 let trailers = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[]);
                 let late = message(stream, &range(b"a"), END_STREAM);
                 [call(stream, "KV/Range"), trailers, late].concat()
@@ -264,13 +275,13 @@ fn floods_of_frames_that_make_no_progress() {
             }),
             flood!("answers to no PING", IDLE, |_| frame(PING, ACK, 0, b"12345678")),
             flood!("SETTINGS", IDLE, |_| settings(&[])),
-            flood!("SETTINGS that move the windows of all streams", IDLE, |turn| {
-                settings(&[(INITIAL_WINDOW_SIZE, turn % 2 * 1000)])
+            flood!("SETTINGS that move the windows of all streams", IDLE, |iteration| {
+                settings(&[(INITIAL_WINDOW_SIZE, iteration % 2 * 1000)])
             }),
             flood!("answers to no SETTINGS", IDLE, |_| frame(SETTINGS, ACK, 0, &[])),
-            flood!("PRIORITY of streams that depend on each other", IDLE, |turn| {
-                let stream = turn % 3 * 2 + 1;
-                let parent = (turn + 1) % 3 * 2 + 1;
+            flood!("PRIORITY of streams that depend on each other", IDLE, |iteration| {
+                let stream = iteration % 3 * 2 + 1;
+                let parent = (iteration + 1) % 3 * 2 + 1;
                 frame(PRIORITY, 0, stream, &[&parent.to_be_bytes()[..], &[255]].concat())
             }),
             flood!("PRIORITY of a stream that depends on itself", IDLE, |_| {
@@ -281,8 +292,8 @@ fn floods_of_frames_that_make_no_progress() {
             flood!("DATA without data", IDLE, |_| frame(DATA, 0, 1, &[])),
             flood!("DATA of padding", IDLE, |_| frame(DATA, PADDED, 1, &[255; 256])),
             flood!("frames of no known kind", IDLE, |_| frame(0xbe, 0, 0, &[0; 8])),
-            flood!("resets of a stream that is closed", IDLE, |turn| {
-                if turn == 0 { [call(3, "KV/Range"), reset(3)].concat() } else { reset(3) }
+            flood!("resets of a stream that is closed", IDLE, |iteration| {
+                if iteration == 0 { [call(3, "KV/Range"), reset(3)].concat() } else { reset(3) }
             }),
         ],
     );
@@ -300,31 +311,42 @@ fn oversized_request_headers() {
                 ..flood!(
                     "CONTINUATION without end",
                     End::SentAway(CALM, "header block too long"),
-                    |turn| {
-                        let kind = if turn == 0 { HEADERS } else { CONTINUATION };
+                    |iteration| {
+                        let kind = if iteration == 0 { HEADERS } else { CONTINUATION };
                         frame(kind, 0, 3, &block(&[("name", &[b'x'; 16_000])]))
                     }
                 )
             },
-            flood!("CONTINUATION of little", IDLE, |turn| {
-                frame(if turn == 0 { HEADERS } else { CONTINUATION }, 0, 3, &block(&[("a", b"b")]))
+            flood!("CONTINUATION of little", IDLE, |iteration| {
+                frame(
+                    if iteration == 0 { HEADERS } else { CONTINUATION },
+                    0,
+                    3,
+                    &block(&[("a", b"b")]),
+                )
             }),
-            flood!("CONTINUATION of nothing", IDLE, |turn| {
-                frame(if turn == 0 { HEADERS } else { CONTINUATION }, 0, 3, &[])
+            flood!("CONTINUATION of nothing", IDLE, |iteration| {
+                frame(if iteration == 0 { HEADERS } else { CONTINUATION }, 0, 3, &[])
             }),
-            flood!("an HPACK bomb", 150, End::Stays(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]), |turn| {
-                // A value of 4 kB is stored in the HPACK table once, and each header block refers
-                // to it 16,000 times.
-                let bomb = frame(HEADERS, END_HEADERS, 2 * turn + 3, &[0xbe; 16_000]);
-                if turn > 0 {
-                    return bomb;
+            flood!(
+                "an HPACK bomb",
+                150,
+                End::Stays(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]),
+                |iteration| {
+                    // A value of 4 kB is stored in the HPACK table once, and each header block
+                    // refers to it 16,000 times.
+                    let bomb = frame(HEADERS, END_HEADERS, 2 * iteration + 3, &[0xbe; 16_000]);
+                    if iteration > 0 {
+                        return bomb;
+                    }
+                    let entry =
+                        [&[0x40, 1, b'a', 0x7f, 0x80, 0x1e][..], &[b'x'; 127 + 3840]].concat();
+                    frame(HEADERS, END_HEADERS, 3, &entry)
                 }
-                let entry = [&[0x40, 1, b'a', 0x7f, 0x80, 0x1e][..], &[b'x'; 127 + 3840]].concat();
-                frame(HEADERS, END_HEADERS, 3, &entry)
-            }),
-            flood!("heads of 9,000 fields", 100, End::Stays(&[]), |turn| {
+            ),
+            flood!("heads of 9,000 fields", 100, End::Stays(&[]), |iteration| {
                 let fields = block(&[("a", b"")]).repeat(3000);
-                let stream = 2 * turn + 3;
+                let stream = 2 * iteration + 3;
                 let first = [head("KV/Range", &[]), fields.clone()].concat();
                 let parts = [
                     frame(HEADERS, END_STREAM, stream, &first),
@@ -333,9 +355,9 @@ fn oversized_request_headers() {
                 ];
                 parts.concat()
             }),
-            flood!("paths of 15 kB", 500, End::Stays(&[]), |turn| {
+            flood!("paths of 15 kB", 500, End::Stays(&[]), |iteration| {
                 let path = [b'/'; 15 << 10];
-                let stream = 2 * turn + 3;
+                let stream = 2 * iteration + 3;
                 let fields: [(&str, &[u8]); 5] = [
                     (":method", b"POST"),
                     (":scheme", b"http"),
@@ -356,20 +378,20 @@ fn windows_that_overflow_or_stay_shut() {
         &[
             row("windows of nothing, and large answers", 200, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.flood(500, |turn| request_large(2 * turn + 1));
+                attacker.flood(500, |iteration| request_large(2 * iteration + 1));
                 attacker
             }),
             row("nothing is read of large answers", 200, |address| {
                 let mut attacker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
                 attacker.say(&window_update(0, 0x7fff_0000));
-                attacker.flood(500, |turn| request_large(2 * turn + 1));
+                attacker.flood(500, |iteration| request_large(2 * iteration + 1));
                 attacker
             }),
             row("requests that wait for room, and are reset", 200, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.flood(100, |turn| request_large(2 * turn + 1));
-                attacker.flood(4000, |turn| {
-                    let stream = 2 * (turn + 100) + 1;
+                attacker.flood(100, |iteration| request_large(2 * iteration + 1));
+                attacker.flood(4000, |iteration| {
+                    let stream = 2 * (iteration + 100) + 1;
                     let message = message(stream, &range(&[b'k'; 48_000]), 0);
                     // The same payload, split into frames of a permitted size.
                     let parts = message[9..].chunks(16_000);
@@ -401,7 +423,7 @@ fn windows_that_overflow_or_stay_shut() {
             flood!(
                 "all windows overflow",
                 End::SentAway(FLOW_CONTROL_ERROR, "a stream's window overflows"),
-                |turn| match turn {
+                |iteration| match iteration {
                     0 => window_update(1, 0x7fff_0000),
                     _ => settings(&[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]),
                 }
@@ -417,21 +439,21 @@ fn abandoned_incomplete_requests() {
         &[
             row("100,000 streams opened and left", 400, |address| {
                 let mut attacker = Attacker::greet(address, &[]);
-                attacker.flood(100_000, |turn| call(2 * turn + 1, "KV/Range"));
+                attacker.flood(100_000, |iteration| call(2 * iteration + 1, "KV/Range"));
                 attacker
             }),
             row("10,000 watches opened and left", 100, |address| {
                 let mut attacker = Attacker::greet(address, &[]);
-                attacker.flood(10_000, |turn| {
-                    let stream = 2 * turn + 1;
+                attacker.flood(10_000, |iteration| {
+                    let stream = 2 * iteration + 1;
                     [call(stream, "Watch/Watch"), message(stream, &watch_create(0), 0)].concat()
                 });
                 attacker
             }),
             row("100 watches of large values, which nobody reads", 150, |address| {
                 let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.flood(100, |turn| {
-                    let stream = 2 * turn + 1;
+                attacker.flood(100, |iteration| {
+                    let stream = 2 * iteration + 1;
                     [call(stream, "Watch/Watch"), message(stream, &watch_create(0), 0)].concat()
                 });
                 let writer = Client::connect(address);
@@ -457,14 +479,14 @@ fn abandoned_incomplete_requests() {
                 attacker
             }),
             row("half a preface, and silence", MEMORY_MIB, |address| {
-                let mut silent: Vec<_> = (0..100)
+                let mut unresponsive: Vec<_> = (0..100)
                     .map(|count| {
                         let mut attacker = Attacker::silent(address);
                         attacker.say(&PREFACE[..count % PREFACE.len()]);
                         attacker
                     })
                     .collect();
-                silent.pop().expect("a hundred")
+                unresponsive.pop().expect("a hundred")
             }),
         ],
     );
@@ -510,8 +532,8 @@ fn streams_of_requests_without_end() {
         "streams",
         &[
             endless!("watches are created", "Watch/Watch", |_| watch_create(0)),
-            endless!("watches are created and cancelled", "Watch/Watch", |turn| {
-                if turn % 2 == 0 { watch_create(7) } else { watch_cancel(7) }
+            endless!("watches are created and cancelled", "Watch/Watch", |iteration| {
+                if iteration % 2 == 0 { watch_create(7) } else { watch_cancel(7) }
             }),
             endless!("watches are cancelled that are not there", "Watch/Watch", watch_cancel),
             endless!("progress is asked for", "Watch/Watch", |_| watch_progress()),
@@ -587,7 +609,7 @@ fn calls_that_go_through_all_of_the_database() {
 /// A large response has used up the connection's window when a put completes on the same
 /// connection. When the window opens again, the large response must not take all of it.
 #[test]
-fn a_small_answer_does_not_wait_for_a_large_one() {
+fn a_small_response_does_not_wait_for_a_large_one() {
     const ROWS: usize = 100;
     const WINDOW: usize = 65_535;
     let _processor = Processor::reserve();

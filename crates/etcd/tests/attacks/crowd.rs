@@ -35,8 +35,8 @@ const PART: &str = "QUORATE_CROWD";
 /// Raises the limit of descriptors as far as this machine permits, and returns it.
 fn descriptors() -> usize {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    let wanted = (CROWD + OURS) as u64;
-    let raised = maximum.map_or(wanted, |maximum| maximum.min(wanted));
+    let expected = (CROWD + OURS) as u64;
+    let raised = maximum.map_or(expected, |maximum| maximum.min(expected));
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum });
     getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize)
 }
@@ -60,8 +60,8 @@ fn gather_saying(greeting: &[u8], address: &str, count: usize) -> Vec<TcpStream>
 }
 
 /// Whether the server has sent its connection preface.
-fn is_served(socket: &mut TcpStream, patience: Duration) -> bool {
-    socket.set_read_timeout(Some(patience)).expect("a timeout");
+fn is_served(socket: &mut TcpStream, timeout: Duration) -> bool {
+    socket.set_read_timeout(Some(timeout)).expect("a timeout");
     socket.read_exact(&mut [0; 9]).is_ok()
 }
 
@@ -75,8 +75,8 @@ impl Part {
     /// Starts a part. With the protocol `tls`, its connections begin a handshake and go no further.
     /// Otherwise they begin as HTTP/2 does.
     fn start(protocol: &str, address: &str, count: usize) -> Self {
-        let program = std::env::current_exe().expect("this test");
-        let mut command = Command::new(program);
+        let binary = std::env::current_exe().expect("this test");
+        let mut command = Command::new(binary);
         command.args(["--exact", "crowd::a_part_of_the_crowd", "--nocapture"]);
         command.env(PART, format!("{protocol} {address} {count}"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -120,16 +120,16 @@ fn a_part_of_the_crowd() {
 fn twenty_thousand_connections() {
     let _processor = Processor::reserve();
     let limit = descriptors();
-    let room = limit - RESERVED;
-    if room < CROWD {
+    let capacity = limit - RESERVED;
+    if capacity < CROWD {
         testkit::skip(&format!(
-            "{CROWD} connections at a time, since a process has {limit} descriptors here: {room}, and the others wait"
+            "{CROWD} connections at a time, since a process has {limit} descriptors here: {capacity}, and the others wait"
         ));
     }
     let scratch = Scratch::new("crowd");
     let server = Launch::new(&scratch.data()).start();
     let before = usage(server.pid());
-    let served = room.min(CROWD);
+    let served = capacity.min(CROWD);
     // Slots are left for the well-behaved client, which has up to two connections, and for the HTTP
     // endpoints.
     let mut parts: Vec<Part> =
@@ -190,22 +190,22 @@ fn short_of_descriptors(scratch: &Scratch) -> Launch {
 fn connections_beyond_the_limit_wait() {
     let scratch = Scratch::new("limit");
     let server = short_of_descriptors(&scratch).start();
-    let room = 94;
+    let capacity = 94;
     // More connections wait than fit into the backlog that the standard library asks for.
-    let mut crowd = gather(&server.address, room + 300);
-    for socket in &mut crowd[..room] {
+    let mut crowd = gather(&server.address, capacity + 300);
+    for socket in &mut crowd[..capacity] {
         assert!(is_served(socket, Duration::from_secs(60)));
     }
-    assert!(!is_served(&mut crowd[room], Duration::from_millis(300)), "one too many");
+    assert!(!is_served(&mut crowd[capacity], Duration::from_millis(300)), "one too many");
     // When one connection ends, the next is accepted.
     crowd.remove(0);
-    assert!(is_served(&mut crowd[room - 1], Duration::from_secs(60)));
+    assert!(is_served(&mut crowd[capacity - 1], Duration::from_secs(60)));
     drop(crowd);
     server.client().put(b"a", b"b").expect("served after");
     // Connections that end at each point of the preface.
-    for turn in 0..1000 {
+    for iteration in 0..1000 {
         let mut socket = TcpStream::connect(&server.address).expect("connect");
-        let said = &PREFACE[..turn % PREFACE.len()];
+        let said = &PREFACE[..iteration % PREFACE.len()];
         socket.write_all(said).expect("open");
     }
     assert_eq!(server.client().get(b"a").expect("served after").as_deref(), Some(&b"b"[..]));
@@ -235,8 +235,8 @@ fn exhausting_peer_connections_does_not_stop_the_member() {
         (0..300).map(|_| TcpStream::connect(&peer).expect("connect")).collect();
     let client = server.client();
     // The WAL, the snapshots and the database must still be able to open files.
-    for turn in 0..40 {
-        client.put(b"key", format!("{turn}").as_bytes()).expect("a put");
+    for iteration in 0..40 {
+        client.put(b"key", format!("{iteration}").as_bytes()).expect("a put");
     }
     drop(probes);
     wait_until("the peer port is dead", || http(&peer, "GET /version").0 == 200);

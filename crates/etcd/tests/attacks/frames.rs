@@ -104,7 +104,7 @@ pub(crate) fn message(stream: u32, message: &impl Message, flags: u8) -> Vec<u8>
 
 /// What a server has sent on a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Heard {
+pub(crate) struct Received {
     /// The error code and debug data of its GOAWAY.
     pub(crate) go_away: Option<(u32, String)>,
     /// The different codes of its RST_STREAM frames.
@@ -113,7 +113,7 @@ pub(crate) struct Heard {
     pub(crate) data: usize,
 }
 
-impl Heard {
+impl Received {
     fn take(&mut self, kind: u8, payload: &[u8]) {
         let number =
             |at: usize| u32::from_be_bytes(payload[at..at + 4].try_into().expect("four bytes"));
@@ -130,7 +130,7 @@ impl Heard {
 
     /// Reads everything until the server closes the connection.
     fn listen(mut socket: impl Read) -> Self {
-        let mut heard = Self::default();
+        let mut received = Self::default();
         let mut bytes = Vec::new();
         let mut buffer = [0; 16 << 10];
         while let Ok(read @ 1..) = socket.read(&mut buffer) {
@@ -139,20 +139,20 @@ impl Heard {
             while let Some((head, after)) = rest.split_at_checked(9) {
                 let length = u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize;
                 let Some((payload, after)) = after.split_at_checked(length) else { break };
-                heard.take(head[3], payload);
+                received.take(head[3], payload);
                 rest = after;
             }
             let used = bytes.len() - rest.len();
             bytes.drain(..used);
         }
-        heard
+        received
     }
 }
 
 /// A connection of a hostile client.
 pub(crate) struct Attacker {
     socket: TcpStream,
-    listener: Option<JoinHandle<Heard>>,
+    listener: Option<JoinHandle<Received>>,
     /// Whether the server accepts no more bytes.
     pub(crate) is_over: bool,
     pub(crate) frames: u64,
@@ -184,13 +184,13 @@ impl Attacker {
     }
 
     /// Waits even if the server does not read for a while, so that everything arrives.
-    pub(crate) fn be_patient(&self) {
+    pub(crate) fn extend_timeout(&self) {
         self.socket.set_write_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
     }
 
     fn listen(&mut self) {
         let socket = self.socket.try_clone().expect("a descriptor");
-        self.listener = Some(thread::spawn(move || Heard::listen(socket)));
+        self.listener = Some(thread::spawn(move || Received::listen(socket)));
     }
 
     /// Sends one frame, or a few.
@@ -236,7 +236,7 @@ impl Attacker {
     }
 
     /// Closes the connection gracefully, and returns what the server has sent.
-    pub(crate) fn leave(mut self) -> Heard {
+    pub(crate) fn leave(mut self) -> Received {
         if self.listener.is_none() {
             self.listen();
         }

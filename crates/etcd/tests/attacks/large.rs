@@ -72,7 +72,7 @@ fn open_wide(address: &str) -> Attacker {
 
 /// A response that is not read must be in memory only once.
 #[test]
-fn answers_of_large_rows() {
+fn responses_of_large_rows() {
     const ROWS: u64 = 64;
     const ASKERS: u64 = 4;
     let _processor = Processor::reserve();
@@ -92,8 +92,9 @@ fn answers_of_large_rows() {
     assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
     let cost = beside_the_honest(&server, "64 MiB again and again for one", |address| {
         let mut asker = open_wide(address);
-        asker.flood(20, |turn| {
-            [call(2 * turn + 1, "KV/Range"), message(2 * turn + 1, &all, END_STREAM)].concat()
+        asker.flood(20, |iteration| {
+            [call(2 * iteration + 1, "KV/Range"), message(2 * iteration + 1, &all, END_STREAM)]
+                .concat()
         });
         while !matches!(asker.next_frame(), (DATA, 1, _)) {}
         vec![asker]
@@ -107,7 +108,7 @@ fn answers_of_large_rows() {
 
 /// A hundred clients read the whole key space at the same time.
 #[test]
-fn answers_of_many_rows() {
+fn responses_of_many_rows() {
     const ROWS: usize = 3000;
     const CLIENTS: usize = 100;
     /// Memory for a key-value pair in the response, and for the copy from which the response is
@@ -140,8 +141,8 @@ fn answers_of_many_rows() {
         });
         Vec::new()
     });
-    let answers = (CLIENTS * ROWS * BYTES_PER_ROW) as u64;
-    assert!(cost.memory_bytes <= answers, "{} bytes", cost.memory_bytes);
+    let responses = (CLIENTS * ROWS * BYTES_PER_ROW) as u64;
+    assert!(cost.memory_bytes <= responses, "{} bytes", cost.memory_bytes);
     let rows = (CLIENTS * ROWS) as u32;
     assert!(cost.cpu <= CPU_BASE + CPU_PER_ROW * rows, "{:?}", cost.cpu);
     server.terminate();
@@ -150,9 +151,9 @@ fn answers_of_many_rows() {
 /// Opens streams with watches on each, and reads the responses.
 fn watch(address: &str, streams: u32, watches: u32) -> Attacker {
     let mut watcher = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
-    watcher.be_patient();
+    watcher.extend_timeout();
     watcher.say(&window_update(0, 0x7fff_0000));
-    for stream in (0..streams).map(|turn| 2 * turn + 1) {
+    for stream in (0..streams).map(|iteration| 2 * iteration + 1) {
         watcher.say(&call(stream, "Watch/Watch"));
         watcher.flood(watches, |_| message(stream, &watch_create(0), 0));
     }

@@ -49,8 +49,8 @@ pub(crate) fn calls(server: &Server) -> (f64, f64) {
 /// Acts as a well-behaved client: puts and gets, and reconnects after every other iteration.
 pub(crate) fn be_honest(address: &str, calls: &AtomicUsize, is_over: &AtomicBool) {
     let mut client = Client::connect(address);
-    for turn in 0.. {
-        let value = format!("{turn}");
+    for iteration in 0.. {
+        let value = format!("{iteration}");
         client.put(b"honest", value.as_bytes()).expect("a put is answered");
         let got = client.get(b"honest").expect("a get is answered");
         assert_eq!(got.as_deref(), Some(value.as_bytes()));
@@ -58,7 +58,7 @@ pub(crate) fn be_honest(address: &str, calls: &AtomicUsize, is_over: &AtomicBool
         if is_over.load(Ordering::Relaxed) {
             return;
         }
-        if turn % 2 == 1 {
+        if iteration % 2 == 1 {
             client = Client::connect(address);
         }
     }

@@ -36,11 +36,16 @@ pub(crate) fn access_lines(scratch: &Scratch) -> Vec<Value> {
         let mut line: serde_json::Map<_, _> = serde_json::from_str(line).expect("a line of JSON");
         assert!(
             line.remove("time")
-                .is_some_and(|time| time.as_str().is_some_and(|it| it.ends_with('Z')))
+                .is_some_and(|time| time.as_str().is_some_and(|text| text.ends_with('Z')))
         );
         assert_eq!(line.remove("microseconds").is_some(), line.contains_key("result"));
         if let Some(client) = line.get_mut("client") {
-            *client = client.as_str().and_then(|it| it.rsplit_once(':')).expect("a port").0.into();
+            *client = client
+                .as_str()
+                .and_then(|address| address.rsplit_once(':'))
+                .expect("a port")
+                .0
+                .into();
         }
         Value::Object(line)
     };
@@ -163,8 +168,8 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     drop(stream);
     wait_for(&|name| name.contains(r#"grpc_code="Canceled",grpc_method="Put""#));
     let hurried = r#"{"key":"aHVycmllZA=="}"#;
-    let answer = request(cluster.server(0), "POST /v3/kv/put", "Grpc-Timeout: 200m\r\n", hurried);
-    assert_eq!(answer.0, 504, "{answer:?}");
+    let response = request(cluster.server(0), "POST /v3/kv/put", "Grpc-Timeout: 200m\r\n", hurried);
+    assert_eq!(response.0, 504, "{response:?}");
     cluster.server(1).send(Signal::CONT);
     cluster.put(0, "later");
     cluster.take(0).terminate();
@@ -197,8 +202,8 @@ fn each_key_that_changes_is_logged_as_a_put_or_a_deletion_by_whatever_way() {
         ("election/resign", json!({"leader": {"key": "Yy8x", "lease": 1, "rev": 1}})),
         ("lease/revoke", json!({"ID": 1})),
     ] {
-        let answer = request(&server, &format!("POST /v3/{path}"), "", &body.to_string());
-        assert_eq!(answer.0, 200, "{path}: {answer:?}");
+        let response = request(&server, &format!("POST /v3/{path}"), "", &body.to_string());
+        assert_eq!(response.0, 200, "{path}: {response:?}");
     }
     server.terminate();
     let mut changes = Vec::new();
@@ -243,7 +248,7 @@ fn a_promotion_on_the_peer_port_is_logged_with_its_caller() {
 }
 
 #[test]
-fn callers_without_a_login_get_few_and_short_lines_and_are_counted() {
+fn callers_without_credentials_get_few_and_short_lines_and_are_counted() {
     let scratch = Scratch::new("access-log-flood");
     let launch = logging(Launch::new(&scratch.data()), &scratch);
     let server = launch.flags(&["--unsafe-no-fsync", "--access-log-reads"]).start();
@@ -286,7 +291,7 @@ fn the_access_log_rotates_between_lines_and_loses_none() {
     drop(client);
     server.terminate();
     let paths =
-        fs::read_dir(scratch.path()).expect("a folder").map(|it| it.expect("a file").path());
+        fs::read_dir(scratch.path()).expect("a folder").map(|entry| entry.expect("a file").path());
     let files: Vec<_> = paths.filter_map(|path| fs::read_to_string(path).ok()).collect();
     assert_eq!(files.len(), 2);
     assert!(files.iter().all(|text| text.len() <= 1 << 20 && text.ends_with("}\n")));
@@ -309,7 +314,7 @@ fn a_full_disk_under_the_access_log_is_reported_and_stops_nothing() {
 }
 
 #[test]
-fn an_access_log_that_cannot_be_opened_refuses_the_start() {
+fn an_access_log_that_cannot_be_opened_rejects_the_start() {
     let scratch = Scratch::new("access-log-folder");
     fs::create_dir(scratch.join("access.log")).expect("a folder");
     let end = logging(Launch::new(&scratch.data()), &scratch).end();
@@ -323,7 +328,7 @@ fn watch(key: &'static str) -> pb::WatchRequest {
 }
 
 #[test]
-fn the_busy_page_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases() {
+fn the_busy_endpoint_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases() {
     let scratch = Scratch::new("busy");
     let server = Launch::new(&scratch.data()).start();
     let client = server.client();
@@ -346,7 +351,9 @@ fn the_busy_page_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases(
         let _: pb::TxnResponse = client.call("KV/Txn", &txn).expect("written");
     }
     let mut streams = ["/w/x/1", "/w/x/2"].map(|key| client.stream("Watch/Watch", &watch(key)));
-    streams.iter_mut().for_each(|it| drop(it.next::<pb::WatchResponse>().expect("created")));
+    streams
+        .iter_mut()
+        .for_each(|stream| drop(stream.next::<pb::WatchResponse>().expect("created")));
 
     let busy: Value = serde_json::from_str(&server.page("/debug/busy")).expect("JSON");
     let first = |what: &str, by: &str| busy[what][by][0]["name"].clone();
@@ -357,7 +364,8 @@ fn the_busy_page_ranks_keys_prefixes_and_clients_and_counts_watchers_and_leases(
     assert_eq!(busy["watchers"], json!([{"prefix": "/w/x/", "watchers": 2}]));
     assert_eq!(busy["leases"], json!([{"prefix": "/leased/", "leases": 2, "keys": 1200}]));
     let slowest = busy["slowest"].as_array().expect("a list");
-    let seconds: Vec<f64> = slowest.iter().filter_map(|it| it["seconds"].as_f64()).collect();
+    let seconds: Vec<f64> =
+        slowest.iter().filter_map(|request| request["seconds"].as_f64()).collect();
     assert!(seconds.len() == 20 && seconds.is_sorted_by(|a, b| a >= b), "{seconds:?}");
 }
 

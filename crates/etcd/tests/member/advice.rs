@@ -36,7 +36,7 @@ fn until_mismatch(launch: &Launch) -> End {
 }
 
 #[test]
-fn a_founder_with_another_token_is_told_so_once() {
+fn an_initial_member_with_another_token_gets_advice_once() {
     let mut cluster = Cluster::start("advice-token", 0, &[]);
     let wrong = cluster.launch(2, 3, "new").flags(&["--initial-cluster-token=other"]);
     let alone = cluster.launch(0, 3, "new").start_waiting();
@@ -77,11 +77,11 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     let cluster = Cluster::start("advice-join", 1, &[]);
     let forget = || fs::remove_dir_all(cluster.data(1)).expect("its data");
     let joining = cluster.launch(1, 2, "existing");
-    let founding = cluster.launch(1, 2, "new");
+    let bootstrap_flags = cluster.launch(1, 2, "new");
     let end = joining.end();
     assert_eq!(lines(&end, "this member has not been added to the running cluster").len(), 1);
     assert_advice(&end, "discovery failed", "etcdctl member add");
-    assert_advice(&until_mismatch(&founding), MISMATCH, "etcdctl member add");
+    assert_advice(&until_mismatch(&bootstrap_flags), MISMATCH, "etcdctl member add");
     forget();
 
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
@@ -90,7 +90,7 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     let message = "--initial-cluster does not list the members of the running cluster";
     assert_eq!(lines(&end, message).len(), 1, "{}", end.log());
     // The right flag alone does not help any more, and the advice stays.
-    for launch in [&founding, &joining] {
+    for launch in [&bootstrap_flags, &joining] {
         let expected = "has added this member, which has founded a cluster of its own";
         assert_advice(&until_mismatch(launch), MISMATCH, expected);
     }
@@ -99,7 +99,7 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
 }
 
 #[test]
-fn a_refused_start_says_what_to_change() {
+fn a_rejected_start_says_what_to_change() {
     let scratch = Scratch::new("advice-start");
     let server = Launch::new(&scratch.data()).start();
     let taken = format!("--listen-client-urls=http://{}", server.address);
@@ -180,7 +180,7 @@ fn settings_that_have_no_effect_are_named() {
 }
 
 #[test]
-fn the_database_of_another_cluster_is_refused_before_any_file_changes() {
+fn the_database_of_another_cluster_is_rejected_before_any_file_changes() {
     const DB: &str = "member/snap/db";
     let scratch = Scratch::new("advice-foreign");
     Launch::new(&scratch.data()).start().terminate();
@@ -191,9 +191,9 @@ fn the_database_of_another_cluster_is_refused_before_any_file_changes() {
     fs::copy(scratch.join("other").join(DB), scratch.data().join(DB)).expect("a copy");
     fs::write(scratch.data().join("member/snap/db.tmp.1"), "an orphan").expect("a file");
     let files = || {
-        let folders = ["member", "member/snap", "member/wal"].map(|it| scratch.data().join(it));
-        let entries = folders.iter().flat_map(|it| fs::read_dir(it).expect("a folder").flatten());
-        entries.map(|it| (it.path(), fs::read(it.path()).ok())).collect::<BTreeMap<_, _>>()
+        let dirs = ["member", "member/snap", "member/wal"].map(|name| scratch.data().join(name));
+        let entries = dirs.iter().flat_map(|dir| fs::read_dir(dir).expect("a folder").flatten());
+        entries.map(|entry| (entry.path(), fs::read(entry.path()).ok())).collect::<BTreeMap<_, _>>()
     };
     let before = files();
     for flags in [

@@ -58,8 +58,8 @@ fn disable(client: &Client) {
 
 fn try_login(server: &Server, name: &str, password: &str) -> Result<String, Failure> {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
-    let answer: pb::AuthenticateResponse = server.client().call("Auth/Authenticate", &request)?;
-    Ok(answer.token)
+    let response: pb::AuthenticateResponse = server.client().call("Auth/Authenticate", &request)?;
+    Ok(response.token)
 }
 
 pub(crate) fn login(server: &Server, name: &str) -> String {
@@ -67,7 +67,7 @@ pub(crate) fn login(server: &Server, name: &str) -> String {
 }
 
 #[test]
-fn all_members_know_a_user_and_none_tells_a_secret() {
+fn all_members_know_a_user_and_none_reveals_a_secret() {
     let mut cluster = Cluster::start("users", 3, &FLAGS);
     cluster.put(0, "secret");
     add_users(&cluster.server(0).client());
@@ -114,10 +114,10 @@ fn all_members_know_a_user_and_none_tells_a_secret() {
         }
         assert!(log.contains("authenticated a user") || number > 0, "{log}");
         // Members send each other only hashes of passwords, and store nothing else.
-        let folder = cluster.data(number).join("member");
-        let log = std::fs::read_dir(folder.join("wal")).expect("a log");
+        let dir = cluster.data(number).join("member");
+        let log = std::fs::read_dir(dir.join("wal")).expect("a log");
         let log = log.map(|file| file.expect("a file").path());
-        for file in log.chain([folder.join("snap/db")]) {
+        for file in log.chain([dir.join("snap/db")]) {
             // The rest of the WAL segment is zeros.
             let mut bytes = Vec::new();
             let mut begin = std::fs::File::open(&file).expect("a file").take(1 << 20);
@@ -192,7 +192,7 @@ fn promotion_requires_root_on_every_member() {
     assert!(list.members.iter().any(|member| member.is_learner));
     let promoted = eventually("a promotion", || match ask(&root) {
         Err(Failure::Status(9, text)) if text.ends_with("in sync with leader") => None,
-        answer => Some(answer),
+        response => Some(response),
     });
     assert!(promoted.expect("root may").members.iter().all(|member| !member.is_learner));
 }
@@ -272,15 +272,15 @@ fn a_follower_promotes_for_a_user_with_a_certificate() {
             &pb::MemberPromoteRequest { id },
         )
     };
-    let refused = |error: api::Error| Err(Failure::Status(error.code() as _, error.to_string()));
-    assert_eq!(promote("root", id), refused(api::Error::LearnerNotReady));
+    let rejected = |error: api::Error| Err(Failure::Status(error.code() as _, error.to_string()));
+    assert_eq!(promote("root", id), rejected(api::Error::LearnerNotReady));
     cluster.run(3, 4);
     assert_eq!(promote("alice", id), Err(denied()));
     let promoted = eventually("the promotion", || {
         let result = promote("root", id);
-        (result != refused(api::Error::LearnerNotReady)).then_some(result)
+        (result != rejected(api::Error::LearnerNotReady)).then_some(result)
     });
     assert!(promoted.expect("promoted").members.iter().all(|member| !member.is_learner));
-    assert_eq!(promote("root", id), refused(api::Error::MemberNotLearner));
-    assert_eq!(promote("root", id ^ 1), refused(api::Error::MemberNotFound));
+    assert_eq!(promote("root", id), rejected(api::Error::MemberNotLearner));
+    assert_eq!(promote("root", id ^ 1), rejected(api::Error::MemberNotFound));
 }

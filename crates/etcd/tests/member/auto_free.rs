@@ -14,9 +14,9 @@ pub(crate) fn no_space() -> Failure {
 /// Puts values of this size until one is refused.
 fn fill(client: &Client, bytes: usize, key: impl Fn(usize) -> String) -> usize {
     let value = vec![b'v'; bytes];
-    let is_refused =
+    let is_rejected =
         |number: &usize| client.put(key(*number).as_bytes(), &value) == Err(no_space());
-    (0..5000).find(is_refused).expect("a refused put")
+    (0..5000).find(is_rejected).expect("a refused put")
 }
 
 #[test]
@@ -24,7 +24,7 @@ fn the_alarm_ends_when_the_last_member_has_freed_its_database() {
     let cluster =
         Cluster::start("auto-free", 3, &["--unsafe-no-fsync", "--quota-backend-bytes=3000000"]);
     let client = cluster.server(0).client();
-    let alarms = || client.status().errors.iter().filter(|it| it.contains("NOSPACE")).count();
+    let alarms = || client.status().errors.iter().filter(|error| error.contains("NOSPACE")).count();
     // Each member refuses a write, and so raises its own alarm.
     fill(&client, 20_000, |number| format!("k{}", number % 10));
     for number in 0..3 {
@@ -93,7 +93,7 @@ fn a_member_takes_more_writes_than_its_twin_without_the_setting_and_recovers() {
 }
 
 #[test]
-fn refused_writes_take_no_space() {
+fn rejected_writes_take_no_space() {
     let scratch = Scratch::new("auto-free-refused");
     let Some(launch) = on_small_disk(&scratch, 100) else { return };
     let server = launch.flags(&["--auto-free-retention=1h"]).start();
@@ -142,10 +142,10 @@ fn a_volume_that_is_too_small_for_the_log_is_named() {
 #[test]
 fn a_log_lives_on_a_small_disk_of_its_own() {
     let scratch = Scratch::new("auto-free-wal-dir");
-    let folder = scratch.join("wal");
-    let flags = ["--auto-free-retention=1h", &format!("--wal-dir={}", folder.display())];
+    let dir = scratch.join("wal");
+    let flags = ["--auto-free-retention=1h", &format!("--wal-dir={}", dir.display())];
     let launch = Launch::new(&scratch.data()).flags(&flags);
-    let Some(launch) = with_small_disk(launch, &folder, 130) else { return };
+    let Some(launch) = with_small_disk(launch, &dir, 130) else { return };
     let server = launch.start();
     let client = server.client();
     for _ in 0..150 {
@@ -192,7 +192,7 @@ fn one_full_disk_stops_writes_only_while_the_quorum_needs_it() {
 }
 
 #[test]
-fn settings_that_would_drop_history_or_rules_by_mistake_are_refused() {
+fn settings_that_would_drop_history_or_rules_by_mistake_are_rejected() {
     let scratch = Scratch::new("auto-free-mistakes");
     for (flags, expected) in [
         (&["--auto-free-retention=300ns"][..], "would keep no history"),

@@ -12,16 +12,16 @@ fn a_start_without_a_quorum_says_what_it_waits_for() {
 }
 
 #[test]
-fn a_refused_change_names_the_voter_that_is_missing() {
+fn a_rejected_change_names_the_voter_that_is_missing() {
     let mut cluster = Cluster::start("causes-voter", 1, &[]);
     let voter = |number| pb::MemberAddRequest {
         peer_urls: vec![cluster.peer_url(number)],
         is_learner: false,
     };
     let added: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &voter(1));
-    let refused =
+    let rejected =
         cluster.server(0).client().call::<pb::MemberAddResponse>("Cluster/MemberAdd", &voter(2));
-    assert!(refused.is_err());
+    assert!(rejected.is_err());
     let id = added.member.expect("the new member").id;
     let fields = format!(r#""{id:x}","remote-member-name":"","reason":"it has never started"#);
     cluster.server_mut(0).wait_for_text("rejecting member add request");
@@ -30,7 +30,7 @@ fn a_refused_change_names_the_voter_that_is_missing() {
 }
 
 #[test]
-fn a_new_member_with_the_name_of_another_is_told_so() {
+fn a_new_member_with_the_name_of_another_gets_advice() {
     let cluster = Cluster::start("causes-name", 2, &["--strict-reconfig-check=false"]);
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(2)], is_learner: true };
     let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);

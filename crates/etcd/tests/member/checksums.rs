@@ -47,7 +47,8 @@ pub(crate) fn flip_value(data: &Path, number: usize) {
     let bytes = fs::read(&path).expect("read");
     let value = value(number);
     let file = fs::File::options().write(true).open(&path).expect("open");
-    let places = (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, it)| *it == value);
+    let places =
+        (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, window)| *window == value);
     for (at, _) in places {
         file.write_all_at(b"w", at).expect("write");
     }
@@ -82,7 +83,7 @@ fn watch(client: &Client, start_revision: i64) -> Result<pb::WatchResponse, Fail
 }
 
 #[test]
-fn reads_that_meet_damage_fail_and_all_others_go_on() {
+fn reads_that_meet_corruption_fail_and_all_others_go_on() {
     let scratch = Scratch::new("flipped-bit");
     let server = filled(&Launch::new(&scratch.data()));
     let client = server.client();
@@ -115,7 +116,7 @@ fn reads_that_meet_damage_fail_and_all_others_go_on() {
 }
 
 #[test]
-fn a_compaction_waits_at_damage_and_the_member_goes_on() {
+fn a_compaction_waits_at_corruption_and_the_member_goes_on() {
     let scratch = Scratch::new("flipped-compaction");
     let server = filled(&Launch::new(&scratch.data()));
     let client = server.client();
@@ -131,7 +132,7 @@ fn a_compaction_waits_at_damage_and_the_member_goes_on() {
 }
 
 #[test]
-fn apply_stops_at_damage_instead_of_taking_the_other_branch() {
+fn apply_stops_at_corruption_instead_of_taking_the_other_branch() {
     let scratch = Scratch::new("flipped-compare");
     let server = filled(&Launch::new(&scratch.data()));
     flip(&scratch);
@@ -142,7 +143,7 @@ fn apply_stops_at_damage_instead_of_taking_the_other_branch() {
 }
 
 #[test]
-fn the_scrub_finds_damage_that_no_one_reads_and_the_member_does_not_start_on_it() {
+fn the_scrub_finds_corruption_that_no_one_reads_and_the_member_does_not_start_on_it() {
     let scratch = Scratch::new("scrubbed");
     let launch = Launch::new(&scratch.data()).flags(&["--scrub-interval=1s"]);
     let mut server = filled(&launch);
@@ -164,7 +165,7 @@ fn the_scrub_finds_damage_that_no_one_reads_and_the_member_does_not_start_on_it(
 }
 
 #[test]
-fn a_damaged_database_is_kept_when_its_log_is_missing() {
+fn a_corrupted_database_is_kept_when_its_log_is_missing() {
     let scratch = Scratch::new("damaged-without-log");
     let launch = Launch::new(&scratch.data());
     filled(&launch).terminate();

@@ -73,8 +73,8 @@ fn corrupt(cluster: &Cluster, id: u64) {
     for through in 0..3 {
         eventually("alarm", || (alarms(cluster, through) == [(id, CORRUPT)]).then_some(()));
         let client = cluster.server(through).client();
-        let refused = Failure::Status(15, "etcdserver: corrupt cluster".to_owned());
-        assert_eq!(client.put(b"k", b"v"), Err(refused));
+        let rejected = Failure::Status(15, "etcdserver: corrupt cluster".to_owned());
+        assert_eq!(client.put(b"k", b"v"), Err(rejected));
         assert!(client.get(b"k1").expect("a read").is_some());
         assert_eq!(client.status().errors, [format!("memberID:{id} alarm:CORRUPT")]);
     }

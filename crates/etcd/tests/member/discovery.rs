@@ -42,7 +42,7 @@ fn wait_for_members(server: &Server, expected: &[&str]) {
 }
 
 #[track_caller]
-fn assert_refused(end: &End, reason: &str) {
+fn assert_rejected(end: &End, reason: &str) {
     assert_eq!(end.code(), 1);
     assert!(end.errors().iter().any(|error| error.contains(reason)), "{}", end.log());
 }
@@ -56,8 +56,8 @@ fn members_find_each_other_in_srv_records() {
     let dns = serve(records).expect("a server");
     let empty = serve([]).expect("a server");
     let launch = |number, dns| member(&cluster, number).env(srv::SERVERS_VARIABLE, dns);
-    assert_refused(&launch(0, &empty).end(), "no such host");
-    assert_refused(&launch(2, &dns).end(), "cannot find local etcd member \"n2\" in SRV records");
+    assert_rejected(&launch(0, &empty).end(), "no such host");
+    assert_rejected(&launch(2, &dns).end(), "cannot find local etcd member \"n2\" in SRV records");
 
     let _first = launch(0, &dns).start_waiting();
     let second = launch(1, &dns).start();
@@ -82,7 +82,7 @@ fn a_token_admits_as_many_members_as_its_size_says() {
     wait_for_members(&running, &["n0", "n1"]);
 
     let end = third.end();
-    assert_refused(&end, "failed to join discovery cluster (discovery: cluster is full)");
+    assert_rejected(&end, "failed to join discovery cluster (discovery: cluster is full)");
     assert!(end.log().contains("do not reuse discovery token"), "{}", end.log());
     assert_eq!(service.client().all().expect("keys").1.len(), 3);
     // A restart needs no service.
@@ -92,7 +92,7 @@ fn a_token_admits_as_many_members_as_its_size_says() {
 }
 
 #[test]
-fn a_member_that_registered_too_late_is_refused() {
+fn a_member_that_registered_too_late_is_rejected() {
     let scratch = Scratch::new("service");
     let cluster = Cluster::start("late", 0, &[]);
     let service = service(&scratch, "3");
@@ -102,11 +102,11 @@ fn a_member_that_registered_too_late_is_refused() {
     let late = candidate(&cluster, 0, &service);
     late.start_waiting().wait_for(WAITING);
     service.client().put(SIZE, b"1").expect("written");
-    assert_refused(&late.end(), "cluster is full");
+    assert_rejected(&late.end(), "cluster is full");
 }
 
 #[test]
-fn a_wrong_registry_is_refused() {
+fn a_wrong_registry_is_rejected() {
     let scratch = Scratch::new("service");
     let cluster = Cluster::start("wrong", 0, &[]);
     let service = service(&scratch, "2");
@@ -120,9 +120,9 @@ fn a_wrong_registry_is_refused() {
         (SIZE, "three", "size key is bad"),
     ] {
         service.client().put(key, value.as_bytes()).expect("written");
-        assert_refused(&launch.end(), reason);
+        assert_rejected(&launch.end(), reason);
     }
-    assert_refused(&launch.flags(&["--discovery-token=other"]).end(), "size key not found");
+    assert_rejected(&launch.flags(&["--discovery-token=other"]).end(), "size key not found");
 }
 
 #[test]
@@ -144,7 +144,7 @@ fn a_member_waits_for_a_service_that_is_down() {
 }
 
 #[test]
-fn the_service_may_need_tls_and_a_login() {
+fn the_service_may_need_tls_and_credentials() {
     let scratch = Scratch::new("service");
     let cluster =
         Cluster::start("secure", 0, &["--discovery-user=root", "--discovery-dial-timeout=30s"]);
@@ -161,9 +161,9 @@ fn the_service_may_need_tls_and_a_login() {
     let files = files.map(|(flag, file)| format!("--discovery-{flag}={}", authority.path(file)));
     let launch = || with(candidate(&cluster, 0, &secure), &files);
 
-    let refused = launch().env("ETCD_DISCOVERY_PASSWORD", "mistyped").end();
-    assert_refused(&refused, "authentication failed");
-    assert!(!refused.log().contains("mistyped"), "{}", refused.log());
+    let rejected = launch().env("ETCD_DISCOVERY_PASSWORD", "mistyped").end();
+    assert_rejected(&rejected, "authentication failed");
+    assert!(!rejected.log().contains("mistyped"), "{}", rejected.log());
     let log = launch().flags(&["--discovery-password", auth::PASSWORD]).start().quit().log();
     assert!(!log.contains(auth::PASSWORD), "{log}");
 }

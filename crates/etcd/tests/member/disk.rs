@@ -81,35 +81,41 @@ const LOG_ONLY: &[&str] = &["--backend-batch-interval=1h", "--backend-batch-limi
 
 /// What a server does with a corrupted directory.
 #[derive(Debug)]
-enum Verdict {
+enum StartResult {
     /// It serves the store as it was at this revision, and stores further writes.
     Serves(i64),
     /// It exits, during startup or while serving.
-    Refuses(End),
+    Fails(End),
 }
 
 /// Corrupts a copy of the directory, and starts a server on it.
-fn verdict(scratch: &Scratch, history: &WriteHistory, damage: impl FnOnce(&Path)) -> Verdict {
+fn start_after(
+    scratch: &Scratch,
+    history: &WriteHistory,
+    corrupt: impl FnOnce(&Path),
+) -> StartResult {
     let dir = scratch.join("damaged");
     let _ = fs::remove_dir_all(&dir);
     copy_dir(&scratch.data(), &dir);
-    damage(&dir);
+    corrupt(&dir);
     let launch = Launch::new(&dir);
     let server = match launch.run() {
-        Outcome::Ended(end) => return Verdict::Refuses(end),
+        Outcome::Ended(end) => return StartResult::Fails(end),
         Outcome::Serving(server) => server,
     };
     let client = server.client();
-    let Ok((revision, kvs)) = client.all() else { return Verdict::Refuses(server.wait()) };
+    let Ok((revision, kvs)) = client.all() else { return StartResult::Fails(server.wait()) };
     let rows: Rows = kvs.into_iter().map(|kv| (kv.key, (kv.value, kv.mod_revision))).collect();
     assert_eq!(rows, history.rows_at(revision), "the store at revision {revision} is another");
-    let Ok(next) = client.put(b"after", b"damage") else { return Verdict::Refuses(server.wait()) };
+    let Ok(next) = client.put(b"after", b"damage") else {
+        return StartResult::Fails(server.wait());
+    };
     assert_eq!(next, revision + 1);
     server.kill();
     let server = launch.start();
     assert_eq!(server.client().get(b"after").expect("get"), Some(Bytes::from_static(b"damage")));
     assert_eq!(server.terminate().signal(), Some(15));
-    Verdict::Serves(revision)
+    StartResult::Serves(revision)
 }
 
 /// Checks that the exit code is 1 and that every error names the file.
@@ -170,7 +176,7 @@ fn a_cut_log_gives_the_writes_before_the_cut() {
     let history = fixture(&scratch, LOG_ONLY, 60, true);
     let frames = frames(&scratch.data().join(SEGMENT));
     let entries = frames.iter().filter(|frame| frame.is_entry).count();
-    let founding = entries - history.0.len();
+    let bootstrap = entries - history.0.len();
     let whole = |len: u64| frames.iter().filter(|frame| frame.is_entry && frame.end <= len).count();
     let mut lengths = vec![0, 1];
     for (number, frame) in frames.iter().enumerate() {
@@ -182,29 +188,31 @@ fn a_cut_log_gives_the_writes_before_the_cut() {
     }
     for len in lengths {
         let what = format!("cut at {len}");
-        match verdict(&scratch, &history, |dir| open(dir.join(SEGMENT)).set_len(len).expect("cut"))
-        {
-            Verdict::Serves(revision) => {
-                let expected = 1 + whole(len).saturating_sub(founding) as i64;
+        match start_after(&scratch, &history, |dir| {
+            open(dir.join(SEGMENT)).set_len(len).expect("cut")
+        }) {
+            StartResult::Serves(revision) => {
+                let expected = 1 + whole(len).saturating_sub(bootstrap) as i64;
                 assert_eq!(revision, expected, "{what}");
             }
-            Verdict::Refuses(end) => {
+            StartResult::Fails(end) => {
                 assert_names(&end, "wal", &what);
-                assert!(whole(len) <= founding, "{what}: {}", end.log());
+                assert!(whole(len) <= bootstrap, "{what}: {}", end.log());
             }
         }
     }
 }
 
 #[test]
-fn a_cut_log_is_refused_if_the_database_has_more() {
+fn a_cut_log_is_rejected_if_the_database_has_more() {
     let scratch = Scratch::new("log-behind");
     let history = fixture(&scratch, &[], 30, false);
     let frames = frames(&scratch.data().join(SEGMENT));
     let cut = frames[frames.len() - 10].start;
-    match verdict(&scratch, &history, |dir| open(dir.join(SEGMENT)).set_len(cut).expect("cut")) {
-        Verdict::Serves(revision) => assert_eq!(revision, history.revision()),
-        Verdict::Refuses(end) => {
+    match start_after(&scratch, &history, |dir| open(dir.join(SEGMENT)).set_len(cut).expect("cut"))
+    {
+        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
+        StartResult::Fails(end) => {
             assert_eq!(end.code(), 1);
             assert!(!end.errors().is_empty());
         }
@@ -216,7 +224,7 @@ fn a_flipped_bit_in_the_log_is_found() {
     let scratch = Scratch::new("log-flip");
     let history = fixture(&scratch, LOG_ONLY, 40, true);
     let frames = frames(&scratch.data().join(SEGMENT));
-    let mut refused = 0;
+    let mut rejected = 0;
     for (number, frame) in frames.iter().enumerate() {
         let is_last = number + 3 > frames.len();
         if !is_last && number > 8 && number % 13 != 0 {
@@ -238,17 +246,17 @@ fn a_flipped_bit_in_the_log_is_found() {
         ];
         for (offset, bits) in places {
             let what = format!("bits {bits:x} at {offset} in record {number} {frame:?}");
-            match verdict(&scratch, &history, |dir| flip(dir.join(SEGMENT), offset, bits)) {
-                Verdict::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
-                Verdict::Refuses(end) => {
+            match start_after(&scratch, &history, |dir| flip(dir.join(SEGMENT), offset, bits)) {
+                StartResult::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
+                StartResult::Fails(end) => {
                     assert_names(&end, segment_name(), &what);
                     assert!(end.errors()[0].contains(" at position: "), "{what}: {}", end.log());
-                    refused += 1;
+                    rejected += 1;
                 }
             }
         }
     }
-    assert!(refused > 100, "{refused} of {} records' damages were found", frames.len());
+    assert!(rejected > 100, "{rejected} of {} records' damages were found", frames.len());
 }
 
 #[test]
@@ -262,24 +270,24 @@ fn a_sector_that_was_never_written_ends_the_log() {
     let from = last_entry.end.saturating_sub(1) / 512 * 512;
     let from = from.max(last_entry.start);
     let lost = frames.iter().filter(|frame| frame.is_entry && frame.end > from).count() as i64;
-    let torn = verdict(&scratch, &history, |dir| {
+    let torn = start_after(&scratch, &history, |dir| {
         let zeros = vec![0; (64_000_000 - from).min(1 << 20) as usize];
         open(dir.join(SEGMENT)).write_all_at(&zeros, from).expect("write");
     });
     match torn {
-        Verdict::Serves(revision) => assert_eq!(revision, history.revision() - lost),
-        Verdict::Refuses(end) => panic!("{}", end.log()),
+        StartResult::Serves(revision) => assert_eq!(revision, history.revision() - lost),
+        StartResult::Fails(end) => panic!("{}", end.log()),
     }
 }
 
 #[test]
-fn one_meta_page_is_enough_and_two_bad_ones_are_refused() {
+fn one_meta_page_is_enough_and_two_bad_ones_are_rejected() {
     let scratch = Scratch::new("db-meta");
     let history = fixture(&scratch, &["--backend-batch-limit=5"], 30, false);
-    let damage = |pages: &'static [u64], offset: u64| {
+    let corrupt = |pages: &'static [u64], offset: u64| {
         let scratch = &scratch;
         let history = &history;
-        verdict(scratch, history, move |dir| {
+        start_after(scratch, history, move |dir| {
             pages.iter().for_each(|page| flip(dir.join(DB), page * PAGE + offset, 0x10));
         })
     };
@@ -287,28 +295,28 @@ fn one_meta_page_is_enough_and_two_bad_ones_are_refused() {
     // and checksum.
     for offset in [8, 16, 32, 16 + 48, 16 + 56] {
         for page in [&[0][..], &[1]] {
-            match damage(page, offset) {
-                Verdict::Serves(revision) => assert_eq!(revision, history.revision()),
-                Verdict::Refuses(end) => panic!("page {page:?} offset {offset}: {}", end.log()),
+            match corrupt(page, offset) {
+                StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
+                StartResult::Fails(end) => panic!("page {page:?} offset {offset}: {}", end.log()),
             }
         }
     }
     for offset in [16, 32, 16 + 48, 16 + 56] {
-        let Verdict::Refuses(end) = damage(&[0, 1], offset) else { panic!("serves") };
+        let StartResult::Fails(end) = corrupt(&[0, 1], offset) else { panic!("serves") };
         assert_names(&end, DB, "both meta pages");
     }
 }
 
 #[test]
-fn a_cut_database_is_rebuilt_or_refused() {
+fn a_cut_database_is_rebuilt_or_rejected() {
     let scratch = Scratch::new("db-cut");
     let history = fixture(&scratch, &["--backend-batch-limit=5"], 60, false);
     for len in [0, 1, 100, PAGE, 2 * PAGE, 3 * PAGE, 4 * PAGE + 100, 8 * PAGE] {
         let what = format!("cut at {len}");
-        match verdict(&scratch, &history, |dir| open(dir.join(DB)).set_len(len).expect("cut")) {
+        match start_after(&scratch, &history, |dir| open(dir.join(DB)).set_len(len).expect("cut")) {
             // The WAL goes back to the cluster's bootstrap, so it contains everything.
-            Verdict::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
-            Verdict::Refuses(end) => assert_names(&end, DB, &what),
+            StartResult::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
+            StartResult::Fails(end) => assert_names(&end, DB, &what),
         }
     }
 }
@@ -316,7 +324,7 @@ fn a_cut_database_is_rebuilt_or_refused() {
 /// bbolt's pages have no checksums, so corruption inside a value is not noticed. Any corruption
 /// that is noticed must make the member exit cleanly.
 #[test]
-fn a_damaged_page_of_the_database_never_crashes_the_member() {
+fn a_corrupted_page_of_the_database_never_crashes_the_member() {
     let scratch = Scratch::new("db-page");
     fixture(&scratch, &["--backend-batch-limit=5"], 60, false);
     let pages = {
@@ -329,7 +337,7 @@ fn a_damaged_page_of_the_database_never_crashes_the_member() {
         (2..100).filter(is_used).collect::<Vec<u64>>()
     };
     let dir = scratch.join("damaged");
-    let mut refused = 0;
+    let mut rejected = 0;
     let mut step = 0_u64;
     for &page in &pages {
         for place in 0..6 {
@@ -350,7 +358,7 @@ fn a_damaged_page_of_the_database_never_crashes_the_member() {
             match Launch::new(&dir).run() {
                 Outcome::Ended(end) => {
                     assert_names(&end, DB, &what);
-                    refused += 1;
+                    rejected += 1;
                 }
                 Outcome::Serving(server) => {
                     let client = server.client();
@@ -366,7 +374,7 @@ fn a_damaged_page_of_the_database_never_crashes_the_member() {
             }
         }
     }
-    assert!(refused > 0, "no damage was seen in {} pages", pages.len());
+    assert!(rejected > 0, "no damage was seen in {} pages", pages.len());
 }
 
 /// Makes a data directory with several snapshot files.
@@ -400,14 +408,14 @@ fn snapshots(scratch: &Scratch) -> Vec<String> {
 /// Snapshot files are written for releases that read them. This one starts from the snapshot's
 /// record in the WAL.
 #[test]
-fn damaged_or_missing_snapshot_files_do_not_matter() {
+fn corrupted_or_missing_snapshot_files_do_not_matter() {
     let scratch = Scratch::new("snap");
     let (history, snaps) = with_snapshots(&scratch);
     let newest = snaps.last().expect("a snapshot");
     let path = |dir: &Path, name: &str| dir.join("member/snap").join(name);
-    let serves = |damage: &dyn Fn(&Path)| match verdict(&scratch, &history, damage) {
-        Verdict::Serves(revision) => assert_eq!(revision, history.revision()),
-        Verdict::Refuses(end) => panic!("{}", end.log()),
+    let serves = |corrupt: &dyn Fn(&Path)| match start_after(&scratch, &history, corrupt) {
+        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
+        StartResult::Fails(end) => panic!("{}", end.log()),
     };
     for offset in [0, 2, 5, 9, 20] {
         serves(&|dir| flip(path(dir, newest), offset, 4));
@@ -422,39 +430,40 @@ fn damaged_or_missing_snapshot_files_do_not_matter() {
 }
 
 #[test]
-fn missing_files_are_rebuilt_or_refused() {
+fn missing_files_are_rebuilt_or_rejected() {
     let scratch = Scratch::new("missing");
     let (history, _) = with_snapshots(&scratch);
     let wal_dir = |dir: &Path| dir.join("member/wal");
     // The data of a snapshot is only in the database.
-    match verdict(&scratch, &history, |dir| fs::remove_file(dir.join(DB)).expect("remove")) {
-        Verdict::Serves(revision) => assert_eq!(revision, history.revision()),
-        Verdict::Refuses(end) => assert_names(&end, "db", "no database"),
+    match start_after(&scratch, &history, |dir| fs::remove_file(dir.join(DB)).expect("remove")) {
+        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
+        StartResult::Fails(end) => assert_names(&end, "db", "no database"),
     }
-    match verdict(&scratch, &history, |dir| fs::remove_dir_all(wal_dir(dir)).expect("remove")) {
-        Verdict::Serves(revision) => panic!("serves revision {revision} without a log"),
-        Verdict::Refuses(end) => assert_names(&end, "wal", "no log"),
+    match start_after(&scratch, &history, |dir| fs::remove_dir_all(wal_dir(dir)).expect("remove")) {
+        StartResult::Serves(revision) => panic!("serves revision {revision} without a log"),
+        StartResult::Fails(end) => assert_names(&end, "wal", "no log"),
     }
-    match verdict(&scratch, &history, |dir| fs::remove_file(dir.join(SEGMENT)).expect("remove")) {
-        Verdict::Serves(revision) => panic!("serves revision {revision} without a log"),
-        Verdict::Refuses(end) => assert_names(&end, "wal", "no segment"),
+    match start_after(&scratch, &history, |dir| fs::remove_file(dir.join(SEGMENT)).expect("remove"))
+    {
+        StartResult::Serves(revision) => panic!("serves revision {revision} without a log"),
+        StartResult::Fails(end) => assert_names(&end, "wal", "no segment"),
     }
     for name in [SEGMENT, DB] {
-        let replaced = verdict(&scratch, &history, |dir| {
+        let replaced = start_after(&scratch, &history, |dir| {
             fs::remove_file(dir.join(name)).expect("remove");
             fs::create_dir(dir.join(name)).expect("create");
         });
-        let Verdict::Refuses(end) = replaced else { panic!("serves from a directory") };
+        let StartResult::Fails(end) = replaced else { panic!("serves from a directory") };
         assert_names(&end, name.rsplit('/').next().expect("a name"), "a directory");
     }
-    let with_others = verdict(&scratch, &history, |dir| {
+    let with_others = start_after(&scratch, &history, |dir| {
         for name in ["member/wal/notes.txt", "member/wal/0.tmp", "member/snap/tmp123", "README"] {
             fs::write(dir.join(name), "x").expect("write");
         }
     });
     match with_others {
-        Verdict::Serves(revision) => assert_eq!(revision, history.revision()),
-        Verdict::Refuses(end) => panic!("{}", end.log()),
+        StartResult::Serves(revision) => assert_eq!(revision, history.revision()),
+        StartResult::Fails(end) => panic!("{}", end.log()),
     }
 }
 

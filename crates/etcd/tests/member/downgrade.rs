@@ -19,8 +19,8 @@ fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
 /// Retries an RPC that an election has interrupted.
 fn downgrade_through(cluster: &Cluster, number: usize, action: DowngradeAction) -> String {
     eventually("an answer", || {
-        let answer = downgrade(cluster.server(number), action, "3.6");
-        (!answer.starts_with("14 ") && !answer.starts_with("4 ")).then_some(answer)
+        let response = downgrade(cluster.server(number), action, "3.6");
+        (!response.starts_with("14 ") && !response.starts_with("4 ")).then_some(response)
     })
 }
 
@@ -62,8 +62,8 @@ fn a_downgrade_waits_for_a_member_that_is_down_and_can_be_cancelled() {
     cluster.take(down).terminate();
     let [first, second] = cluster.running()[..] else { panic!("two members run") };
     downgrade_through(&cluster, first, Enable);
-    let refusal = downgrade_through(&cluster, second, Enable);
-    assert_eq!(refusal, "9 etcdserver: cluster has a downgrade job in progress");
+    let rejection = downgrade_through(&cluster, second, Enable);
+    assert_eq!(rejection, "9 etcdserver: cluster has a downgrade job in progress");
 
     cluster.run(down, 3);
     wait_for_version(&cluster, "3.6.0");
@@ -111,7 +111,7 @@ fn the_version_follows_the_limit_up_but_not_down() {
 }
 
 #[test]
-fn an_invalid_limit_is_refused_before_anything_is_written() {
+fn an_invalid_limit_is_rejected_before_anything_is_written() {
     let scratch = Scratch::new("bad-limit");
     let end = Launch::new(&scratch.data()).flags(&["--max-cluster-version=3.4"]).end();
     assert!(refused(&end).contains("must be a version from 3.5 to 3.7"));

@@ -74,7 +74,7 @@ fn a_member_with_other_data_is_repaired_and_its_alarm_ends() {
 }
 
 #[test]
-fn a_damaged_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
+fn a_corrupted_log_is_replaced_and_so_is_a_copy_that_fails_verification() {
     let mut cluster = filled("heal-log", 3);
     let old = cluster.id(2);
     let member = cluster.data(2).join("member");
@@ -118,7 +118,7 @@ fn two_emptied_members_wait_and_say_what_to_do() {
 }
 
 #[test]
-fn learners_are_promoted_and_an_emptied_lone_founder_finds_them() {
+fn learners_are_promoted_and_an_emptied_single_initial_member_finds_them() {
     let mut cluster =
         Cluster::start("heal-grown", 1, &[FLAGS[0], FLAGS[1], "--strict-reconfig-check=false"]);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));

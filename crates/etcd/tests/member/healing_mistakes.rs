@@ -19,7 +19,7 @@ const OTHER_HISTORY: &str = "this member has data that the other members lack";
 /// Waits for the alarm that a member shows in its status.
 pub(crate) fn alarm(server: &Server) -> String {
     eventually("an alarm", || {
-        server.client().status().errors.into_iter().find(|it| it.starts_with("self-heal"))
+        server.client().status().errors.into_iter().find(|error| error.starts_with("self-heal"))
     })
 }
 
@@ -56,7 +56,7 @@ fn replace_row(data: &Path, bucket: &[u8], value: &[u8]) {
 }
 
 #[test]
-fn a_copied_configuration_is_refused_and_removes_no_member() {
+fn a_copied_configuration_is_rejected_and_removes_no_member() {
     let mut cluster = filled("heal-copy", 3);
     let before = cluster.list(0);
     let list: Vec<_> =
@@ -127,7 +127,7 @@ fn founded_again(name: &str) -> Cluster {
 }
 
 #[test]
-fn real_data_is_kept_beside_a_cluster_that_was_founded_on_empty_volumes() {
+fn real_data_is_kept_next_to_a_cluster_that_was_bootstrapped_on_empty_volumes() {
     let mut cluster = founded_again("heal-late");
     let first = cluster.follower();
     mount(&mut cluster, first);
@@ -176,7 +176,7 @@ fn a_member_of_another_history_takes_part_in_no_quorum() {
 }
 
 #[test]
-fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster_again() {
+fn a_corrupted_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster_again() {
     let flags = ["--self-heal", "--corrupt-check-time=200ms", "--strict-reconfig-check=false"];
     let mut cluster = Cluster::start("heal-needed", 1, &flags);
     (0..KEYS).for_each(|number| cluster.put(0, &format!("k{number}")));
@@ -207,7 +207,7 @@ fn a_damaged_member_stays_while_the_quorum_needs_it_and_does_not_force_a_cluster
 }
 
 #[test]
-fn a_sound_member_keeps_its_data_and_its_vote_beside_two_with_the_same_damage() {
+fn a_healthy_member_keeps_its_data_and_its_vote_against_two_with_the_same_corruption() {
     // With these flags no member needs a snapshot, which would carry the corruption as it does in
     // etcd.
     let mut cluster = Cluster::start("heal-twins", 3, &["--self-heal"]);
@@ -264,7 +264,7 @@ fn a_dry_run_reports_and_changes_nothing() {
     let flags = ["--self-heal-dry-run", "--feature-gates=InitialCorruptCheck=false"];
     let server = cluster.launch(2, 3, "existing").flags(&flags).start();
     assert!(alarm(&server).contains("would now be repaired or replaced"));
-    let ids = |members: Vec<pb::Member>| members.iter().map(|it| it.id).collect::<Vec<_>>();
+    let ids = |members: Vec<pb::Member>| members.iter().map(|member| member.id).collect::<Vec<_>>();
     assert_eq!(ids(cluster.list(0)), ids(before));
     assert!(server.client().put(b"k0", b"v").is_ok());
     assert_logged(server, ALARM);

@@ -52,7 +52,7 @@ fn confirm(cluster: &mut Cluster, number: usize) {
 }
 
 #[test]
-fn a_donor_gives_rows_that_its_file_does_not_have_yet() {
+fn a_repair_source_serves_records_that_its_file_does_not_have_yet() {
     let cluster =
         Cluster::start("mend-waiting", 3, &["--self-heal", "--backend-batch-interval=1h"]);
     fill(&cluster.server(cluster.leader()).client());
@@ -69,7 +69,7 @@ fn a_donor_gives_rows_that_its_file_does_not_have_yet() {
 }
 
 #[test]
-fn running_members_mend_each_other_and_go_on_serving() {
+fn running_members_repair_each_other_and_go_on_serving() {
     let (cluster, ids) = filled("mend-running", &[]);
     let damaged = [(0, 5), (1, 20), (2, 30)];
     damaged.into_iter().for_each(|(number, key)| flip_value(&cluster.data(number), key));
@@ -88,7 +88,7 @@ fn running_members_mend_each_other_and_go_on_serving() {
 }
 
 #[test]
-fn members_that_cannot_start_mend_each_other_without_a_quorum() {
+fn members_that_cannot_start_repair_each_other_without_a_quorum() {
     let (mut cluster, ids) = filled("mend-stopped", &[]);
     stop_all(&mut cluster);
     flip_value(&cluster.data(0), 5);
@@ -100,12 +100,15 @@ fn members_that_cannot_start_mend_each_other_without_a_quorum() {
 }
 
 #[test]
-fn what_rows_cannot_mend_is_copied() {
+fn what_records_cannot_repair_is_copied() {
     let (mut cluster, ids) = filled("mend-copy", &["--snapshot-count=5"]);
     let path = cluster.data(2).join("member/snap/db");
     let losses: [fn(&mut Vec<u8>); 3] = [
         |bytes| {
-            bytes.chunks_mut(4096).filter(|page| page[8..10] == [1, 0]).for_each(|it| it.fill(0))
+            bytes
+                .chunks_mut(4096)
+                .filter(|page| page[8..10] == [1, 0])
+                .for_each(|page| page.fill(0))
         },
         |bytes| bytes.truncate(10_000),
         Vec::clear,
@@ -126,7 +129,7 @@ fn what_rows_cannot_mend_is_copied() {
 }
 
 #[test]
-fn the_same_damaged_page_on_all_members_is_an_alarm_and_the_rest_is_served() {
+fn the_same_corrupted_page_on_all_members_is_an_alarm_and_the_rest_is_served() {
     let (cluster, _) = filled("mend-same", &[]);
     (0..3).for_each(|number| flip_value(&cluster.data(number), 20));
     for server in (0..3).map(|number| cluster.server(number)) {
@@ -138,7 +141,7 @@ fn the_same_damaged_page_on_all_members_is_an_alarm_and_the_rest_is_served() {
 }
 
 #[test]
-fn wrong_rows_of_a_peer_are_not_taken() {
+fn wrong_records_of_a_peer_are_rejected() {
     let (mut cluster, ids) = filled("mend-wrong", &[]);
     stop_all(&mut cluster);
     flip_value(&cluster.data(0), 20);

@@ -14,13 +14,13 @@ fn page(server: &Server) -> Value {
 }
 
 /// The endpoint's response, as soon as it has such a field.
-fn page_when(server: &Server, pointer: &str, is_wanted: impl Fn(&Value) -> bool) -> Value {
-    let has_field = |page: &Value| page.pointer(pointer).is_some_and(&is_wanted);
+fn status_when(server: &Server, pointer: &str, predicate: impl Fn(&Value) -> bool) -> Value {
+    let has_field = |page: &Value| page.pointer(pointer).is_some_and(&predicate);
     eventually(pointer, || Some(page(server)).filter(has_field))
 }
 
 fn confirmed(server: &Server) -> Value {
-    page_when(server, "/last_audit/verdict", |verdict| verdict == "confirmed")
+    status_when(server, "/last_audit/verdict", |verdict| verdict == "confirmed")
 }
 
 /// The metrics of self-healing, without their prefix.
@@ -47,7 +47,7 @@ fn a_member_without_self_healing_says_so_and_has_no_such_metrics() {
 }
 
 #[test]
-fn the_page_and_the_metrics_show_the_last_audit_and_a_replacement() {
+fn the_endpoint_and_the_metrics_show_the_last_hash_check_and_a_replacement() {
     let mut cluster = filled("heal-status-replaced", "--self-heal");
     assert_eq!(page(cluster.server(2))["replacements"], 0);
     let old = cluster.id(2);
@@ -62,14 +62,15 @@ fn the_page_and_the_metrics_show_the_last_audit_and_a_replacement() {
     assert_eq!([&page["alarm"], &page["replacements"]], [&Value::Null, &json!(1)]);
     let last = &page["last_replacement"];
     assert_eq!([&last["old_id"], &last["new_id"]], [&json!(format!("{old:x}")), &json!(new)]);
-    assert!(last["reason"].as_str().is_some_and(|it| it.contains("the log or")), "{page}");
-    assert!(last["verified_at"].as_str().is_some_and(|it| it.ends_with('Z')), "{page}");
+    assert!(last["reason"].as_str().is_some_and(|text| text.contains("the log or")), "{page}");
+    assert!(last["verified_at"].as_str().is_some_and(|text| text.ends_with('Z')), "{page}");
     assert_eq!(page["last_audit"]["revision"], 11);
     assert_eq!(page["repairs"], json!({ "pages": 0, "databases": 0 }));
 
     let is_confirmed = r#"last_audit_verdict{verdict="confirmed"}"#;
-    let metrics =
-        eventually("the verdict", || Some(metrics(&server)).filter(|it| it[is_confirmed] > 0.0));
+    let metrics = eventually("the verdict", || {
+        Some(metrics(&server)).filter(|values| values[is_confirmed] > 0.0)
+    });
     for (name, value) in [
         ("alarm", 0.0),
         ("dry_run", 0.0),
@@ -97,7 +98,7 @@ fn an_alarm_shows_in_the_status_and_leaves_the_health_checks_alone() {
     alter(&cluster.data(2));
     cluster.run(2, 3);
     let server = cluster.server(2);
-    assert_eq!(page_when(server, "/alarm", Value::is_string)["mode"], "dry-run");
+    assert_eq!(status_when(server, "/alarm", Value::is_string)["mode"], "dry-run");
     eventually("the alarm in the status", || {
         let alarm = format!("self-heal: {}", page(server)["alarm"].as_str()?);
         (server.client().status().errors == [alarm]).then_some(())

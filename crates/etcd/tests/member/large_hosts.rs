@@ -30,9 +30,9 @@ fn threads(server: &Server) -> Vec<(String, String)> {
 /// Checks that the server has this many client I/O threads, and that each gets the responses to its
 /// own requests.
 fn assert_front_door_threads(server: &Server, count: usize) {
-    for turn in 0..=count {
+    for iteration in 0..=count {
         let client = server.client();
-        let value = turn.to_string();
+        let value = iteration.to_string();
         client.put(b"key", value.as_bytes()).expect("a put");
         assert_eq!(client.get(b"key"), Ok(Some(value.into())));
     }
@@ -60,7 +60,7 @@ fn variables_size_the_member() {
     assert_front_door_threads(&server, 2);
     let metrics = server.metrics();
     let shown =
-        ["go_sched_gomaxprocs_threads", "go_gc_gomemlimit_bytes"].map(|it| metrics[it] as u64);
+        ["go_sched_gomaxprocs_threads", "go_gc_gomemlimit_bytes"].map(|name| metrics[name] as u64);
     assert_eq!(shown, [192, 256 << 20]);
     server.terminate();
     let errors = launch(&scratch, "0").env("QUORATE_MEMORY_LIMIT", "512").end().errors();
@@ -76,7 +76,7 @@ fn one_connection_may_use_more_than_the_share_of_its_thread() {
 }
 
 #[test]
-fn under_a_memory_limit_a_burst_is_refused_in_part() {
+fn under_a_memory_limit_a_burst_is_rejected_in_part() {
     let scratch = Scratch::new("little-memory");
     let server = launch(&scratch, "4").env("QUORATE_MEMORY_LIMIT", "32MiB").start();
     let client = server.client();
@@ -103,10 +103,10 @@ fn under_a_memory_limit_lists_wait_for_each_other_and_have_a_largest_size() {
     for row in 6..17 {
         put(row);
     }
-    let refusal = client.all().map(|(revision, _)| revision);
+    let rejection = client.all().map(|(revision, _)| revision);
     assert!(
-        matches!(&refusal, Err(Failure::Status(8, text)) if text.contains("in pages")),
-        "{refusal:?}"
+        matches!(&rejection, Err(Failure::Status(8, text)) if text.contains("in pages")),
+        "{rejection:?}"
     );
 }
 
@@ -143,7 +143,7 @@ fn no_thread_has_a_lower_priority() {
     login(&server, "root");
     let threads = eventually("the threads have their names", || {
         let threads = threads(&server);
-        let has = |wanted: &str| threads.iter().any(|(name, _)| name == wanted);
+        let has = |expected: &str| threads.iter().any(|(name, _)| name == expected);
         (has("passwords-0") && has("snapshots")).then_some(threads)
     });
     let priorities: BTreeSet<_> = threads.iter().map(|(_, nice)| nice).collect();

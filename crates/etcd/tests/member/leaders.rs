@@ -24,7 +24,7 @@ fn a_write_through_a_follower_outlives_a_frozen_leader_and_is_applied_once() {
     // The former leader finds the first copy of the write in its socket, before this one.
     (0..3).for_each(|number| cluster.put(number, &format!("later {number}")));
     let (_, keys) = cluster.server(follower).client().all().expect("a read");
-    let versions = keys.iter().filter(|it| it.key.starts_with(b"k")).map(|it| it.version);
+    let versions = keys.iter().filter(|kv| kv.key.starts_with(b"k")).map(|kv| kv.version);
     assert_eq!(versions.max(), Some(1));
     cluster.agree();
 }

@@ -17,14 +17,14 @@ pub(crate) fn post(server: &Server, body: &Value) -> (u16, String) {
 }
 
 pub(crate) fn set(server: &Server, values: &Value) {
-    let (status, answer) = post(server, &json!({"set": values}));
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = post(server, &json!({"set": values}));
+    assert_eq!(status, 200, "{response}");
 }
 
 fn value(server: &Server, name: &str) -> Value {
     let list: Value = serde_json::from_str(&server.page("/debug/settings")).expect("JSON");
     let mut settings = list["settings"].as_array().expect("a list").iter();
-    settings.find(|it| it["name"] == name).expect("a setting")["value"].clone()
+    settings.find(|setting| setting["name"] == name).expect("a setting")["value"].clone()
 }
 
 fn make_pipe(path: &Path) {
@@ -72,7 +72,7 @@ fn log_level_warnings_compaction_and_quota_change_without_a_restart() {
 }
 
 #[test]
-fn a_raised_quota_makes_room_at_once() {
+fn a_raised_quota_frees_space_at_once() {
     let scratch = Scratch::new("live-quota");
     let server = Launch::new(&scratch.data()).flags(&["--quota-backend-bytes=200000"]).start();
     set(&server, &json!({"quota-backend-bytes": "20MiB"}));
@@ -88,18 +88,18 @@ fn values_are_shown_as_they_take_effect() {
     assert_eq!(value(&server, "quota-backend-bytes"), "2147483648");
     assert_eq!(value(&server, "compaction-batch-limit"), "16");
     assert_eq!(value(&server, "access-log-reads"), "true");
-    let wanted = json!({"compaction-batch-limit": "010", "access-log-reads": "True", "auto-compaction-retention": "7d"});
-    let answer: Value =
-        serde_json::from_str(&post(&server, &json!({"set": wanted})).1).expect("JSON");
+    let expected = json!({"compaction-batch-limit": "010", "access-log-reads": "True", "auto-compaction-retention": "7d"});
+    let response: Value =
+        serde_json::from_str(&post(&server, &json!({"set": expected})).1).expect("JSON");
     let changed = json!([
         {"name": "auto-compaction-retention", "from": "0", "to": "168h"},
         {"name": "compaction-batch-limit", "from": "16", "to": "8"},
     ]);
-    assert_eq!(answer["changed"], changed);
+    assert_eq!(response["changed"], changed);
 }
 
 #[test]
-fn a_change_with_a_mistake_changes_nothing_and_says_why() {
+fn a_change_with_an_error_changes_nothing_and_says_why() {
     let scratch = Scratch::new("live-mistakes");
     let server = Launch::new(&scratch.data()).start();
     for (name, text, expected) in [
@@ -115,8 +115,8 @@ fn a_change_with_a_mistake_changes_nothing_and_says_why() {
         ("cert-file", "x", "adding or removing one needs a restart"),
         ("access-log-reads", "true", "started with --access-log"),
     ] {
-        let (status, answer) = post(&server, &json!({"set": {"log-level": "warn", name: text}}));
-        assert!(status == 400 && answer.contains(expected), "{name}: {status} {answer}");
+        let (status, response) = post(&server, &json!({"set": {"log-level": "warn", name: text}}));
+        assert!(status == 400 && response.contains(expected), "{name}: {status} {response}");
     }
     for body in [json!({}), json!([]), json!({"set": {"log-level": null}}), json!({"reload": true})]
     {
@@ -142,23 +142,26 @@ fn sighup_reads_the_configuration_file_again_and_names_what_needs_a_restart() {
     server.wait_for("a setting in the configuration file has changed, and needs a restart");
     assert_eq!(server.client().status().db_size_quota, 6_000_000);
     write("max-txn-ops: 7");
-    let answer: Value =
+    let response: Value =
         serde_json::from_str(&post(&server, &json!({"reload": true})).1).expect("JSON");
     let changed = json!([{"name": "quota-backend-bytes", "from": "6000000", "to": "0"}]);
-    assert_eq!(answer, json!({"changed": changed, "need_restart": ["max-txn-ops"]}));
+    assert_eq!(response, json!({"changed": changed, "need_restart": ["max-txn-ops"]}));
 
     write("quota-backend-bytes: 1\nlog-levle: warn");
-    let (status, why) = post(&server, &json!({"reload": true}));
-    assert!(status == 400 && why.contains("--force") && why.contains("log-levle"), "{why}");
+    let (status, reason) = post(&server, &json!({"reload": true}));
+    assert!(
+        status == 400 && reason.contains("--force") && reason.contains("log-levle"),
+        "{reason}"
+    );
     server.wait_for("unrecognized key in the configuration file");
-    let (_, answer) = post(&server, &json!({"reload": true, "force": true}));
-    assert!(answer.contains(r#""unknown_keys":["log-levle"]"#), "{answer}");
+    let (_, response) = post(&server, &json!({"reload": true, "force": true}));
+    assert!(response.contains(r#""unknown_keys":["log-levle"]"#), "{response}");
     assert_eq!(value(&server, "quota-backend-bytes"), "1");
 
     fs::remove_file(scratch.join("etcd.yml")).expect("removed");
     make_pipe(&scratch.join("etcd.yml"));
-    let (status, why) = post(&server, &json!({"reload": true}));
-    assert!(status == 400 && why.contains("not a regular file"), "{why}");
+    let (status, reason) = post(&server, &json!({"reload": true}));
+    assert!(status == 400 && reason.contains("not a regular file"), "{reason}");
 }
 
 #[test]
@@ -219,8 +222,8 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
     let names = ["cert-file", "key-file", "client-cert-file", "client-key-file", "trusted-ca-file"];
     let names = names.iter().flat_map(|name| [(*name).to_owned(), format!("peer-{name}")]);
     for name in names.chain(["client-crl-file", "peer-crl-file"].map(String::from)) {
-        let (status, why) = post(&server, &json!({"set": {&name: "other"}, "force": true}));
-        assert!(status == 403 && why.contains("--allow-tls-path-changes"), "{name}: {why}");
+        let (status, reason) = post(&server, &json!({"set": {&name: "other"}, "force": true}));
+        assert!(status == 403 && reason.contains("--allow-tls-path-changes"), "{name}: {reason}");
     }
     set(&server, &json!({"cert-file": "server.crt"}));
     for (crl, status) in [("missing.crl", 400), ("revoked.crl", 200)] {
@@ -231,8 +234,8 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
     // A mistyped key does not disable the CRL.
     let text = fs::read_to_string(scratch.join("etcd.yml")).expect("a file");
     fs::write(scratch.join("etcd.yml"), text.replace("crl-file", "crl_file")).expect("a file");
-    let (status, why) = post(&server, &json!({"reload": true}));
-    assert!(status == 400 && why.contains("crl_file"), "{why}");
+    let (status, reason) = post(&server, &json!({"reload": true}));
+    assert!(status == 400 && reason.contains("crl_file"), "{reason}");
     assert_eq!(value(&server, "client-crl-file"), "revoked.crl");
     write("");
     assert_eq!(post(&server, &json!({"reload": true})).0, 200);
@@ -240,7 +243,7 @@ fn without_authentication_only_a_reload_changes_the_path_of_a_tls_file() {
 }
 
 #[test]
-fn a_tls_file_that_cannot_be_used_is_refused_at_once() {
+fn a_tls_file_that_cannot_be_used_is_rejected_at_once() {
     let scratch = Scratch::new("live-bad-files");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
@@ -249,7 +252,7 @@ fn a_tls_file_that_cannot_be_used_is_refused_at_once() {
     make_pipe(&scratch.join("pipe"));
     fs::write(scratch.join("garbage"), "garbage").expect("a file");
     fs::write(scratch.join("empty"), "").expect("a file");
-    fs::File::create(scratch.join("huge")).and_then(|it| it.set_len(1 << 32)).expect("a file");
+    fs::File::create(scratch.join("huge")).and_then(|file| file.set_len(1 << 32)).expect("a file");
     let mut flags = [authority.flags(""), authority.flags("peer-")].concat();
     flags.push("--listen-client-urls=https://127.0.0.1:0".to_owned());
     flags.push(format!("--client-crl-file={}", authority.path("revoked.crl")));
@@ -258,10 +261,11 @@ fn a_tls_file_that_cannot_be_used_is_refused_at_once() {
     let client = authority.client(Some("client"), "h2").connect(&server.address).expect("TLS");
     let refuse = |name: &str, path: &str, culprit: &str| {
         let head = http::Request::post("https://etcd/debug/settings").body(()).expect("a request");
-        let (status, why) = client.page(head, &json!({"set": {name: path}}).to_string());
-        assert!(status == 400 && why.contains(culprit), "{name}={path}: {status} {why}");
+        let (status, reason) = client.page(head, &json!({"set": {name: path}}).to_string());
+        assert!(status == 400 && reason.contains(culprit), "{name}={path}: {status} {reason}");
     };
-    let paths = ["missing", "pipe", "garbage", "empty", "huge", "."].map(|it| authority.path(it));
+    let paths =
+        ["missing", "pipe", "garbage", "empty", "huge", "."].map(|name| authority.path(name));
     for name in
         ["cert-file", "peer-key-file", "trusted-ca-file", "client-crl-file", "peer-crl-file"]
     {

@@ -15,7 +15,7 @@ fn metrics_have_etcds_names_and_count() {
         eventually("the indexes are published", || {
             let metrics = server.metrics();
             let [committed, applied] = ["committed", "applied"]
-                .map(|it| metrics[&format!("etcd_server_proposals_{it}_total")]);
+                .map(|kind| metrics[&format!("etcd_server_proposals_{kind}_total")]);
             (committed == applied && applied >= minimum).then_some(metrics)
         })
     };
@@ -75,7 +75,7 @@ fn metrics_have_etcds_names_and_count() {
 }
 
 #[test]
-fn metrics_tell_of_background_work() {
+fn metrics_report_background_work() {
     let scratch = Scratch::new("background");
     let server = Launch::new(&scratch.data()).flags(&["--snapshot-count=10"]).start();
     let client = server.client();

@@ -56,7 +56,7 @@ fn serves(launch: &Launch) -> Server {
 }
 
 /// Checks that startup fails and leaves the directory unchanged.
-fn refused(launch: &Launch, data: &Path) -> End {
+fn rejected(launch: &Launch, data: &Path) -> End {
     let files = ["snap/db", "wal/0000000000000000-0000000000000000.wal"];
     let read = || files.map(|name| fs::read(data.join("member").join(name)).expect("a file"));
     let before = read();
@@ -78,7 +78,7 @@ fn a_restored_backup_elects_a_leader() {
 }
 
 #[test]
-fn databases_of_newer_releases_are_refused() {
+fn databases_of_newer_releases_are_rejected() {
     let invalid = "invalid downgrade; server version is lower than determined cluster version";
     let cases: [(Row<'_>, i32, &str); 4] = [
         ((META, "storageVersion", Some("3.8.0")), 1, "version \"3.8.0\" is not supported"),
@@ -94,7 +94,7 @@ fn databases_of_newer_releases_are_refused() {
         let scratch = directory("newer", &[]);
         change(&scratch.data(), &[row]);
         let launch = Launch::new(&scratch.data()).flags(&["--force-new-cluster"]);
-        let end = refused(&launch, &scratch.data());
+        let end = rejected(&launch, &scratch.data());
         assert_eq!(end.code(), code, "{row:?}");
         assert_eq!(end.errors().last().map(String::as_str), Some(text), "{row:?}");
     }
@@ -120,14 +120,14 @@ fn a_forced_start_that_fails_leaves_the_log_alone() {
     let other = "{\"id\":5,\"peerURLs\":[\"http://10.0.0.5:2380\"],\"name\":\"other\"}";
     change(&scratch.data(), &[("members", "5", Some(other)), ("key", "no revision", Some("x"))]);
     let launch = Launch::new(&scratch.data()).flags(&["--force-new-cluster"]);
-    refused(&launch, &scratch.data());
+    rejected(&launch, &scratch.data());
     change(&scratch.data(), &[("key", "no revision", None)]);
     let server = serves(&launch);
     assert_eq!(members(&server).len(), 1);
 }
 
 #[test]
-fn the_version_of_a_lone_member_follows_its_server() {
+fn the_version_of_a_single_member_follows_its_server() {
     let shows = |server: &Server, versions: &str| {
         eventually("another version", || (server.page("/version") == versions).then_some(()));
     };
@@ -189,7 +189,8 @@ fn members_of_old_releases_are_made_right() {
     let launch = Launch::new(&scratch.data());
     for _ in 0..2 {
         let server = serves(&launch);
-        let found: Vec<_> = members(&server).into_iter().map(|it| (it.id, it.is_learner)).collect();
+        let found: Vec<_> =
+            members(&server).into_iter().map(|member| (member.id, member.is_learner)).collect();
         assert_eq!(found, [(id, false)]);
         server.terminate();
     }
@@ -197,17 +198,16 @@ fn members_of_old_releases_are_made_right() {
 
 /// A mount point can't be replaced by a rename, and other files in it must be kept.
 #[test]
-fn the_log_may_lie_in_a_folder_with_other_files() {
+fn the_log_may_lie_in_a_directory_with_other_files() {
     let scratch = Scratch::new("wal-dir");
-    let folder = scratch.join("log");
-    fs::create_dir_all(folder.join("lost+found")).expect("a folder");
-    fs::write(folder.join("notes.txt"), "x").expect("a file");
-    let launch =
-        Launch::new(&scratch.data()).flags(&["--wal-dir", folder.to_str().expect("UTF-8")]);
+    let dir = scratch.join("log");
+    fs::create_dir_all(dir.join("lost+found")).expect("a folder");
+    fs::write(dir.join("notes.txt"), "x").expect("a file");
+    let launch = Launch::new(&scratch.data()).flags(&["--wal-dir", dir.to_str().expect("UTF-8")]);
     let server = launch.start();
     server.client().put(b"a", b"b").expect("put");
     server.kill();
     serves(&launch);
-    assert!(folder.join("lost+found").exists() && folder.join("notes.txt").exists());
+    assert!(dir.join("lost+found").exists() && dir.join("notes.txt").exists());
     assert!(!scratch.data().join("member/wal").exists());
 }

@@ -12,7 +12,7 @@ use testkit::{Scratch, eventually};
 use crate::ONE_LEADER;
 
 /// A member that bootstraps a cluster, with its name, its advertised URLs and its list of members.
-fn founder(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
+fn initial_member(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
     Launch::new(&scratch.data()).flags(&["--name", name]).flags(&[
         "--initial-advertise-peer-urls",
         advertised,
@@ -61,11 +61,11 @@ fn the_list_of_members_must_fit_the_member() {
             "--initial-cluster has a=http://localhost:1 but missing from --initial-advertise-peer-urls=http://127.0.0.1:1 (resolved urls: \"http://127.0.0.1:1\" != \"http://localhost:1\")",
         ),
     ] {
-        let end = founder(&scratch, name, advertised, initial).end();
+        let end = initial_member(&scratch, name, advertised, initial).end();
         assert_eq!(refused(&end), expected);
     }
     // The system resolves this short form to the same address.
-    let launch = founder(&scratch, "a", one, "a=http://127.1:1");
+    let launch = initial_member(&scratch, "a", one, "a=http://127.1:1");
     let end = launch.start().terminate();
     assert!(end.log().contains("resolved URL Host"), "{}", end.log());
 }
@@ -93,7 +93,7 @@ fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
 }
 
 #[test]
-fn a_founder_with_another_list_does_no_harm() {
+fn an_initial_member_with_another_list_does_no_harm() {
     let mut cluster = Cluster::start("disagrees", 3, &[]);
     let stranger = cluster.follower();
     drop(cluster.take(stranger).kill());
@@ -126,7 +126,7 @@ fn found(cluster: &mut Cluster, changes: &[(usize, &[&str])]) {
 }
 
 #[test]
-fn founders_who_disagree_about_the_third_found_two_clusters() {
+fn initial_members_that_disagree_about_the_third_bootstrap_two_clusters() {
     const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
     let mut cluster = Cluster::start("third", 0, &[]);
     // Each of the two counts on the other, and on a third member that is not running.
@@ -154,7 +154,7 @@ fn founders_who_disagree_about_the_third_found_two_clusters() {
 }
 
 #[test]
-fn a_member_missing_from_its_own_list_is_refused_and_the_others_continue() {
+fn a_member_missing_from_its_own_list_is_rejected_and_the_others_continue() {
     let mut cluster = Cluster::start("not-in-list", 3, &[]);
     let gone = cluster.follower();
     drop(cluster.take(gone).kill());
@@ -177,7 +177,7 @@ fn a_member_missing_from_its_own_list_is_refused_and_the_others_continue() {
 
 /// IDs are derived from URLs, so etcd allows two members with the same name, and lists both.
 #[test]
-fn two_members_of_one_name_are_told_by_their_ids() {
+fn two_members_of_one_name_are_distinguished_by_their_ids() {
     let mut cluster = Cluster::start("one-name", 0, &[]);
     let swapped = list(&cluster, &[("n1", 0), ("n0", 1), ("n2", 2)]);
     found(

@@ -30,8 +30,8 @@ fn run_in_namespaces(test: &str) {
     if !inside().arg("true").output().is_ok_and(|trial| trial.status.success()) {
         return testkit::skip("this user can't make a network with `unshare` and `ip`");
     }
-    let program = std::env::current_exe().expect("the path of the tests");
-    let output = inside().arg(program).args(["--exact", test]).output().expect("the test runs");
+    let binary = std::env::current_exe().expect("the path of the tests");
+    let output = inside().arg(binary).args(["--exact", test]).output().expect("the test runs");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
 }

@@ -102,7 +102,7 @@ fn value(server: &Server, sample: &str) -> f64 {
 }
 
 #[test]
-fn heartbeats_that_leave_late_are_counted_and_told() {
+fn heartbeats_that_leave_late_are_counted_and_logged() {
     let mut cluster = Cluster::start("late", 3, &[]);
     let leader = eventually("a late heartbeat", || {
         let leader = cluster.leader();
@@ -126,7 +126,7 @@ fn heartbeats_that_leave_late_are_counted_and_told() {
 }
 
 #[test]
-fn reads_that_the_leader_does_not_confirm_are_counted_and_told() {
+fn reads_that_the_leader_does_not_confirm_are_counted_and_logged() {
     let mut cluster = Cluster::start("unconfirmed", 3, &[]);
     let left = cluster.leader();
     for number in (0..3).filter(|number| *number != left) {
@@ -166,7 +166,7 @@ fn all_members_are_known_peers_until_they_are_removed() {
 }
 
 #[test]
-fn a_debug_log_tells_of_messages_and_entries() {
+fn a_debug_log_shows_messages_and_entries() {
     let cluster = &mut Cluster::start("debug", 3, &["--log-level=debug"]);
     let leader = cluster.leader();
     cluster.server(leader).client().put(b"k", b"v").expect("put");

@@ -39,7 +39,7 @@ fn request(op: OpRef<'_>) -> Vec<u8> {
 
 /// Both the first startup with these entries and a later one must succeed.
 #[test]
-fn a_log_with_questions_about_users_is_applied() {
+fn a_log_with_auth_queries_is_applied() {
     let scratch = Scratch::new("questions");
     let launch = Launch::new(&scratch.data());
     launch.start().terminate();

@@ -14,7 +14,7 @@ fn value(number: u8) -> Vec<u8> {
 
 fn check_values(client: &Client) {
     for number in 0..VALUES {
-        assert!(client.get(&[number]).expect("get").is_some_and(|it| it == value(number)));
+        assert!(client.get(&[number]).expect("get").is_some_and(|stored| stored == value(number)));
     }
 }
 
@@ -50,7 +50,7 @@ fn a_scrub_that_reads_the_cache_says_so_once() {
     let server = launch.flags(&["--scrub-interval=1s"]).start();
     let pass_after = |time: f64| {
         let last_pass = || server.metrics()["etcd_server_scrub_last_pass_timestamp_seconds"];
-        eventually("a pass", || Some(last_pass()).filter(|it| *it > time))
+        eventually("a pass", || Some(last_pass()).filter(|pass_time| *pass_time > time))
     };
     pass_after(pass_after(0.0));
     assert_eq!(server.metrics()["etcd_server_scrub_reads_cache"], 1.0);

@@ -8,7 +8,7 @@ use testkit::etcd::{Client, Failure, Launch, Server};
 use testkit::{Host, Scratch, eventually, http};
 
 /// Sends a request, and returns everything that comes back until the server closes the connection.
-fn answer(address: &str, request: &[u8]) -> String {
+fn response(address: &str, request: &[u8]) -> String {
     let mut socket = TcpStream::connect(address).expect("connect");
     socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
     socket.write_all(request).expect("send");
@@ -28,8 +28,8 @@ fn status(address: &str, request: &str) -> String {
     let length = body.len();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n");
     let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
-    let answer = answer(address, request.as_bytes());
-    answer.split(' ').nth(1).unwrap_or("-").to_owned()
+    let response = response(address, request.as_bytes());
+    response.split(' ').nth(1).unwrap_or("-").to_owned()
 }
 
 /// Whether a put over gRPC is answered.
@@ -42,7 +42,7 @@ fn has_grpc(address: &str) -> bool {
 }
 
 #[test]
-fn each_port_serves_its_own_pages() {
+fn each_port_serves_its_own_endpoints() {
     let scratch = Scratch::new("ports");
     let host = Host::reserve();
     let [both, grpc, http, metrics] = [4001, 4002, 4003, 4004].map(|port| host.address(port));
@@ -118,14 +118,14 @@ fn proxy_checks_probes_and_scrapes_get_the_expected_responses() {
     let address = host.address(4001);
     let _server = Launch::at(&scratch.data(), &address).start();
     // The check of HAProxy's `option httpchk`.
-    let checked = answer(&address, b"OPTIONS / HTTP/1.0\r\n\r\n");
+    let checked = response(&address, b"OPTIONS / HTTP/1.0\r\n\r\n");
     assert!(checked.starts_with("HTTP/1.0 200 OK\r\n"), "{checked}");
     // A probe with `scheme: HTTPS` by mistake, which begins with a TLS handshake.
     let hello = [&[0x16, 3, 1, 0, 40, 1, 0, 0, 36, 3, 3][..], &[0; 34], b"\r\n"].concat();
-    assert_eq!(answer(&address, &hello), "");
+    assert_eq!(response(&address, &hello), "");
     // A scrape by Prometheus, with all formats that it accepts.
     let scrape = "GET /metrics HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\nAccept: application/openmetrics-text;version=1.0.0;escaping=allow-utf-8;q=0.6,application/openmetrics-text;version=0.0.1;q=0.5,text/plain;version=1.0.0;escaping=allow-utf-8;q=0.4,text/plain;version=0.0.4;q=0.3,*/*;q=0.2\r\nAccept-Encoding: gzip\r\n\r\n";
-    let scraped = answer(&address, scrape.as_bytes());
+    let scraped = response(&address, scrape.as_bytes());
     let (head, body) = scraped.split_once("\r\n\r\n").expect("a head");
     for field in
         ["Content-Type: text/plain; version=0.0.4; charset=utf-8", "Content-Encoding: gzip"]

@@ -16,7 +16,7 @@ fn wait_for_count(server: &Server) {
 }
 
 #[test]
-fn a_tenant_is_refused_without_an_alarm_also_after_a_restart() {
+fn a_tenant_is_rejected_without_an_alarm_also_after_a_restart() {
     let scratch = Scratch::new("prefix-quotas");
     let launch = Launch::new(&scratch.data()).flags(&["--prefix-quotas=/t/* keys=2"]);
     let mut server = launch.start();
@@ -67,7 +67,7 @@ fn rules_change_at_run_time_unless_they_are_wrong() {
 }
 
 #[test]
-fn a_refusal_tells_another_user_nothing_about_the_keys() {
+fn a_rejection_shows_another_user_nothing_about_the_keys() {
     let scratch = Scratch::new("prefix-quotas-users");
     let flags = ["--prefix-quotas=/a/ keys=1", "--bcrypt-cost=4"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
@@ -89,7 +89,8 @@ fn a_refusal_tells_another_user_nothing_about_the_keys() {
 fn on_many_connections<T: Send>(server: &Server, send: impl Fn(Client) -> T + Sync) -> Vec<T> {
     std::thread::scope(|scope| {
         let clients: Vec<_> = (0..32).map(|_| server.client()).collect();
-        let calls: Vec<_> = clients.into_iter().map(|it| scope.spawn(|| send(it))).collect();
+        let calls: Vec<_> =
+            clients.into_iter().map(|client| scope.spawn(|| send(client))).collect();
         calls.into_iter().map(|call| call.join().expect("no panic")).collect()
     })
 }
@@ -124,7 +125,7 @@ fn grant(client: &Client) -> Result<pb::LeaseGrantResponse, Failure> {
 }
 
 #[test]
-fn a_full_tenant_gets_no_lease_until_it_has_room() {
+fn a_full_tenant_gets_no_lease_until_it_has_space() {
     let scratch = Scratch::new("prefix-quotas-leases");
     let flags = ["--prefix-quotas=a keys=1", "--bcrypt-cost=4"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();

@@ -90,7 +90,7 @@ fn a_configuration_that_contradicts_itself_is_code_1() {
 }
 
 #[test]
-fn a_cluster_that_does_not_fit_its_member_is_refused() {
+fn a_cluster_that_does_not_fit_its_member_is_rejected() {
     let scratch = Scratch::new("bootstrap");
     for (flags, expected) in [
         (
@@ -298,7 +298,7 @@ impl Systemd {
 }
 
 #[test]
-fn systemd_gives_a_start_more_time_and_is_told_when_it_serves_and_when_it_stops() {
+fn systemd_gives_a_start_more_time_and_is_notified_when_it_serves_and_when_it_stops() {
     let scratch = Scratch::new("notify");
     Launch::new(&scratch.data()).start().terminate();
     // Startup blocks while the database is locked.
@@ -439,14 +439,14 @@ fn clients_may_come_through_a_socket_file() {
     let flags = ["--listen-client-urls", &url];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
     assert_eq!(server.address, path.to_str().expect("UTF-8"));
-    let answer = page_over_socket(&path, "/health");
-    assert!(answer.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{answer}");
+    let response = page_over_socket(&path, "/health");
+    assert!(response.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{response}");
     // The socket file of a server that was killed does not prevent the next startup.
     server.kill();
     assert!(path.exists());
     let server = Launch::new(&scratch.data()).flags(&flags).start();
-    let answer = page_over_socket(&path, "/health");
-    assert!(answer.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{answer}");
+    let response = page_over_socket(&path, "/health");
+    assert!(response.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{response}");
     server.terminate();
     assert!(!path.exists(), "the socket was left behind");
 }

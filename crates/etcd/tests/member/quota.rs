@@ -23,11 +23,11 @@ fn one_member_over_its_quota_stops_writes_on_all() {
 
     let value = vec![b'v'; 16 << 10];
     let client = cluster.server(small).client();
-    let refused = (0..1000).find_map(|number| {
+    let rejected = (0..1000).find_map(|number| {
         let key = format!("fill{number}");
         client.put(key.as_bytes(), &value).err()
     });
-    assert_eq!(refused, Some(full()));
+    assert_eq!(rejected, Some(full()));
     assert!(cluster.server(small).page_with("/health", 503).contains("ALARM NOSPACE"));
     for through in 0..3 {
         eventually("alarm", || (alarms(&cluster, through) == [(id, NOSPACE)]).then_some(()));

@@ -23,11 +23,11 @@ fn with_file(scratch: &Scratch, value: &str) -> Launch {
 }
 
 #[test]
-fn a_doubtful_rule_stops_the_start_wherever_it_is_given() {
+fn an_ambiguous_rule_stops_the_start_wherever_it_is_given() {
     let scratch = Scratch::new("quota-rules-start");
     let check = |launch: Launch, cause: &str| {
-        let why = refused(&launch.end());
-        assert!(why.contains(cause), "{why}");
+        let reason = refused(&launch.end());
+        assert!(reason.contains(cause), "{reason}");
     };
     for (text, cause) in MISTAKES {
         check(Launch::new(&scratch.data()).flags(&["--prefix-quotas", text]), cause);
@@ -49,25 +49,25 @@ fn a_doubtful_or_huge_rule_changes_nothing_in_a_running_member() {
     for (text, cause) in MISTAKES {
         with_file(&scratch, &format!("'{text}'"));
         for body in [&json!({"set": {"prefix-quotas": text}}), &reload] {
-            let (status, why) = post(&server, body);
-            assert!(status == 400 && why.contains(cause), "{why}");
+            let (status, reason) = post(&server, body);
+            assert!(status == 400 && reason.contains(cause), "{reason}");
         }
     }
     for (bytes, cause) in [(1_000_000, "a whole number"), (1 << 20, "at most 1048576 bytes")] {
         with_file(&scratch, &format!("/a/ keys={}", "9".repeat(bytes)));
-        let (status, why) = post(&server, &reload);
-        assert!(status == 400 && why.contains(cause) && why.len() < 1000, "{why}");
+        let (status, reason) = post(&server, &reload);
+        assert!(status == 400 && reason.contains(cause) && reason.len() < 1000, "{reason}");
     }
     assert_eq!(server.page("/debug/settings"), before);
 }
 
 #[test]
-fn a_change_with_a_likely_typo_succeeds_and_its_answer_has_the_warning() {
+fn a_change_with_a_likely_typo_succeeds_and_its_response_has_the_warning() {
     let scratch = Scratch::new("quota-rules-warning");
     let server = with_file(&scratch, "$SYS/ keys=5").start();
     with_file(&scratch, "/t/:id/ keys=1");
     for body in [json!({"set": {"prefix-quotas": "/a/: keys=1"}}), json!({"reload": true})] {
-        let (status, answer) = post(&server, &body);
-        assert!(status == 200 && answer.contains("looks like a typo"), "{answer}");
+        let (status, response) = post(&server, &body);
+        assert!(status == 200 && response.contains("looks like a typo"), "{response}");
     }
 }

@@ -47,7 +47,7 @@ fn offer(path: PathBuf, text: String) {
 }
 
 #[test]
-fn a_restart_needs_neither_the_program_nor_the_pipes_of_the_first_start() {
+fn a_restart_needs_neither_the_binary_nor_the_pipes_of_the_first_start() {
     let mut cluster = with_learner("restart-gone", &[]);
     let scratch = cluster.scratch.clone();
     let peer = cluster.peer_url(1);
@@ -96,7 +96,7 @@ fn a_signal_ends_a_standby_that_has_accepted_a_takeover() {
 }
 
 #[test]
-fn a_restarted_program_founds_no_cluster() {
+fn a_restarted_process_bootstraps_no_cluster() {
     let scratch = Scratch::new("restart-empty");
     let launch = Launch::new(&scratch.data()).env("QUORATE_RESTARTS", "1");
     assert!(refused(&launch.end()).contains("is not the data directory that it had"));
@@ -106,7 +106,7 @@ fn a_restarted_program_founds_no_cluster() {
 }
 
 #[test]
-fn a_standby_whose_data_directory_was_exchanged_refuses_a_takeover() {
+fn a_standby_whose_data_directory_was_exchanged_rejects_a_takeover() {
     let mut cluster = with_learner("restart-swapped", &[]);
     cluster.insert(1, standby(&cluster).start());
     cluster.take(0).kill();
@@ -118,9 +118,9 @@ fn a_standby_whose_data_directory_was_exchanged_refuses_a_takeover() {
     assert!(!cluster.data(1).join("member/takeover").exists());
 }
 
-fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
     let mut all = BTreeMap::new();
-    for entry in fs::read_dir(folder).expect("a folder") {
+    for entry in fs::read_dir(dir).expect("a folder") {
         let path = entry.expect("an entry").path();
         if path.is_dir() {
             all.extend(contents(&path));
@@ -132,7 +132,7 @@ fn contents(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_learner_refuses_a_forced_start_and_takes_over_instead() {
+fn a_learner_rejects_a_forced_start_and_takes_over_instead() {
     let mut cluster = with_learner("restart-forced", &["--self-heal"]);
     cluster.insert(1, standby(&cluster).start());
     cluster.stop(1);

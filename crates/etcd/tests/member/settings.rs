@@ -65,7 +65,7 @@ fn environment_variables_can_set_every_option() {
 }
 
 #[test]
-fn one_start_tells_all_that_is_wrong() {
+fn one_start_reports_all_errors() {
     let scratch = Scratch::new("wrong");
     let text = "cert-file: a\npre-vote: maybe\nsnapshot-count: many\n";
     fs::write(scratch.join("config"), text).expect("a file");

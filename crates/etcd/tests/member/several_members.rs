@@ -141,8 +141,8 @@ fn members_come_and_go() {
     cluster.run(3, 4);
     assert_eq!(cluster.id(3), id);
     let learner = cluster.server(3).client();
-    let refused = Failure::Status(9, "etcdserver: rpc not supported for learner".to_owned());
-    assert_eq!(learner.put(b"k", b"v"), Err(refused));
+    let rejected = Failure::Status(9, "etcdserver: rpc not supported for learner".to_owned());
+    assert_eq!(learner.put(b"k", b"v"), Err(rejected));
     assert!(learner.status().is_learner);
 
     let request = pb::MemberPromoteRequest { id };
@@ -174,7 +174,7 @@ fn members_come_and_go() {
 }
 
 #[test]
-fn any_member_is_asked_for_a_promotion() {
+fn any_member_accepts_a_promotion() {
     let mut cluster = Cluster::start("promotion", 3, &[ONE_LEADER]);
     let leader = cluster.leader();
     let follower = cluster.follower();
@@ -313,7 +313,12 @@ fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
     cluster.run(behind, 3);
     let client = cluster.server(behind).client();
     for number in 0..12 {
-        assert!(client.get(&[b'k', number]).expect("a read").is_some_and(|it| it == value(number)));
+        assert!(
+            client
+                .get(&[b'k', number])
+                .expect("a read")
+                .is_some_and(|stored| stored == value(number))
+        );
     }
     let log = cluster.take(behind).quit().log();
     assert!(!log.contains("applied snapshot"), "{log}");
@@ -342,7 +347,7 @@ fn force_new_cluster_restarts_one_member_alone() {
 }
 
 #[test]
-fn a_non_member_is_refused() {
+fn a_non_member_is_rejected() {
     let mut cluster = Cluster::start("refused", 3, &[]);
     let stranger = cluster.launch(3, 4, "existing").end();
     let text = refused(&stranger);

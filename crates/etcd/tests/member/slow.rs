@@ -125,7 +125,7 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
         ),
     ] {
         let begins =
-            |text: &Value, start: &str| text.as_str().is_some_and(|it| it.starts_with(start));
+            |text: &Value, start: &str| text.as_str().is_some_and(|text| text.starts_with(start));
         let trace = traces.iter().find(|trace| begins(&trace["detail"], detail));
         let trace = trace.unwrap_or_else(|| panic!("no {detail} in {traces:?}"));
         assert_eq!(trace["operation"], operation);

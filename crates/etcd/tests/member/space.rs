@@ -25,12 +25,12 @@ fn compact_defragment_and_disarm_free_a_full_database() {
     let client = server.client();
     for round in 0..3 {
         let value = vec![b'v'; 4000];
-        let refused = (0..5000).find_map(|number| {
+        let rejected = (0..5000).find_map(|number| {
             let key = format!("k{}", number % 20);
             client.put(key.as_bytes(), &value).err()
         });
         let full = Failure::Status(8, "etcdserver: mvcc: database space exceeded".to_owned());
-        assert_eq!(refused, Some(full), "round {round}");
+        assert_eq!(rejected, Some(full), "round {round}");
 
         let (header, _) = status(&client);
         let compaction = pb::CompactionRequest { revision: header.revision, physical: false };
@@ -200,8 +200,8 @@ fn a_defragmentation_gives_up_before_it_fills_the_disk() {
     for key in 0..160 {
         client.put(&[key], &vec![key; 256 << 10]).expect("a put");
     }
-    let refused = format!("{:?}", defragment().expect_err("the copy does not fit"));
-    assert!(refused.contains("the database is unchanged; make room"), "{refused}");
+    let rejected = format!("{:?}", defragment().expect_err("the copy does not fit"));
+    assert!(rejected.contains("the database is unchanged; make room"), "{rejected}");
 
     let revision = (1..160).fold(0, |_, key| client.delete(&[key]).expect("a deletion"));
     let compaction = pb::CompactionRequest { revision, physical: false };
@@ -223,10 +223,10 @@ pub(crate) fn on_small_disk(scratch: &Scratch, mib: u64) -> Option<Launch> {
     with_small_disk(Launch::new(&scratch.data()), &scratch.data(), mib)
 }
 
-/// Gives a member a disk of `mib` MiB at `folder`. `None` if the test must be skipped.
-pub(crate) fn with_small_disk(launch: Launch, folder: &Path, mib: u64) -> Option<Launch> {
-    std::fs::create_dir_all(folder).expect("a mount point");
-    let data = folder.display().to_string();
+/// Gives a member a disk of `mib` MiB at `dir`. `None` if the test must be skipped.
+pub(crate) fn with_small_disk(launch: Launch, dir: &Path, mib: u64) -> Option<Launch> {
+    std::fs::create_dir_all(dir).expect("a mount point");
+    let data = dir.display().to_string();
     let mount = format!(r#"mount -t tmpfs -o size={mib}m,mode=700 tmpfs "$0" && exec "$@""#);
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, &data];
     let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();

@@ -11,8 +11,8 @@ fn stall_syncs(pid: u32) -> Result<Injection, String> {
 
 #[test]
 fn a_leader_whose_disk_stalls_gives_way() {
-    if let Some(why) = injection::missing() {
-        return testkit::skip(&format!("a stalled disk, since strace cannot attach: {why}"));
+    if let Some(reason) = injection::missing() {
+        return testkit::skip(&format!("a stalled disk, since strace cannot attach: {reason}"));
     }
     let mut cluster = Cluster::start("stall", 3, &[]);
     cluster.put(0, "before");

@@ -3,8 +3,8 @@
 
 mod moving;
 mod serving;
-mod sickness;
 mod takeover;
+mod unhealthy;
 
 use std::ops::Range;
 use std::process::{Command, Stdio};
@@ -43,9 +43,9 @@ fn standby(cluster: &Cluster, number: usize) -> Launch {
 
 fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
     let endpoints: Vec<String> = members.map(|number| cluster.endpoint(number)).collect();
-    let program = testkit::program("etcdctl");
-    assert!(program.exists(), "these tests need `cargo build --bin etcdctl`");
-    let mut command = Command::new(program);
+    let binary = testkit::program("etcdctl");
+    assert!(binary.exists(), "these tests need `cargo build --bin etcdctl`");
+    let mut command = Command::new(binary);
     command.env_clear().stdin(Stdio::null()).args(["--endpoints", &endpoints.join(",")]);
     command.args(["--command-timeout=30s", "--dial-timeout=30s"]).args(line.split(' '));
     command
@@ -63,7 +63,7 @@ fn outcome(mut command: Command) -> Result<String, String> {
 }
 
 #[track_caller]
-fn assert_refused(result: Result<String, String>, reason: &str) {
+fn assert_rejected(result: Result<String, String>, reason: &str) {
     assert_says(&result.expect_err("a refusal"), reason);
 }
 

@@ -65,7 +65,7 @@ fn a_failed_start_ends_while_nobody_reads_its_standard_error() {
 }
 
 #[test]
-fn lines_that_a_full_disk_refuses_are_counted() {
+fn lines_that_a_full_disk_rejects_are_counted() {
     let scratch = Scratch::new("full-log");
     for rotation in ["--enable-log-rotation=false", "--enable-log-rotation"] {
         let flags = ["--log-outputs=/dev/full,stderr", rotation];

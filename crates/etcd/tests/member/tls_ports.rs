@@ -14,7 +14,7 @@ fn request(method: &str, path: &str) -> http::Request<()> {
 }
 
 #[test]
-fn one_port_serves_calls_pages_and_the_gateway() {
+fn one_port_serves_calls_endpoints_and_the_gateway() {
     let scratch = Scratch::new("tls");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
@@ -37,11 +37,11 @@ fn one_port_serves_calls_pages_and_the_gateway() {
     assert!(client.put(b"c", b"d").is_ok());
 
     let by_http1 = authority.client(Some("client"), "http/1.1");
-    let answer = by_http1.get(&address, "/health").expect("served");
-    assert!(answer.starts_with("HTTP/1.1 200 OK\r\n"), "{answer}");
+    let response = by_http1.get(&address, "/health").expect("served");
+    assert!(response.starts_with("HTTP/1.1 200 OK\r\n"), "{response}");
 
-    let refused = authority.client(None, "http/1.1").get(&address, "/health");
-    assert_eq!(refused, Err("remote error: tls: certificate required".to_owned()));
+    let rejected = authority.client(None, "http/1.1").get(&address, "/health");
+    assert_eq!(rejected, Err("remote error: tls: certificate required".to_owned()));
     server.wait_for("rejected connection on client endpoint");
     let mut plain = TcpStream::connect(&address).expect("connect");
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: etcd\r\n\r\n").expect("sent");
@@ -170,11 +170,11 @@ fn stalled_handshakes_do_not_affect_other_clients() {
     authority.sign("server", 1);
     let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
     let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
-    let begun: [&[u8]; 3] = [&[], &[22], &[22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]];
+    let started_at: [&[u8]; 3] = [&[], &[22], &[22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]];
     let stalled: Vec<TcpStream> = (0..STALLED)
         .map(|number| {
             let mut socket = TcpStream::connect(&server.address).expect("connect");
-            socket.write_all(begun[number % begun.len()]).expect("sent");
+            socket.write_all(started_at[number % started_at.len()]).expect("sent");
             socket
         })
         .collect();

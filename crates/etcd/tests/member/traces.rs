@@ -210,10 +210,11 @@ fn a_partial_success_is_logged_and_not_repeated() {
 }
 
 #[test]
-fn a_silent_collector_does_not_keep_a_member_from_stopping() {
+fn an_unresponsive_collector_does_not_keep_a_member_from_stopping() {
     let scratch = Scratch::new("silent");
-    let silent = TcpListener::bind("127.0.0.1:0").expect("a port");
-    let server = start(&scratch, &silent.local_addr().expect("an address").to_string(), "1000000");
+    let unresponsive = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let server =
+        start(&scratch, &unresponsive.local_addr().expect("an address").to_string(), "1000000");
     server.client().put(b"k", b"v").expect("written");
     assert!(server.terminate().log().contains("closed etcd server"));
 }

@@ -32,7 +32,7 @@ fn with_removed_member(name: &str) -> Cluster {
 }
 
 #[test]
-fn two_empty_members_join_a_single_one_and_found_no_cluster() {
+fn two_empty_members_join_a_single_one_and_bootstrap_no_cluster() {
     let mut cluster = filled("join-two", 1);
     cluster.start_together(1..3, |cluster, number| joining(cluster, number, 3, ""));
     assert_eq!(cluster.agree(), KEYS);
@@ -88,7 +88,8 @@ fn a_removed_member_keeps_data_that_the_cluster_has_lost() {
 #[test]
 fn a_member_joins_neither_without_a_quorum_nor_under_a_name_that_is_taken() {
     let mut cluster = filled("join-refused", 2);
-    let name = cluster.list(0).into_iter().find(|it| it.id == cluster.id(1)).expect("listed").name;
+    let name =
+        cluster.list(0).into_iter().find(|member| member.id == cluster.id(1)).expect("listed").name;
     let initial = format!("other={},{name}={}", cluster.peer_url(0), cluster.peer_url(2));
     let namesake =
         joining(&cluster, 2, 3, "").flags(&["--name", &name, "--initial-cluster", &initial]);

@@ -15,7 +15,7 @@ fn move_one_step(cluster: &Cluster) -> bool {
     let is_news = |line: &String| {
         ["Promoted", "Moved", "Removed n", "The move is complete"]
             .iter()
-            .any(|it| line.starts_with(it))
+            .any(|prefix| line.starts_with(prefix))
     };
     output.lines().map_while(Result::ok).find(is_news).expect("a step").contains("complete")
 }
@@ -38,7 +38,7 @@ fn a_move_that_is_interrupted_at_each_step_loses_no_write_and_no_event() {
     assert_eq!(after.cluster_id, before.cluster_id);
     let expected: Vec<i64> = (before.revision + 1..=after.revision).collect();
     assert_eq!(revisions_until(&mut events, after.revision), expected);
-    assert_refused(run(&cluster, 3..4, "standby move --yes"), "--allow-fewer");
+    assert_rejected(run(&cluster, 3..4, "standby move --yes"), "--allow-fewer");
 }
 
 #[test]
@@ -46,19 +46,19 @@ fn a_move_needs_all_standbys_their_flag_and_a_confirmation() {
     let mut cluster = sites("standby-move-refused", 1, 1, &[]);
     add_learner(&cluster, 2);
     cluster.run(2, 3);
-    assert_refused(run(&cluster, 1..3, "standby move --yes"), "runs without --standby");
+    assert_rejected(run(&cluster, 1..3, "standby move --yes"), "runs without --standby");
     cluster.server(1).client().get(b"first").expect("the standby is current");
-    assert_refused(run(&cluster, 1..2, "standby move --yes"), "--without=n2");
-    assert_refused(run(&cluster, 1..2, "standby move --without=n9"), "--without names n9");
-    assert_refused(run(&cluster, 1..2, "standby move --without=n2"), "not confirmed");
+    assert_rejected(run(&cluster, 1..2, "standby move --yes"), "--without=n2");
+    assert_rejected(run(&cluster, 1..2, "standby move --without=n9"), "--without names n9");
+    assert_rejected(run(&cluster, 1..2, "standby move --without=n2"), "not confirmed");
     cluster.take(2).kill();
-    assert_refused(run(&cluster, 1..3, "standby move --yes"), "not all endpoints answer");
+    assert_rejected(run(&cluster, 1..3, "standby move --yes"), "not all endpoints answer");
     assert_eq!(voters(&cluster, 0), ["n0"]);
 
     let _: pb::MemberPromoteResponse =
         cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
     cluster.agree();
-    assert_refused(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 }
 
 #[test]
@@ -69,7 +69,7 @@ fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
     let _: pb::MemberPromoteResponse =
         cluster.change(0, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id: cluster.id(1) });
     cluster.agree();
-    assert_refused(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 
     let text = run(&cluster, 1..2, "standby move --yes").expect("a move");
     assert_says(&text, &format!("only these endpoints: {}\n", cluster.endpoint(1)));
@@ -90,7 +90,7 @@ fn a_standby_that_has_skipped_a_learner_fails_the_status_and_stops_a_move() {
     cluster.insert(1, standby(&cluster, 1).flags(&["--max-learners=1"]).start());
     eventually("a current standby", || cluster.server(1).client().get(b"first").ok());
 
-    assert_refused(run(&cluster, 1..2, "standby status"), "--max-learners");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "--max-learners");
     let text = run(&cluster, 1..2, "standby move --yes").expect_err("a refusal");
     assert_says(&text, "--max-learners");
     assert_says(&text, "changed nothing");
@@ -98,7 +98,7 @@ fn a_standby_that_has_skipped_a_learner_fails_the_status_and_stops_a_move() {
 }
 
 #[test]
-fn a_move_back_to_a_member_with_its_old_data_is_refused() {
+fn a_move_back_to_a_member_with_its_old_data_is_rejected() {
     let mut cluster = sites("standby-move-old", 1, 1, &[]);
     cluster.agree();
     cluster.take(0).kill();
@@ -108,8 +108,8 @@ fn a_move_back_to_a_member_with_its_old_data_is_refused() {
     cluster.insert(0, cluster.launch(0, 2, "existing").flags(&["--standby"]).start());
 
     let line = "standby move --yes --without=n1";
-    assert_refused(run(&cluster, 0..1, line), "n1 answers for another cluster");
-    assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
+    assert_rejected(run(&cluster, 0..1, line), "n1 answers for another cluster");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "different clusters");
 }
 
 #[test]
@@ -117,10 +117,10 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     let mut cluster = sites("standby-move-left-out", 3, 3, &[]);
     assert!(!move_one_step(&cluster));
     cluster.agree();
-    let left_out = (3..6).find(|it| voters(&cluster, 0).contains(&format!("n{it}")));
+    let left_out = (3..6).find(|index| voters(&cluster, 0).contains(&format!("n{index}")));
     let left_out = left_out.expect("a promoted standby");
     let source = if left_out == 3 { 4 } else { 3 };
-    let third = (3..6).find(|it| ![left_out, source].contains(it)).expect("a third standby");
+    let third = (3..6).find(|index| ![left_out, source].contains(index)).expect("a third standby");
     for number in [0, 1, 2, third] {
         drop(cluster.take(number).kill());
     }
@@ -128,7 +128,7 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
     // again.
     cluster.stop(left_out);
     let line = format!("standby takeover --yes --without=n{third}");
-    assert_refused(run(&cluster, source..source + 1, &line), &format!("--without=n{left_out}"));
+    assert_rejected(run(&cluster, source..source + 1, &line), &format!("--without=n{left_out}"));
     run(&cluster, source..source + 1, &format!("{line},n{left_out}")).expect("a takeover");
 
     let _first_site = [0, 1, 2].map(|number| cluster.launch(number, 3, "new").start_waiting());
@@ -139,13 +139,13 @@ fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
         format!("{failure:?}").contains("another cluster has taken over").then_some(())
     });
     let status = run(&cluster, left_out..left_out + 1, "standby status");
-    assert_refused(status, "voter of the old cluster");
+    assert_rejected(status, "voter of the old cluster");
 }
 
 #[test]
 fn a_member_whose_flags_name_only_the_first_site_heals_after_a_move() {
     let mut cluster = sites("standby-move-heal", 1, 3, &["--self-heal"]);
-    assert_refused(run(&cluster, 1..2, "migrate plan"), "only a standby or a learner");
+    assert_rejected(run(&cluster, 1..2, "migrate plan"), "only a standby or a learner");
     run(&cluster, 1..4, "standby move --yes").expect("a move");
     let old = cluster.id(1);
     cluster.take(0).kill();

@@ -61,9 +61,9 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
     cluster.server(0).send(Signal::STOP);
     let no_leader = Failure::Status(14, "etcdserver: no leader".to_owned());
     assert_eq!(events.next::<pb::WatchResponse>(), Err(no_leader));
-    let refusal = stale_read(&strict).expect_err("a refusal");
+    let rejection = stale_read(&strict).expect_err("a refusal");
     assert!(
-        matches!(refusal, Failure::Status(14, text) if text.contains("--standby-max-staleness"))
+        matches!(rejection, Failure::Status(14, text) if text.contains("--standby-max-staleness"))
     );
     assert!(stale_read(&lenient).is_ok());
     let metrics = cluster.server(2).metrics();
@@ -98,7 +98,7 @@ fn a_standby_that_has_missed_a_takeover_serves_no_client_and_the_old_voter_warns
     for number in [0, 3] {
         let is_known = || cluster.server(number).metrics().get(SUCCESSOR_KNOWN) == Some(&1.0);
         eventually("the news", || is_known().then_some(()));
-        assert_refused(run(&cluster, number..number + 1, "doctor"), REASON);
+        assert_rejected(run(&cluster, number..number + 1, "doctor"), REASON);
     }
     cluster.server_mut(0).wait_for_text(REASON);
     assert_eq!(cluster.server(0).client().get(b"late"), Ok(None));
@@ -120,7 +120,7 @@ fn assert_alerts_find_their_metrics(page: &str) {
 }
 
 #[test]
-fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_a_login() {
+fn a_standby_that_has_missed_the_first_user_gives_nothing_to_a_caller_without_credentials() {
     let mut cluster = sites("standby-no-login", 1, 1, &["--standby-max-staleness=1h"]);
     cluster.stop(1);
     add_users(&cluster.server(0).client());
@@ -164,7 +164,7 @@ fn a_standby_ends_watchers_without_a_user_when_authentication_is_turned_on() {
 }
 
 #[test]
-fn a_voter_with_the_flag_answers_from_its_data_only_once_it_has_had_a_quorum() {
+fn a_voter_with_the_flag_serves_from_its_data_only_once_it_has_had_a_quorum() {
     let mut cluster = sites("standby-voter", 2, 0, &["--standby"]);
     cluster.agree();
     (0..2).for_each(|number| cluster.stop(number));
@@ -208,18 +208,18 @@ fn nothing_promotes_a_standby_that_joins_or_heals() {
 }
 
 #[test]
-fn a_bound_that_no_read_can_meet_is_refused() {
+fn a_bound_that_no_read_can_meet_is_rejected() {
     let scratch = Scratch::new("standby-bound");
     let end = Launch::new(&scratch.data()).flags(&["--standby", "--standby-max-staleness=0"]).end();
     assert_says(&refused(&end), "must be at least 100ms");
 }
 
 #[test]
-fn a_refused_learner_does_not_appear_when_the_limit_is_raised() {
+fn a_rejected_learner_does_not_appear_when_the_limit_is_raised() {
     let mut cluster = sites("standby-limit", 1, 0, &["--max-learners=1"]);
     add_learner(&cluster, 1);
     let add = format!("member add n2 --learner --peer-urls={}", cluster.peer_url(2));
-    assert_refused(run(&cluster, 0..1, &add), "too many learner");
+    assert_rejected(run(&cluster, 0..1, &add), "too many learner");
     assert_says(
         &standby(&cluster, 1).flags(&["--max-learners=0"]).end().log(),
         "the same --max-learners",

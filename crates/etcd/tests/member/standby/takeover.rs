@@ -45,8 +45,8 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     let mut returned = cluster.launch(0, 1, "new").start_waiting();
     returned.wait_for_text("cluster ID mismatch");
     assert_lost_writes(&cluster, old);
-    assert_refused(run(&cluster, 0..1, "doctor"), "n1 has left for another cluster");
-    assert_refused(run(&cluster, 0..4, "doctor"), "If there was no takeover");
+    assert_rejected(run(&cluster, 0..1, "doctor"), "n1 has left for another cluster");
+    assert_rejected(run(&cluster, 0..4, "doctor"), "If there was no takeover");
     (1..4).for_each(|number| drop(cluster.take(number).kill()));
     cluster.start_together(1..4, standby);
     cluster.put(1, "new");
@@ -66,7 +66,7 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
         &run(cluster, 0..1, &command).expect("a list"),
         &format!("{put}{last} del \"first\"\n"),
     );
-    assert_refused(run(cluster, 1..2, &command), "Give the old members");
+    assert_rejected(run(cluster, 1..2, &command), "Give the old members");
     run(cluster, 0..1, &format!("compaction {last}")).expect("a compaction");
     let text = run(cluster, 0..1, &command).expect("a list");
     assert!(text.starts_with(&put), "{text}");
@@ -74,16 +74,16 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
 }
 
 #[test]
-fn a_takeover_is_refused_while_any_other_member_answers() {
+fn a_takeover_is_rejected_while_any_other_member_responds() {
     let mut cluster = sites("standby-answers", 2, 2, &[]);
     let old = header(&cluster, 2).cluster_id;
-    assert_refused(run(&cluster, 2..4, TAKEOVER), "n0 still answers");
+    assert_rejected(run(&cluster, 2..4, TAKEOVER), "n0 still answers");
     cluster.agree();
     cluster.take(0).kill();
-    assert_refused(run(&cluster, 2..4, TAKEOVER), "n1 still answers");
+    assert_rejected(run(&cluster, 2..4, TAKEOVER), "n1 still answers");
     cluster.take(1).kill();
-    assert_refused(run(&cluster, 2..3, TAKEOVER), "--without=n3");
-    assert_refused(run(&cluster, 2..3, "standby takeover --yes --without=n3"), "n3 still answers");
+    assert_rejected(run(&cluster, 2..3, TAKEOVER), "--without=n3");
+    assert_rejected(run(&cluster, 2..3, "standby takeover --yes --without=n3"), "n3 still answers");
     assert!((2..4).all(|number| header(&cluster, number).cluster_id == old));
 }
 
@@ -92,7 +92,7 @@ fn alarms_of_the_first_site_stop_a_move_and_end_with_a_takeover() {
     let mut cluster = sites("standby-alarms", 1, 1, &[]);
     raise_alarm(&cluster, pb::AlarmType::Nospace);
     raise_alarm(&cluster, pb::AlarmType::Corrupt);
-    assert_refused(run(&cluster, 1..2, "standby move --yes"), "has an alarm");
+    assert_rejected(run(&cluster, 1..2, "standby move --yes"), "has an alarm");
     cluster.take(0).kill();
     run(&cluster, 1..2, TAKEOVER).expect("a takeover");
     cluster.server(1).client().put(b"new", b"v").expect("no alarm");
@@ -130,21 +130,21 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     let metrics = cluster.server(1).metrics();
     assert!(metrics["etcd_server_standby_lag_seconds"] >= DAY.as_secs_f64());
     assert!(metrics["etcd_server_standby_lag_revisions"].is_infinite());
-    assert_refused(run(&cluster, 1..2, "standby status"), "n1 is not current");
-    assert_refused(run(&cluster, 1..2, "doctor"), "no voter answers");
-    assert_refused(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "n1 is not current");
+    assert_rejected(run(&cluster, 1..2, "doctor"), "no voter answers");
+    assert_rejected(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
     assert_eq!(header(&cluster, 1).cluster_id, old);
 
-    let answer = cluster.scratch.join("answer");
-    fs::write(&answer, "yes\n").expect("a file");
+    let response = cluster.scratch.join("answer");
+    fs::write(&response, "yes\n").expect("a file");
     let mut command = etcdctl(&cluster, 1..2, "standby takeover");
-    command.stdin(fs::File::open(answer).expect("a file"));
+    command.stdin(fs::File::open(response).expect("a file"));
     assert_says(&outcome(command).expect("a takeover"), "fewer than three voters");
     assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
 }
 
 #[test]
-fn only_root_takes_over_although_no_login_is_possible() {
+fn only_root_takes_over_although_no_authentication_is_possible() {
     let mut cluster = sites("standby-root", 1, 1, &[]);
     add_users(&cluster.server(1).client());
     enable(&cluster.server(1).client());
@@ -152,9 +152,9 @@ fn only_root_takes_over_although_no_login_is_possible() {
     let old_token = login(cluster.server(1), "root");
     cluster.take(0).kill();
     let as_user = |user: &str| run(&cluster, 1..2, &format!("{TAKEOVER} --user={user}"));
-    assert_refused(run(&cluster, 1..2, TAKEOVER), "(401)");
-    assert_refused(as_user("root:wrong"), "refuses the name or the password");
-    assert_refused(as_user(&format!("alice:{PASSWORD}")), "the role root");
+    assert_rejected(run(&cluster, 1..2, TAKEOVER), "(401)");
+    assert_rejected(as_user("root:wrong"), "refuses the name or the password");
+    assert_rejected(as_user(&format!("alice:{PASSWORD}")), "the role root");
     as_user(&format!("root:{PASSWORD}")).expect("a takeover");
     let server = cluster.server(1);
     let invalid = Failure::Status(16, "etcdserver: invalid auth token".to_owned());
@@ -237,19 +237,19 @@ fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
 #[test]
 fn an_interrupted_takeover_is_abandoned_if_the_first_site_has_been_back() {
     let mut cluster = outdated_takeover("standby-abandon", &[3]);
-    assert_refused(run(&cluster, 1..4, "standby status"), "data of n3 is unfinished");
-    assert_refused(run(&cluster, 1..4, TAKEOVER), "To abandon it, stop n3");
+    assert_rejected(run(&cluster, 1..4, "standby status"), "data of n3 is unfinished");
+    assert_rejected(run(&cluster, 1..4, TAKEOVER), "To abandon it, stop n3");
     cluster.take(0).kill();
-    assert_refused(run(&cluster, 1..4, TAKEOVER), "take over with --without=n3");
+    assert_rejected(run(&cluster, 1..4, TAKEOVER), "take over with --without=n3");
     let without = "standby takeover --yes --without=n3";
-    assert_refused(run(&cluster, 1..3, without), "n3 answers for another cluster");
+    assert_rejected(run(&cluster, 1..3, without), "n3 answers for another cluster");
     cluster.stop(3);
     run(&cluster, 1..3, without).expect("a takeover");
     assert_eq!(cluster.server(2).client().get(b"newer"), Ok(Some("v".into())));
 }
 
 #[test]
-fn a_standby_that_was_left_out_founds_no_second_cluster() {
+fn a_standby_that_was_left_out_bootstraps_no_second_cluster() {
     let mut cluster = sites("standby-left-out", 1, 2, &[]);
     cluster.agree();
     cluster.stop(1);
@@ -258,28 +258,28 @@ fn a_standby_that_was_left_out_founds_no_second_cluster() {
     assert_says(&text, "Keep clients away from n0, n1");
 
     cluster.insert(1, standby(&cluster, 1).start());
-    assert_refused(run(&cluster, 1..3, "standby status"), "n1 was left behind");
-    assert_refused(run(&cluster, 1..2, "standby status"), "different clusters");
+    assert_rejected(run(&cluster, 1..3, "standby status"), "n1 was left behind");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "different clusters");
     let alone = "standby takeover --yes --without=n2";
-    assert_refused(run(&cluster, 1..2, alone), "n2 answers for another cluster");
+    assert_rejected(run(&cluster, 1..2, alone), "n2 answers for another cluster");
     cluster.stop(2);
-    assert_refused(run(&cluster, 1..2, alone), "n1 has old data");
+    assert_rejected(run(&cluster, 1..2, alone), "n1 has old data");
 }
 
 #[test]
-fn a_resumed_takeover_checks_the_members_and_asks_the_first_site_itself() {
+fn a_resumed_takeover_checks_the_members_and_queries_the_first_site_itself() {
     let mut cluster = sites("standby-resumed", 1, 3, &[]);
     cluster.agree();
     cluster.take(0).kill();
     begin_takeover(&cluster, &[3]);
     let without = "standby takeover --yes --without=n1";
-    assert_refused(run(&cluster, 2..4, TAKEOVER), "--without=n1");
-    assert_refused(run(&cluster, 2..4, without), "n1 is named in --without, but answers");
+    assert_rejected(run(&cluster, 2..4, TAKEOVER), "--without=n1");
+    assert_rejected(run(&cluster, 2..4, without), "n1 is named in --without, but answers");
 
     // The standbys find nothing at the voter's peer URL.
     let hidden = cluster.launch(0, 1, "new").flags(&["--listen-peer-urls", "http://127.0.0.1:0"]);
     cluster.insert(0, hidden.start());
-    assert_refused(run(&cluster, 1..4, TAKEOVER), "n0 answers again");
+    assert_rejected(run(&cluster, 1..4, TAKEOVER), "n0 answers again");
     cluster.take(0).kill();
     cluster.stop(1);
     assert_says(&run(&cluster, 2..4, without).expect("a takeover"), "n1 was left out");

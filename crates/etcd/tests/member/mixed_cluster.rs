@@ -63,14 +63,14 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
     play_etcd(&cluster.peer_url(replaced), "3.8.0");
-    let refused = add_learner(&client, cluster.peer_url(5));
-    assert_eq!(refused.err(), failure(9, Error::TooManyLearners));
+    let rejected = add_learner(&client, cluster.peer_url(5));
+    assert_eq!(rejected.err(), failure(9, Error::TooManyLearners));
     assert_eq!(cluster.server(leader).metrics()[UNSAFE_PEERS], 1.0);
     cluster.take(leader).wait_for_text("an unknown minor release of etcd");
 }
 
 #[test]
-fn authentication_stays_off_beside_a_release_that_is_safe_only_without_it() {
+fn authentication_stays_off_with_a_release_that_is_safe_only_without_it() {
     let flags = [&TWO_LEARNERS[..], &["--max-cluster-version=3.6"]].concat();
     let mut cluster = Cluster::start("no-users", 3, &flags);
     let leader = cluster.leader();
@@ -87,10 +87,10 @@ fn authentication_stays_off_beside_a_release_that_is_safe_only_without_it() {
     play_etcd(&cluster.peer_url(replaced), "3.6.8");
     // This request triggers a query for the members' releases.
     add_learner(&client, cluster.peer_url(4)).expect_err("no room beside etcd");
-    let refused = enable();
+    let rejected = enable();
     let names_upgrade =
-        matches!(&refused, Some(Failure::Status(9, text)) if text.contains("3.6.14"));
-    assert!(names_upgrade, "{refused:?}");
+        matches!(&rejected, Some(Failure::Status(9, text)) if text.contains("3.6.14"));
+    assert!(names_upgrade, "{rejected:?}");
     assert_eq!(cluster.server(leader).metrics().get(UNSAFE_PEERS), None);
     cluster.take(leader).wait_for_text("as long as authentication stays off");
 }

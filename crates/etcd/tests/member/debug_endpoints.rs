@@ -26,7 +26,7 @@ fn status(address: &str, headers: &str) -> u16 {
 }
 
 #[test]
-fn a_port_has_the_pages_only_if_it_has_the_kv_api() {
+fn a_port_has_the_endpoints_only_if_it_has_the_kv_api() {
     let host = Host::reserve();
     let address = host.address(4001);
     let http_only = format!("--listen-client-http-urls=http://{address}");
@@ -40,7 +40,7 @@ fn a_port_has_the_pages_only_if_it_has_the_kv_api() {
 }
 
 #[test]
-fn a_client_port_without_the_gateway_serves_programs_but_no_web_pages() {
+fn a_client_port_without_the_gateway_serves_applications_but_no_web_pages() {
     let scratch = Scratch::new("pages-browser");
     let server = Launch::new(&scratch.data()).flags(&["--enable-grpc-gateway=false"]).start();
     assert_eq!(status(&server.address, ""), 200);
@@ -51,7 +51,7 @@ fn a_client_port_without_the_gateway_serves_programs_but_no_web_pages() {
 }
 
 #[test]
-fn without_the_pages_a_member_answers_as_etcd_and_still_reloads() {
+fn without_the_endpoints_a_member_responds_as_etcd_and_still_reloads() {
     let scratch = Scratch::new("pages-off");
     let write = |more: &str| {
         let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
@@ -110,9 +110,9 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
     let head = format!("Host: etcd\r\nExpect: 100-continue\r\nContent-Length: {}", SET_LEVEL.len());
     let mut exchange = |text: &str, expected: &str| {
         early.write_all(text.as_bytes()).expect("sent");
-        let mut answer = vec![0; expected.len()];
-        early.read_exact(&mut answer).expect("an answer");
-        assert_eq!(String::from_utf8_lossy(&answer), expected);
+        let mut response = vec![0; expected.len()];
+        early.read_exact(&mut response).expect("an answer");
+        assert_eq!(String::from_utf8_lossy(&response), expected);
     };
     add_users(&server.client());
     exchange(&format!("{POST} HTTP/1.1\r\n{head}\r\n\r\n"), "HTTP/1.1 100 Continue\r\n\r\n");
@@ -146,7 +146,7 @@ fn a_client_of_a_learner_cannot_lower_its_quota() {
 }
 
 #[test]
-fn a_program_that_embeds_a_member_has_the_same_guards() {
+fn an_application_that_embeds_a_member_has_the_same_guards() {
     let scratch = Scratch::new("pages-embedded");
     let any_port = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
     let config = Config {

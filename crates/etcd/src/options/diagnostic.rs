@@ -5,11 +5,11 @@ use std::net::IpAddr;
 use settings::{Values, table};
 use tracing::{info, warn};
 
-use crate::commandline::{Place, advice};
+use crate::commandline::{Origin, advice};
 
 /// A line for the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Note {
+pub(crate) enum Diagnostic {
     Info(String),
     Warning(String),
     /// The address of this machine, which the member advertises.
@@ -37,7 +37,7 @@ pub(crate) enum Note {
     },
 }
 
-impl Note {
+impl Diagnostic {
     pub(crate) fn unknown_key(key: &str, line: usize) -> Self {
         Self::UnknownKey { key: key.to_owned(), line }
     }
@@ -46,7 +46,7 @@ impl Note {
     /// there are any.
     ///
     /// DIFF(etcd): etcd does not name them.
-    pub(crate) fn ignored_beside_file(
+    pub(crate) fn overridden_by_file(
         flags: &Values,
         environment: &[(String, String)],
     ) -> Option<Self> {
@@ -55,17 +55,23 @@ impl Note {
         };
         let mut names = Vec::new();
         // Container images set `ETCD_VERSION` for their own use.
-        let count = [&*table::CONFIG_FILE, &*table::VERSION, &*table::MAX_CLUSTER_VERSION];
-        for setting in settings::flags().filter(|it| !count.iter().any(|other| it.is(other))) {
-            names.extend(flags.given(setting).map(|_| format!("--{}", setting.name)));
-            names.extend(Some(setting.variable()).filter(is_set));
+        let exempt = [&*table::CONFIG_FILE, &*table::VERSION, &*table::MAX_CLUSTER_VERSION];
+        for setting in settings::flags().filter(|flag| !exempt.iter().any(|other| flag.is(other))) {
+            if flags.given(setting).is_some() {
+                names.push(format!("--{}", setting.name));
+            }
+            let variable = setting.variable();
+            if is_set(&variable) {
+                names.push(variable);
+            }
         }
-        (!names.is_empty()).then(|| {
-            Self::Warning(format!(
-                "the configuration file replaces all flags and variables, so these are ignored: {}; set them in the file",
-                names.join(", ")
-            ))
-        })
+        if names.is_empty() {
+            return None;
+        }
+        Some(Self::Warning(format!(
+            "the configuration file replaces all flags and variables, so these are ignored: {}; set them in the file",
+            names.join(", ")
+        )))
     }
 
     /// Writes the log line, with etcd's message and fields if etcd has the same line.
@@ -80,7 +86,7 @@ impl Note {
                 "loaded server configuration, other configuration command line flags and environment variables will be ignored if provided"
             ),
             Self::UnknownKey { key, line } => {
-                let advice = advice(key, Place::Key);
+                let advice = advice(key, Origin::Key);
                 warn!(key, line, advice, "unrecognized key in the configuration file");
             }
             Self::Variable { name, value } => info!(
@@ -91,7 +97,7 @@ impl Note {
             Self::UnknownVariable(variable) => warn!(
                 "environment-variable" = variable.as_str(),
                 advice =
-                    variable.split_once('=').and_then(|(name, _)| advice(name, Place::Variable)),
+                    variable.split_once('=').and_then(|(name, _)| advice(name, Origin::Variable)),
                 "unrecognized environment variable"
             ),
             Self::SpecialVariable { name, value } => {

@@ -26,8 +26,8 @@ fn the_quota_of_a_standby_counts_only_after_its_promotion() {
     cluster.insert(1, server);
     write(&cluster, 1);
     assert_eq!(alarms(&cluster, 0), []);
-    assert_refused(run(&cluster, 1..2, "standby status"), "standby over its quota");
-    assert_refused(run(&cluster, 1..2, "standby move --yes"), "n1 has no space");
+    assert_rejected(run(&cluster, 1..2, "standby status"), "standby over its quota");
+    assert_rejected(run(&cluster, 1..2, "standby move --yes"), "n1 has no space");
 
     let client = cluster.server(0).client();
     let request = pb::MemberPromoteRequest { id };
@@ -35,7 +35,7 @@ fn the_quota_of_a_standby_counts_only_after_its_promotion() {
     let _: pb::MemberPromoteResponse = eventually("the promotion", promote);
     assert_eq!(eventually("the alarm", || client.put(b"k", b"v").err()), no_space());
     let cause = "the database of n1 has reached its quota";
-    assert_refused(run(&cluster, 0..1, "put k v --debug"), &format!("Cause: {cause}"));
+    assert_rejected(run(&cluster, 0..1, "put k v --debug"), &format!("Cause: {cause}"));
     cluster.take(0).wait_for_text(cause);
 }
 
@@ -79,12 +79,12 @@ fn with_altered_standby(name: &str, standbys: usize) -> Cluster {
 }
 
 #[test]
-fn a_move_is_refused_until_the_standby_with_other_data_is_removed() {
+fn a_move_is_rejected_until_the_standby_with_other_data_is_removed() {
     let cluster = with_altered_standby("standby-differs-move", 2);
     let assert_no_move = || {
-        let refusal = run(&cluster, 1..3, "standby move --yes").expect_err("a refusal");
+        let rejection = run(&cluster, 1..3, "standby move --yes").expect_err("a refusal");
         for part in ["the data of n2 differs", "etcdctl doctor", "has changed nothing"] {
-            assert_says(&refusal, part);
+            assert_says(&rejection, part);
         }
         assert_eq!(voters(&cluster, 0), ["n0"]);
     };
