@@ -30,7 +30,7 @@ const SHORT_PUT: Request = Request::Put { value: &[b'v'; 256] };
 /// Each server has this many keys before a load begins.
 const KEYS: usize = 10_000;
 /// The requests of a burst at full load.
-const FULL: usize = 1000;
+const FULL_BURST: usize = 1000;
 
 /// Bursts of requests.
 struct Load {
@@ -55,21 +55,21 @@ const LOADS: [Load; 4] = [
     Load {
         title: "put of 256 bytes, 1,000 at once",
         request: SHORT_PUT,
-        burst_requests: FULL,
+        burst_requests: FULL_BURST,
         bursts: 100,
         interval: Duration::ZERO,
     },
     Load {
         title: "linearizable range, 1,000 at once",
         request: Request::Range { serializable: false },
-        burst_requests: FULL,
+        burst_requests: FULL_BURST,
         bursts: 100,
         interval: Duration::ZERO,
     },
     Load {
         title: "serializable range, 1,000 at once",
         request: Request::Range { serializable: true },
-        burst_requests: FULL,
+        burst_requests: FULL_BURST,
         bursts: 100,
         interval: Duration::ZERO,
     },
@@ -78,7 +78,7 @@ const LOADS: [Load; 4] = [
 /// Measures three of our servers under each load, checks the differences, and returns the table as
 /// Markdown.
 pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
-    let Setup { sides: [_, ours], work, quick, .. } = setup;
+    let Setup { sides: [_, quorate], work, quick, .. } = setup;
     let log = format!("--access-log={}", work.join("access.log").display());
     let flags: [&[&str]; 3] = [&["--enable-hot-spots=false"], &[], &[&log]];
     let rounds = flags.len() * if *quick { 6 } else { 20 };
@@ -88,22 +88,24 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
     for load in &LOADS {
         let measure = |round| {
             eprintln!("bench: {}, round {} of {rounds}", load.title, round + 1);
-            measure(ours, load, &flags, work, round).map_err(|e| format!("{}: {e}", load.title))
+            measure(quorate, load, &flags, work, round).map_err(|e| format!("{}: {e}", load.title))
         };
         let costs = (0..rounds).map(measure).collect::<Result<Vec<_>, _>>()?;
-        let neither = median(&mut costs.iter().map(|it| it[0]).collect::<Vec<_>>());
-        let _ = write!(table, "| {} | {} |", load.title, digits(neither));
-        for (at, name, max) in [(1, "hot spots", HOT_SPOTS_MAX), (2, "access log", ACCESS_LOG_MAX)]
+        let baseline = median(&mut costs.iter().map(|cost| cost[0]).collect::<Vec<_>>());
+        let _ = write!(table, "| {} | {} |", load.title, digits(baseline));
+        for (index, name, max) in
+            [(1, "hot spots", HOT_SPOTS_MAX), (2, "access log", ACCESS_LOG_MAX)]
         {
-            let added: Vec<f64> = costs.iter().map(|it| it[at] / it[at - 1] - 1.0).collect();
+            let added: Vec<f64> =
+                costs.iter().map(|cost| cost[index] / cost[index - 1] - 1.0).collect();
             let (mean, error) = mean_and_error(&added);
-            let shown = format!("{:+.1} ± {:.1} %", mean * 100.0, error * 100.0);
-            let _ = write!(table, " {shown} |");
+            let summary = format!("{:+.1} ± {:.1} %", mean * 100.0, error * 100.0);
+            let _ = write!(table, " {summary} |");
             // The limit of the access log is for production, not for a member that is driven as
             // fast as possible.
-            if at == 1 || !load.interval.is_zero() {
+            if index == 1 || !load.interval.is_zero() {
                 let case = format!("{}: {name} at most {} % more CPU", load.title, max * 100.0);
-                outcome.case(&case, if mean <= max { Ok(()) } else { Err(shown) });
+                outcome.case(&case, if mean <= max { Ok(()) } else { Err(summary) });
             }
         }
         table.push('\n');
@@ -114,7 +116,7 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
 /// The CPU time per request of a new server with each set of flags, in microseconds. Their order
 /// changes with `round`.
 fn measure(
-    ours: &Side,
+    quorate: &Side,
     load: &Load,
     flags: &[&[&str]],
     work: &Path,
@@ -122,22 +124,23 @@ fn measure(
 ) -> Result<Vec<f64>, Box<dyn Error>> {
     let mut servers = Vec::new();
     let mut clients = Vec::new();
-    for turn in 0..flags.len() {
-        let member = Member::new(work.join(format!("activity-{turn}")));
-        servers.push(Server::start(&ours.binary, &member, flags[(turn + round) % flags.len()])?);
+    for slot in 0..flags.len() {
+        let member = Member::new(work.join(format!("activity-{slot}")));
+        servers.push(Server::start(&quorate.binary, &member, flags[(slot + round) % flags.len()])?);
         clients.push(Clients::connect(&member.endpoint(), KEYS)?);
     }
     for clients in &mut clients {
-        (0..KEYS / FULL).try_for_each(|_| clients.burst(SHORT_PUT, FULL))?;
+        (0..KEYS / FULL_BURST).try_for_each(|_| clients.burst(SHORT_PUT, FULL_BURST))?;
     }
     // The sampling of the hot spots needs some time to adapt to a load.
     send(&mut clients, load, load.bursts / 4)?;
-    let spent = || servers.iter().map(|it| cpu_seconds(it.pid())).collect::<Result<Vec<_>, _>>();
-    let before = spent()?;
+    let cpu_times =
+        || servers.iter().map(|server| cpu_seconds(server.pid())).collect::<Result<Vec<_>, _>>();
+    let before = cpu_times()?;
     send(&mut clients, load, load.bursts)?;
     let requests = f64::from(load.bursts) * load.burst_requests as f64;
     let cost = |(after, before): (f64, f64)| (after - before) * 1e6 / requests;
-    let mut costs: Vec<f64> = spent()?.into_iter().zip(before).map(cost).collect();
+    let mut costs: Vec<f64> = cpu_times()?.into_iter().zip(before).map(cost).collect();
     costs.rotate_right(round % flags.len());
     servers.into_iter().for_each(Server::kill);
     let _ = fs::remove_dir_all(work);
@@ -146,12 +149,12 @@ fn measure(
 
 /// Sends this many bursts to each server, one server at a time.
 fn send(clients: &mut [Clients], load: &Load, bursts: u32) -> std::io::Result<()> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     for burst in 0..bursts {
-        thread::sleep((load.interval * burst).saturating_sub(begun.elapsed()));
-        for turn in 0..clients.len() {
-            let at = (burst as usize + turn) % clients.len();
-            clients[at].burst(load.request, load.burst_requests)?;
+        thread::sleep((load.interval * burst).saturating_sub(started_at.elapsed()));
+        for offset in 0..clients.len() {
+            let index = (burst as usize + offset) % clients.len();
+            clients[index].burst(load.request, load.burst_requests)?;
         }
     }
     Ok(())

@@ -57,8 +57,8 @@ mod tests {
 
     #[test]
     fn bars_are_proportional_whichever_server_is_ahead() {
-        for (etcd, ours) in [(8.0, 2.0), (2.0, 8.0)] {
-            let row = Row::new(String::new(), "s", etcd, ours);
+        for (etcd, quorate) in [(8.0, 2.0), (2.0, 8.0)] {
+            let row = Row::new(String::new(), "s", etcd, quorate);
             assert!(bar(&row, "", 8.0, "", 0).contains(r#"width="340""#));
             assert!(bar(&row, "", 2.0, "", 0).contains(r#"width="85""#));
         }

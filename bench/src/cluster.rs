@@ -29,13 +29,13 @@ pub(crate) struct MeasuredCluster {
     guards: Vec<KillOnDrop>,
     processes: Cluster,
     tls: Option<Tls>,
-    /// The TLS settings for [`MeasuredCluster::address`], which has no place yet.
+    /// The TLS settings for [`MeasuredCluster::address`], which has no endpoint yet.
     address: Address,
 }
 
 impl MeasuredCluster {
     /// Starts members without TLS.
-    pub(crate) fn plain(side: &Side, work: &Path, members: usize) -> Result<Self> {
+    pub(crate) fn plaintext(side: &Side, work: &Path, members: usize) -> Result<Self> {
         Self::start(side, new_members(side, work, members), &[], None)
     }
 
@@ -109,9 +109,9 @@ impl MeasuredCluster {
     pub(crate) fn restart(&mut self) -> Result<Duration> {
         self.kill_all();
         self.processes.limit = 30 * PATIENCE;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         self.launch()?;
-        Ok(begun.elapsed())
+        Ok(started_at.elapsed())
     }
 
     pub(crate) fn len(&self) -> usize {

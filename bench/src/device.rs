@@ -12,16 +12,16 @@ use crate::rounds::Result;
 /// The kernel counts sectors of this size, whatever the device uses.
 const SECTOR_BYTES: u64 = 512;
 
-/// The bytes written so far to the device that holds `folder`, after all that waits in the page
+/// The bytes written so far to the device that holds `dir`, after all that waits in the page
 /// cache. `None` if the file system has no device of its own, as with tmpfs, overlayfs and btrfs.
-pub(crate) fn written_bytes(folder: &Path) -> Result<Option<u64>> {
-    let folder = File::open(folder)?;
-    let device = folder.metadata()?.dev();
+pub(crate) fn written_bytes(dir: &Path) -> Result<Option<u64>> {
+    let dir = File::open(dir)?;
+    let device = dir.metadata()?.dev();
     let path = format!("/sys/dev/block/{}:{}/stat", major(device), minor(device));
     if !Path::new(&path).exists() {
         return Ok(None);
     }
-    syncfs(&folder)?;
+    syncfs(&dir)?;
     let bytes = parse(&fs::read_to_string(&path)?);
     Ok(Some(bytes.ok_or(format!("{path} has no count of written sectors"))?))
 }

@@ -10,7 +10,7 @@ use rustix::process::Signal;
 use crate::Row;
 use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary};
 
 const MEMBERS: usize = 3;
@@ -21,7 +21,7 @@ const RUNNING: Duration = Duration::from_millis(50);
 
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let duration = Duration::from_secs(if setup.quick { 4 } else { 20 });
-    let start = |side: &_| MeasuredCluster::plain(side, &setup.work, MEMBERS);
+    let start = |side: &_| MeasuredCluster::plaintext(side, &setup.work, MEMBERS);
     let mut rows = Vec::new();
     for (title, signal) in [("killed leader", Signal::KILL), ("frozen leader", Signal::STOP)] {
         rows.extend(
@@ -38,7 +38,7 @@ fn stop(
     title: &str,
     signal: Signal,
     duration: Duration,
-) -> Result<Vec<Figure>> {
+) -> Result<Vec<Measurement>> {
     let leader = block_on(cluster.leader())?;
     let (writes, ()) = steady::during(cluster, (leader + 1) % MEMBERS, || {
         thread::sleep(duration / 5);
@@ -48,14 +48,14 @@ fn stop(
     })?;
     let summary = Summary::of(&writes);
     Ok(vec![
-        figure(format!("{title}: maximum latency"), "s", summary.longest / 1e3),
-        figure(format!("{title}: failed writes"), "count", summary.failed),
-        figure(format!("{title}: all writes"), "count", writes.len() as f64),
+        measurement(format!("{title}: maximum latency"), "s", summary.longest / 1e3),
+        measurement(format!("{title}: failed writes"), "count", summary.failed),
+        measurement(format!("{title}: all writes"), "count", writes.len() as f64),
     ])
 }
 
 /// Writes with a healthy leader, and then for `duration` while that member is stopped repeatedly.
-fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure>> {
+fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Measurement>> {
     let leader = block_on(cluster.leader())?;
     let follower = (leader + 1) % MEMBERS;
     let (healthy, ()) = steady::during(cluster, follower, || {
@@ -66,8 +66,8 @@ fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure
         return Err("the leader has changed while it was healthy".into());
     }
     let (writes, ()) = steady::during(cluster, follower, || {
-        let begun = Instant::now();
-        while begun.elapsed() < duration {
+        let started_at = Instant::now();
+        while started_at.elapsed() < duration {
             cluster.signal(leader, Signal::STOP)?;
             thread::sleep(STOPPED);
             cluster.signal(leader, Signal::CONT)?;
@@ -80,10 +80,10 @@ fn slow_down(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Figure
     let all = Summary::of(&writes);
     let late = Summary::of(writes.iter().filter(|write| write.time >= half)).median;
     Ok(vec![
-        figure("healthy leader: median latency", "ms", healthy),
-        figure(format!("slow leader: median latency over {duration:?}"), "ms", all.median),
-        figure(format!("slow leader: median latency over the last {half:?}"), "ms", late),
-        figure("slow leader: the latter against a healthy leader", "times", late / healthy),
-        figure("slow leader: failed writes", "count", all.failed),
+        measurement("healthy leader: median latency", "ms", healthy),
+        measurement(format!("slow leader: median latency over {duration:?}"), "ms", all.median),
+        measurement(format!("slow leader: median latency over the last {half:?}"), "ms", late),
+        measurement("slow leader: the latter against a healthy leader", "times", late / healthy),
+        measurement("slow leader: failed writes", "count", all.failed),
     ])
 }

@@ -22,7 +22,7 @@ pub(crate) use self::tail::TooSlow;
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::percentiles;
 use crate::{Row, Side, device, settle};
 
@@ -30,11 +30,11 @@ use crate::{Row, Side, device, settle};
 pub(crate) const NODES: RangeInclusive<u64> = 100..=100_000;
 const SEED: u64 = 1;
 /// The load lasts this many times as long as the floor, whose work is the same at all times.
-const FLOOR_SHORTER: u32 = 4;
+const FLOOR_DURATION_DIVISOR: u32 = 4;
 
 /// The result of one run.
 pub(crate) struct Run {
-    pub(crate) figures: Vec<Figure>,
+    pub(crate) measurements: Vec<Measurement>,
     /// The CPU time of all members, and the number of writes that it was for.
     cpu_seconds: f64,
     writes: usize,
@@ -43,7 +43,7 @@ pub(crate) struct Run {
     /// Whether the server has done all work, and done it right.
     pub(crate) verified: std::result::Result<(), String>,
     /// Whether all requests have succeeded.
-    pub(crate) answered: std::result::Result<(), String>,
+    pub(crate) all_succeeded: std::result::Result<(), String>,
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
@@ -64,12 +64,15 @@ fn compare(
             Some(floor) => floor,
             None => *floor_of_round.insert(measure_floor(setup, &run)?),
         };
-        let figures = beside_floor(setup, &run, floor);
-        run.figures.splice(1..1, figures);
-        let advice = |why| format!("{why}; if the server is overloaded, try fewer --nodes");
+        let measurements = floor_measurements(setup, &run, floor);
+        run.measurements.splice(1..1, measurements);
+        let advice = |reason| format!("{reason}; if the server is overloaded, try fewer --nodes");
         outcome.case(&format!("{} does all work", side.name), run.verified.map_err(advice));
-        outcome.case(&format!("{} answers all requests", side.name), run.answered.map_err(advice));
-        Ok(run.figures)
+        outcome.case(
+            &format!("{} answers all requests", side.name),
+            run.all_succeeded.map_err(advice),
+        );
+        Ok(run.measurements)
     })
 }
 
@@ -83,14 +86,15 @@ impl Run {
 fn measure_floor(setup: &Setup, run: &Run) -> Result<Floor> {
     let rate = run.writes_per_second(setup);
     eprintln!("bench:   the floor at {rate:.0} writes a second");
-    let floor = floor::measure(&setup.work, rate, setup.duration / FLOOR_SHORTER);
+    let floor = floor::measure(&setup.work, rate, setup.duration / FLOOR_DURATION_DIVISOR);
     Ok(floor.map_err(|err| format!("the floor: {err}"))?)
 }
 
-fn beside_floor(setup: &Setup, run: &Run, floor: Floor) -> [Figure; 5] {
+fn floor_measurements(setup: &Setup, run: &Run, floor: Floor) -> [Measurement; 5] {
     let cpu_us = run.cpu_seconds * 1e6 / run.writes as f64;
-    let row =
-        |what: &str, unit, value| figure(format!("{} nodes: {what}", setup.nodes), unit, value);
+    let row = |what: &str, unit, value| {
+        measurement(format!("{} nodes: {what}", setup.nodes), unit, value)
+    };
     [
         row("CPU time per write", "us", cpu_us),
         row("CPU time per write over the floor's", "times", cpu_us / floor.cpu_us),
@@ -143,54 +147,56 @@ fn drive_within(
         settle();
         let written_before = device::written_bytes(&setup.work)?;
         let cpu_before = cluster.cpu_seconds()?;
-        let own_cpu_before = cpu_seconds(std::process::id())?;
+        let generator_cpu_before = cpu_seconds(std::process::id())?;
         let memory = Sampler::start(cluster.pids());
 
         let start = |due, request| {
             let plane = Rc::clone(&plane);
             let tail = Rc::clone(&tail);
             async move {
-                let answer = plane.perform(due, request).await;
-                if let Some(took) = answer.write_took {
+                let response = plane.perform(due, request).await;
+                if let Some(took) = response.write_took {
                     tail.record(took);
                 }
-                answer
+                response
             }
         };
-        let answers = tokio::select! {
+        let responses = tokio::select! {
             too_slow = tail.exceeded() => return Err(too_slow.into()),
-            answers = on_schedule(requests.into_iter(), start) => answers,
+            responses = on_schedule(requests.into_iter(), start) => responses,
         };
         plane.await_watches().await;
         settle();
 
         let cpu = cluster.cpu_seconds()? - cpu_before;
-        let own_cpu = cpu_seconds(std::process::id())? - own_cpu_before;
+        let generator_cpu = cpu_seconds(std::process::id())? - generator_cpu_before;
         let memory = memory.finish(title)?;
         let written = match written_before.zip(device::written_bytes(&setup.work)?) {
             Some((before, after)) => (after - before) as f64,
             None => {
-                let folder = setup.work.display();
-                eprintln!("bench:   to count written bytes, put {folder} on ext4 or XFS");
+                let dir = setup.work.display();
+                eprintln!("bench:   to count written bytes, put {dir} on ext4 or XFS");
                 f64::NAN
             }
         };
         let database = cluster.database_bytes().await? as f64;
         let (mut lags, verified) = plane.verify().await;
-        let mut writes: Vec<_> = answers.iter().filter_map(|answer| answer.write_took).collect();
+        let mut writes: Vec<_> =
+            responses.iter().filter_map(|response| response.write_took).collect();
         let [write_p50_ms, write_p99_ms, ..] = percentiles(&mut writes);
-        let mut gets: Vec<_> = answers.iter().filter_map(|answer| answer.get_took).collect();
+        let mut gets: Vec<_> = responses.iter().filter_map(|response| response.get_took).collect();
         let [get_p50_ms, get_p99_ms, ..] = percentiles(&mut gets);
         let [_, lag_p99_ms, ..] = percentiles(&mut lags);
-        let errors: Vec<_> = answers.iter().filter_map(|answer| answer.error.as_ref()).collect();
-        let answered = errors.first().map_or(Ok(()), |first| {
+        let errors: Vec<_> =
+            responses.iter().filter_map(|response| response.error.as_ref()).collect();
+        let all_succeeded = errors.first().map_or(Ok(()), |first| {
             Err(format!("{} requests have failed, the first with: {first}", errors.len()))
         });
 
-        let row = |what: &str, unit, value| figure(format!("{title}: {what}"), unit, value);
-        let mut figures = vec![row("CPU time of all members", "s", cpu)];
-        figures.extend(memory);
-        figures.extend([
+        let row = |what: &str, unit, value| measurement(format!("{title}: {what}"), unit, value);
+        let mut measurements = vec![row("CPU time of all members", "s", cpu)];
+        measurements.extend(memory);
+        measurements.extend([
             row("disk writes", "MB", written / 1e6),
             row("values written", "MB", plane.value_bytes() as f64 / 1e6),
             row("database size", "MB", database / 1e6),
@@ -200,12 +206,20 @@ fn drive_within(
             row("p99 get latency", "ms", get_p99_ms),
             row("p99 watch lag", "ms", lag_p99_ms),
             row("failed requests", "count", errors.len() as f64),
-            row("all requests", "count", answers.len() as f64),
+            row("all requests", "count", responses.len() as f64),
             row("events that the watches got", "count", lags.len() as f64),
-            row("CPU of the load generator", "s", own_cpu),
+            row("CPU of the load generator", "s", generator_cpu),
         ]);
         let writes = writes.len();
-        Ok(Run { figures, cpu_seconds: cpu, writes, write_p99_ms, lag_p99_ms, verified, answered })
+        Ok(Run {
+            measurements,
+            cpu_seconds: cpu,
+            writes,
+            write_p99_ms,
+            lag_p99_ms,
+            verified,
+            all_succeeded,
+        })
     })
 }
 
@@ -230,13 +244,13 @@ mod tests {
         let measure = |_: &Side| {
             let cpu_seconds = times.next().ok_or("too many runs")?;
             Ok(Run {
-                figures: vec![figure("CPU", "s", cpu_seconds)],
+                measurements: vec![measurement("CPU", "s", cpu_seconds)],
                 cpu_seconds,
                 writes: 20,
                 write_p99_ms: 0.0,
                 lag_p99_ms: 0.0,
                 verified: Ok(()),
-                answered: Ok(()),
+                all_succeeded: Ok(()),
             })
         };
         let rows = compare(&setup, &mut Outcome::default(), measure).expect("three rounds");

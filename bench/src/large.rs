@@ -19,13 +19,13 @@ use workload::Values;
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure, our_medians};
+use crate::rounds::{Measurement, Result, Setup, measurement, our_medians};
 use crate::{Row, Side, kubernetes};
 
 const PREFIX: &str = "/ballast/";
 const VALUE_BYTES: usize = 10_000;
 const TXN_PUTS: u64 = 100;
-const CALLS_AT_ONCE: usize = 8;
+const MAX_IN_FLIGHT: usize = 8;
 /// WAL segments are purged only every 30 seconds, and the load writes, too.
 const SPARE_BYTES: u64 = 10_000_000_000;
 /// So many of the objects are read at the end.
@@ -40,7 +40,7 @@ struct Ballast {
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     let mut rounds = Vec::new();
     let mut rows =
-        setup.ours_alone("large database", |side| measure(setup, side, &mut rounds, outcome))?;
+        setup.quorate_only("large database", |side| measure(setup, side, &mut rounds, outcome))?;
     rows.extend(our_medians(rounds));
     Ok(rows)
 }
@@ -49,9 +49,9 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
 fn measure(
     setup: &Setup,
     side: &Side,
-    rounds: &mut Vec<Vec<Figure>>,
+    rounds: &mut Vec<Vec<Measurement>>,
     outcome: &mut Outcome,
-) -> Result<Vec<Figure>> {
+) -> Result<Vec<Measurement>> {
     let mut cluster =
         MeasuredCluster::secured(side, &setup.work, 1, &["--quota-backend-bytes=-1"])?;
     let disk = rustix::fs::statvfs(&setup.work)?;
@@ -65,11 +65,12 @@ fn measure(
     }
     let ballast =
         Ballast { keys: setup.large_bytes / VALUE_BYTES as u64 * 4 / 5, values: Values::new(2) };
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let memory = Sampler::start(cluster.pids());
     block_on(async { ballast.write(&cluster.connect(0).await?).await })?;
-    let mut figures = vec![figure("filling: time", "s", begun.elapsed().as_secs_f64())];
-    figures.extend(memory.finish("filling")?);
+    let mut measurements =
+        vec![measurement("filling: time", "s", started_at.elapsed().as_secs_f64())];
+    measurements.extend(memory.finish("filling")?);
 
     let mut drive = |cluster: &MeasuredCluster, title: &str| {
         eprintln!("bench: Kubernetes with {} nodes, {title}", setup.nodes);
@@ -77,12 +78,12 @@ fn measure(
         let run = kubernetes::drive(setup, cluster, setup.nodes, title)?;
         eprintln!("bench:   p99 of writes [ms]: {:.1}", run.write_p99_ms);
         outcome.case(&format!("{title}: all work is done"), run.verified);
-        outcome.case(&format!("{title}: all requests are answered"), run.answered);
-        Result::Ok(run.figures)
+        outcome.case(&format!("{title}: all requests are answered"), run.all_succeeded);
+        Result::Ok(run.measurements)
     };
-    figures.extend(drive(&cluster, "while compacting")?);
+    measurements.extend(drive(&cluster, "while compacting")?);
     eprintln!("bench: restarting");
-    figures.push(figure("SIGKILL to healthy", "s", cluster.restart()?.as_secs_f64()));
+    measurements.push(measurement("SIGKILL to healthy", "s", cluster.restart()?.as_secs_f64()));
     for round in 1..=setup.rounds {
         eprintln!("bench: round {round} of {}", setup.rounds);
         let mut measured = drive(&cluster, "without a snapshot")?;
@@ -99,7 +100,7 @@ fn measure(
             measured.extend(run?);
             let downloaded = downloaded?;
             if round == setup.rounds {
-                figures.extend(downloaded);
+                measurements.extend(downloaded);
             }
             Result::Ok(())
         })?;
@@ -107,7 +108,7 @@ fn measure(
     }
     let checked = block_on(async { ballast.check(&cluster.connect(0).await?).await });
     outcome.case("the objects are all there", checked.map_err(|err| err.to_string()));
-    Ok(figures)
+    Ok(measurements)
 }
 
 impl Ballast {
@@ -122,11 +123,11 @@ impl Ballast {
         let mut running = JoinSet::new();
         for first in (0..writes).step_by(TXN_PUTS as usize) {
             let puts = (first..writes.min(first + TXN_PUTS)).map(|stamp| {
-                let number = stamp.checked_sub(self.keys).map_or(stamp, |again| 4 * again);
+                let number = stamp.checked_sub(self.keys).map_or(stamp, |rewrite| 4 * rewrite);
                 Put::new(Self::key(number), self.values.make(stamp, VALUE_BYTES))
             });
             running.spawn(puts.fold(client.txn(), |txn, put| txn.then(put)).into_future());
-            if running.len() == CALLS_AT_ONCE {
+            if running.len() == MAX_IN_FLIGHT {
                 running.join_next().await.transpose()?.transpose()?;
             }
             if first % 200_000 == 0 {
@@ -146,8 +147,9 @@ impl Ballast {
         let mut random = fastrand::Rng::with_seed(1);
         for number in (0..SAMPLES).map(|_| random.u64(..self.keys)) {
             let expected = if number % 4 == 0 { self.keys + number / 4 } else { number };
-            let found = client.get(Self::key(number)).await?.kvs.pop();
-            if found.and_then(|it| self.values.stamp_of(&it.value, VALUE_BYTES)) != Some(expected) {
+            let stored = client.get(Self::key(number)).await?.kvs.pop();
+            if stored.and_then(|kv| self.values.stamp_of(&kv.value, VALUE_BYTES)) != Some(expected)
+            {
                 return Err(format!("{} does not have its last value", Self::key(number)).into());
             }
         }
@@ -157,24 +159,24 @@ impl Ballast {
 
 /// Reads a snapshot, and checks it against its last chunk, which is the hash. A canceled download
 /// has no results.
-async fn download(client: &Client, cancel: &AtomicBool) -> Result<Vec<Figure>> {
-    let begun = Instant::now();
-    let mut parts = client.snapshot().await?;
+async fn download(client: &Client, cancel: &AtomicBool) -> Result<Vec<Measurement>> {
+    let started_at = Instant::now();
+    let mut chunks = client.snapshot().await?;
     let mut hash = Context::new(&SHA256);
     let mut last = Bytes::new();
     let mut bytes = 0;
-    while let Some(part) = parts.next().await? {
+    while let Some(chunk) = chunks.next().await? {
         if cancel.load(Ordering::Relaxed) {
             return Ok(Vec::new());
         }
-        bytes += part.len();
-        hash.update(&std::mem::replace(&mut last, part));
+        bytes += chunk.len();
+        hash.update(&std::mem::replace(&mut last, chunk));
     }
     if hash.finish().as_ref() != &last[..] {
         return Err("the snapshot does not match its hash".into());
     }
     Ok(vec![
-        figure("snapshot: size", "MB", bytes as f64 / 1e6),
-        figure("snapshot: time", "s", begun.elapsed().as_secs_f64()),
+        measurement("snapshot: size", "MB", bytes as f64 / 1e6),
+        measurement("snapshot: time", "s", started_at.elapsed().as_secs_f64()),
     ])
 }

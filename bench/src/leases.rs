@@ -19,7 +19,7 @@ use workload::PATIENCE;
 
 use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::{Row, Side};
 
 const MEMBERS: usize = 3;
@@ -27,30 +27,30 @@ const MEMBERS: usize = 3;
 const STREAMS: u32 = 24;
 /// The time between two sends of a stream.
 const TICK: Duration = Duration::from_millis(50);
-const GRANTS_AT_ONCE: i64 = 512;
+const GRANTS_IN_FLIGHT: i64 = 512;
 const TTL: Duration = Duration::from_secs(60);
 const TTL_QUICK: Duration = Duration::from_secs(12);
 /// The timeout for all leases to expire. etcd revokes 1,000 per second.
-const EXPIRY_PATIENCE: Duration = Duration::from_secs(300);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(300);
 
 const EXPIRED: &str = "leases that expired while they were renewed";
 const CPU: &str = "CPU of all members for a renewal, whole run";
-const GONE: &str = "last lease gone after its end";
+const EXPIRY_LAG: &str = "last lease gone after its end";
 /// The maximum CPU time for a keep-alive, as a fraction of etcd's.
 const CPU_MAX: f64 = 0.5;
-const GONE_SECONDS_MAX: f64 = 10.0;
+const EXPIRY_LAG_SECONDS_MAX: f64 = 10.0;
 
 /// What all streams share. The leases have the IDs from 1 on.
-struct Renewals {
+struct KeepAlives {
     addresses: Vec<Address>,
     leases: i64,
     ttl: Duration,
-    begun: Instant,
+    started_at: Instant,
     /// The leases up to this ID exist.
     granted: Cell<i64>,
-    is_over: Cell<bool>,
-    answered: Cell<u64>,
-    last_answer: Cell<Instant>,
+    is_stopped: Cell<bool>,
+    responses: Cell<u64>,
+    last_response_at: Cell<Instant>,
     broken_streams: Cell<u32>,
 }
 
@@ -58,22 +58,30 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     // A median would hide a lease that expires in only one round.
     let mut expired = 0.0;
     let rows = setup.alternate("leases", |side| {
-        let figures = measure(setup, side)?;
+        let measurements = measure(setup, side)?;
         if side.name == setup.sides[1].name {
-            expired += figures.iter().filter(|it| it.0 == EXPIRED).map(|it| it.2).sum::<f64>();
+            expired += measurements
+                .iter()
+                .filter(|measurement| measurement.0 == EXPIRED)
+                .map(|measurement| measurement.2)
+                .sum::<f64>();
         }
-        Ok(figures)
+        Ok(measurements)
     })?;
     let row = |what: &str| rows.iter().find(|row| row.what == what).ok_or("no such figure");
-    let mut judge = |name: &str, value: f64, max: f64| {
+    let mut check_max = |name: &str, value: f64, max: f64| {
         let too_high = || Err(format!("{value:.2}, and the bound is {max}"));
         outcome.case(name, if value <= max { Ok(()) } else { too_high() });
     };
-    judge("no renewed lease expires", expired, 0.0);
-    judge("abandoned leases are gone in time", row(GONE)?.candidate, GONE_SECONDS_MAX);
+    check_max("no renewed lease expires", expired, 0.0);
+    check_max(
+        "abandoned leases are gone in time",
+        row(EXPIRY_LAG)?.candidate,
+        EXPIRY_LAG_SECONDS_MAX,
+    );
     // In a quick run, most of the CPU time is that of an idle cluster.
     if !setup.quick {
-        judge(
+        check_max(
             "a renewal costs little of etcd's CPU",
             row(CPU)?.candidate / row(CPU)?.baseline,
             CPU_MAX,
@@ -82,29 +90,29 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
     Ok(rows)
 }
 
-fn measure(setup: &Setup, side: &Side) -> Result<Vec<Figure>> {
+fn measure(setup: &Setup, side: &Side) -> Result<Vec<Measurement>> {
     let cluster = MeasuredCluster::secured(side, &setup.work, MEMBERS, &[])?;
-    let renewals = Rc::new(Renewals {
+    let keep_alives = Rc::new(KeepAlives {
         addresses: (0..MEMBERS).map(|member| cluster.address(member)).collect(),
         leases: i64::try_from(setup.leases)?,
         ttl: if setup.quick { TTL_QUICK } else { TTL },
-        begun: Instant::now(),
+        started_at: Instant::now(),
         granted: Cell::new(0),
-        is_over: Cell::new(false),
-        answered: Cell::new(0),
-        last_answer: Cell::new(Instant::now()),
+        is_stopped: Cell::new(false),
+        responses: Cell::new(0),
+        last_response_at: Cell::new(Instant::now()),
         broken_streams: Cell::new(0),
     });
     block_on(async {
         // The streams begin at once, because the grants may take longer than a TTL.
         let mut streams = JoinSet::new();
         for number in 0..STREAMS {
-            streams.spawn_local(Rc::clone(&renewals).keep_alive(number));
+            streams.spawn_local(Rc::clone(&keep_alives).keep_alive(number));
         }
-        renewals.grant_all().await?;
-        eprintln!("bench:   {} leases granted", renewals.leases);
+        keep_alives.grant_all().await?;
+        eprintln!("bench:   {} leases granted", keep_alives.leases);
 
-        let sample = || cluster.cpu_seconds().map(|cpu| (cpu, renewals.answered.get() as f64));
+        let sample = || cluster.cpu_seconds().map(|cpu| (cpu, keep_alives.responses.get() as f64));
         let (first_cpu, first_count) = sample()?;
         sleep(setup.duration / 2).await;
         let leader = cluster.leader().await?;
@@ -115,33 +123,42 @@ fn measure(setup: &Setup, side: &Side) -> Result<Vec<Figure>> {
         sleep(setup.duration / 2).await;
         let (last_cpu, last_count) = sample()?;
 
-        renewals.is_over.set(true);
+        keep_alives.is_stopped.set(true);
         timeout(PATIENCE, streams.join_all()).await.map_err(|_| "renewals get no answer")?;
-        let survivor = &renewals.addresses[(leader + 1) % MEMBERS];
+        let survivor = &keep_alives.addresses[(leader + 1) % MEMBERS];
         let channel = Channel::connect_to(survivor).await.map_err(|err| err.to_string())?;
-        let expired = renewals.leases - count_leases(&channel).await?;
+        let expired = keep_alives.leases - count_leases(&channel).await?;
         eprintln!("bench:   the renewals have stopped");
-        let gone = wait_for_expiry(&channel, renewals.last_answer.get() + renewals.ttl).await?;
+        let expiry_lag =
+            wait_for_expiry(&channel, keep_alives.last_response_at.get() + keep_alives.ttl).await?;
 
         let cost = |cpu: f64, count: f64| (cpu - first_cpu) * 1e6 / (count - first_count);
         Ok(vec![
-            figure("renewals", "1/s", (last_count - first_count) / setup.duration.as_secs_f64()),
-            figure(CPU, "us", cost(last_cpu, last_count)),
-            figure("the same until the leader is killed", "us", cost(middle_cpu, middle_count)),
-            figure("streams that broke", "", renewals.broken_streams.get().into()),
-            figure(EXPIRED, "", expired as f64),
-            figure(GONE, "s", gone),
+            measurement(
+                "renewals",
+                "1/s",
+                (last_count - first_count) / setup.duration.as_secs_f64(),
+            ),
+            measurement(CPU, "us", cost(last_cpu, last_count)),
+            measurement(
+                "the same until the leader is killed",
+                "us",
+                cost(middle_cpu, middle_count),
+            ),
+            measurement("streams that broke", "", keep_alives.broken_streams.get().into()),
+            measurement(EXPIRED, "", expired as f64),
+            measurement(EXPIRY_LAG, "s", expiry_lag),
         ])
     })
 }
 
-impl Renewals {
+impl KeepAlives {
     async fn grant_all(&self) -> Result {
         let channel = Channel::connect_to(&self.addresses[0]).await;
         let channel = Rc::new(channel.map_err(|err| err.to_string())?);
         let ttl = self.ttl.as_secs() as i64;
         while self.granted.get() < self.leases {
-            let last = self.leases.min(self.granted.get() + GRANTS_AT_ONCE);
+            let last = self.leases.min(self.granted.get() + GRANTS_IN_FLIGHT);
             let mut grants = JoinSet::new();
             for id in self.granted.get() + 1..=last {
                 let channel = Rc::clone(&channel);
@@ -160,9 +177,9 @@ impl Renewals {
 
     /// Renews the leases of the stream `number` until the run is over.
     async fn keep_alive(self: Rc<Self>, number: u32) {
-        for moves in 0.. {
-            let address = &self.addresses[(number as usize + moves) % MEMBERS];
-            let Err(failure) = self.renew(number, address, moves > 0).await else { return };
+        for failovers in 0.. {
+            let address = &self.addresses[(number as usize + failovers) % MEMBERS];
+            let Err(failure) = self.renew(number, address, failovers > 0).await else { return };
             eprintln!("bench:   stream {number} leaves {}: {failure}", address.place);
             self.broken_streams.update(|count| count + 1);
             sleep(TICK).await;
@@ -174,7 +191,7 @@ impl Renewals {
         &self,
         number: u32,
         address: &Address,
-        has_moved: bool,
+        is_failover: bool,
     ) -> std::result::Result<(), Failure> {
         let channel = Channel::connect_to(address).await?;
         let path = "/etcdserverpb.Lease/LeaseKeepAlive";
@@ -186,25 +203,25 @@ impl Renewals {
         // Counts the keep-alives since the beginning, with one round ahead for the burst after
         // switching members.
         let due = || {
-            let rounds = 1.0 + self.begun.elapsed().div_duration_f64(self.ttl / 3);
+            let rounds = 1.0 + self.started_at.elapsed().div_duration_f64(self.ttl / 3);
             (rounds * ids.len() as f64) as usize
         };
-        let mut next = if has_moved { due() - ids.len() } else { due() };
-        let mut open = 0_usize;
-        while open > 0 || !self.is_over.get() {
+        let mut next = if is_failover { due() - ids.len() } else { due() };
+        let mut in_flight = 0_usize;
+        while in_flight > 0 || !self.is_stopped.get() {
             tokio::select! {
-                answer = stream.next() => {
-                    answer?;
-                    open = open.saturating_sub(1);
-                    self.answered.update(|count| count + 1);
-                    self.last_answer.set(Instant::now());
+                response = stream.next() => {
+                    response?;
+                    in_flight = in_flight.saturating_sub(1);
+                    self.responses.update(|count| count + 1);
+                    self.last_response_at.set(Instant::now());
                 }
-                _ = ticks.tick(), if !self.is_over.get() => {
+                _ = ticks.tick(), if !self.is_stopped.get() => {
                     let end = due();
-                    for id in (next..end).map(|turn| ids[turn % ids.len()]) {
+                    for id in (next..end).map(|sequence| ids[sequence % ids.len()]) {
                         if id <= self.granted.get() {
                             stream.send(&pb::LeaseKeepAliveRequest { id }, false)?;
-                            open += 1;
+                            in_flight += 1;
                         }
                     }
                     next = end;
@@ -217,16 +234,16 @@ impl Renewals {
 
 async fn count_leases(channel: &Channel) -> Result<i64> {
     let request = pb::LeaseLeasesRequest::default();
-    let answer = timeout(PATIENCE, channel.unary("/etcdserverpb.Lease/LeaseLeases", &request));
-    let answer: pb::LeaseLeasesResponse = answer.await?.map_err(|err| err.to_string())?;
-    Ok(answer.leases.len() as i64)
+    let response = timeout(PATIENCE, channel.unary("/etcdserverpb.Lease/LeaseLeases", &request));
+    let response: pb::LeaseLeasesResponse = response.await?.map_err(|err| err.to_string())?;
+    Ok(response.leases.len() as i64)
 }
 
 /// How many seconds after `end` no lease is left; NaN if some remain.
 async fn wait_for_expiry(channel: &Channel, end: Instant) -> Result<f64> {
     sleep_until(end).await;
     while count_leases(channel).await? > 0 {
-        if end.elapsed() > EXPIRY_PATIENCE {
+        if end.elapsed() > EXPIRY_TIMEOUT {
             return Ok(f64::NAN);
         }
         sleep(5 * TICK).await;

@@ -19,7 +19,7 @@ use workload::PATIENCE;
 
 use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::{Row, Side};
 
 const MEMBERS: usize = 3;
@@ -29,7 +29,7 @@ const CLIENTS: usize = 1000;
 const CONNECTIONS: usize = 33 * MEMBERS;
 /// The warm-up period of each workload, which is not measured.
 const WARM_UP: Duration = Duration::from_secs(1);
-const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 /// The leases outlast any run.
 const TTL_SECONDS: i64 = 86_400;
 const RATE: &str = "1/s";
@@ -38,7 +38,7 @@ const RATE: &str = "1/s";
 #[derive(Clone, Copy)]
 enum Load {
     /// It renews its lease on a stream of its own.
-    Renewals,
+    KeepAlives,
     /// It takes a lock of its own as clientv3 does, and releases it.
     Locks,
     /// It writes this many bytes to a key of its own.
@@ -47,7 +47,7 @@ enum Load {
 
 /// The large puts come last, because the members' disks are still busy after them.
 const LOADS: [(&str, Load); 4] = [
-    ("renewals", Load::Renewals),
+    ("renewals", Load::KeepAlives),
     ("locks", Load::Locks),
     ("puts of 256 bytes", Load::Puts(256)),
     ("puts of 10 kB", Load::Puts(10_000)),
@@ -59,16 +59,21 @@ pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
         let title = format!("round trip of {round_trip_ms} ms");
         rows.extend(setup.alternate(&title, |side| measure(setup, side, round_trip_ms, &title))?);
     }
-    for Row { what, baseline: etcd, candidate: ours, .. } in
+    for Row { what, baseline: etcd, candidate: quorate, .. } in
         rows.iter().filter(|row| row.unit == RATE)
     {
-        let result = if ours >= etcd { Ok(()) } else { Err(format!("{:.2}", ours / etcd)) };
+        let result = if quorate >= etcd { Ok(()) } else { Err(format!("{:.2}", quorate / etcd)) };
         outcome.case(&format!("{what}: at least etcd's rate"), result);
     }
     Ok(rows)
 }
 
-fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Result<Vec<Figure>> {
+fn measure(
+    setup: &Setup,
+    side: &Side,
+    round_trip_ms: u64,
+    title: &str,
+) -> Result<Vec<Measurement>> {
     let (cluster, network) = MeasuredCluster::behind_network(side, &setup.work, MEMBERS)?;
     network.set(round_trip_ms, None);
     block_on(async {
@@ -80,7 +85,7 @@ fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Resul
         let client = |number: usize| Client {
             channel: Rc::clone(&channels[number % CONNECTIONS]),
             id: number as i64 + 1,
-            renewals: None,
+            keep_alive_stream: None,
         };
         let mut grants = JoinSet::new();
         for number in 0..CLIENTS {
@@ -89,10 +94,10 @@ fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Resul
         for granted in timeout(PATIENCE, grants.join_all()).await? {
             granted.map_err(|err| format!("a grant: {err}"))?;
         }
-        let mut figures = Vec::new();
+        let mut measurements = Vec::new();
         let mut failed = 0.0;
         for (name, load) in LOADS {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let cpu_before = cpu_seconds(std::process::id())?;
             let mut clients = JoinSet::new();
             for number in 0..CLIENTS {
@@ -100,15 +105,15 @@ fn measure(setup: &Setup, side: &Side, round_trip_ms: u64, title: &str) -> Resul
             }
             let ended = timeout(setup.duration + 2 * PATIENCE, clients.join_all()).await;
             let results = ended.map_err(|_| format!("{name} get no answer"))?;
-            let share =
-                (cpu_seconds(std::process::id())? - cpu_before) / begun.elapsed().as_secs_f64();
+            let share = (cpu_seconds(std::process::id())? - cpu_before)
+                / started_at.elapsed().as_secs_f64();
             eprintln!("bench:   {name}: the clients and the network take {share:.2} processors");
             let rate: f64 = results.iter().map(|(rate, _)| rate).sum();
-            figures.push(figure(format!("{title}: {name}"), RATE, rate));
+            measurements.push(measurement(format!("{title}: {name}"), RATE, rate));
             failed += results.iter().map(|(_, failed)| f64::from(*failed)).sum::<f64>();
         }
-        figures.push(figure(format!("{title}: failed requests"), "count", failed));
-        Ok(figures)
+        measurements.push(measurement(format!("{title}: failed requests"), "count", failed));
+        Ok(measurements)
     })
 }
 
@@ -116,7 +121,7 @@ struct Client {
     channel: Rc<Channel>,
     /// The ID of its lease, which is also in its keys.
     id: i64,
-    renewals: Option<Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>>,
+    keep_alive_stream: Option<Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse>>,
 }
 
 impl Client {
@@ -130,38 +135,38 @@ impl Client {
     /// one.
     async fn repeat(mut self, load: Load, duration: Duration) -> (f64, u32) {
         let value = Bytes::from(vec![b'v'; if let Load::Puts(bytes) = load { bytes } else { 0 }]);
-        let mut begun = Instant::now();
-        let warm = begun + WARM_UP;
+        let mut started_at = Instant::now();
+        let warm_up_end = started_at + WARM_UP;
         let mut done = 0_u32;
         let mut failed = 0;
-        while Instant::now() < warm + duration {
-            let result = self.once(load, &value).await;
+        while Instant::now() < warm_up_end + duration {
+            let result = self.send_one(load, &value).await;
             if result.is_err() {
                 failed += 1;
-                sleep(PAUSE_AFTER_ERROR).await;
+                sleep(ERROR_BACKOFF).await;
             }
-            if begun < warm {
-                begun = Instant::now();
+            if started_at < warm_up_end {
+                started_at = Instant::now();
             } else if result.is_ok() {
                 done += 1;
             }
         }
-        (f64::from(done) / begun.elapsed().as_secs_f64(), failed)
+        (f64::from(done) / started_at.elapsed().as_secs_f64(), failed)
     }
 
-    async fn once(&mut self, load: Load, value: &Bytes) -> std::result::Result<(), Failure> {
+    async fn send_one(&mut self, load: Load, value: &Bytes) -> std::result::Result<(), Failure> {
         let id = self.id;
         match load {
-            Load::Renewals => {
+            Load::KeepAlives => {
                 // After a failure the stream is gone, and the next keep-alive opens another.
-                let mut stream = match self.renewals.take() {
+                let mut stream = match self.keep_alive_stream.take() {
                     Some(stream) => stream,
                     None => self.channel.stream(Rpc::LeaseKeepAlive.method().path).await?,
                 };
                 stream.send(&pb::LeaseKeepAliveRequest { id }, false)?;
-                let is_kept = stream.next().await?.ttl > 0;
-                self.renewals = Some(stream);
-                if is_kept { Ok(()) } else { Err(Failure::broken("the lease is lost")) }
+                let is_alive = stream.next().await?.ttl > 0;
+                self.keep_alive_stream = Some(stream);
+                if is_alive { Ok(()) } else { Err(Failure::broken("the lease is lost")) }
             }
             Load::Locks => {
                 let lock = lock_request(&format!("/locks/{id}/"), id);

@@ -1,5 +1,5 @@
-//! `cargo xtask bench`: compares etcd v3.7.5 with ours on the same machine under the same load, in
-//! turn.
+//! `cargo xtask bench`: compares etcd v3.7.5 with quorate on the same machine under the same load,
+//! in turn.
 //!
 //! The load comes from etcd's own benchmark tool. The comparison covers throughput, latency
 //! percentiles, the CPU time of the server processes per operation, their anonymous memory with
@@ -51,7 +51,7 @@ use harness::usage::cpu_seconds;
 use harness::{Cluster, Outcome};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use self::rounds::{Setup, figure};
+use self::rounds::{Setup, measurement};
 use self::table::{Row, digits};
 
 const USAGE: &str = "\
@@ -103,7 +103,7 @@ const SCENARIOS: [(&str, Scenario); 11] = [
 
 #[derive(Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     etcd: Option<PathBuf>,
     pgo: Option<PathBuf>,
     rounds: Option<u64>,
@@ -123,12 +123,12 @@ impl Options {
         self.rounds.unwrap_or(if self.quick || name == "leases" { 1 } else { 3 }) as usize
     }
 
-    fn wants(&self, name: &str) -> bool {
+    fn is_selected(&self, name: &str) -> bool {
         self.only.is_empty() || self.names(name)
     }
 
     fn names(&self, name: &str) -> bool {
-        self.only.iter().any(|it| it == name)
+        self.only.iter().any(|selected| selected == name)
     }
 }
 
@@ -207,23 +207,23 @@ const THREE_CPU_MAX: f64 = 0.5;
 
 /// The results of one server under one load.
 #[derive(Default)]
-struct Figures {
+struct Measurements {
     rate: f64,
     p50_ms: f64,
     p99_ms: f64,
     cpu_us: f64,
 }
 
-impl Figures {
+impl Measurements {
     /// Names the results for a table. The CPU time comes last.
-    fn named(&self, load: &Load) -> Vec<rounds::Figure> {
-        let named = |what, unit, value| figure(format!("{}: {what}", load.title), unit, value);
-        let mut figures = vec![named("throughput", "1/s", self.rate)];
+    fn named(&self, load: &Load) -> Vec<rounds::Measurement> {
+        let named = |what, unit, value| measurement(format!("{}: {what}", load.title), unit, value);
+        let mut measurements = vec![named("throughput", "1/s", self.rate)];
         if load.weight == 1 {
-            figures.extend([named("p50", "ms", self.p50_ms), named("p99", "ms", self.p99_ms)]);
+            measurements.extend([named("p50", "ms", self.p50_ms), named("p99", "ms", self.p99_ms)]);
         }
-        figures.push(named("server CPU time per operation", "us", self.cpu_us));
-        figures
+        measurements.push(named("server CPU time per operation", "us", self.cpu_us));
+        measurements
     }
 }
 
@@ -269,7 +269,7 @@ impl Results {
 /// # Errors
 /// A tool is missing, or a server does not start.
 fn run(options: Options) -> Result<bool, String> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
     if options.update_manual {
         manual::update(&options, &mut outcome)?;
@@ -281,7 +281,7 @@ fn run(options: Options) -> Result<bool, String> {
         }
     }
     outcome.print_skipped();
-    outcome.print_total("bench", begun);
+    outcome.print_total("bench", started_at);
     Ok(outcome.success())
 }
 
@@ -293,7 +293,7 @@ fn write(path: &Path, text: &str) -> Result<(), String> {
 
 /// Runs the chosen benchmarks, and prints their tables.
 fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> {
-    let is_scenario = |name: &String| SCENARIOS.iter().any(|(it, _)| it == name);
+    let is_scenario = |name: &String| SCENARIOS.iter().any(|(other, _)| other == name);
     let needs_tools = options.only.is_empty() || !options.only.iter().all(is_scenario);
     let tools = match needs_tools || options.etcd.is_none() {
         true => tools::prepare(&mut outcome.skipped)?,
@@ -304,7 +304,7 @@ fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> 
     }
     let mut results = Results::default();
     let has_own_table =
-        |name: &String| is_scenario(name) || LONG_RUNS.iter().any(|(it, _)| it == name);
+        |name: &String| is_scenario(name) || LONG_RUNS.iter().any(|(other, _)| other == name);
     if options.only.is_empty() || !options.only.iter().all(has_own_table) {
         let setup = setup(&tools, options, "loads")?;
         results.add_rows(&setup.sides, compare_servers(&tools, &setup, options, outcome)?);
@@ -329,12 +329,12 @@ fn measure(options: &Options, outcome: &mut Outcome) -> Result<Results, String> 
 
 /// Returns the two servers that the benchmark `name` compares, with the baseline first.
 fn sides(tools: &Tools, options: &Options, name: &str) -> Result<[Side; 2], String> {
-    let ours = Side { name: "ours", binary: harness::our_binary(options.ours.clone())? };
+    let quorate = Side { name: "ours", binary: harness::our_binary(options.quorate.clone())? };
     if name == "pgo" {
-        return Ok([ours, Side { name: "pgo", binary: options.pgo.clone().ok_or(NEEDS_PGO)? }]);
+        return Ok([quorate, Side { name: "pgo", binary: options.pgo.clone().ok_or(NEEDS_PGO)? }]);
     }
     let etcd = options.etcd.clone().unwrap_or_else(|| tools.bin("etcd"));
-    Ok([Side { name: "etcd", binary: etcd }, ours])
+    Ok([Side { name: "etcd", binary: etcd }, quorate])
 }
 
 /// Prepares a scenario or a long run. Sizes that the options do not give are those of a full or of
@@ -352,8 +352,9 @@ fn setup(tools: &Tools, options: &Options, name: &str) -> Result<Setup, String> 
         _ => 45,
     };
     let duration = Duration::from_secs(options.seconds.unwrap_or(if quick { 6 } else { seconds }));
-    let large_bytes =
-        options.gigabytes.map_or(if quick { 1e8 } else { 3e10 } as u64, |it| it * 1_000_000_000);
+    let large_bytes = options
+        .gigabytes
+        .map_or(if quick { 1e8 } else { 3e10 } as u64, |gigabytes| gigabytes * 1_000_000_000);
     let leases = options.leases.unwrap_or(if quick { 2000 } else { 100_000 });
     let kubernetes = options.kubernetes;
     Ok(Setup { sides, work, quick, rounds, nodes, duration, kubernetes, large_bytes, leases })
@@ -368,19 +369,20 @@ fn compare_servers(
 ) -> Result<Vec<Row>, String> {
     let mut comparison = Comparison { tools, setup, rows: Vec::new(), outcome };
     for members in [1, 3] {
-        let loads = LOADS.iter().filter(|load| load.members == members && options.wants(load.name));
+        let loads =
+            LOADS.iter().filter(|load| load.members == members && options.is_selected(load.name));
         comparison.measure_loads(&loads.collect::<Vec<_>>())?;
     }
-    if options.wants("start") {
+    if options.is_selected("start") {
         comparison.measure_start()?;
     }
-    if options.wants("keys") {
+    if options.is_selected("keys") {
         comparison.measure_keys()?;
     }
-    if options.wants("tls") {
+    if options.is_selected("tls") {
         tls::run(&mut comparison)?;
     }
-    if options.wants("proxy") {
+    if options.is_selected("proxy") {
         proxy::run(&mut comparison)?;
     }
     let _ = fs::remove_dir_all(&setup.work);
@@ -392,7 +394,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     while let Some(arg) = args.next()? {
         match arg {
             Long("quick") => options.quick = true,
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("etcd") => options.etcd = Some(existing_path(&mut args, "etcd")?),
             Long("pgo") => options.pgo = Some(existing_path(&mut args, "pgo")?),
             Long("update-manual") => options.update_manual = true,
@@ -419,14 +421,16 @@ fn existing_path(args: &mut lexopt::Parser, name: &str) -> Result<PathBuf, lexop
     Ok(path.canonicalize().map_err(|err| format!("--{name} {}: {err}", path.display()))?)
 }
 
-/// Reads the value of `--only`. A wrong name is refused before anything is built.
+/// Reads the value of `--only`. A wrong name is rejected before anything is built.
 fn names(list: &str) -> Result<Vec<String>, String> {
-    let mut known: Vec<_> = LOADS.iter().map(|load| load.name).collect();
-    known.extend(["start", "keys", "tls", "proxy"]);
-    known.extend(LONG_RUNS.map(|(name, _)| name));
-    known.extend(SCENARIOS.map(|(name, _)| name));
-    match list.split(',').find(|name| !known.contains(name)) {
-        Some(name) => Err(format!("--only has no {name:?}; choose from {}", known.join(", "))),
+    let mut valid_names: Vec<_> = LOADS.iter().map(|load| load.name).collect();
+    valid_names.extend(["start", "keys", "tls", "proxy"]);
+    valid_names.extend(LONG_RUNS.map(|(name, _)| name));
+    valid_names.extend(SCENARIOS.map(|(name, _)| name));
+    match list.split(',').find(|name| !valid_names.contains(name)) {
+        Some(name) => {
+            Err(format!("--only has no {name:?}; choose from {}", valid_names.join(", ")))
+        }
         None => Ok(list.split(',').map(str::to_owned).collect()),
     }
 }
@@ -455,10 +459,10 @@ impl Comparison<'_> {
         for load in loads {
             let medians = setup.alternate(load.title, |side| {
                 let servers = Vec::from_iter(clusters[side.name].servers());
-                let figures = drive(tools, &servers, load, "", setup.quick);
+                let measurements = drive(tools, &servers, load, "", setup.quick);
                 let name = format!("{} against {}", load.title, side.name);
-                outcome.case(&name, figures.as_ref().map(drop).map_err(Clone::clone));
-                Ok(figures.unwrap_or_default().named(load))
+                outcome.case(&name, measurements.as_ref().map(drop).map_err(Clone::clone));
+                Ok(measurements.unwrap_or_default().named(load))
             });
             rows.extend(medians.map_err(|err| err.to_string())?);
             if members > 1
@@ -528,8 +532,8 @@ fn start_cluster(
     members: usize,
 ) -> Result<Cluster, String> {
     let member = |number| {
-        let folder = work.join(format!("{}-{members}-{number}", side.name));
-        Member::named(&format!("n{number}"), folder)
+        let dir = work.join(format!("{}-{members}-{number}", side.name));
+        Member::named(&format!("n{number}"), dir)
     };
     let cluster = Cluster::found(&side.binary, (1..=members).map(member), &[])?;
     put_key(tools, &cluster.endpoints())?;
@@ -550,18 +554,19 @@ fn drive(
     load: &Load,
     options: &str,
     quick: bool,
-) -> Result<Figures, String> {
+) -> Result<Measurements, String> {
     let size = load.size(quick);
-    let spent = || servers.iter().map(|server| cpu_seconds(server.pid())).sum::<Result<f64, _>>();
-    let before = spent()?;
+    let cpu_time =
+        || servers.iter().map(|server| cpu_seconds(server.pid())).sum::<Result<f64, _>>();
+    let before = cpu_time()?;
     let args = format!("{options}{}", load.args(size));
     let endpoints: Vec<String> = servers.iter().map(|server| server.endpoint()).collect();
     let report = benchmark(tools, &endpoints.join(","), &args)?;
     settle();
-    let cpu = spent()? - before;
-    let mut figures = read_report(&report)?;
-    figures.cpu_us = cpu * 1e6 / (size * load.weight) as f64;
-    Ok(figures)
+    let cpu = cpu_time()? - before;
+    let mut measurements = read_report(&report)?;
+    measurements.cpu_us = cpu * 1e6 / (size * load.weight) as f64;
+    Ok(measurements)
 }
 
 /// Waits until acknowledged data is committed to the backend, because the CPU time for that belongs
@@ -579,18 +584,18 @@ fn benchmark(tools: &Tools, endpoints: &str, args: &str) -> Result<String, Strin
 
 /// Reads the last report in the tool's output. A watch run first prints one about the creation of
 /// its watches.
-fn read_report(text: &str) -> Result<Figures, String> {
+fn read_report(text: &str) -> Result<Measurements, String> {
     if text.contains("Error distribution") {
         return Err(format!("requests failed: {}", process::last_lines(text, 3)));
     }
-    let number_after = |mark: &str| {
-        let rest = &text[text.rfind(mark)? + mark.len()..];
+    let number_after = |marker: &str| {
+        let rest = &text[text.rfind(marker)? + marker.len()..];
         rest.split_whitespace().next()?.parse::<f64>().ok()
     };
     let rate = number_after("Requests/sec:").ok_or("no rate in the benchmark's report")?;
     let [p50_ms, p99_ms] =
-        [" 50% in", " 99% in"].map(|mark| number_after(mark).unwrap_or_default() * 1e3);
-    Ok(Figures { rate, p50_ms, p99_ms, cpu_us: 0.0 })
+        [" 50% in", " 99% in"].map(|marker| number_after(marker).unwrap_or_default() * 1e3);
+    Ok(Measurements { rate, p50_ms, p99_ms, cpu_us: 0.0 })
 }
 
 fn median(values: &mut [f64]) -> f64 {
@@ -615,7 +620,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wrong_name_is_refused_with_the_right_ones() {
+    fn an_unknown_name_is_rejected_with_the_valid_ones() {
         assert_eq!(names("put1,tls,upkeep,overload").map(|names| names.len()), Ok(4));
         assert!(names("put1,node").is_err_and(|text| text.contains(" nodes,")));
     }
@@ -624,8 +629,11 @@ mod tests {
     fn the_last_report_counts() {
         let text = "Watch creation summary:\n  Requests/sec:\t11.5\n  50% in 0.5 secs.\n  99% in 0.9 secs.\n\
             Watch events received summary:\n  Requests/sec:\t1250.5\n  50% in 0.0005 secs.\n  99% in 0.002 secs.\n  99.9% in 0.1 secs.\n";
-        let figures = read_report(text).expect("a report");
-        assert_eq!((figures.rate, figures.p50_ms, figures.p99_ms), (1250.5, 0.5, 2.0));
+        let measurements = read_report(text).expect("a report");
+        assert_eq!(
+            (measurements.rate, measurements.p50_ms, measurements.p99_ms),
+            (1250.5, 0.5, 2.0)
+        );
         assert!(read_report("Requests/sec: 5\nError distribution:\n  [3] no").is_err());
     }
 }

@@ -24,16 +24,16 @@ struct Table {
 }
 
 /// Updates all tables, or those that `--only` names. The page is saved after each table.
-pub(crate) fn update(given: &Options, outcome: &mut Outcome) -> Result<(), String> {
+pub(crate) fn update(cli: &Options, outcome: &mut Outcome) -> Result<(), String> {
     let path = harness::root().join(PAGE);
     let page = fs::read_to_string(&path).map_err(|err| format!("{PAGE}: {err}"))?;
     let mut lines: Vec<String> = page.lines().map(str::to_owned).collect();
-    let tables = choose(tables(&lines)?, given)?;
-    name_machine(&mut lines, &table::machine(), given)?;
+    let tables = select_tables(tables(&lines)?, cli)?;
+    update_machine_line(&mut lines, &table::machine(), cli)?;
     for Table { mut options, body } in tables {
-        options.ours.clone_from(&given.ours);
-        options.etcd.clone_from(&given.etcd);
-        options.pgo.clone_from(&given.pgo);
+        options.quorate.clone_from(&cli.quorate);
+        options.etcd.clone_from(&cli.etcd);
+        options.pgo.clone_from(&cli.pgo);
         let rows = measure(&options, outcome)?.rows;
         if outcome.failed > 0 {
             return Err("a check has failed, so this table and the later ones are unchanged".into());
@@ -49,41 +49,43 @@ pub(crate) fn update(given: &Options, outcome: &mut Outcome) -> Result<(), Strin
 
 fn tables(lines: &[String]) -> Result<Vec<Table>, String> {
     let mut tables = Vec::new();
-    for (at, header) in lines.iter().enumerate().filter(|(_, it)| it.starts_with("| `--only ")) {
-        let place = format!("{PAGE}:{}", at + 1);
+    for (index, header) in
+        lines.iter().enumerate().filter(|(_, text)| text.starts_with("| `--only "))
+    {
+        let location = format!("{PAGE}:{}", index + 1);
         let args = lexopt::Parser::from_args(first_cell(header).trim_matches('`').split(' '));
-        let options = parse(args).map_err(|err| format!("{place}: {err}"))?;
+        let options = parse(args).map_err(|err| format!("{location}: {err}"))?;
         if options.quick || options.only.iter().any(|name| options.rounds(name) < ROUNDS_MIN) {
-            return Err(format!("{place}: a table needs at least {ROUNDS_MIN} full rounds"));
+            return Err(format!("{location}: a table needs at least {ROUNDS_MIN} full rounds"));
         }
-        let end = at + lines[at..].iter().take_while(|line| line.starts_with('|')).count();
-        tables.push(Table { options, body: end.min(at + 2)..end });
+        let end = index + lines[index..].iter().take_while(|line| line.starts_with('|')).count();
+        tables.push(Table { options, body: end.min(index + 2)..end });
     }
     Ok(tables)
 }
 
 /// Keeps the tables that the command line asks for, and reports its mistakes before the long run.
-fn choose(mut tables: Vec<Table>, given: &Options) -> Result<Vec<Table>, String> {
-    if given.quick || given.rounds.or(given.seconds).or(given.nodes).is_some() {
+fn select_tables(mut tables: Vec<Table>, cli: &Options) -> Result<Vec<Table>, String> {
+    if cli.quick || cli.rounds.or(cli.seconds).or(cli.nodes).is_some() {
         return Err(format!("--update-manual takes the sizes from the table headers in {PAGE}"));
     }
-    tables.retain(|table| table.options.only.iter().any(|name| given.wants(name)));
+    tables.retain(|table| table.options.only.iter().any(|name| cli.is_selected(name)));
     let has_table = |name: &str| tables.iter().any(|table| table.options.names(name));
-    if let Some(name) = given.only.iter().find(|name| !has_table(name)) {
+    if let Some(name) = cli.only.iter().find(|name| !has_table(name)) {
         return Err(format!("{PAGE} has no table for {name}"));
     }
-    if has_table("pgo") && given.pgo.is_none() {
+    if has_table("pgo") && cli.pgo.is_none() {
         return Err(NEEDS_PGO.to_owned());
     }
     Ok(tables)
 }
 
 /// All tables come from one machine, so only a complete run may change it.
-fn name_machine(lines: &mut [String], machine: &str, given: &Options) -> Result<(), String> {
+fn update_machine_line(lines: &mut [String], machine: &str, cli: &Options) -> Result<(), String> {
     let line = lines.iter_mut().find(|line| line.starts_with(MACHINE_PREFIX));
     let line = line.ok_or_else(|| format!("no line of {PAGE} begins with {MACHINE_PREFIX:?}"))?;
     let current = format!("{MACHINE_PREFIX}{machine}.");
-    if *line != current && !given.only.is_empty() {
+    if *line != current && !cli.only.is_empty() {
         return Err(format!("the other tables were not measured on {machine}; leave out --only"));
     }
     *line = current;
@@ -93,7 +95,7 @@ fn name_machine(lines: &mut [String], machine: &str, given: &Options) -> Result<
 fn fill(body: &mut [String], rows: &[Row]) -> Result<(), String> {
     for line in body {
         let label = first_cell(line);
-        let row = table::find(rows, label).map_err(|why| format!("{PAGE}: {why}"))?;
+        let row = table::find(rows, label).map_err(|reason| format!("{PAGE}: {reason}"))?;
         if row.spread.is_none() {
             return Err(format!("{PAGE}: {label:?} is measured only once; remove the row"));
         }
@@ -136,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn missing_ambiguous_and_single_measurements_are_refused() {
+    fn missing_ambiguous_and_single_measurements_are_rejected() {
         let single = Row { spread: None, ..row("p99") };
         for rows in [vec![row("p50")], vec![row("a: p99"), row("b: p99")], vec![single]] {
             assert!(fill(&mut ["| p99, ms |".to_owned()], &rows).is_err());
@@ -150,7 +152,7 @@ mod tests {
     fn mistakes_in_the_command_are_reported_before_the_run() {
         let chosen = |args| {
             let lines = [page("--only nodes"), page("--only pgo")].concat();
-            choose(tables(&lines)?, &options(args)).map(|tables| tables.len())
+            select_tables(tables(&lines)?, &options(args)).map(|tables| tables.len())
         };
         assert_eq!(chosen("--only nodes"), Ok(1));
         assert_eq!(chosen("--pgo /"), Ok(2));
@@ -162,8 +164,8 @@ mod tests {
     #[test]
     fn only_a_complete_run_changes_the_machine() {
         let mut lines = [format!("{MACHINE_PREFIX}old.")];
-        assert!(name_machine(&mut lines, "new", &options("--only nodes")).is_err());
-        assert_eq!(name_machine(&mut lines, "new", &options("")), Ok(()));
-        assert_eq!(name_machine(&mut lines, "new", &options("--only nodes")), Ok(()));
+        assert!(update_machine_line(&mut lines, "new", &options("--only nodes")).is_err());
+        assert_eq!(update_machine_line(&mut lines, "new", &options("")), Ok(()));
+        assert_eq!(update_machine_line(&mut lines, "new", &options("--only nodes")), Ok(()));
     }
 }

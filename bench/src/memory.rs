@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use harness::usage::status_bytes;
 
-use crate::rounds::{Figure, Result, figure};
+use crate::rounds::{Measurement, Result, measurement};
 
 const INTERVAL: Duration = Duration::from_millis(50);
 /// The lines of `/proc/PID/status`, and their names in the table. Anonymous memory is the heap and
@@ -41,12 +41,12 @@ impl Sampler {
 
     /// The highest value of each measure that any one process had. The names of the results begin
     /// with `title`.
-    pub(crate) fn finish(self, title: &str) -> Result<Vec<Figure>> {
+    pub(crate) fn finish(self, title: &str) -> Result<Vec<Measurement>> {
         drop(self.running);
         let peaks = self.thread.join().expect("the sampler does not panic");
-        let peaks = peaks.map_err(|why| format!("a member has ended: {why}"))?;
+        let peaks = peaks.map_err(|reason| format!("a member has ended: {reason}"))?;
         let named = |(bytes, (_, name)): (f64, (&str, &str))| {
-            figure(format!("{title}: peak {name} of a member"), "MB", bytes / 1e6)
+            measurement(format!("{title}: peak {name} of a member"), "MB", bytes / 1e6)
         };
         Ok(peaks.into_iter().zip(MEASURES).map(named).collect())
     }

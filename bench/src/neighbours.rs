@@ -15,15 +15,15 @@ use crate::Row;
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 
 const LARGE_BYTES: usize = 1_000_000;
 /// The light client goes on for this long after a deletion, since the member may finish its work
 /// after the response.
-const AFTERMATH: Duration = Duration::from_secs(1);
-const PAUSE_AFTER_ERROR: Duration = Duration::from_millis(100);
+const SETTLE_TIME: Duration = Duration::from_secs(1);
+const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
 /// What the other client does.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -55,7 +55,7 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
         (Neighbour::Deletion, format!("deletion of {} keys", size.keys)),
     ] {
         rows.extend(setup.alternate(&title, |side| {
-            measure(&MeasuredCluster::plain(side, &setup.work, 1)?, neighbour, &title, size)
+            measure(&MeasuredCluster::plaintext(side, &setup.work, 1)?, neighbour, &title, size)
         })?);
     }
     Ok(rows)
@@ -66,14 +66,14 @@ fn measure(
     neighbour: Neighbour,
     title: &str,
     size: Size,
-) -> Result<Vec<Figure>> {
+) -> Result<Vec<Measurement>> {
     if neighbour != Neighbour::LargePuts {
         let puts = (0..size.keys).map(|number| Put::new(key(number), VALUE));
         block_on(async { write(&cluster.connect(0).await?, puts).await })?;
     }
     let values = Values::new(1);
     let memory = Sampler::start(cluster.pids());
-    let disturb = async move || {
+    let heavy_load = async move || {
         let client = cluster.connect(0).await?;
         match neighbour {
             Neighbour::LargePuts => {
@@ -84,17 +84,17 @@ fn measure(
             Neighbour::Deletion => delete(&client, size).await,
         }
     };
-    let (writes, rate) = steady::during(cluster, 0, || block_on(disturb()))?;
+    let (writes, rate) = steady::during(cluster, 0, || block_on(heavy_load()))?;
     let writes = Summary::of(&writes);
-    let mut figures = vec![
-        figure(format!("{title}: p99 of the light client"), "ms", writes.p99),
-        figure(format!("{title}: its failed writes"), "count", writes.failed),
-        figure(format!("{title}: throughput of the heavy client"), "1/s", rate),
+    let mut measurements = vec![
+        measurement(format!("{title}: p99 of the light client"), "ms", writes.p99),
+        measurement(format!("{title}: its failed writes"), "count", writes.failed),
+        measurement(format!("{title}: throughput of the heavy client"), "1/s", rate),
     ];
     if neighbour == Neighbour::LargePuts {
-        figures.extend(memory.finish(title)?);
+        measurements.extend(memory.finish(title)?);
     }
-    Ok(figures)
+    Ok(measurements)
 }
 
 /// Keeps `count` requests in flight, and returns how many have succeeded in a second. A request
@@ -106,18 +106,18 @@ async fn keep_in_flight<Call: Future<Output = Result> + 'static>(
 ) -> Result<f64> {
     let request = Rc::new(request);
     let sent = Rc::new(Cell::new(0));
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut callers = JoinSet::<Result<u32>>::new();
     for _ in 0..count {
         let request = Rc::clone(&request);
         let sent = Rc::clone(&sent);
         callers.spawn_local(async move {
             let mut done = 0;
-            while begun.elapsed() < size.duration && sent.get() < size.requests_max {
+            while started_at.elapsed() < size.duration && sent.get() < size.requests_max {
                 sent.set(sent.get() + 1);
                 match request(sent.get()).await {
                     Ok(()) => done += 1,
-                    Err(err) if err.is::<client::Error>() => sleep(PAUSE_AFTER_ERROR).await,
+                    Err(err) if err.is::<client::Error>() => sleep(ERROR_BACKOFF).await,
                     Err(err) => return Err(err),
                 }
             }
@@ -126,7 +126,7 @@ async fn keep_in_flight<Call: Future<Output = Result> + 'static>(
     }
     match callers.join_all().await.into_iter().sum::<Result<u32>>()? {
         0 => Err("no heavy request has succeeded".into()),
-        done => Ok(f64::from(done) / begun.elapsed().as_secs_f64()),
+        done => Ok(f64::from(done) / started_at.elapsed().as_secs_f64()),
     }
 }
 
@@ -139,22 +139,24 @@ async fn put_large(client: Client, value: Vec<u8>) -> Result {
 /// while its index could answer a count or a filter, and the response is small.
 async fn scan(client: Client, size: Size) -> Result {
     let get = Get::new(KEY_PREFIX).prefix().sort(SortTarget::Value, SortOrder::Descend).limit(1);
-    let mut answer = client.txn().then(Put::new("/scanner", VALUE)).then(get).await?;
-    match answer.responses.pop().map(OpResponse::try_from) {
-        Some(Ok(OpResponse::Get(found))) if found.count == size.keys.cast_signed() => Ok(()),
+    let mut response = client.txn().then(Put::new("/scanner", VALUE)).then(get).await?;
+    match response.responses.pop().map(OpResponse::try_from) {
+        Some(Ok(OpResponse::Get(range))) if range.count == size.keys.cast_signed() => Ok(()),
         _ => Err("a scan has not counted all keys".into()),
     }
 }
 
 /// Deletes all keys at once, and returns the inverse of the seconds that it took.
 async fn delete(client: &Client, size: Size) -> Result<f64> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let deleted = client.delete(KEY_PREFIX).prefix().await?.deleted;
-    let took = begun.elapsed();
-    sleep(AFTERMATH).await;
-    let left = client.get(KEY_PREFIX).prefix().count_only().await?.count;
-    if deleted != size.keys.cast_signed() || left != 0 {
-        return Err(format!("{deleted} of {} keys are deleted, {left} are left", size.keys).into());
+    let took = started_at.elapsed();
+    sleep(SETTLE_TIME).await;
+    let remaining = client.get(KEY_PREFIX).prefix().count_only().await?.count;
+    if deleted != size.keys.cast_signed() || remaining != 0 {
+        return Err(
+            format!("{deleted} of {} keys are deleted, {remaining} are left", size.keys).into()
+        );
     }
     Ok(1.0 / took.as_secs_f64())
 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use harness::Outcome;
 
 use crate::kubernetes::{self, NODES, TooSlow};
-use crate::rounds::{Result, Setup, figure};
+use crate::rounds::{Result, Setup, measurement};
 use crate::{Row, Side, digits};
 
 const P99_MAX_MS: f64 = 100.0;
@@ -22,8 +22,8 @@ struct Search {
     first: u64,
     /// The factor from the only bound to the next try.
     step: f64,
-    carried: Option<u64>,
-    missed: Option<u64>,
+    sustained: Option<u64>,
+    overloaded: Option<u64>,
 }
 
 impl Search {
@@ -31,24 +31,28 @@ impl Search {
     /// `guess`.
     fn new(earlier: Option<u64>, guess: u64) -> Self {
         let step = if earlier.is_some() { PRECISION } else { STEP_MAX };
-        Self { first: earlier.unwrap_or(guess), step, carried: None, missed: None }
+        Self { first: earlier.unwrap_or(guess), step, sustained: None, overloaded: None }
     }
 
     /// The number of nodes to try next, if any.
     fn next(&self) -> Option<u64> {
-        let nodes = match (self.carried, self.missed) {
+        let nodes = match (self.sustained, self.overloaded) {
             (None, None) => self.first,
-            (Some(carried), None) => (carried as f64 * self.step) as u64,
-            (None, Some(missed)) => (missed as f64 / self.step).ceil() as u64,
-            (Some(carried), Some(missed)) if missed as f64 <= carried as f64 * PRECISION => carried,
-            (Some(carried), Some(missed)) => carried.midpoint(missed),
+            (Some(sustained), None) => (sustained as f64 * self.step) as u64,
+            (None, Some(overloaded)) => (overloaded as f64 / self.step).ceil() as u64,
+            (Some(sustained), Some(overloaded))
+                if overloaded as f64 <= sustained as f64 * PRECISION =>
+            {
+                sustained
+            }
+            (Some(sustained), Some(overloaded)) => sustained.midpoint(overloaded),
         };
         let nodes = Some(nodes.clamp(*NODES.start(), *NODES.end()));
-        nodes.filter(|_| nodes != self.carried && nodes != self.missed)
+        nodes.filter(|_| nodes != self.sustained && nodes != self.overloaded)
     }
 
-    fn record(&mut self, nodes: u64, is_carried: bool) {
-        let bound = if is_carried { &mut self.carried } else { &mut self.missed };
+    fn record(&mut self, nodes: u64, is_sustained: bool) {
+        let bound = if is_sustained { &mut self.sustained } else { &mut self.overloaded };
         if bound.replace(nodes).is_some() {
             self.step = self.step.powi(2).min(STEP_MAX);
         }
@@ -63,28 +67,28 @@ pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
         for _ in 0..if setup.quick { 2 } else { usize::MAX } {
             let Some(nodes) = search.next() else { break };
             eprintln!("bench: {nodes} nodes in {}", side.name);
-            let verdict = match attempt(setup, side, nodes) {
-                Ok(verdict) => verdict,
+            let result = match attempt(setup, side, nodes) {
+                Ok(result) => result,
                 // A server that has sustained some nodes may break under too many, even before the
                 // load begins.
-                Err(err) if search.carried.or(earlier).is_some() => Err(err.to_string()),
+                Err(err) if search.sustained.or(earlier).is_some() => Err(err.to_string()),
                 Err(err) => return Err(err),
             };
-            match &verdict {
+            match &result {
                 Ok(()) => eprintln!("bench:   carried"),
-                Err(why) => eprintln!("bench:   not carried: {why}"),
+                Err(reason) => eprintln!("bench:   not carried: {reason}"),
             }
-            search.record(nodes, verdict.is_ok());
+            search.record(nodes, result.is_ok());
         }
-        results.extend(search.carried.map(|nodes| (side.name, nodes)));
+        results.extend(search.sustained.map(|nodes| (side.name, nodes)));
         let row = |what, nodes| {
-            figure(format!("{what} at a p99 write latency of {P99_MAX_MS} ms"), "nodes", nodes)
+            measurement(format!("{what} at a p99 write latency of {P99_MAX_MS} ms"), "nodes", nodes)
         };
         Ok(vec![
-            row("largest cluster", search.carried.unwrap_or(0) as f64),
+            row("largest cluster", search.sustained.unwrap_or(0) as f64),
             row(
                 "smallest overloaded cluster",
-                search.missed.map_or(f64::NAN, |nodes| nodes as f64),
+                search.overloaded.map_or(f64::NAN, |nodes| nodes as f64),
             ),
         ])
     })
@@ -100,7 +104,7 @@ fn attempt(setup: &Setup, side: &Side, nodes: u64) -> Result<std::result::Result
     let p99 = digits(run.write_p99_ms);
     eprintln!("bench:   p99 of writes {p99} ms, lag of watches {} ms", digits(run.lag_p99_ms));
     let is_fast = run.write_p99_ms <= P99_MAX_MS;
-    Ok(run.verified.and(run.answered).and(is_fast.then_some(()).ok_or("too slow".to_owned())))
+    Ok(run.verified.and(run.all_succeeded).and(is_fast.then_some(()).ok_or("too slow".to_owned())))
 }
 
 #[cfg(test)]
@@ -115,7 +119,7 @@ mod tests {
             search.record(nodes, nodes <= capacity);
             tried.push(nodes);
         }
-        (tried, (search.carried, search.missed))
+        (tried, (search.sustained, search.overloaded))
     }
 
     #[test]
@@ -136,11 +140,14 @@ mod tests {
     #[test]
     fn a_later_round_finds_its_own_bounds_from_any_earlier_result() {
         for earlier in (100..=100_000).step_by(997) {
-            let (tried, (Some(carried), Some(missed))) = search(Some(earlier), 5000) else {
+            let (tried, (Some(sustained), Some(overloaded))) = search(Some(earlier), 5000) else {
                 panic!("no bounds from {earlier}");
             };
-            assert!(tried.contains(&carried) && tried.contains(&missed), "{tried:?}");
-            assert!(carried <= 5000 && 5000 < missed && missed * 10 <= carried * 11, "{tried:?}");
+            assert!(tried.contains(&sustained) && tried.contains(&overloaded), "{tried:?}");
+            assert!(
+                sustained <= 5000 && 5000 < overloaded && overloaded * 10 <= sustained * 11,
+                "{tried:?}"
+            );
             assert!(tried.len() <= 13, "{tried:?}");
         }
     }

@@ -20,7 +20,7 @@ use tokio::time::sleep;
 use crate::cluster::MeasuredCluster;
 use crate::memory::Sampler;
 use crate::pace::{block_on, on_schedule};
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary};
 use crate::upkeep::{KEY_PREFIX, VALUE, key, write};
 use crate::{Row, Side};
@@ -31,11 +31,11 @@ const FACTOR: f64 = 10.0;
 const COMPARED_KEYS: u64 = 2000;
 const WRITTEN_BYTES: usize = 4000;
 /// The requests in flight while the capacity is measured.
-const CALLS_AT_ONCE: usize = 120;
+const MAX_IN_FLIGHT: usize = 120;
 /// How long the capacity and the normal latency are measured.
 const SAMPLE: Duration = Duration::from_secs(5);
 /// The duration of the on/off load, unless the overload is shorter.
-const JUMPING: Duration = Duration::from_secs(45);
+const ON_OFF_DURATION: Duration = Duration::from_secs(45);
 /// The length of each phase of the on/off load.
 const PHASE: Duration = Duration::from_secs(1);
 /// The time after the load's end within which the latency must be normal again.
@@ -54,25 +54,25 @@ struct Flood {
     /// When it sent its last request, and how long that was after the first.
     ended: Option<(Instant, Duration)>,
     expired_leases: usize,
-    checks: Checks,
+    checks: HealthChecks,
 }
 
 /// Lists of the alarms and of the members, over the overloaded connections.
 #[derive(Clone, Copy, Default)]
-struct Checks {
+struct HealthChecks {
     longest: Duration,
     failed: u32,
 }
 
 pub(crate) fn run(setup: &Setup, outcome: &mut Outcome) -> Result<Vec<Row>> {
-    setup.ours_alone("overload", |side| measure(setup, side, outcome))
+    setup.quorate_only("overload", |side| measure(setup, side, outcome))
 }
 
-fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figure>> {
+fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Measurement>> {
     let cluster = start(setup, side)?;
     let term = block_on(cluster.term())?;
     let before = without_load(&cluster)?;
-    let [idle, busy, constant] = measure_jumps(&cluster, setup.duration.min(JUMPING))?;
+    let [idle, busy, constant] = measure_on_off(&cluster, setup.duration.min(ON_OFF_DURATION))?;
     let capacity = block_on(async { saturate(&connect(&cluster).await?, SAMPLE).await })?;
     eprintln!("bench: the cluster carries {capacity:.0} heavy requests a second");
 
@@ -81,7 +81,7 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
         block_on(async { flood(connect(&cluster).await?, FACTOR * capacity, setup.duration).await })
     };
     let (writes, flood) = steady::during(&cluster, 0, flooding)?;
-    let (ended, lasted) = flood.ended.ok_or("no request was sent")?;
+    let (ended, flood_duration) = flood.ended.ok_or("no request was sent")?;
     let memory = memory.finish("overload")?;
     thread::sleep(RECOVERY.saturating_sub(ended.elapsed()));
     let waited = ended.elapsed();
@@ -89,33 +89,37 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
     let after = without_load(&cluster)?;
     let elections = block_on(cluster.term())? - term;
 
-    let mut judge = |name: &str, value: f64, max: f64| {
+    let mut check_max = |name: &str, value: f64, max: f64| {
         outcome.case(
             name,
             if value <= max { Ok(()) } else { Err(format!("{value:.1}, and the bound is {max}")) },
         );
     };
-    judge("memory stays bounded", memory[0].2, MEMORY_MB_MAX);
-    judge("no leader is lost", elections as f64, 0.0);
-    judge("no renewed lease expires", flood.expired_leases as f64, 0.0);
-    judge("health checks and lists of members succeed", flood.checks.failed.into(), 0.0);
-    judge("the light client's writes succeed", during.failed, 0.0);
+    check_max("memory stays bounded", memory[0].2, MEMORY_MB_MAX);
+    check_max("no leader is lost", elections as f64, 0.0);
+    check_max("no renewed lease expires", flood.expired_leases as f64, 0.0);
+    check_max("health checks and lists of members succeed", flood.checks.failed.into(), 0.0);
+    check_max("the light client's writes succeed", during.failed, 0.0);
     let failed = before.failed + idle.failed + busy.failed + constant.failed;
-    judge("they also succeed while the load jumps or is constant", failed, 0.0);
-    judge(
+    check_max("they also succeed while the load jumps or is constant", failed, 0.0);
+    check_max(
         "the load's requests have ended in time",
         waited.as_secs() as f64,
         RECOVERY.as_secs() as f64,
     );
-    judge("the latency is normal again", after.median / before.median, NORMAL_MAX);
-    let rate = |count: usize| count as f64 / lasted.as_secs_f64();
-    let mut figures = vec![
-        figure("heavy requests that the cluster carries", "1/s", capacity),
-        figure("overload: requests sent", "1/s", rate(flood.sent)),
-        figure("overload: requests done", "1/s", rate(flood.succeeded)),
-        figure("overload: longest health check", "ms", flood.checks.longest.as_secs_f64() * 1e3),
+    check_max("the latency is normal again", after.median / before.median, NORMAL_MAX);
+    let rate = |count: usize| count as f64 / flood_duration.as_secs_f64();
+    let mut measurements = vec![
+        measurement("heavy requests that the cluster carries", "1/s", capacity),
+        measurement("overload: requests sent", "1/s", rate(flood.sent)),
+        measurement("overload: requests done", "1/s", rate(flood.succeeded)),
+        measurement(
+            "overload: longest health check",
+            "ms",
+            flood.checks.longest.as_secs_f64() * 1e3,
+        ),
     ];
-    figures.extend(memory);
+    measurements.extend(memory);
     for (when, writes) in [
         ("without load", before),
         ("in the idle seconds of the jumps", idle),
@@ -124,16 +128,17 @@ fn measure(setup: &Setup, side: &Side, outcome: &mut Outcome) -> Result<Vec<Figu
         ("during the overload", during),
         ("10 s after the overload", after),
     ] {
-        figures.push(figure(format!("light client {when}: median"), "ms", writes.median));
-        figures.push(figure(format!("light client {when}: p99"), "ms", writes.p99));
+        measurements.push(measurement(format!("light client {when}: median"), "ms", writes.median));
+        measurements.push(measurement(format!("light client {when}: p99"), "ms", writes.p99));
     }
-    Ok(figures)
+    Ok(measurements)
 }
 
 /// The latency of the light client in the idle and in the busy seconds of the on/off load, and
 /// under the same load when it is constant.
-fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summary; 3]> {
-    let (writes, busy_times) = steady::during(cluster, 0, || block_on(jump(cluster, duration)))?;
+fn measure_on_off(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summary; 3]> {
+    let (writes, busy_times) =
+        steady::during(cluster, 0, || block_on(run_on_off_load(cluster, duration)))?;
     let (busy, idle): (Vec<_>, Vec<_>) =
         writes.iter().partition(|write| busy_times.iter().any(|time| time.contains(&write.time)));
     let hold = async || saturate(&connect(cluster).await?, duration / 2).await;
@@ -143,22 +148,25 @@ fn measure_jumps(cluster: &MeasuredCluster, duration: Duration) -> Result<[Summa
 
 /// Switches the load off and on, and returns the times since the call in which heavy requests were
 /// in flight.
-async fn jump(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Range<Duration>>> {
-    let begun = Instant::now();
+async fn run_on_off_load(
+    cluster: &MeasuredCluster,
+    duration: Duration,
+) -> Result<Vec<Range<Duration>>> {
+    let started_at = Instant::now();
     let clients = connect(cluster).await?;
     let mut busy_times = Vec::new();
-    while begun.elapsed() < duration {
+    while started_at.elapsed() < duration {
         sleep(PHASE).await;
-        let from = begun.elapsed();
+        let from = started_at.elapsed();
         saturate(&clients, PHASE).await?;
-        busy_times.push(from..begun.elapsed());
+        busy_times.push(from..started_at.elapsed());
     }
     Ok(busy_times)
 }
 
 /// Starts a cluster that has the keys which heavy requests compare.
 fn start(setup: &Setup, side: &Side) -> Result<MeasuredCluster> {
-    let cluster = MeasuredCluster::plain(side, &setup.work, MEMBERS)?;
+    let cluster = MeasuredCluster::plaintext(side, &setup.work, MEMBERS)?;
     let puts = (0..COMPARED_KEYS).map(|number| Put::new(key(number), VALUE));
     block_on(async { write(&cluster.connect(0).await?, puts).await })?;
     Ok(cluster)
@@ -182,28 +190,28 @@ async fn connect(cluster: &MeasuredCluster) -> Result<Vec<Client>> {
 }
 
 /// Sends one heavy request, and returns whether it has succeeded.
-fn heavy(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<> {
-    let are_set = Compare::value(KEY_PREFIX, Comparison::NotEqual, "").prefix();
+fn send_heavy_txn(clients: &[Client], number: usize) -> impl Future<Output = bool> + use<> {
+    let values_not_empty = Compare::value(KEY_PREFIX, Comparison::NotEqual, "").prefix();
     let put = Put::new(format!("/heavy/{}", number % 1000), vec![b'v'; WRITTEN_BYTES]);
-    let txn = clients[number % clients.len()].txn().when(are_set).then(put).into_future();
-    async move { txn.await.is_ok_and(|answer| answer.succeeded) }
+    let txn = clients[number % clients.len()].txn().when(values_not_empty).then(put).into_future();
+    async move { txn.await.is_ok_and(|response| response.succeeded) }
 }
 
 /// Keeps a constant number of heavy requests in flight, which must all succeed. Returns how many do
 /// in a second.
 async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut running = JoinSet::new();
     let mut sent = 0;
     loop {
-        while running.len() < CALLS_AT_ONCE && begun.elapsed() < duration {
-            running.spawn_local(heavy(clients, sent));
+        while running.len() < MAX_IN_FLIGHT && started_at.elapsed() < duration {
+            running.spawn_local(send_heavy_txn(clients, sent));
             sent += 1;
         }
         match running.join_next().await.transpose()? {
             Some(true) => {}
             Some(false) => return Err("a heavy request has failed without overload".into()),
-            None => return Ok(sent as f64 / begun.elapsed().as_secs_f64()),
+            None => return Ok(sent as f64 / started_at.elapsed().as_secs_f64()),
         }
     }
 }
@@ -211,7 +219,7 @@ async fn saturate(clients: &[Client], duration: Duration) -> Result<f64> {
 /// Sends heavy requests on schedule. Each connection also renews a lease and checks the member's
 /// health.
 async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Flood> {
-    let checks = Rc::new(Cell::new(Checks::default()));
+    let checks = Rc::new(Cell::new(HealthChecks::default()));
     let mut leases = Vec::new();
     for client in &clients {
         let id = client.lease_grant(LEASE_TTL).await?.id;
@@ -219,15 +227,15 @@ async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Fl
         spawn_local(check_health(client.clone(), Rc::clone(&checks)));
     }
     let jobs = (0..).map(move |number| (Duration::from_secs_f64(number as f64 / rate), number));
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let ended = Cell::new(None);
     let start = |_, number| {
-        ended.set(Some((Instant::now(), begun.elapsed())));
-        heavy(&clients, number)
+        ended.set(Some((Instant::now(), started_at.elapsed())));
+        send_heavy_txn(&clients, number)
     };
     let results = on_schedule(jobs.take_while(move |(time, _)| *time < duration), start).await;
     let mut expired_leases = 0;
-    for (id, _renewals) in &leases {
+    for (id, _keep_alive) in &leases {
         expired_leases += usize::from(clients[0].lease_time_to_live(*id, false).await?.ttl < 0);
     }
     let succeeded = results.iter().filter(|succeeded| **succeeded).count();
@@ -241,15 +249,15 @@ async fn flood(clients: Vec<Client>, rate: f64, duration: Duration) -> Result<Fl
 }
 
 /// Does what `etcdctl endpoint health` and `etcdctl member list` do, once a second.
-async fn check_health(client: Client, checks: Rc<Cell<Checks>>) {
+async fn check_health(client: Client, checks: Rc<Cell<HealthChecks>>) {
     loop {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let is_healthy = client.get("health").await.is_ok()
             && client.alarm_list().await.is_ok()
             && client.member_list().await.is_ok();
-        let Checks { longest, failed } = checks.get();
-        checks.set(Checks {
-            longest: longest.max(begun.elapsed()),
+        let HealthChecks { longest, failed } = checks.get();
+        checks.set(HealthChecks {
+            longest: longest.max(started_at.elapsed()),
             failed: failed + u32::from(!is_healthy),
         });
         sleep(Duration::from_secs(1)).await;

@@ -28,11 +28,11 @@ pub(crate) async fn on_schedule<Job: Send + 'static, Call: Future + 'static>(
     let (sender, mut due_jobs) = unbounded_channel();
     // A thread keeps the time, because tokio's timers are rounded to milliseconds.
     thread::spawn(move || {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut next_report = PROGRESS_INTERVAL;
         for (time, job) in jobs {
-            thread::sleep(time.saturating_sub(begun.elapsed()));
-            if sender.send((begun + time, job)).is_err() {
+            thread::sleep(time.saturating_sub(started_at.elapsed()));
+            if sender.send((started_at + time, job)).is_err() {
                 return;
             }
             if time >= next_report {

@@ -1,4 +1,4 @@
-//! `--only proxy`: the CPU time of etcd's gRPC proxy and of ours, in front of the same member of
+//! `--only proxy`: the CPU time of etcd's gRPC proxy and of quorate, in front of the same member of
 //! etcd.
 
 use std::time::Duration;
@@ -23,7 +23,7 @@ const LOADS: &[Load] = &[
 
 pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
     let Comparison { tools, setup, rows, outcome } = comparison;
-    let Setup { sides: [etcd, ours], work, quick, .. } = setup;
+    let Setup { sides: [etcd, quorate], work, quick, .. } = setup;
     let member = Server::start(&etcd.binary, &Member::new(work.join("proxy")), &[])?;
     let mut put = tools.etcdctl(&member.endpoint());
     harness::process::succeed(
@@ -31,16 +31,16 @@ pub(crate) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         Duration::from_secs(10),
     )?;
     let etcd = GrpcProxy::start(&etcd.binary, &member.member)?;
-    let ours = GrpcProxy::start(&ours.binary, &member.member)?;
+    let quorate = GrpcProxy::start(&quorate.binary, &member.member)?;
     for load in LOADS {
         eprintln!("bench: {} through both proxies", load.title);
         let etcd = cpu_us(&etcd, tools, load, *quick)?;
-        let ours = cpu_us(&ours, tools, load, *quick)?;
+        let quorate = cpu_us(&quorate, tools, load, *quick)?;
         let what = format!("{}: proxy CPU each", load.title);
-        let part = ours / etcd;
-        let result = if part <= CPU_MAX { Ok(()) } else { Err(format!("{part:.2}")) };
+        let ratio = quorate / etcd;
+        let result = if ratio <= CPU_MAX { Ok(()) } else { Err(format!("{ratio:.2}")) };
         outcome.case(&format!("{what} is at most a third of etcd's"), result);
-        rows.push(Row::new(what, "us", etcd, ours));
+        rows.push(Row::new(what, "us", etcd, quorate));
     }
     Ok(())
 }

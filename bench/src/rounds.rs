@@ -13,7 +13,7 @@ pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
 /// What one run has measured: a name, a unit and a value. A value that could not be measured is
 /// NaN.
-pub(crate) type Figure = (String, &'static str, f64);
+pub(crate) type Measurement = (String, &'static str, f64);
 
 /// The servers, and the size of the runs.
 pub(crate) struct Setup {
@@ -38,32 +38,32 @@ impl Setup {
     pub(crate) fn alternate(
         &self,
         name: &str,
-        mut measure: impl FnMut(&Side) -> Result<Vec<Figure>>,
+        mut measure: impl FnMut(&Side) -> Result<Vec<Measurement>>,
     ) -> Result<Vec<Row>> {
         let mut runs = [Vec::new(), Vec::new()];
         for round in 1..=self.rounds {
             for (side, runs) in self.sides.iter().zip(&mut runs) {
                 eprintln!("bench: {name} in {}, round {round} of {}", side.name, self.rounds);
-                let figures = measure(side).map_err(|err| self.explain(name, side, &*err))?;
-                for (what, unit, value) in &figures {
+                let measurements = measure(side).map_err(|err| self.explain(name, side, &*err))?;
+                for (what, unit, value) in &measurements {
                     eprintln!("bench:   {what} [{unit}]: {}", cell(*value, unit));
                 }
-                runs.push(figures);
+                runs.push(measurements);
             }
         }
         Ok(medians(&runs))
     }
 
     /// Calls `measure` once, for our server alone.
-    pub(crate) fn ours_alone(
+    pub(crate) fn quorate_only(
         &self,
         name: &str,
-        measure: impl FnOnce(&Side) -> Result<Vec<Figure>>,
+        measure: impl FnOnce(&Side) -> Result<Vec<Measurement>>,
     ) -> Result<Vec<Row>> {
-        let [_, ours] = &self.sides;
-        let figures = measure(ours).map_err(|err| self.explain(name, ours, &*err))?;
-        let row = |(what, unit, ours)| Row::new(what, unit, f64::NAN, ours);
-        Ok(figures.into_iter().map(row).collect())
+        let [_, quorate] = &self.sides;
+        let measurements = measure(quorate).map_err(|err| self.explain(name, quorate, &*err))?;
+        let row = |(what, unit, quorate)| Row::new(what, unit, f64::NAN, quorate);
+        Ok(measurements.into_iter().map(row).collect())
     }
 
     /// The message for a run that could not be completed.
@@ -77,22 +77,22 @@ impl Setup {
     }
 }
 
-pub(crate) fn figure(what: impl Into<String>, unit: &'static str, value: f64) -> Figure {
+pub(crate) fn measurement(what: impl Into<String>, unit: &'static str, value: f64) -> Measurement {
     (what.into(), unit, value)
 }
 
 /// The rows for rounds that only our server has run.
-pub(crate) fn our_medians(ours: Vec<Vec<Figure>>) -> Vec<Row> {
-    let mut unmeasured = ours.clone();
+pub(crate) fn our_medians(quorate: Vec<Vec<Measurement>>) -> Vec<Row> {
+    let mut unmeasured = quorate.clone();
     unmeasured.iter_mut().flatten().for_each(|(_, _, value)| *value = f64::NAN);
-    medians(&[unmeasured, ours])
+    medians(&[unmeasured, quorate])
 }
 
-pub(crate) fn medians([baseline, candidate]: &[Vec<Vec<Figure>>; 2]) -> Vec<Row> {
+pub(crate) fn medians([baseline, candidate]: &[Vec<Vec<Measurement>>; 2]) -> Vec<Row> {
     let names = baseline.first().into_iter().flatten().enumerate();
-    let row = |(at, (what, unit, _)): (usize, &Figure)| {
-        let mut values: [Vec<f64>; 2] =
-            [baseline, candidate].map(|runs| runs.iter().map(|figures| figures[at].2).collect());
+    let row = |(at, (what, unit, _)): (usize, &Measurement)| {
+        let mut values: [Vec<f64>; 2] = [baseline, candidate]
+            .map(|runs| runs.iter().map(|measurements| measurements[at].2).collect());
         let [baseline, candidate] = values.each_mut().map(|values| median(values));
         // `median` has sorted the values.
         let ends = |values: Vec<f64>| [values[0], values[values.len() - 1]];
@@ -108,7 +108,8 @@ mod tests {
 
     #[test]
     fn a_run_without_a_value_counts_as_the_worst() {
-        let runs = |values: [f64; 3]| values.map(|value| vec![figure("a", "s", value)]).to_vec();
+        let runs =
+            |values: [f64; 3]| values.map(|value| vec![measurement("a", "s", value)]).to_vec();
         let rows = medians(&[runs([f64::NAN, 1.0, 2.0]), runs([9.0, 3.0, 4.0])]);
         assert_eq!((rows[0].baseline, rows[0].candidate), (2.0, 4.0));
         assert_eq!(rows[0].cells(), ["2.00 (1.00 to -)", "4.00 (3.00 to 9.00)"]);
@@ -116,7 +117,8 @@ mod tests {
 
     #[test]
     fn rounds_of_our_server_alone_leave_the_cells_of_etcd_empty() {
-        let rows = our_medians([9.0, 3.0, 4.0].map(|value| vec![figure("a", "s", value)]).to_vec());
+        let rows =
+            our_medians([9.0, 3.0, 4.0].map(|value| vec![measurement("a", "s", value)]).to_vec());
         assert!(rows[0].baseline.is_nan());
         assert_eq!(rows[0].candidate, 4.0);
         assert_eq!(rows[0].cells(), ["-", "4.00 (3.00 to 9.00)"]);

@@ -12,7 +12,7 @@ use harness::Outcome;
 use harness::tools::Tools;
 
 use self::fill::Data;
-use self::member::Subject;
+use self::member::MemberUnderTest;
 use crate::rounds::Setup;
 use crate::{Side, digits};
 
@@ -27,32 +27,32 @@ const SHORT_AND_LONG: [usize; 2] = [1000, 100_000];
 #[derive(Clone, Copy)]
 struct Quantity {
     name: &'static str,
-    /// The most that ours may cost, as a fraction of what etcd costs.
-    share_max: f64,
+    /// The most that quorate may cost, as a fraction of what etcd costs.
+    ratio_max: f64,
     /// The most that the larger database may cost, as a multiple of what the smaller one costs.
     growth_max: f64,
 }
 
 const fn time(name: &'static str) -> Quantity {
-    Quantity { name, share_max: 1.0, growth_max: 11.0 }
+    Quantity { name, ratio_max: 1.0, growth_max: 11.0 }
 }
 
 const fn memory(name: &'static str) -> Quantity {
-    Quantity { share_max: 0.25, ..time(name) }
+    Quantity { ratio_max: 0.25, ..time(name) }
 }
 
 const RESTART: Quantity = time("restart, s");
 const COLD_RESTART: Quantity = time("restart with a cold cache, s");
 
-type Figures = Vec<(Quantity, f64)>;
+type Measurements = Vec<(Quantity, f64)>;
 
-/// Measures both servers, checks ours, and returns the table as Markdown.
+/// Measures both servers, checks quorate, and returns the table as Markdown.
 pub(crate) fn run(
     _: &Tools,
     setup: &Setup,
     outcome: &mut Outcome,
 ) -> std::result::Result<String, String> {
-    let Setup { sides, work: folder, quick, .. } = setup;
+    let Setup { sides, work: dir, quick, .. } = setup;
     let keys = if *quick { 100_000 } else { 1_000_000 };
     let by_keys = [keys, 10 * keys].map(|keys| Data {
         keys,
@@ -71,23 +71,33 @@ pub(crate) fn run(
         "| | etcd, smaller | etcd, larger | ours, smaller | ours, larger | ours, larger / smaller | larger, ours / etcd |\n\
          |---|---:|---:|---:|---:|---:|---:|\n",
     );
-    let parts: [(_, fn(&Subject<'_>) -> _); 2] =
+    let parts: [(_, fn(&MemberUnderTest<'_>) -> _); 2] =
         [(by_keys, measure_all), (by_values, measure_restarts)];
     for ([smaller, larger], measure) in parts {
         let both = |data: Data| {
-            measure_both(sides, folder, data, measure).map_err(|err| format!("{data}: {err}"))
+            measure_both(sides, dir, data, measure).map_err(|err| format!("{data}: {err}"))
         };
         let small = both(smaller)?;
         let large = both(larger)?;
-        let [from, to] = [&small, &large].map(|it| digits(it.file_bytes as f64 / 1e9));
+        let [from, to] = [&small, &large].map(|measured| digits(measured.file_bytes as f64 / 1e9));
         let _ =
             writeln!(table, "| **{smaller} ({from} GB) against {larger} ({to} GB)** | | | | | | |");
-        for (at, (quantity, _)) in small.ours.iter().enumerate() {
-            let etcd = [small.etcd[at].1, large.etcd[at].1];
-            let ours = [small.ours[at].1, large.ours[at].1];
-            let cells = [etcd[0], etcd[1], ours[0], ours[1], ours[1] / ours[0], ours[1] / etcd[1]];
+        for (index, (quantity, _)) in small.quorate.iter().enumerate() {
+            let etcd = [small.etcd[index].1, large.etcd[index].1];
+            let quorate = [small.quorate[index].1, large.quorate[index].1];
+            let cells = [
+                etcd[0],
+                etcd[1],
+                quorate[0],
+                quorate[1],
+                quorate[1] / quorate[0],
+                quorate[1] / etcd[1],
+            ];
             let _ = writeln!(table, "| {} | {} |", quantity.name, cells.map(digits).join(" | "));
-            outcome.case(&format!("{larger}: {}", quantity.name), quantity.judge(etcd, ours));
+            outcome.case(
+                &format!("{larger}: {}", quantity.name),
+                quantity.check_bounds(etcd, quorate),
+            );
         }
     }
     Ok(table)
@@ -96,33 +106,37 @@ pub(crate) fn run(
 /// The results for one database.
 struct Measured {
     file_bytes: u64,
-    etcd: Figures,
-    ours: Figures,
+    etcd: Measurements,
+    quorate: Measurements,
 }
 
 fn measure_both(
-    [etcd, ours]: &[Side; 2],
-    folder: &Path,
+    [etcd, quorate]: &[Side; 2],
+    dir: &Path,
     data: Data,
-    measure: fn(&Subject<'_>) -> Result<Figures>,
+    measure: fn(&MemberUnderTest<'_>) -> Result<Measurements>,
 ) -> Result<Measured> {
     eprintln!("bench: writing {data}");
-    let filled = data.write(&ours.binary, folder.join("scale"))?;
-    let original = Subject { binary: &etcd.binary, member: filled };
-    let copy = original.copy(&ours.binary, folder.join("scale-copy"))?;
+    let filled = data.write(&quorate.binary, dir.join("scale"))?;
+    let original = MemberUnderTest { binary: &etcd.binary, member: filled };
+    let copy = original.copy(&quorate.binary, dir.join("scale-copy"))?;
     let file_bytes = original.file_bytes()?;
-    let figures = |side: &Side, subject: Subject<'_>| {
+    let measurements = |side: &Side, subject: MemberUnderTest<'_>| {
         eprintln!("bench: {data} in {}", side.name);
-        measure(&subject).inspect(|figures| {
-            for (quantity, value) in figures {
+        measure(&subject).inspect(|measurements| {
+            for (quantity, value) in measurements {
                 eprintln!("bench:   {}: {}", quantity.name, digits(*value));
             }
         })
     };
-    Ok(Measured { file_bytes, ours: figures(ours, copy)?, etcd: figures(etcd, original)? })
+    Ok(Measured {
+        file_bytes,
+        quorate: measurements(quorate, copy)?,
+        etcd: measurements(etcd, original)?,
+    })
 }
 
-fn measure_all(subject: &Subject<'_>) -> Result<Figures> {
+fn measure_all(subject: &MemberUnderTest<'_>) -> Result<Measurements> {
     let cold = subject.cold_restart()?;
     let (server, restart) = subject.restart()?;
     let snapshot = member::snapshot(&server)?;
@@ -138,7 +152,7 @@ fn measure_all(subject: &Subject<'_>) -> Result<Figures> {
     ])
 }
 
-fn measure_restarts(subject: &Subject<'_>) -> Result<Figures> {
+fn measure_restarts(subject: &MemberUnderTest<'_>) -> Result<Measurements> {
     // A long value costs a page fault of its own, however long it is.
     let bounded = |quantity| Quantity { growth_max: 2.0, ..quantity };
     let cold = subject.cold_restart()?;
@@ -148,14 +162,14 @@ fn measure_restarts(subject: &Subject<'_>) -> Result<Figures> {
 
 impl Quantity {
     /// Checks the results for the smaller and the larger database.
-    fn judge(&self, etcd: [f64; 2], ours: [f64; 2]) -> std::result::Result<(), String> {
-        let growth = ours[1] / ours[0];
-        let share = f64::max(ours[0] / etcd[0], ours[1] / etcd[1]);
+    fn check_bounds(&self, etcd: [f64; 2], quorate: [f64; 2]) -> std::result::Result<(), String> {
+        let growth = quorate[1] / quorate[0];
+        let ratio = f64::max(quorate[0] / etcd[0], quorate[1] / etcd[1]);
         if growth > self.growth_max {
             return Err(format!("grows {growth:.1} times; the bound is {}", self.growth_max));
         }
-        if share > self.share_max {
-            return Err(format!("{share:.2} of etcd's; the bound is {}", self.share_max));
+        if ratio > self.ratio_max {
+            return Err(format!("{ratio:.2} of etcd's; the bound is {}", self.ratio_max));
         }
         Ok(())
     }

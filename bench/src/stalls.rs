@@ -10,7 +10,7 @@ use workload::Values;
 use crate::Row;
 use crate::cluster::MeasuredCluster;
 use crate::pace::block_on;
-use crate::rounds::{Figure, Result, Setup, figure};
+use crate::rounds::{Measurement, Result, Setup, measurement};
 use crate::steady::{self, Summary, Write};
 use crate::upkeep::{call_all, key};
 
@@ -36,19 +36,21 @@ const QUICK: Size = Size {
 
 pub(crate) fn run(setup: &Setup, _: &mut Outcome) -> Result<Vec<Row>> {
     let size = if setup.quick { QUICK } else { FULL };
-    setup.alternate("stalls", |side| measure(&MeasuredCluster::plain(side, &setup.work, 1)?, &size))
+    setup.alternate("stalls", |side| {
+        measure(&MeasuredCluster::plaintext(side, &setup.work, 1)?, &size)
+    })
 }
 
-fn measure(cluster: &MeasuredCluster, size: &Size) -> Result<Vec<Figure>> {
+fn measure(cluster: &MeasuredCluster, size: &Size) -> Result<Vec<Measurement>> {
     block_on(load(cluster, size.keys))?;
     let after_load = write_for(cluster, size.after_load)?;
     let (during, took) = steady::during(cluster, 0, || block_on(defragment(cluster)))?;
     let after = write_for(cluster, size.after_defragmentation)?;
-    let mut figures = vec![figure("defragmentation: duration", "s", took.as_secs_f64())];
-    figures.extend(latencies("after a bulk load", &after_load));
-    figures.extend(latencies("during defragmentation", &during));
-    figures.extend(latencies("after defragmentation", &after));
-    Ok(figures)
+    let mut measurements = vec![measurement("defragmentation: duration", "s", took.as_secs_f64())];
+    measurements.extend(latencies("after a bulk load", &after_load));
+    measurements.extend(latencies("during defragmentation", &during));
+    measurements.extend(latencies("after defragmentation", &after));
+    Ok(measurements)
 }
 
 /// Writes each key in a Raft entry of its own. etcd releases WAL segments only after a snapshot,
@@ -62,9 +64,9 @@ async fn load(cluster: &MeasuredCluster, keys: u64) -> Result {
 
 async fn defragment(cluster: &MeasuredCluster) -> Result<Duration> {
     let client = cluster.connect(0).await?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     client.defragment(&cluster.url(0)).await?;
-    Ok(begun.elapsed())
+    Ok(started_at.elapsed())
 }
 
 fn write_for(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Write>> {
@@ -75,10 +77,10 @@ fn write_for(cluster: &MeasuredCluster, duration: Duration) -> Result<Vec<Write>
     Ok(writes)
 }
 
-fn latencies(phase: &str, writes: &[Write]) -> [Figure; 2] {
+fn latencies(phase: &str, writes: &[Write]) -> [Measurement; 2] {
     let summary = Summary::of(writes);
     [
-        figure(format!("{phase}: p99 latency"), "ms", summary.p99),
-        figure(format!("{phase}: maximum latency"), "ms", summary.longest),
+        measurement(format!("{phase}: p99 latency"), "ms", summary.p99),
+        measurement(format!("{phase}: maximum latency"), "ms", summary.longest),
     ]
 }

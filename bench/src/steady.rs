@@ -71,7 +71,7 @@ pub(crate) fn during<T: Send>(
                     Write { key, time: INTERVAL * number, took: due.elapsed(), has_failed }
                 }
             };
-            let (writes, result) = repeat_beside(scope, work, INTERVAL, start).await?;
+            let (writes, result) = repeat_during(scope, work, INTERVAL, start).await?;
             check(&client, &prefix, &writes).await?;
             Ok((writes, result))
         })
@@ -95,7 +95,7 @@ pub(crate) fn puts_and_reads_during<T: Send>(
                 let key = key(random.borrow_mut().u64(..keys));
                 async move { request(&client, &key, is_put).await.map(|()| (is_put, due.elapsed())) }
             };
-            let (calls, result) = repeat_beside(scope, work, MIXED_INTERVAL, start).await?;
+            let (calls, result) = repeat_during(scope, work, MIXED_INTERVAL, start).await?;
             let mut puts = Vec::new();
             let mut reads = Vec::new();
             for call in calls {
@@ -111,7 +111,7 @@ pub(crate) fn puts_and_reads_during<T: Send>(
 
 /// Runs `work` on a thread of `scope`, and starts a call after each `interval` until it ends.
 /// `start` gets the moment at which the call was due, and its number.
-async fn repeat_beside<'scope, T: Send + 'scope, Call: Future + 'static>(
+async fn repeat_during<'scope, T: Send + 'scope, Call: Future + 'static>(
     scope: &'scope Scope<'scope, '_>,
     work: impl FnOnce() -> Result<T> + Send + 'scope,
     interval: Duration,
@@ -135,11 +135,11 @@ async fn check(client: &Client, prefix: &str, writes: &[Write]) -> Result {
     if missing.is_empty() {
         return Err("no write of the steady client has succeeded".into());
     }
-    list::in_pages(client, prefix, |found| {
-        missing.remove(&*found.key);
-        match found.version {
+    list::in_pages(client, prefix, |kv| {
+        missing.remove(&*kv.key);
+        match kv.version {
             1 => Ok(()),
-            times => Err(format!("{:?} was written {times} times", found.key).into()),
+            times => Err(format!("{:?} was written {times} times", kv.key).into()),
         }
     })
     .await?;
@@ -151,8 +151,8 @@ async fn check(client: &Client, prefix: &str, writes: &[Write]) -> Result {
 
 /// Makes a request, and retries it while the server is too busy for it.
 async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()> {
-    const PATIENCE: Duration = Duration::from_secs(60);
-    let begun = Instant::now();
+    const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+    let started_at = Instant::now();
     loop {
         let result = match is_put {
             true => client.put(key, VALUE).await.map(drop),
@@ -160,7 +160,7 @@ async fn request(client: &Client, key: &str, is_put: bool) -> client::Result<()>
         };
         let is_busy =
             |err: &client::Error| matches!(err.code(), Code::ResourceExhausted | Code::Unavailable);
-        if !result.as_ref().is_err_and(is_busy) || begun.elapsed() > PATIENCE {
+        if !result.as_ref().is_err_and(is_busy) || started_at.elapsed() > RETRY_TIMEOUT {
             return result;
         }
         tokio::time::sleep(Duration::from_millis(500)).await;

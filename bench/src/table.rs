@@ -52,9 +52,9 @@ impl Row {
 /// Finds the one row with this label. The label may omit the title before the colon.
 pub(crate) fn find<'a>(rows: &'a [Row], label: &str) -> Result<&'a Row, String> {
     let suffix = format!(": {label}");
-    let mut found =
+    let mut matching =
         rows.iter().filter(|row| row.label() == label || row.label().ends_with(&suffix));
-    match (found.next(), found.next()) {
+    match (matching.next(), matching.next()) {
         (Some(row), None) => Ok(row),
         _ => Err(format!("{label:?} must name exactly one row of the table above")),
     }

@@ -12,11 +12,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use super::{
-    Comparison, Figures, Load, Row, Setup, Side, benchmark, cpu_seconds, drive, load, read_report,
-    settle,
+    Comparison, Load, Measurements, Row, Setup, Side, benchmark, cpu_seconds, drive, load,
+    read_report, settle,
 };
 
-/// The maximum CPU time that ours may need, as a fraction of etcd's.
+/// The maximum CPU time that quorate may need, as a fraction of etcd's.
 const PUT_MAX: f64 = 1.0 / 4.0;
 const RANGE_MAX: f64 = 1.0 / 6.0;
 const HANDSHAKE_MAX: f64 = 1.0;
@@ -45,13 +45,13 @@ const ROUNDS: usize = 5;
 const USER: &str = "reader:p";
 const ROOT: &str = "root:root";
 
-struct Secured<'a> {
+struct TlsServer<'a> {
     tools: &'a Tools,
     certificates: &'a Certificates,
     server: Server,
     /// The options with which the benchmark tool presents a certificate; they precede the arguments
     /// of a load.
-    shown: String,
+    cert_args: String,
 }
 
 pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
@@ -66,51 +66,57 @@ pub(super) fn run(comparison: &mut Comparison<'_>) -> Result<(), String> {
         flags.push("--bcrypt-cost=4");
         let server = Server::start(&side.binary, &member, &flags)?;
         let [ca, cert, key] = certificates.etcdctl("unnamed").map(|(_, path)| path);
-        let shown =
+        let cert_args =
             format!("--cacert {} --cert {} --key {}", ca.display(), cert.display(), key.display());
-        let secured = Secured { tools, certificates: &certificates, server, shown };
-        secured.etcdctl(&["put", "bench", &"v".repeat(256)])?;
-        Ok::<_, String>(secured)
+        let tls_server = TlsServer { tools, certificates: &certificates, server, cert_args };
+        tls_server.etcdctl(&["put", "bench", &"v".repeat(256)])?;
+        Ok::<_, String>(tls_server)
     };
     let servers = [start(&sides[0])?, start(&sides[1])?];
     let mut compare = |what: &str, max: f64, measured: [Result<f64, String>; 2]| {
-        let [etcd, ours] = measured;
-        let both = etcd.and_then(|etcd| ours.map(|ours| (etcd, ours)));
-        if let Ok((etcd, ours)) = both {
-            rows.push(Row::new(format!("{what}: server CPU each"), "us", etcd, ours));
+        let [etcd, quorate] = measured;
+        let both = etcd.and_then(|etcd| quorate.map(|quorate| (etcd, quorate)));
+        if let Ok((etcd, quorate)) = both {
+            rows.push(Row::new(format!("{what}: server CPU each"), "us", etcd, quorate));
         }
-        let result = both.and_then(|(etcd, ours)| match ours / etcd {
-            part if part <= max => Ok(()),
-            part => Err(format!("{part:.2}")),
+        let result = both.and_then(|(etcd, quorate)| match quorate / etcd {
+            ratio if ratio <= max => Ok(()),
+            ratio => Err(format!("{ratio:.2}")),
         });
         outcome.case(&format!("{what}: at most {max:.2} of etcd's CPU"), result);
     };
     for (load, max) in [(&PUT, PUT_MAX), (&RANGE, RANGE_MAX)] {
-        let cost = |secured: &Secured<'_>| secured.drive(load, quick).map(|it| it.cpu_us);
+        let cost = |tls_server: &TlsServer<'_>| {
+            tls_server.drive(load, quick).map(|measurements| measurements.cpu_us)
+        };
         compare(load.title, max, [cost(&servers[0]), cost(&servers[1])]);
     }
     let count = if quick { 2_000 } else { 10_000 };
-    let shake = |secured: &Secured<'_>| secured.handshakes(count);
+    let handshake_cost = |tls_server: &TlsServer<'_>| tls_server.handshakes(count);
     let title = "handshake, each with a client's certificate";
-    compare(title, HANDSHAKE_MAX, [shake(&servers[0]), shake(&servers[1])]);
+    compare(title, HANDSHAKE_MAX, [handshake_cost(&servers[0]), handshake_cost(&servers[1])]);
 
-    let [etcd, ours] = [servers[0].checks(1, quick)?, servers[1].checks(ROUNDS, quick)?];
+    let [etcd, quorate] =
+        [servers[0].auth_overhead(1, quick)?, servers[1].auth_overhead(ROUNDS, quick)?];
     let what = format!("{}: CPU with authentication, relative to without", RANGE.title);
-    rows.push(Row::new(what, "", etcd, ours));
-    let result = if ours <= CHECKS_MAX { Ok(()) } else { Err(format!("{ours:.3}")) };
+    rows.push(Row::new(what, "", etcd, quorate));
+    let result = if quorate <= CHECKS_MAX { Ok(()) } else { Err(format!("{quorate:.3}")) };
     outcome.case(&format!("permission checks: at most {CHECKS_MAX} of a range's CPU"), result);
     Ok(())
 }
 
-impl Secured<'_> {
-    fn etcdctl(&self, words: &[&str]) -> Result<(), String> {
+impl TlsServer<'_> {
+    fn etcdctl(&self, arguments: &[&str]) -> Result<(), String> {
         let mut command: Command = self.tools.etcdctl(&self.server.endpoint());
-        command.envs(self.certificates.etcdctl("unnamed")).env("ETCDCTL_USER", ROOT).args(words);
+        command
+            .envs(self.certificates.etcdctl("unnamed"))
+            .env("ETCDCTL_USER", ROOT)
+            .args(arguments);
         process::run(&mut command, b"", Duration::from_secs(20))?.success("etcdctl").map(drop)
     }
 
-    fn drive(&self, load: &Load, quick: bool) -> Result<Figures, String> {
-        let options = format!("{} ", self.shown);
+    fn drive(&self, load: &Load, quick: bool) -> Result<Measurements, String> {
+        let options = format!("{} ", self.cert_args);
         drive(self.tools, &[&self.server], load, &options, quick)
     }
 
@@ -147,7 +153,7 @@ impl Secured<'_> {
 
     /// The CPU time of a range by a user with some permissions, as a multiple of that without
     /// authentication.
-    fn checks(&self, rounds: usize, quick: bool) -> Result<f64, String> {
+    fn auth_overhead(&self, rounds: usize, quick: bool) -> Result<f64, String> {
         let mut steps = vec![
             vec!["user", "add", ROOT],
             vec!["role", "add", "root"],
@@ -159,17 +165,18 @@ impl Secured<'_> {
         for prefix in ["a", "b", "c", "d", "e"] {
             steps.push(vec!["role", "grant-permission", "r", "read", prefix, "--prefix"]);
         }
-        steps.iter().try_for_each(|words| self.etcdctl(words))?;
-        let spend = |user: &str, total: u64| {
+        steps.iter().try_for_each(|arguments| self.etcdctl(arguments))?;
+        let cpu_time = |user: &str, total: u64| {
             let before = cpu_seconds(self.server.pid())?;
-            let args = format!("{}{user} {}", self.shown, RANGE.args(total));
+            let args = format!("{}{user} {}", self.cert_args, RANGE.args(total));
             read_report(&benchmark(self.tools, &self.server.endpoint(), &args)?)?;
             settle();
             Ok::<_, String>(cpu_seconds(self.server.pid())? - before)
         };
         let total = if quick { RANGE.quick } else { 3 * RANGE.full };
         // The difference leaves out the cost of connecting and authenticating.
-        let cost = |user: &str| Ok::<_, String>(spend(user, total)? - spend(user, total / 100)?);
+        let cost =
+            |user: &str| Ok::<_, String>(cpu_time(user, total)? - cpu_time(user, total / 100)?);
         let mut without = f64::MAX;
         let mut with = f64::MAX;
         for round in 1..=rounds {

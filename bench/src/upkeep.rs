@@ -23,7 +23,7 @@ pub(crate) const KEY_PREFIX: &str = "/keys/";
 pub(crate) const VALUE: [u8; 256] = [b'v'; 256];
 
 /// How far maintenance may raise the p99.9 of puts above its idle value.
-const RISE_MAX: f64 = 1.5;
+const SLOWDOWN_MAX: f64 = 1.5;
 
 /// The size of a run.
 struct Size {
@@ -35,7 +35,7 @@ struct Size {
 
 /// The result of one kind of work.
 #[derive(Clone, Copy)]
-struct Figures {
+struct Measurements {
     /// p50, p99, p99.9 and the maximum, in milliseconds.
     puts: [f64; 4],
     reads: [f64; 4],
@@ -43,38 +43,40 @@ struct Figures {
     seconds: f64,
 }
 
-/// Measures both servers, checks ours, and returns the table as Markdown.
+/// Measures both servers, checks quorate, and returns the table as Markdown.
 pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<String, String> {
-    let Setup { sides: [etcd, ours], work: folder, quick, .. } = setup;
+    let Setup { sides: [etcd, quorate], work: dir, quick, .. } = setup;
     // Our results are close to the machine's own pauses, so they need more rounds than etcd's.
     let [etcd_size, our_size] = if *quick { [1, 1] } else { [3, 5] }.map(|rounds| Size {
         keys: 1_000_000,
         rounds,
         duration_min: Duration::from_secs(10),
     });
-    let etcd = measure(etcd, folder, &etcd_size)?;
-    let ours = measure(ours, folder, &our_size)?;
+    let etcd = measure(etcd, dir, &etcd_size)?;
+    let quorate = measure(quorate, dir, &our_size)?;
     let etcd_idle = etcd[0].put_tail();
-    let our_idle = ours[0].put_tail();
+    let our_idle = quorate[0].put_tail();
     let mut table = String::from(
         "| ms | | put p50 | p99 | p99.9 | max | read p50 | p99 | p99.9 | max | put p99.9 / idle | work, s |\n\
          |---|---|---:|---:|---:|---:|---:|---:|---:|---:|---:|---:|\n",
     );
-    for (((work, name), etcd), ours) in Work::ALL.into_iter().zip(etcd).zip(ours) {
-        for (head, figures, idle) in [(name, etcd, etcd_idle), ("", ours, our_idle)] {
+    for (((work, name), etcd), quorate) in Work::ALL.into_iter().zip(etcd).zip(quorate) {
+        for (head, measurements, idle) in [(name, etcd, etcd_idle), ("", quorate, our_idle)] {
             let side = if head.is_empty() { "ours" } else { "etcd" };
-            let took = if work == Work::Idle { "-".to_owned() } else { digits(figures.seconds) };
-            let cells = figures.cells();
-            let rise = figures.put_tail() / idle;
-            let _ = writeln!(table, "| {head} | {side} | {cells} | {rise:.2} | {took} |");
+            let took =
+                if work == Work::Idle { "-".to_owned() } else { digits(measurements.seconds) };
+            let cells = measurements.cells();
+            let slowdown = measurements.put_tail() / idle;
+            let _ = writeln!(table, "| {head} | {side} | {cells} | {slowdown:.2} | {took} |");
         }
         if work == Work::Idle {
             continue;
         }
-        let own_bound = format!("{RISE_MAX} times its idle value");
-        for (what, bound) in [(&*own_bound, RISE_MAX * our_idle), ("etcd's idle value", etcd_idle)]
+        let idle_bound = format!("{SLOWDOWN_MAX} times its idle value");
+        for (what, bound) in
+            [(&*idle_bound, SLOWDOWN_MAX * our_idle), ("etcd's idle value", etcd_idle)]
         {
-            let tail = ours.put_tail();
+            let tail = quorate.put_tail();
             let result =
                 if tail <= bound { Ok(()) } else { Err(format!("{tail:.2} > {bound:.2} ms")) };
             outcome.case(&format!("{name}: p99.9 of puts is below {what}"), result);
@@ -84,8 +86,8 @@ pub(crate) fn run(_: &Tools, setup: &Setup, outcome: &mut Outcome) -> Result<Str
 }
 
 /// Returns the results in the order of [`Work::ALL`].
-fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, String> {
-    let member = Member::new(folder.join(format!("upkeep-{}", side.name)));
+fn measure(side: &Side, dir: &Path, size: &Size) -> Result<Vec<Measurements>, String> {
+    let member = Member::new(dir.join(format!("upkeep-{}", side.name)));
     let _server = Server::start(&side.binary, &member, &[])?;
     let target = Target { binary: &side.binary, member: &member, keys: size.keys };
     let runtime = runtime()?;
@@ -98,27 +100,28 @@ fn measure(side: &Side, folder: &Path, size: &Size) -> Result<Vec<Figures>, Stri
             let failed = |err| format!("{name} in {}: {err}", side.name);
             runtime.block_on(target.prepare(&client, work)).map_err(failed)?;
             let perform = || {
-                work::yield_to_others()?;
-                let begun = Instant::now();
+                work::set_idle_priority()?;
+                let started_at = Instant::now();
                 let mut times = 0;
-                while times == 0 || work.is_repeatable() && begun.elapsed() < size.duration_min {
+                while times == 0 || work.is_repeatable() && started_at.elapsed() < size.duration_min
+                {
                     runtime.block_on(target.perform(&client, work))?;
                     times += 1;
                 }
-                Ok(begun.elapsed().as_secs_f64() / f64::from(times))
+                Ok(started_at.elapsed().as_secs_f64() / f64::from(times))
             };
             let (latencies, seconds) =
                 puts_and_reads_during(&member.endpoint(), size.keys, perform).map_err(failed)?;
             let [puts, reads] = latencies.map(|mut latencies| percentiles(&mut latencies));
-            let figures = Figures { puts, reads, seconds };
-            eprintln!("bench: {name} in {}, {seconds:.1} s: {}", side.name, figures.cells());
-            rounds.push(figures);
+            let measurements = Measurements { puts, reads, seconds };
+            eprintln!("bench: {name} in {}, {seconds:.1} s: {}", side.name, measurements.cells());
+            rounds.push(measurements);
         }
     }
-    Ok(rounds.iter().map(|rounds| Figures::of_rounds(rounds)).collect())
+    Ok(rounds.iter().map(|rounds| Measurements::of_rounds(rounds)).collect())
 }
 
-impl Figures {
+impl Measurements {
     /// The median of each percentile, so that one pause of the machine decides nothing, and the
     /// highest maximum.
     fn of_rounds(rounds: &[Self]) -> Self {
@@ -138,7 +141,7 @@ impl Figures {
     }
 
     fn cells(&self) -> String {
-        [self.puts, self.reads].map(|figures| figures.map(digits).join(" | ")).join(" | ")
+        [self.puts, self.reads].map(|measurements| measurements.map(digits).join(" | ")).join(" | ")
     }
 }
 

@@ -12,7 +12,7 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 /// The clients of one server.
 pub(super) struct Clients {
     connections: Vec<Client<TcpStream>>,
-    opened: Instant,
+    opened_at: Instant,
     /// The number of requests so far. The next request gets its connection and its key from it.
     sent: usize,
     keys: usize,
@@ -28,7 +28,7 @@ impl Clients {
             Ok(Client::new(socket, endpoint))
         };
         let connections = (0..CONNECTIONS).map(connect).collect::<io::Result<_>>()?;
-        Ok(Self { connections, opened: Instant::now(), sent: 0, keys })
+        Ok(Self { connections, opened_at: Instant::now(), sent: 0, keys })
     }
 
     /// Sends `count` requests at once, and waits until all have succeeded.
@@ -41,11 +41,11 @@ impl Clients {
             self.connections[number % CONNECTIONS].queue(request, key.into())?;
         }
         let used = numbers.take(CONNECTIONS).map(|number| number % CONNECTIONS);
-        used.clone().try_for_each(|at| self.connections[at].flush())?;
-        for at in used {
-            let connection = &mut self.connections[at];
+        used.clone().try_for_each(|index| self.connections[index].flush())?;
+        for index in used {
+            let connection = &mut self.connections[index];
             while !connection.is_idle() {
-                connection.receive(self.opened.elapsed().as_millis() as u64)?;
+                connection.receive(self.opened_at.elapsed().as_millis() as u64)?;
                 connection.flush()?;
             }
         }

@@ -20,7 +20,7 @@ const WRITE_BYTES: usize = 2700;
 /// An event has the value and the previous one.
 const EVENT: &[u8] = &[1; 2 * WRITE_BYTES];
 /// An acknowledgement or a commit notification.
-const NOTE_BYTES: usize = 40;
+const ACK_BYTES: usize = 40;
 const BUFFER_BYTES: usize = 128 << 10;
 
 /// The result of one run.
@@ -37,17 +37,17 @@ struct Member {
     /// The followers of the leader, or the leader of a follower.
     peers: Vec<TcpStream>,
     is_leader: bool,
-    log: File,
+    wal: File,
 }
 
-/// Sends `rate` writes a second for this duration. The WAL files are in `folder`.
-pub(super) fn measure(folder: &Path, rate: f64, duration: Duration) -> io::Result<Floor> {
+/// Sends `rate` writes a second for this duration. The WAL files are in `dir`.
+pub(super) fn measure(dir: &Path, rate: f64, duration: Duration) -> io::Result<Floor> {
     let writes = ((rate * duration.as_secs_f64()) as u32).max(1);
-    let (members, clients) = connect(folder, writes)?;
-    let begun = Instant::now();
+    let (members, clients) = connect(dir, writes)?;
+    let started_at = Instant::now();
     let (sent, cpu) = run(members, &clients, writes, duration)?;
     let sent = f64::from(sent);
-    Ok(Floor { cpu_us: cpu * 1e6 / sent, rate: sent / begun.elapsed().as_secs_f64() })
+    Ok(Floor { cpu_us: cpu * 1e6 / sent, rate: sent / started_at.elapsed().as_secs_f64() })
 }
 
 fn connected_pair() -> io::Result<[TcpStream; 2]> {
@@ -70,25 +70,25 @@ fn read_all(mut source: &TcpStream) -> io::Result<u64> {
 }
 
 /// The members, and the client of each. The leader comes first.
-fn connect(folder: &Path, writes: u32) -> io::Result<(Vec<Member>, Vec<TcpStream>)> {
+fn connect(dir: &Path, writes: u32) -> io::Result<(Vec<Member>, Vec<TcpStream>)> {
     let [[to_first, first], [to_second, second]] = [connected_pair()?, connected_pair()?];
     let mut members = Vec::new();
     let mut clients = Vec::new();
     for peers in [vec![to_first, to_second], vec![first], vec![second]] {
         let [client, accepted] = connected_pair()?;
-        let log = new_log(folder, writes)?;
-        members.push(Member { client: accepted, peers, is_leader: members.is_empty(), log });
+        let wal = create_wal(dir, writes)?;
+        members.push(Member { client: accepted, peers, is_leader: members.is_empty(), wal });
         clients.push(client);
     }
     Ok((members, clients))
 }
 
 /// A preallocated file. It has no name, so that nothing remains of it.
-fn new_log(folder: &Path, writes: u32) -> io::Result<File> {
-    let log = tempfile::tempfile_in(folder)?;
-    fallocate(&log, FallocateFlags::empty(), 0, u64::from(writes) * WRITE_BYTES as u64)?;
-    log.sync_all()?;
-    Ok(log)
+fn create_wal(dir: &Path, writes: u32) -> io::Result<File> {
+    let wal = tempfile::tempfile_in(dir)?;
+    fallocate(&wal, FallocateFlags::empty(), 0, u64::from(writes) * WRITE_BYTES as u64)?;
+    wal.sync_all()?;
+    Ok(wal)
 }
 
 /// Returns the number of writes, and the members' CPU time in seconds. A member that ends closes
@@ -100,8 +100,10 @@ fn run(
     duration: Duration,
 ) -> io::Result<(u32, f64)> {
     thread::scope(|scope| {
-        let members: Vec<_> = members.into_iter().map(|it| scope.spawn(|| it.serve())).collect();
-        let watches: Vec<_> = clients.iter().map(|it| scope.spawn(move || read_all(it))).collect();
+        let members: Vec<_> =
+            members.into_iter().map(|endpoint| scope.spawn(|| endpoint.serve())).collect();
+        let watches: Vec<_> =
+            clients.iter().map(|endpoint| scope.spawn(move || read_all(endpoint))).collect();
         let sent = send(&clients[0], writes, duration);
         // This fails only if the leader has ended already.
         let _ = clients[0].shutdown(Shutdown::Write);
@@ -122,11 +124,11 @@ fn join<T>(thread: ScopedJoinHandle<'_, T>) -> T {
 
 /// Spreads the writes evenly over the duration, and stops at its end. Returns how many were sent.
 fn send(mut leader: &TcpStream, writes: u32, duration: Duration) -> io::Result<u32> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     for sent in 1..=writes {
-        thread::sleep((duration * sent / writes).saturating_sub(begun.elapsed()));
+        thread::sleep((duration * sent / writes).saturating_sub(started_at.elapsed()));
         leader.write_all(&[1; WRITE_BYTES])?;
-        if begun.elapsed() > duration {
+        if started_at.elapsed() > duration {
             return Ok(sent);
         }
     }
@@ -138,7 +140,7 @@ impl Member {
     /// seconds.
     fn serve(self) -> io::Result<f64> {
         let mut write = [0; WRITE_BYTES];
-        let mut note = [0; NOTE_BYTES];
+        let mut ack = [0; ACK_BYTES];
         let mut source = if self.is_leader { &self.client } else { &self.peers[0] };
         let before = thread_cpu_seconds();
         for offset in (0..).step_by(WRITE_BYTES) {
@@ -149,12 +151,12 @@ impl Member {
             if self.is_leader {
                 self.send_to_peers(&write)?;
                 self.store(&write, offset)?;
-                self.receive_from_peers(&mut note)?;
-                self.send_to_peers(&note)?;
+                self.receive_from_peers(&mut ack)?;
+                self.send_to_peers(&ack)?;
             } else {
                 self.store(&write, offset)?;
-                self.send_to_peers(&note)?;
-                self.receive_from_peers(&mut note)?;
+                self.send_to_peers(&ack)?;
+                self.receive_from_peers(&mut ack)?;
             }
             (&self.client).write_all(EVENT)?;
         }
@@ -162,8 +164,8 @@ impl Member {
     }
 
     fn store(&self, write: &[u8], offset: u64) -> io::Result<()> {
-        self.log.write_all_at(write, offset)?;
-        self.log.sync_data()
+        self.wal.write_all_at(write, offset)?;
+        self.wal.sync_data()
     }
 
     fn send_to_peers(&self, message: &[u8]) -> io::Result<()> {
@@ -186,13 +188,13 @@ mod tests {
 
     #[test]
     fn a_run_ends_with_its_result_or_with_the_error_of_any_member() {
-        let folder = std::env::temp_dir();
+        let dir = std::env::temp_dir();
         let duration = Duration::from_millis(20);
-        let floor = measure(&folder, 500.0, duration).expect("an event for each write");
+        let floor = measure(&dir, 500.0, duration).expect("an event for each write");
         assert!(floor.cpu_us.is_finite() && floor.rate > 0.0);
         for failing in 0..3 {
-            let (mut members, clients) = connect(&folder, 10).expect("three members");
-            members[failing].log = File::open(&folder).expect("a folder, which takes no writes");
+            let (mut members, clients) = connect(&dir, 10).expect("three members");
+            members[failing].wal = File::open(&dir).expect("a folder, which takes no writes");
             assert!(run(members, &clients, 10, duration).is_err());
         }
     }

@@ -23,21 +23,21 @@ impl Error for TooSlow {}
 pub(super) struct Tail {
     p99_max: Duration,
     /// How many more writes may take longer, if that is not exceeded yet.
-    allowed: Cell<Option<usize>>,
+    slow_writes_left: Cell<Option<usize>>,
     exceeded: Notify,
 }
 
 impl Tail {
     /// Begins the count for a run with this many writes.
     pub(super) fn new(writes: usize, p99_max: Duration) -> Self {
-        Self { p99_max, allowed: Cell::new(Some(writes / 100)), exceeded: Notify::new() }
+        Self { p99_max, slow_writes_left: Cell::new(Some(writes / 100)), exceeded: Notify::new() }
     }
 
     pub(super) fn record(&self, write_took: Duration) {
         if write_took > self.p99_max {
-            self.allowed.update(|allowed| allowed?.checked_sub(1));
+            self.slow_writes_left.update(|slow_writes_left| slow_writes_left?.checked_sub(1));
         }
-        if self.allowed.get().is_none() {
+        if self.slow_writes_left.get().is_none() {
             self.exceeded.notify_one();
         }
     }

@@ -11,9 +11,9 @@ use tokio::task::JoinSet;
 use super::{Result, with_client};
 
 const TXN_PUTS: u64 = 100;
-const CALLS_AT_ONCE: usize = 4;
+const MAX_IN_FLIGHT: usize = 4;
 /// The default of `--max-wals`.
-const LOG_SEGMENTS: usize = 5;
+const WAL_SEGMENTS: usize = 5;
 /// Transactions are a hundred times as long as puts, so the Raft log is kept a hundred times as
 /// short as by default.
 const FLAGS: [&str; 3] =
@@ -38,7 +38,7 @@ impl Data {
         with_client(&member.endpoint(), async |client| self.send(client).await)?;
         // The member would do this within 30 seconds. While it runs, it locks the segments that it
         // still needs.
-        wal::purge(&OsDisk, &member.dir.join("member/wal"), LOG_SEGMENTS)?;
+        wal::purge(&OsDisk, &member.dir.join("member/wal"), WAL_SEGMENTS)?;
         server.stop()?;
         Ok(member)
     }
@@ -48,7 +48,7 @@ impl Data {
         for first in (0..self.keys + self.keys / 10).step_by(TXN_PUTS as usize) {
             let puts = (first..first + TXN_PUTS).map(|count| self.put(count));
             running.spawn(puts.fold(client.txn(), |txn, put| txn.then(put)).into_future());
-            if running.len() == CALLS_AT_ONCE {
+            if running.len() == MAX_IN_FLIGHT {
                 running.join_next().await.transpose()?.transpose()?;
             }
         }
@@ -67,7 +67,7 @@ impl Data {
     }
 
     fn put(self, count: u64) -> Put {
-        let number = count.checked_sub(self.keys).map_or(count, |again| again * 10 + 1);
+        let number = count.checked_sub(self.keys).map_or(count, |rewrite| rewrite * 10 + 1);
         let is_long = number * self.long_keys % self.keys < self.long_keys;
         let value = vec![b'v'; if is_long { self.long_bytes } else { self.value_bytes }];
         // Multiplying by an odd number scatters the keys, and keeps them distinct.

@@ -21,7 +21,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(400);
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A server with a data directory, which is removed when this is dropped.
-pub(super) struct Subject<'a> {
+pub(super) struct MemberUnderTest<'a> {
     pub(super) binary: &'a Path,
     pub(super) member: Member,
 }
@@ -34,10 +34,10 @@ pub(super) struct Start {
     pub(super) peak_megabytes: f64,
 }
 
-impl Subject<'_> {
+impl MemberUnderTest<'_> {
     /// The same member with another server, and a copy of the files.
-    pub(super) fn copy<'a>(&self, binary: &'a Path, dir: PathBuf) -> Result<Subject<'a>> {
-        let copy = Subject { binary, member: self.member.with_dir(dir) };
+    pub(super) fn copy<'a>(&self, binary: &'a Path, dir: PathBuf) -> Result<MemberUnderTest<'a>> {
+        let copy = MemberUnderTest { binary, member: self.member.with_dir(dir) };
         let dirs = [&self.member.dir, &copy.member.dir];
         process::succeed(Command::new("cp").arg("-a").args(dirs), TIME_LIMIT)?;
         drop_from_cache(&self.member.dir)?;
@@ -76,7 +76,7 @@ impl Subject<'_> {
         median_start(|| {
             let member = Member::named("learner", self.member.dir.with_file_name("scale-learner"));
             let members = format!("--initial-cluster={}", initial_cluster([&self.member, &member]));
-            let learner = Subject { binary: self.binary, member };
+            let learner = MemberUnderTest { binary: self.binary, member };
             with_client(&leader.endpoint(), async |client| {
                 let added = client.member_add_as_learner([learner.member.peer_url()]).await?;
                 let (server, start) =
@@ -88,15 +88,15 @@ impl Subject<'_> {
         })
     }
 
-    /// Starts the member, and calls `meanwhile` repeatedly until it is healthy.
-    fn start(&self, flags: &[&str], meanwhile: impl Fn()) -> Result<(Server, Start)> {
+    /// Starts the member, and calls `on_poll` repeatedly until it is healthy.
+    fn start(&self, flags: &[&str], on_poll: impl Fn()) -> Result<(Server, Start)> {
         let mut server = Server::launch(self.binary, &self.member, &[&FLAGS, flags].concat())?;
         let pid = server.pid();
         let mut peak = 0.0_f64;
         thread::scope(|scope| {
             let waiting = scope.spawn(|| server.wait_healthy(TIME_LIMIT));
             while !waiting.is_finished() {
-                meanwhile();
+                on_poll();
                 thread::sleep(SAMPLE_INTERVAL);
                 peak = peak.max(anonymous_memory(pid).unwrap_or_default());
             }
@@ -108,7 +108,7 @@ impl Subject<'_> {
     }
 }
 
-impl Drop for Subject<'_> {
+impl Drop for MemberUnderTest<'_> {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.member.dir);
     }
@@ -118,10 +118,10 @@ impl Drop for Subject<'_> {
 pub(super) fn snapshot(server: &Server) -> Result<f64> {
     let download = || {
         with_client(&server.endpoint(), async |client| {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let mut parts = client.snapshot().await?;
             while parts.next().await?.is_some() {}
-            Ok(begun.elapsed().as_secs_f64())
+            Ok(started_at.elapsed().as_secs_f64())
         })
     };
     Ok(median(&mut repeat(download)?))
@@ -131,18 +131,18 @@ pub(super) fn snapshot(server: &Server) -> Result<f64> {
 pub(super) fn compact(server: &Server) -> Result<f64> {
     with_client(&server.endpoint(), async |client| {
         let revision = client.get("/").await?.header.unwrap_or_default().revision;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         client.compact(revision, true).await?;
-        Ok(begun.elapsed().as_secs_f64())
+        Ok(started_at.elapsed().as_secs_f64())
     })
 }
 
 /// Measures three times, or only once if that takes long.
 fn repeat<T>(mut measure: impl FnMut() -> Result<T>) -> Result<Vec<T>> {
     const LONG: Duration = Duration::from_secs(5);
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let first = measure()?;
-    Ok(if begun.elapsed() > LONG { vec![first] } else { vec![first, measure()?, measure()?] })
+    Ok(if started_at.elapsed() > LONG { vec![first] } else { vec![first, measure()?, measure()?] })
 }
 
 fn median_start(measure: impl FnMut() -> Result<Start>) -> Result<Start> {

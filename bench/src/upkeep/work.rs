@@ -18,7 +18,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 /// The maximum number of operations that a transaction may have by default.
 const TXN_PUTS: usize = 128;
 /// The number of calls that are in flight at once while data is written.
-const CALLS_AT_ONCE: usize = 32;
+const MAX_IN_FLIGHT: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough to attach all keys to their leases before the first lease expires.
 const LEASE_TTL: Duration = Duration::from_secs(6);
@@ -146,15 +146,15 @@ impl Target<'_> {
     /// The learner stands for another machine: it has the priority of this thread, and its files
     /// are in memory.
     async fn add_and_remove_learner(&self, client: &Client) -> Result {
-        let folder = Path::new("/dev/shm").join(format!("upkeep-{}", std::process::id()));
-        let learner = Member::named("learner", folder.join("data"));
+        let dir = Path::new("/dev/shm").join(format!("upkeep-{}", std::process::id()));
+        let learner = Member::named("learner", dir.join("data"));
         let added = client.member_add_as_learner([learner.peer_url()]).await?;
         let members = initial_cluster([self.member, &learner]);
         let flags = ["--initial-cluster", &members, "--initial-cluster-state", "existing"];
         let received =
             Server::start_within(self.binary, &learner, &flags, Duration::from_secs(300))
                 .and_then(|server| server.wait_for_log("applied snapshot"));
-        std::fs::remove_dir_all(folder)?;
+        std::fs::remove_dir_all(dir)?;
         client.member_remove(added.member.unwrap_or_default().id).await?;
         Ok(received?)
     }
@@ -163,7 +163,7 @@ impl Target<'_> {
 /// Gives this thread, and the processes that it starts, only the CPU time that others leave. The
 /// clients of maintenance would otherwise compete with the member, which they don't from a machine
 /// of their own.
-pub(super) fn yield_to_others() -> std::result::Result<(), String> {
+pub(super) fn set_idle_priority() -> std::result::Result<(), String> {
     let thread = std::fs::read_link("/proc/thread-self").map_err(|err| err.to_string())?;
     let mut chrt = Command::new("chrt");
     chrt.args(["--idle", "--pid", "0"]).args(thread.file_name());
@@ -187,7 +187,7 @@ pub(crate) async fn call_all<T: Send + 'static>(
 ) -> Result {
     let mut running = JoinSet::new();
     for call in calls {
-        if running.len() == CALLS_AT_ONCE {
+        if running.len() == MAX_IN_FLIGHT {
             running.join_next().await.transpose()?.transpose()?;
         }
         running.spawn(call.into_future());
