@@ -13,8 +13,8 @@ use harness::grpc::Channel;
 use harness::process::Signal;
 use harness::server::Member;
 
-use super::cluster::{PATIENCE, WAIT};
-use super::flood::{MEMORY_MIB, call, connect, follow_memory, put, write};
+use super::cluster::{TIMEOUT, WAIT};
+use super::flood::{MEMORY_MIB, call, connect, put, track_peak_memory, write};
 
 const QUOTA: i64 = 32 << 20;
 /// Each round fills four fifths of the quota, and ends with a compaction.
@@ -43,10 +43,10 @@ pub(super) const CASES: [(&str, Absence); 4] = [
     ("absence-alarm", Absence::Alarm),
 ];
 
-/// Runs the test, and returns a line with its figures.
-pub(super) fn run(ours: &Path, folder: &Path, absence: Absence) -> Result<String, String> {
-    let members = ["m0", "m1", "m2"].map(|name| Member::named(name, folder.join(name)));
-    let mut cluster = Cluster::new(ours, members, PATIENCE);
+/// Runs the test, and returns a line with its measurements.
+pub(super) fn run(quorate: &Path, dir: &Path, absence: Absence) -> Result<String, String> {
+    let members = ["m0", "m1", "m2"].map(|name| Member::named(name, dir.join(name)));
+    let mut cluster = Cluster::new(quorate, members, TIMEOUT);
     cluster.flags.push(format!("--quota-backend-bytes={QUOTA}"));
     // The leader reads the missed entries from its WAL.
     cluster.flags.push("--max-wals=0".to_owned());
@@ -64,8 +64,8 @@ pub(super) fn run(ours: &Path, folder: &Path, absence: Absence) -> Result<String
     let unused = cluster.member(absent).dir.join("member/snap/0000000000000001.snap.db");
     std::fs::write(&unused, "").map_err(|e| format!("{}: {e}", unused.display()))?;
     super::runtime()?.block_on(Box::pin(async {
-        let present = [connect(&cluster, leader).await?, connect(&cluster, other).await?];
-        let peaks = with_memory(&cluster, Box::pin(write_history(&present, absence))).await?;
+        let live_members = [connect(&cluster, leader).await?, connect(&cluster, other).await?];
+        let peaks = with_memory(&cluster, Box::pin(write_history(&live_members, absence))).await?;
         let usual_memory = peaks.into_iter().max().unwrap_or(0);
         match absence {
             Absence::Paused => cluster.server(absent)?.signal(Signal::CONT)?,
@@ -76,13 +76,13 @@ pub(super) fn run(ours: &Path, folder: &Path, absence: Absence) -> Result<String
             }
             _ => cluster.launch(absent, &[]).map(drop)?,
         }
-        let catch_up = Box::pin(write_until_served(&cluster, &present[0], absent));
+        let catch_up = Box::pin(write_until_served(&cluster, &live_members[0], absent));
         let memory = with_memory(&cluster, catch_up).await?[absent];
         let size = database_size(&connect(&cluster, absent).await?).await?;
         let line = format!(
             "a database of {} MiB and {memory} MiB of memory; the others had {} MiB and {usual_memory} MiB",
             size >> 20,
-            database_size(&present[0]).await? >> 20
+            database_size(&live_members[0]).await? >> 20
         );
         let log = cluster.server(absent)?.log();
         if log.contains("applied snapshot") != (absence == Absence::Snapshot) {
@@ -106,29 +106,29 @@ async fn with_memory(
     let mut peaks = [0; 3];
     tokio::select! {
         result = work => result?,
-        why = follow_memory(cluster, &mut peaks) => return Err(why),
+        reason = track_peak_memory(cluster, &mut peaks) => return Err(reason),
     }
     Ok(peaks)
 }
 
-async fn write_history(present: &[Channel; 2], absence: Absence) -> Result<(), String> {
+async fn write_history(live_members: &[Channel; 2], absence: Absence) -> Result<(), String> {
     if absence == Absence::Alarm {
-        return raise_and_clear_alarm(present).await;
+        return raise_and_clear_alarm(live_members).await;
     }
     for _ in 0..ROUNDS {
         for number in 0..PUTS {
-            write(&present[0], &put((number % KEYS).to_string(), VALUE_BYTES)).await?;
+            write(&live_members[0], &put((number % KEYS).to_string(), VALUE_BYTES)).await?;
         }
-        compact(&present[0]).await?;
+        compact(&live_members[0]).await?;
     }
     Ok(())
 }
 
-async fn raise_and_clear_alarm(present: &[Channel; 2]) -> Result<(), String> {
-    let leader = &present[0];
+async fn raise_and_clear_alarm(live_members: &[Channel; 2]) -> Result<(), String> {
+    let leader = &live_members[0];
     while write(leader, &put("large".to_owned(), VALUE_BYTES)).await.is_ok() {}
     compact(leader).await?;
-    for channel in present {
+    for channel in live_members {
         // After a linearizable read, the member knows the compaction.
         revision(channel).await?;
         let request = pb::DefragmentRequest::default();
@@ -156,15 +156,15 @@ async fn write_until_served(
     let request = put("small".to_owned(), 1);
     let write_steadily = async {
         loop {
-            if let Err(why) = write(leader, &request).await {
-                return why;
+            if let Err(reason) = write(leader, &request).await {
+                return reason;
             }
-            tokio::time::sleep(super::cluster::PAUSE).await;
+            tokio::time::sleep(super::cluster::POLL_INTERVAL).await;
         }
     };
     let attempt = async || write(&connect(cluster, absent).await?, &request).await;
     tokio::select! {
-        why = write_steadily => return Err(format!("a write has failed: {why}")),
+        reason = write_steadily => return Err(format!("a write has failed: {reason}")),
         served = WAIT.until_async("a write through the returned member", attempt) => served?,
     };
     write(leader, &request).await.map(drop)
@@ -172,8 +172,8 @@ async fn write_until_served(
 
 async fn revision(channel: &Channel) -> Result<i64, String> {
     let request = pb::RangeRequest { key: "none".into(), ..Default::default() };
-    let answer = call::<pb::RangeResponse>(channel, Rpc::KvRange, &request).await?;
-    Ok(answer.header.unwrap_or_default().revision)
+    let response = call::<pb::RangeResponse>(channel, Rpc::KvRange, &request).await?;
+    Ok(response.header.unwrap_or_default().revision)
 }
 
 async fn compact(channel: &Channel) -> Result<(), String> {

@@ -15,13 +15,13 @@ const ROOT: [&str; 2] = ["root", "root"];
 const WRITER: [&str; 2] = ["writer", "w"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Manner {
+pub(super) enum Security {
     Plain,
     Tls,
     Users,
 }
 
-impl Manner {
+impl Security {
     pub(super) fn parse(name: &str) -> Option<Self> {
         match name {
             "plain" => Some(Self::Plain),
@@ -50,13 +50,13 @@ impl fmt::Debug for Access {
 }
 
 impl Access {
-    pub(super) fn new(manner: Manner, folder: &Path) -> Result<Self, String> {
-        if manner == Manner::Plain {
+    pub(super) fn new(security: Security, dir: &Path) -> Result<Self, String> {
+        if security == Security::Plain {
             return Ok(Self::default());
         }
-        let certificates = Certificates::make(&folder.join("certificates"))?;
+        let certificates = Certificates::make(&dir.join("certificates"))?;
         let connector = certificates.connector("unnamed")?;
-        Ok(Self { secure: Some((certificates, connector)), has_users: manner == Manner::Users })
+        Ok(Self { secure: Some((certificates, connector)), has_users: security == Security::Users })
     }
 
     pub(super) fn has_users(&self) -> bool {
@@ -64,7 +64,7 @@ impl Access {
     }
 
     /// The same member, which uses TLS if the scenario does.
-    pub(super) fn of(&self, member: Member) -> Member {
+    pub(super) fn configure(&self, member: Member) -> Member {
         match self.secure {
             Some(_) => Member { peer_scheme: "https", ..member.secured() },
             None => member,
@@ -92,14 +92,14 @@ impl Access {
         self.address(endpoint, ROOT)
     }
 
-    fn address(&self, endpoint: String, login: [&'static str; 2]) -> Address {
+    fn address(&self, endpoint: String, credentials: [&'static str; 2]) -> Address {
         let tls = self.secure.as_ref().map(|(_, connector)| connector.clone());
-        Address { place: endpoint, tls, login: self.has_users.then_some(login) }
+        Address { place: endpoint, tls, login: self.has_users.then_some(credentials) }
     }
 }
 
 /// Makes both users, and switches authentication on.
-pub(super) async fn make_users(channel: &Channel) -> Result<(), Failure> {
+pub(super) async fn create_users(channel: &Channel) -> Result<(), Failure> {
     let everything = authpb::Permission {
         perm_type: authpb::permission::Type::Readwrite.into(),
         key: vec![0].into(),

@@ -10,16 +10,16 @@ use pb::response_op::Response;
 use prost::Message;
 
 use super::history::leases::OTHER_KEYS;
-use super::history::{Answer, Change, Keys, Operation};
+use super::history::{Change, Keys, Operation, Reply};
 
 /// How a call ended.
 pub(super) enum Outcome {
     /// It was answered. The number is the revision in the response's header.
-    Answered(i64, Answer),
+    Replied(i64, Reply),
     /// It is not known whether the call took effect.
     Unknown(String),
     /// The response is one that no server may give.
-    Wrong(String),
+    Invalid(String),
 }
 
 /// The text of a value: its number, and `padding` further bytes.
@@ -27,13 +27,13 @@ pub(super) fn text(value: u64, padding: usize) -> Bytes {
     format!("{value}:{padding}:{}", "x".repeat(padding)).into()
 }
 
-fn read_text(bytes: &[u8]) -> Result<u64, String> {
+fn decode_value(bytes: &[u8]) -> Result<u64, String> {
     let read = || {
         let text = std::str::from_utf8(bytes).ok()?;
         let (number, rest) = text.split_once(':')?;
         let (length, padding) = rest.split_once(':')?;
-        let is_whole = length.parse() == Ok(padding.len()) && padding.bytes().all(|b| b == b'x');
-        if is_whole { number.parse().ok() } else { None }
+        let is_intact = length.parse() == Ok(padding.len()) && padding.bytes().all(|b| b == b'x');
+        if is_intact { number.parse().ok() } else { None }
     };
     read().ok_or_else(|| format!("a value that nobody wrote: {}", bytes.escape_ascii()))
 }
@@ -46,7 +46,7 @@ pub(super) fn row(kv: &mvccpb::KeyValue, is_deletion: bool) -> Result<Change, St
     } else if key.starts_with(OTHER_KEYS) {
         Some(kv.lease.unsigned_abs())
     } else {
-        Some(read_text(&kv.value)?)
+        Some(decode_value(&kv.value)?)
     };
     Ok(Change {
         revision: kv.mod_revision,
@@ -59,23 +59,23 @@ pub(super) fn row(kv: &mvccpb::KeyValue, is_deletion: bool) -> Result<Change, St
 
 /// Makes a call, and waits until it ends.
 pub(super) async fn call(channel: &Channel, operation: &Operation, padding: usize) -> Outcome {
-    let sent = match operation {
+    let result = match operation {
         Operation::Put { key, value } => {
-            unary(channel, "Put", &put(key, *value, padding), |answer: pb::PutResponse| {
-                Ok((answer.header, Answer::Written))
+            unary(channel, "Put", &put(key, *value, padding), |response: pb::PutResponse| {
+                Ok((response.header, Reply::Written))
             })
             .await
         }
         Operation::Delete { key } => {
-            unary(channel, "DeleteRange", &delete(key), |answer: pb::DeleteRangeResponse| {
-                Ok((answer.header, deleted(&answer)?))
+            unary(channel, "DeleteRange", &delete(key), |response: pb::DeleteRangeResponse| {
+                Ok((response.header, deleted(&response)?))
             })
             .await
         }
         Operation::Read { keys, at, is_linearizable } => {
             let request = range(keys, *at, *is_linearizable);
-            unary(channel, "Range", &request, |answer: pb::RangeResponse| {
-                Ok((answer.header, found(&answer)?))
+            unary(channel, "Range", &request, |response: pb::RangeResponse| {
+                Ok((response.header, parse_range(&response)?))
             })
             .await
         }
@@ -84,34 +84,34 @@ pub(super) async fn call(channel: &Channel, operation: &Operation, padding: usiz
             txn(channel, None, puts.collect(), Vec::new()).await
         }
         Operation::Swap { key, expected, value } => {
-            let done = Request::RequestPut(put(key, *value, padding));
+            let on_success = Request::RequestPut(put(key, *value, padding));
             let compare = compare(key, *expected, padding);
-            txn(channel, Some(compare), vec![done], vec![look(key)]).await
+            txn(channel, Some(compare), vec![on_success], vec![get_op(key)]).await
         }
         Operation::Drop { key, expected } => {
-            let done = Request::RequestDeleteRange(delete(key));
+            let on_success = Request::RequestDeleteRange(delete(key));
             let compare = compare(key, Some(*expected), padding);
-            txn(channel, Some(compare), vec![done], vec![look(key)]).await
+            txn(channel, Some(compare), vec![on_success], vec![get_op(key)]).await
         }
     };
-    match sent {
-        Ok(Ok((Some(header), answer))) => Outcome::Answered(header.revision, answer),
-        Ok(Ok((None, _))) => Outcome::Wrong("an answer without a header".to_owned()),
-        Ok(Err(wrong)) => Outcome::Wrong(wrong),
+    match result {
+        Ok(Ok((Some(header), response))) => Outcome::Replied(header.revision, response),
+        Ok(Ok((None, _))) => Outcome::Invalid("an answer without a header".to_owned()),
+        Ok(Err(violation)) => Outcome::Invalid(violation),
         Err(failure) => Outcome::Unknown(failure.to_string()),
     }
 }
 
-type Read = Result<(Option<pb::ResponseHeader>, Answer), String>;
+type Parsed = Result<(Option<pb::ResponseHeader>, Reply), String>;
 
 async fn unary<Q: Message, A: Message + Default>(
     channel: &Channel,
     method: &str,
     request: &Q,
-    read: impl FnOnce(A) -> Read,
-) -> Result<Read, Failure> {
-    let answer = channel.unary(&format!("/etcdserverpb.KV/{method}"), request).await?;
-    Ok(read(answer))
+    read: impl FnOnce(A) -> Parsed,
+) -> Result<Parsed, Failure> {
+    let response = channel.unary(&format!("/etcdserverpb.KV/{method}"), request).await?;
+    Ok(read(response))
 }
 
 async fn txn(
@@ -119,7 +119,7 @@ async fn txn(
     compare: Option<pb::Compare>,
     success: Vec<Request>,
     failure: Vec<Request>,
-) -> Result<Read, Failure> {
+) -> Result<Parsed, Failure> {
     let counts = [success.len(), failure.len()];
     let operations = |requests: Vec<Request>| {
         requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect()
@@ -129,20 +129,23 @@ async fn txn(
         success: operations(success),
         failure: operations(failure),
     };
-    unary(channel, "Txn", &request, |answer: pb::TxnResponse| {
-        let responses: Vec<&Response> =
-            answer.responses.iter().filter_map(|response| response.response.as_ref()).collect();
-        let wanted = if answer.succeeded { counts[0] } else { counts[1] };
-        if responses.len() != wanted {
-            return Err(format!("{} answers to {wanted} operations", responses.len()));
+    unary(channel, "Txn", &request, |txn_response: pb::TxnResponse| {
+        let responses: Vec<&Response> = txn_response
+            .responses
+            .iter()
+            .filter_map(|response| response.response.as_ref())
+            .collect();
+        let expected_count = if txn_response.succeeded { counts[0] } else { counts[1] };
+        if responses.len() != expected_count {
+            return Err(format!("{} answers to {expected_count} operations", responses.len()));
         }
         let read = match responses.first() {
-            Some(Response::ResponsePut(_)) if answer.succeeded => Answer::Written,
-            Some(Response::ResponseDeleteRange(one)) if answer.succeeded => deleted(one)?,
-            Some(Response::ResponseRange(one)) if !answer.succeeded => found(one)?,
+            Some(Response::ResponsePut(_)) if txn_response.succeeded => Reply::Written,
+            Some(Response::ResponseDeleteRange(inner)) if txn_response.succeeded => deleted(inner)?,
+            Some(Response::ResponseRange(inner)) if !txn_response.succeeded => parse_range(inner)?,
             other => return Err(format!("another branch than it says: {other:?}")),
         };
-        Ok((answer.header, read))
+        Ok((txn_response.header, read))
     })
     .await
 }
@@ -163,7 +166,7 @@ fn delete(key: &str) -> pb::DeleteRangeRequest {
     }
 }
 
-fn look(key: &str) -> Request {
+fn get_op(key: &str) -> Request {
     Request::RequestRange(range(&Keys::One(key.to_owned()), None, true))
 }
 
@@ -205,18 +208,18 @@ fn compare(key: &str, expected: Option<u64>, padding: usize) -> pb::Compare {
     }
 }
 
-fn found(answer: &pb::RangeResponse) -> Result<Answer, String> {
-    if answer.more || answer.count != answer.kvs.len() as i64 {
-        return Err(format!("{} rows of {}", answer.kvs.len(), answer.count));
+fn parse_range(response: &pb::RangeResponse) -> Result<Reply, String> {
+    if response.more || response.count != response.kvs.len() as i64 {
+        return Err(format!("{} rows of {}", response.kvs.len(), response.count));
     }
-    let rows = answer.kvs.iter().map(|kv| row(kv, false));
-    Ok(Answer::Found(rows.collect::<Result<_, _>>()?))
+    let rows = response.kvs.iter().map(|kv| row(kv, false));
+    Ok(Reply::Found(rows.collect::<Result<_, _>>()?))
 }
 
-fn deleted(answer: &pb::DeleteRangeResponse) -> Result<Answer, String> {
-    match (answer.deleted, answer.prev_kvs.as_slice()) {
-        (0, []) => Ok(Answer::Deleted(None)),
-        (1, [before]) => Ok(Answer::Deleted(Some(read_text(&before.value)?))),
+fn deleted(response: &pb::DeleteRangeResponse) -> Result<Reply, String> {
+    match (response.deleted, response.prev_kvs.as_slice()) {
+        (0, []) => Ok(Reply::Deleted(None)),
+        (1, [before]) => Ok(Reply::Deleted(Some(decode_value(&before.value)?))),
         (count, rows) => Err(format!("{count} deleted, with {} rows", rows.len())),
     }
 }

@@ -15,12 +15,12 @@ use tokio::time::timeout;
 use super::access::{self, Access};
 
 /// The timeout for slow operations.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between two checks.
-pub(super) const PAUSE: Duration = Duration::from_millis(20);
-pub(super) const WAIT: Wait = Wait::new(PATIENCE).every(PAUSE);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(20);
+pub(super) const WAIT: Wait = Wait::new(TIMEOUT).every(POLL_INTERVAL);
 /// The timeout for one request to a member.
-const CALL_LIMIT: Duration = Duration::from_secs(2);
+const CALL_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A cluster, and what can be done to it.
 #[derive(Debug)]
@@ -36,15 +36,15 @@ impl FaultyCluster {
     /// A cluster that has not started. With `seed`, its members talk through proxies.
     pub(super) fn new(
         binary: &Path,
-        folder: &Path,
+        dir: &Path,
         size: usize,
         flags: &[&str],
         access: Access,
         seed: Option<u64>,
     ) -> Self {
         let names = (0..size).map(|number| format!("m{number}"));
-        let members = names.map(|name| access.of(Member::named(&name, folder.join(&name))));
-        let mut processes = Cluster::new(binary, members, PATIENCE);
+        let members = names.map(|name| access.configure(Member::named(&name, dir.join(&name))));
+        let mut processes = Cluster::new(binary, members, TIMEOUT);
         processes.flags =
             flags.iter().map(|flag| (*flag).to_owned()).chain(access.flags()).collect();
         let network = seed.map(|seed| Network::before(&mut processes, seed));
@@ -55,9 +55,9 @@ impl FaultyCluster {
         (0..self.processes.nodes.len()).collect()
     }
 
-    /// All members except those in `than`.
-    pub(super) fn others(&self, than: &[usize]) -> Vec<usize> {
-        self.members().into_iter().filter(|member| !than.contains(member)).collect()
+    /// All members except those in `excluded`.
+    pub(super) fn others(&self, excluded: &[usize]) -> Vec<usize> {
+        self.members().into_iter().filter(|member| !excluded.contains(member)).collect()
     }
 
     /// The address of a member, for a client that reads and writes.
@@ -69,7 +69,7 @@ impl FaultyCluster {
         self.members().into_iter().map(|member| self.address(member)).collect()
     }
 
-    pub(super) fn folder(&self, member: usize) -> &Path {
+    pub(super) fn dir(&self, member: usize) -> &Path {
         &self.processes.member(member).dir
     }
 
@@ -94,7 +94,7 @@ impl FaultyCluster {
 
     /// Gives further flags to the members that run this cluster's binary, and so not to those of
     /// etcd.
-    pub(super) fn add_own_flags(&mut self, flags: &[String]) {
+    pub(super) fn add_quorate_flags(&mut self, flags: &[String]) {
         for node in &mut self.processes.nodes {
             if node.binary == self.processes.binary {
                 node.flags.extend_from_slice(flags);
@@ -135,12 +135,12 @@ impl FaultyCluster {
         let name = self.processes.member(member).name.clone();
         let mut server = self.processes.take(member)?;
         let waiting = tokio::task::spawn_blocking(move || {
-            let result = server.wait_healthy(PATIENCE);
+            let result = server.wait_healthy(TIMEOUT);
             (server, result)
         });
         let (server, result) = waiting.await.map_err(|e| e.to_string())?;
         self.processes.nodes[member].server = Some(server);
-        result.map_err(|why| format!("{name}: {why}"))
+        result.map_err(|reason| format!("{name}: {reason}"))
     }
 
     /// Kills a member with SIGKILL.
@@ -152,9 +152,9 @@ impl FaultyCluster {
     }
 
     /// Waits until a member's process has exited by itself, and returns its exit code.
-    pub(super) async fn wait_end(&mut self, member: usize) -> Result<i32, String> {
+    pub(super) async fn wait_exit(&mut self, member: usize) -> Result<i32, String> {
         let mut server = self.processes.take(member)?;
-        let waiting = tokio::task::spawn_blocking(move || server.wait(PATIENCE));
+        let waiting = tokio::task::spawn_blocking(move || server.wait(TIMEOUT));
         let code = waiting.await.map_err(|e| e.to_string())?;
         if let Some(network) = &mut self.network {
             network.close(member);
@@ -179,57 +179,59 @@ impl FaultyCluster {
 
     /// The log of a member.
     pub(super) fn log(&self, member: usize) -> String {
-        let bytes = fs::read(self.folder(member).with_extension("log")).unwrap_or_default();
+        let bytes = fs::read(self.dir(member).with_extension("log")).unwrap_or_default();
         String::from_utf8_lossy(&bytes).into_owned()
     }
 
     pub(super) async fn status(&self, member: usize) -> Result<pb::StatusResponse, String> {
-        self.ask(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await
+        self.call_as_root(member, "/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default())
+            .await
     }
 
     /// Makes the users, if the scenario has any.
-    pub(super) async fn make_users(&self) -> Result<(), String> {
+    pub(super) async fn create_users(&self) -> Result<(), String> {
         if !self.access.has_users() {
             return Ok(());
         }
         self.leader(&self.members()).await?;
         let address = self.access.operator(self.processes.endpoint(0));
         let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
-        access::make_users(&channel).await.map_err(|e| format!("no users: {e}"))
+        access::create_users(&channel).await.map_err(|e| format!("no users: {e}"))
     }
 
     /// Makes a call to a member, as a user who may do anything.
-    pub(super) async fn ask<Q: prost::Message, A: prost::Message + Default>(
+    pub(super) async fn call_as_root<Q: prost::Message, A: prost::Message + Default>(
         &self,
         member: usize,
         path: &str,
         request: &Q,
     ) -> Result<A, String> {
-        let asking = async {
+        let rpc = async {
             let address = self.access.operator(self.processes.endpoint(member));
             let channel = Channel::connect_to(&address).await?;
             channel.unary(path, request).await
         };
-        let answer = timeout(CALL_LIMIT, asking).await;
-        let answer = answer.map_err(|_| "no answer in time".to_owned())?;
-        answer.map_err(|failure| format!("{path}: {failure}"))
+        let response = timeout(CALL_TIMEOUT, rpc).await;
+        let response = response.map_err(|_| "no answer in time".to_owned())?;
+        response.map_err(|failure| format!("{path}: {failure}"))
     }
 
     /// The leader, once all members in `among` agree on it and it is one of them.
     pub(super) async fn leader(&self, among: &[usize]) -> Result<usize, String> {
-        WAIT.until_async("a leader", async || self.look_for_leader(among).await).await
+        WAIT.until_async("a leader", async || self.poll_leader(among).await).await
     }
 
-    async fn look_for_leader(&self, among: &[usize]) -> Result<usize, String> {
+    async fn poll_leader(&self, among: &[usize]) -> Result<usize, String> {
         let mut ids = Vec::new();
         for member in among {
             let status = self.status(*member).await?;
             let id = status.header.ok_or("a status without a header")?.member_id;
             ids.push((id, status.leader, status.raft_term));
         }
-        let same = ids.iter().all(|(_, leader, term)| (*leader, *term) == (ids[0].1, ids[0].2));
-        let leader = ids.iter().position(|(id, leader, _)| same && id == leader);
-        leader.map(|at| among[at]).ok_or_else(|| format!("{ids:x?}"))
+        let all_agree =
+            ids.iter().all(|(_, leader, term)| (*leader, *term) == (ids[0].1, ids[0].2));
+        let leader = ids.iter().position(|(id, leader, _)| all_agree && id == leader);
+        leader.map(|index| among[index]).ok_or_else(|| format!("{ids:x?}"))
     }
 }
 

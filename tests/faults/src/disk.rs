@@ -30,9 +30,9 @@ const NAMESPACES: [Namespace; 2] = [
 /// A small file system that only a member's process sees. It goes away when this is dropped.
 #[derive(Debug)]
 pub(super) struct SmallDisk {
-    keeper: KillOnDrop,
-    folder: PathBuf,
-    /// The program that runs the server with this file system.
+    mount_holder: KillOnDrop,
+    dir: PathBuf,
+    /// The script that runs the server with this file system.
     pub(super) wrapper: PathBuf,
 }
 
@@ -40,38 +40,43 @@ impl SmallDisk {
     /// Copies the directory of a stopped member to a file system of `MEGABYTES`. Processes that the
     /// wrapper starts see it in place of the directory. Returns `None` if this user may not mount
     /// file systems.
-    pub(super) fn take(folder: &Path, binary: &Path) -> Result<Option<Self>, String> {
-        let mounted = NAMESPACES.iter().find_map(|how| Self::mount(folder, binary, *how).ok());
+    pub(super) fn take(dir: &Path, binary: &Path) -> Result<Option<Self>, String> {
+        let mounted =
+            NAMESPACES.iter().find_map(|namespace| Self::mount(dir, binary, *namespace).ok());
         let Some(disk) = mounted else { return Ok(None) };
         let copied = Command::new("cp")
             .arg("-a")
-            .args([folder.join("."), disk.inside("")])
+            .args([dir.join("."), disk.host_path("")])
             .status()
             .map_err(|e| format!("cannot run cp: {e}"))?;
         if copied.success() { Ok(Some(disk)) } else { Err(format!("cp: {copied}")) }
     }
 
-    fn mount(folder: &Path, binary: &Path, how: Namespace) -> Result<Self, String> {
+    fn mount(dir: &Path, binary: &Path, namespace: Namespace) -> Result<Self, String> {
         // The shell keeps the mount until its standard input is closed.
         let script = format!(
             "mount -t tmpfs -o size={MEGABYTES}m none '{}' && echo mounted && read -r _",
-            folder.display()
+            dir.display()
         );
-        let mut keeper = Command::new("unshare")
-            .args(how.unshare)
+        let mut mount_holder = Command::new("unshare")
+            .args(namespace.unshare)
             .args(["--mount", "sh", "-c", &script])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .stderr(Stdio::null())
             .spawn()
             .map_err(|e| format!("cannot run unshare: {e}"))?;
-        let stdout = keeper.stdout.take().ok_or("no stdout")?;
+        let stdout = mount_holder.stdout.take().ok_or("no stdout")?;
         let mut line = String::new();
         BufReader::new(stdout).read_line(&mut line).map_err(|e| format!("unshare: {e}"))?;
-        let wrapper = folder.with_extension("sh");
-        let enter = format!("nsenter {} --mount --target {}", how.nsenter.join(" "), keeper.id());
+        let wrapper = dir.with_extension("sh");
+        let enter = format!(
+            "nsenter {} --mount --target {}",
+            namespace.nsenter.join(" "),
+            mount_holder.id()
+        );
         let text = format!("#!/bin/sh\nexec {enter} -- '{}' \"$@\"\n", binary.display());
-        let disk = Self { keeper: KillOnDrop(keeper), folder: folder.to_owned(), wrapper };
+        let disk = Self { mount_holder: KillOnDrop(mount_holder), dir: dir.to_owned(), wrapper };
         if line != "mounted\n" {
             return Err("the small file system cannot be mounted".to_owned());
         }
@@ -82,14 +87,14 @@ impl SmallDisk {
     }
 
     /// A path on the small file system, as seen from outside.
-    fn inside(&self, name: &str) -> PathBuf {
-        let folder = self.folder.strip_prefix("/").unwrap_or(&self.folder);
-        Path::new(&format!("/proc/{}/root", self.keeper.0.id())).join(folder).join(name)
+    fn host_path(&self, name: &str) -> PathBuf {
+        let dir = self.dir.strip_prefix("/").unwrap_or(&self.dir);
+        Path::new(&format!("/proc/{}/root", self.mount_holder.0.id())).join(dir).join(name)
     }
 
     /// Fills the remaining space.
     pub(super) fn fill(&self) -> Result<(), String> {
-        let path = self.inside(BALLAST);
+        let path = self.host_path(BALLAST);
         let file = fs::File::options().create(true).append(true).open(&path);
         let mut file = file.map_err(|e| format!("{}: {e}", path.display()))?;
         let zeros = vec![0; 64 << 10];
@@ -104,7 +109,7 @@ impl SmallDisk {
 
     /// Frees the space again.
     pub(super) fn free(&self) -> Result<(), String> {
-        let path = self.inside(BALLAST);
+        let path = self.host_path(BALLAST);
         fs::remove_file(&path).map_err(|e| format!("{}: {e}", path.display()))
     }
 }

@@ -23,11 +23,11 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
-use super::cluster::{PATIENCE, WAIT};
+use super::cluster::{TIMEOUT, WAIT};
 
 const MEMBERS: usize = 3;
 const STALL: Duration = Duration::from_secs(60);
-/// The memory limit of each member, which is the least that `docs/reference/hosts.md` recommends.
+/// The memory limit of each member, which is the least that `docs/reference/sizing.md` recommends.
 /// It is also the bound.
 ///
 /// The flood can fill these shares of it: 1/8 each for arriving requests and unread responses, 1/16
@@ -37,13 +37,13 @@ const STALL: Duration = Duration::from_secs(60);
 pub(super) const MEMORY_MIB: u64 = 256;
 /// The TTL of the leases that must last.
 const TTL: Duration = Duration::from_secs(10);
-const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
-/// The interval between two writes of a modest client, and between two looks at the memory.
-const PAUSE: Duration = Duration::from_millis(100);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(1);
+/// The interval between two writes of a light client, and between two memory samples.
+const INTERVAL: Duration = Duration::from_millis(100);
 
 /// The interval between two rounds of the flood. A round has 1 MiB, so a connection carries up to
 /// 40 MiB a second.
-const ROUND_PAUSE: Duration = Duration::from_millis(25);
+const ROUND_INTERVAL: Duration = Duration::from_millis(25);
 /// After a round has waited so long for a member that does not read, the flood goes on with a new
 /// connection.
 const BLOCKED_MAX: Duration = Duration::from_secs(15);
@@ -69,14 +69,14 @@ pub(super) enum Disks {
 
 /// Runs the test, and returns the peak anonymous memory of each member in MiB.
 pub(super) fn run(
-    ours: &Path,
+    quorate: &Path,
     flags: &[String],
-    folder: &Path,
+    dir: &Path,
     disks: Disks,
 ) -> Result<[u64; MEMBERS], String> {
     let names = (0..MEMBERS).map(|number| format!("m{number}"));
-    let members = names.map(|name| Member::named(&name, folder.join(&name)));
-    let mut cluster = Cluster::new(ours, members, PATIENCE);
+    let members = names.map(|name| Member::named(&name, dir.join(&name)));
+    let mut cluster = Cluster::new(quorate, members, TIMEOUT);
     cluster.flags = flags.to_vec();
     let limit = format!("{MEMORY_MIB}MiB");
     for member in 0..MEMBERS {
@@ -84,26 +84,26 @@ pub(super) fn run(
     }
     cluster.wait_all_healthy()?;
     let mut peaks = [0; MEMBERS];
-    let mut breaches = super::runtime()?.block_on(async {
+    let mut violations = super::runtime()?.block_on(async {
         tokio::select! {
-            breaches = Box::pin(play(&cluster, disks)) => breaches,
-            why = follow_memory(&cluster, &mut peaks) => Err(why),
+            violations = Box::pin(run_flood(&cluster, disks)) => violations,
+            reason = track_peak_memory(&cluster, &mut peaks) => Err(reason),
         }
     })?;
     if peaks.iter().any(|peak| *peak >= MEMORY_MIB) {
-        breaches.push(format!("the members had {peaks:?} MiB, and may have {MEMORY_MIB}"));
+        violations.push(format!("the members had {peaks:?} MiB, and may have {MEMORY_MIB}"));
     }
-    if breaches.is_empty() { Ok(peaks) } else { Err(breaches.join("\n  ")) }
+    if violations.is_empty() { Ok(peaks) } else { Err(violations.join("\n  ")) }
 }
 
 /// Runs the clients and the stall, and returns the violations.
-async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
-    let mut holders = JoinSet::new();
+async fn run_flood(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
+    let mut keep_alives = JoinSet::new();
     for (member, id) in (0..MEMBERS).zip(1..) {
         let channel = connect(cluster, member).await?;
         grant(&channel, id, TTL).await?;
         write(&channel, &pb::PutRequest { lease: id, ..put(format!("held/{id}"), 1) }).await?;
-        holders.spawn(keep_lease(channel, id));
+        keep_alives.spawn(keep_lease(channel, id));
     }
     let channel = connect(cluster, 0).await?;
     grant(&channel, FLOOD_LEASES[0], 10 * STALL).await?;
@@ -135,50 +135,52 @@ async fn play(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, String> {
     }
     let mut writers = Vec::new();
     for member in 0..MEMBERS {
-        writers.push(tokio::spawn(write_modestly(connect(cluster, member).await?, end)));
+        writers.push(tokio::spawn(run_light_writer(connect(cluster, member).await?, end)));
     }
     sleep_until(end).await;
     drop(injections);
 
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (member, writer) in writers.into_iter().enumerate() {
         let errors = writer.await.map_err(|e| e.to_string())?;
-        let mut complain = |what: &str| breaches.push(format!("m{member} {what}: {errors:?}"));
-        if !errors.iter().all(|error| DOCUMENTED.iter().any(|it| error.starts_with(it))) {
-            complain("has given an error that is not documented");
+        let mut report = |what: &str| violations.push(format!("m{member} {what}: {errors:?}"));
+        if !errors.iter().all(|error| DOCUMENTED.iter().any(|prefix| error.starts_with(prefix))) {
+            report("has given an error that is not documented");
         }
         if stalled.contains(&member) && errors.is_empty() {
-            complain("has not stalled");
+            report("has not stalled");
         }
-        let has_refused = flooded.contains(&member) || errors.contains(TOO_MANY_REQUESTS);
-        if has_refused && !cluster.server(member)?.log().lines().any(names_cause) {
-            complain("has logged no cause of a refusal");
+        let has_rejected = flooded.contains(&member) || errors.contains(TOO_MANY_REQUESTS);
+        if has_rejected && !cluster.server(member)?.log().lines().any(logs_rejection_cause) {
+            report("has logged no cause of a refusal");
         }
         let channel = connect(cluster, member).await?;
         let request = put("afterwards".to_owned(), 1);
         let what = format!("a write through m{member} after the stall");
         let written = WAIT.until_async(&what, async || write(&channel, &request).await).await;
-        breaches.extend(written.err());
+        violations.extend(written.err());
     }
     floods.shutdown().await;
-    let held =
+    let leased_keys =
         pb::RangeRequest { key: "held/".into(), range_end: "held0".into(), ..Default::default() };
-    match call::<pb::RangeResponse>(&channel, Rpc::KvRange, &held).await {
-        Ok(answer) if answer.kvs.len() == MEMBERS => {}
-        answer => breaches.push(format!("the keys of the leases are not all there: {answer:?}")),
+    match call::<pb::RangeResponse>(&channel, Rpc::KvRange, &leased_keys).await {
+        Ok(response) if response.kvs.len() == MEMBERS => {}
+        response => {
+            violations.push(format!("the keys of the leases are not all there: {response:?}"))
+        }
     }
-    while let Some(lost) = holders.try_join_next() {
-        breaches.push(lost.map_err(|e| e.to_string())?);
+    while let Some(lost) = keep_alives.try_join_next() {
+        violations.push(lost.map_err(|e| e.to_string())?);
     }
-    Ok(breaches)
+    Ok(violations)
 }
 
-fn names_cause(line: &str) -> bool {
+fn logs_rejection_cause(line: &str) -> bool {
     line.contains("refused calls as too many requests") && line.contains("\"cause\":")
 }
 
 /// Raises `peaks` to the anonymous memory of the members. It returns only if one of them has ended.
-pub(super) async fn follow_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
+pub(super) async fn track_peak_memory(cluster: &Cluster, peaks: &mut [u64]) -> String {
     loop {
         for (server, peak) in cluster.servers().zip(peaks.iter_mut()) {
             let Some(kib) = anonymous_kib(server.pid()) else {
@@ -186,7 +188,7 @@ pub(super) async fn follow_memory(cluster: &Cluster, peaks: &mut [u64]) -> Strin
             };
             *peak = (*peak).max(kib >> 10);
         }
-        sleep(PAUSE).await;
+        sleep(INTERVAL).await;
     }
 }
 
@@ -202,26 +204,27 @@ async fn keep_lease(channel: Channel, id: i64) -> String {
     let request = pb::LeaseKeepAliveRequest { id };
     let mut deadline = Instant::now() + TTL;
     loop {
-        sleep(RENEWAL_INTERVAL).await;
-        let renewal = call::<pb::LeaseKeepAliveResponse>(&channel, Rpc::LeaseKeepAlive, &request);
-        match timeout_at(deadline, renewal).await {
-            Ok(Ok(answer)) if answer.ttl > 0 => deadline = Instant::now() + TTL,
+        sleep(KEEP_ALIVE_INTERVAL).await;
+        let keep_alive =
+            call::<pb::LeaseKeepAliveResponse>(&channel, Rpc::LeaseKeepAlive, &request);
+        match timeout_at(deadline, keep_alive).await {
+            Ok(Ok(response)) if response.ttl > 0 => deadline = Instant::now() + TTL,
             Ok(Ok(_)) => return format!("lease {id} has ended, although it was renewed"),
             Ok(Err(_)) if Instant::now() < deadline => {}
-            Ok(Err(why)) => return format!("lease {id} cannot be renewed: {why}"),
+            Ok(Err(reason)) => return format!("lease {id} cannot be renewed: {reason}"),
             Err(_) => return format!("no renewal of lease {id} has succeeded for {TTL:?}"),
         }
     }
 }
 
 /// Makes one small write at a time, and returns the different errors.
-async fn write_modestly(channel: Channel, until: Instant) -> BTreeSet<String> {
+async fn run_light_writer(channel: Channel, until: Instant) -> BTreeSet<String> {
     let request = put("modest".to_owned(), 256);
     let mut errors = BTreeSet::new();
     while Instant::now() < until {
         let result = write(&channel, &request).await;
         errors.extend(result.err());
-        sleep(PAUSE).await;
+        sleep(INTERVAL).await;
     }
     errors
 }
@@ -236,8 +239,8 @@ pub(super) async fn call<A: Message + Default>(
     rpc: Rpc,
     request: &impl Message,
 ) -> Result<A, String> {
-    let answer = timeout(PATIENCE, channel.unary(rpc.method().path, request)).await;
-    answer.map_err(|_| format!("no answer after {PATIENCE:?}"))?.map_err(|e| e.to_string())
+    let response = timeout(TIMEOUT, channel.unary(rpc.method().path, request)).await;
+    response.map_err(|_| format!("no answer after {TIMEOUT:?}"))?.map_err(|e| e.to_string())
 }
 
 pub(super) async fn write(
@@ -262,7 +265,7 @@ async fn flood(address: String) {
     loop {
         // A member may close the connection of such a client.
         let _ = flood_connection(&address, &calls).await;
-        sleep(PAUSE).await;
+        sleep(INTERVAL).await;
     }
 }
 
@@ -279,7 +282,7 @@ async fn flood_connection(address: &str, calls: &[RawCall]) -> io::Result<()> {
         }
         timeout(BLOCKED_MAX, socket.write_all(&output)).await??;
         output.clear();
-        sleep(ROUND_PAUSE).await;
+        sleep(ROUND_INTERVAL).await;
     }
 }
 
@@ -302,12 +305,13 @@ fn round() -> Vec<RawCall> {
         success: vec![pb::RequestOp { request: Some(Request::RequestRange(get)) }],
         failure: Vec::new(),
     };
-    let renewals = FLOOD_LEASES.repeat(100).into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
+    let keep_alives =
+        FLOOD_LEASES.repeat(100).into_iter().map(|id| pb::LeaseKeepAliveRequest { id });
     calls.extend([
         RawCall::new(Rpc::KvPut, &[put("large".to_owned(), 256 << 10)]),
         RawCall::new(Rpc::KvTxn, &[lock_request("lock/", FLOOD_LEASES[0])]),
         RawCall::new(Rpc::KvTxn, &[large_read]),
-        RawCall::new(Rpc::LeaseKeepAlive, &renewals.collect::<Vec<_>>()),
+        RawCall::new(Rpc::LeaseKeepAlive, &keep_alives.collect::<Vec<_>>()),
     ]);
     calls
 }
@@ -348,7 +352,7 @@ impl RawCall {
 
     fn add_frames(&self, stream: u32, output: &mut Vec<u8>) {
         /// The type and the flags of a frame.
-        const WHOLE_HEADERS: [u8; 2] = [1, 4];
+        const HEADERS_END: [u8; 2] = [1, 4];
         const DATA: [u8; 2] = [0, 0];
         const LAST_DATA: [u8; 2] = [0, 1];
         const FRAME_BYTES_MAX: usize = 16 << 10;
@@ -358,7 +362,7 @@ impl RawCall {
             output.extend(stream.to_be_bytes());
             output.extend_from_slice(payload);
         };
-        add(WHOLE_HEADERS, &self.head);
+        add(HEADERS_END, &self.head);
         let mut parts = self.body.chunks(FRAME_BYTES_MAX).peekable();
         while let Some(part) = parts.next() {
             add(if parts.peek().is_some() { DATA } else { LAST_DATA }, part);

@@ -15,7 +15,7 @@ use harness::process::KillOnDrop;
 use harness::server::{Member, http_post};
 use serde_json::{Value, json};
 
-use super::cluster::{PATIENCE, PAUSE, WAIT};
+use super::cluster::{POLL_INTERVAL, TIMEOUT, WAIT};
 use super::disk::SmallDisk;
 
 const VOTERS: usize = 3;
@@ -37,22 +37,22 @@ const LEASES: u64 = 50;
 
 /// Keeps the disks full for `time`. Returns false if this user may not mount file systems.
 pub(super) fn run(
-    ours: &Path,
+    quorate: &Path,
     etcdutl: &Path,
     chart_flags: &[String],
-    folder: &Path,
+    dir: &Path,
     time: Duration,
 ) -> Result<bool, String> {
     let mut disks = Vec::new();
     for (name, binary) in
-        [("m0", ours), ("m1", ours), ("m2", ours), ("m3", ours), ("backup", etcdutl)]
+        [("m0", quorate), ("m1", quorate), ("m2", quorate), ("m3", quorate), ("backup", etcdutl)]
     {
-        fs::create_dir_all(folder.join(name)).map_err(|e| format!("{name}: {e}"))?;
-        let Some(disk) = SmallDisk::take(&folder.join(name), binary)? else { return Ok(false) };
+        fs::create_dir_all(dir.join(name)).map_err(|e| format!("{name}: {e}"))?;
+        let Some(disk) = SmallDisk::take(&dir.join(name), binary)? else { return Ok(false) };
         disks.push(disk);
     }
-    let cluster = start_members(ours, chart_flags, folder, &disks)?;
-    let backup = Backup { program: &disks[VOTERS + 1].wrapper, folder: &folder.join("backup") };
+    let cluster = start_members(quorate, chart_flags, dir, &disks)?;
+    let backup = Backup { binary: &disks[VOTERS + 1].wrapper, dir: &dir.join("backup") };
     let _follower = backup.follow(&cluster)?;
     for id in 1..=LEASES {
         call(
@@ -77,14 +77,14 @@ pub(super) fn run(
 }
 
 fn start_members(
-    ours: &Path,
+    quorate: &Path,
     chart_flags: &[String],
-    folder: &Path,
+    dir: &Path,
     disks: &[SmallDisk],
 ) -> Result<Cluster, String> {
     let member =
-        |number: usize| Member::named(&format!("m{number}"), folder.join(format!("m{number}")));
-    let mut cluster = Cluster::new(ours, (0..VOTERS).map(member), PATIENCE);
+        |number: usize| Member::named(&format!("m{number}"), dir.join(format!("m{number}")));
+    let mut cluster = Cluster::new(quorate, (0..VOTERS).map(member), TIMEOUT);
     cluster.flags = [&FLAGS.map(str::to_owned), chart_flags].concat();
     for (node, disk) in cluster.nodes.iter_mut().zip(disks) {
         node.binary.clone_from(&disk.wrapper);
@@ -97,25 +97,25 @@ fn start_members(
     Ok(cluster)
 }
 
-/// Takes all space that becomes free, for `time` and until a put is refused. Each member must
+/// Takes all space that becomes free, for `time` and until a put is rejected. Each member must
 /// answer every linearizable read.
 fn keep_full(cluster: &Cluster, disks: &[SmallDisk], time: Duration) -> Result<(), String> {
     let end = Instant::now() + time;
-    let mut was_refused = false;
+    let mut was_rejected = false;
     let mut round = 0;
-    while Instant::now() < end || !was_refused {
-        if Instant::now() > end + PATIENCE {
+    while Instant::now() < end || !was_rejected {
+        if Instant::now() > end + TIMEOUT {
             return Err("no put was refused for lack of space".to_owned());
         }
         round += 1;
         for member in cluster.running() {
             disks.iter().try_for_each(SmallDisk::fill)?;
-            was_refused |= put(cluster, member, round)
-                .is_err_and(|why| why.contains("database space exceeded"));
+            was_rejected |= put(cluster, member, round)
+                .is_err_and(|reason| reason.contains("database space exceeded"));
             // NOSPACE lets deletions into the WAL, whose segment is preallocated.
             call(cluster, member, "kv/deleterange", &json!({"key": key(round / 2)}))?;
             call(cluster, member, "kv/range", &json!({"key": key(round)}))?;
-            sleep(5 * PAUSE);
+            sleep(5 * POLL_INTERVAL);
         }
     }
     Ok(())
@@ -132,27 +132,27 @@ fn put(cluster: &Cluster, member: usize, number: usize) -> Result<(), String> {
 fn call(cluster: &Cluster, member: usize, path: &str, request: &Value) -> Result<(), String> {
     let port = cluster.member(member).client_port;
     match http_post(port, &format!("/v3/{path}"), &request.to_string()) {
-        Ok(answer) if answer.split(' ').nth(1) == Some("200") => Ok(()),
-        Ok(answer) => Err(format!("m{member}: {path}: {answer}")),
+        Ok(response) if response.split(' ').nth(1) == Some("200") => Ok(()),
+        Ok(response) => Err(format!("m{member}: {path}: {response}")),
         Err(error) => Err(format!("m{member}: {path}: {error}")),
     }
 }
 
 /// `etcdutl`, and the directory on its small disk.
 struct Backup<'a> {
-    program: &'a Path,
-    folder: &'a Path,
+    binary: &'a Path,
+    dir: &'a Path,
 }
 
 impl Backup<'_> {
     /// Starts the backup process, and waits for its first base snapshot.
     fn follow(&self, cluster: &Cluster) -> Result<KillOnDrop, String> {
-        let log = fs::File::create(self.folder.with_extension("log")).map_err(|e| e.to_string())?;
+        let log = fs::File::create(self.dir.with_extension("log")).map_err(|e| e.to_string())?;
         let follower = KillOnDrop::spawn(
-            Command::new(self.program)
+            Command::new(self.binary)
                 .args(["backup", "follow", "--flush-interval=1s", "--base-interval=5s"])
                 .arg(format!("--endpoints={}", cluster.endpoints()))
-                .arg(self.folder.join("store"))
+                .arg(self.dir.join("store"))
                 .stderr(log),
         )?;
         WAIT.until("a base in the backup", || self.stored_bases() > 0)?;
@@ -160,7 +160,7 @@ impl Backup<'_> {
     }
 
     fn stored_bases(&self) -> usize {
-        let log = fs::read_to_string(self.folder.with_extension("log")).unwrap_or_default();
+        let log = fs::read_to_string(self.dir.with_extension("log")).unwrap_or_default();
         log.matches("stored a base").count()
     }
 }

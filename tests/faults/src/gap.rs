@@ -14,20 +14,20 @@ use super::access::Access;
 use super::cluster::{FaultyCluster, WAIT};
 
 /// The interval at which puts begin through each survivor, whether or not earlier ones have ended.
-const PACE: Duration = Duration::from_millis(10);
+const PUT_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout for a put.
-const PUT_LIMIT: Duration = Duration::from_secs(10);
+const PUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long the survivors must serve before the leader is killed, and again afterwards.
-const STEADY: Duration = Duration::from_millis(500);
-/// The longest gap that ours may have, even on a slow machine. The measured times decide nothing
+const STABLE_PERIOD: Duration = Duration::from_millis(500);
+/// The longest gap that quorate may have, even on a slow machine. The measured times decide nothing
 /// else.
-const BOUND: Duration = Duration::from_secs(10);
+const GAP_MAX: Duration = Duration::from_secs(10);
 
 /// The time without an acknowledged put after each kill, in seconds.
 #[derive(Debug, Default)]
 pub(super) struct Gaps {
     etcd: Vec<f64>,
-    ours: Vec<f64>,
+    quorate: Vec<f64>,
 }
 
 impl Gaps {
@@ -46,39 +46,39 @@ impl Gaps {
                 times.len()
             )
         };
-        format!("{}\n{}", row("etcd 3.7.5", &self.etcd), row("ours", &self.ours))
+        format!("{}\n{}", row("etcd 3.7.5", &self.etcd), row("ours", &self.quorate))
     }
 
-    /// Checks that ours always went on within the bound.
-    pub(super) fn verdict(&self) -> Result<(), String> {
-        let longest = self.ours.iter().copied().fold(0.0, f64::max);
-        if longest <= BOUND.as_secs_f64() { Ok(()) } else { Err(self.table()) }
+    /// Checks that quorate always went on within the bound.
+    pub(super) fn check(&self) -> Result<(), String> {
+        let longest = self.quorate.iter().copied().fold(0.0, f64::max);
+        if longest <= GAP_MAX.as_secs_f64() { Ok(()) } else { Err(self.table()) }
     }
 }
 
 /// Kills the leader of each cluster `times` times. The clusters use etcd's default timeouts.
 pub(super) async fn measure(
     etcd: &Path,
-    ours: &Path,
+    quorate: &Path,
     our_flags: &[String],
-    folder: &Path,
+    dir: &Path,
     times: usize,
 ) -> Result<Gaps, String> {
-    let mut clusters = [("etcd", etcd), ("ours", ours)].map(|(name, binary)| {
-        FaultyCluster::new(binary, &folder.join(name), 3, &[], Access::default(), None)
+    let mut clusters = [("etcd", etcd), ("ours", quorate)].map(|(name, binary)| {
+        FaultyCluster::new(binary, &dir.join(name), 3, &[], Access::default(), None)
     });
-    clusters[1].add_own_flags(our_flags);
+    clusters[1].add_quorate_flags(our_flags);
     for cluster in &mut clusters {
         cluster.start_all().await?;
     }
     let mut gaps = Gaps::default();
     for number in 1..=times {
-        let [etcd, ours] = &mut clusters;
-        gaps.etcd.push(gap(etcd).await.map_err(|why| format!("etcd: {why}"))?);
-        gaps.ours.push(gap(ours).await.map_err(|why| format!("ours: {why}"))?);
+        let [etcd, quorate] = &mut clusters;
+        gaps.etcd.push(gap(etcd).await.map_err(|reason| format!("etcd: {reason}"))?);
+        gaps.quorate.push(gap(quorate).await.map_err(|reason| format!("ours: {reason}"))?);
         let etcd = gaps.etcd[number - 1];
-        let ours = gaps.ours[number - 1];
-        eprintln!("faults: gap {number} of {times}: etcd {etcd:.3} s, ours {ours:.3} s");
+        let quorate = gaps.quorate[number - 1];
+        eprintln!("faults: gap {number} of {times}: etcd {etcd:.3} s, ours {quorate:.3} s");
     }
     Ok(gaps)
 }
@@ -94,30 +94,30 @@ async fn gap(cluster: &mut FaultyCluster) -> Result<f64, String> {
         let channel = Channel::connect_to(&cluster.address(survivor)).await;
         let channel = channel.map_err(|failure| failure.to_string())?;
         let acknowledged = Arc::new(Mutex::new(Vec::new()));
-        puts.spawn(put_on_and_on(channel, Arc::clone(&acknowledged)));
+        puts.spawn(put_forever(channel, Arc::clone(&acknowledged)));
         records.push(acknowledged);
     }
     let read = |record: &Mutex<Vec<Instant>>| {
         record.lock().map(|record| record.clone()).unwrap_or_default()
     };
     let steady = |record: &Mutex<Vec<Instant>>, since: Instant| {
-        read(record).last().is_some_and(|last| *last > since + STEADY)
+        read(record).last().is_some_and(|last| *last > since + STABLE_PERIOD)
     };
-    let begun = Instant::now();
-    wait_for_puts(|| records.iter().all(|record| steady(record, begun))).await?;
-    let killed = Instant::now();
+    let started_at = Instant::now();
+    wait_for_puts(|| records.iter().all(|record| steady(record, started_at))).await?;
+    let killed_at = Instant::now();
     cluster.kill(leader);
     // Waits for the first acknowledged put, and for some after it.
-    let is_back = |record: &Mutex<Vec<Instant>>| {
-        let after = read(record).into_iter().filter(|at| *at > killed + STEADY);
+    let has_recovered = |record: &Mutex<Vec<Instant>>| {
+        let after = read(record).into_iter().filter(|at| *at > killed_at + STABLE_PERIOD);
         after.count() > 20
     };
-    wait_for_puts(|| records.iter().all(|record| is_back(record))).await?;
+    wait_for_puts(|| records.iter().all(|record| has_recovered(record))).await?;
     puts.abort_all();
     let gaps = records.iter().map(|record| {
         let mut times = read(record);
         times.sort_unstable();
-        let later = times.windows(2).filter(|pair| pair[1] > killed);
+        let later = times.windows(2).filter(|pair| pair[1] > killed_at);
         later.map(|pair| (pair[1] - pair[0]).as_secs_f64()).fold(0.0, f64::max)
     });
     let longest = gaps.fold(0.0, f64::max);
@@ -125,16 +125,16 @@ async fn gap(cluster: &mut FaultyCluster) -> Result<f64, String> {
     Ok(longest)
 }
 
-async fn wait_for_puts(holds: impl Fn() -> bool) -> Result<(), String> {
-    WAIT.until_async("an acknowledged put", async || holds()).await
+async fn wait_for_puts(condition: impl Fn() -> bool) -> Result<(), String> {
+    WAIT.until_async("an acknowledged put", async || condition()).await
 }
 
-async fn put_on_and_on(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>) {
+async fn put_forever(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>) {
     let channel = Arc::new(channel);
-    let mut pace = interval(PACE);
+    let mut ticker = interval(PUT_INTERVAL);
     let mut puts = JoinSet::new();
     loop {
-        pace.tick().await;
+        ticker.tick().await;
         let channel = Arc::clone(&channel);
         let acknowledged = Arc::clone(&acknowledged);
         puts.spawn(async move {
@@ -144,7 +144,7 @@ async fn put_on_and_on(channel: Channel, acknowledged: Arc<Mutex<Vec<Instant>>>)
                 ..pb::PutRequest::default()
             };
             let call = channel.unary::<_, pb::PutResponse>("/etcdserverpb.KV/Put", &request);
-            if let Ok(Ok(_)) = timeout(PUT_LIMIT, call).await
+            if let Ok(Ok(_)) = timeout(PUT_TIMEOUT, call).await
                 && let Ok(mut acknowledged) = acknowledged.lock()
             {
                 acknowledged.push(Instant::now());

@@ -9,9 +9,9 @@ use std::path::Path;
 use api::etcdserverpb as pb;
 use tokio::time::sleep;
 
-use super::cluster::{PAUSE, WAIT};
-use super::story::Story;
-use super::watchers::{Habit, Watcher};
+use super::cluster::{POLL_INTERVAL, WAIT};
+use super::scenario::Scenario;
+use super::watchers::{Placement, Watcher};
 
 /// The revision of the first write, and the key of its row in the database.
 const FIRST_REVISION: i64 = 2;
@@ -32,62 +32,62 @@ pub(super) enum Loss {
     Disk,
 }
 
-impl Story {
+impl Scenario {
     /// Makes a member lose data, and waits until it is repaired, or has its vote back under a new
     /// ID. `has_donors` is false if the others run etcd, which gives no rows.
-    pub(super) async fn lose(
+    pub(super) async fn lose_data(
         &mut self,
         member: usize,
         loss: Loss,
         has_donors: bool,
     ) -> Result<(), String> {
-        self.write_on(PAGE_FILLED - self.load.record.revision()).await?;
-        let old = self.wait_for_voter(member, 0).await?;
+        self.wait_for_revisions(PAGE_FILLED - self.load.record.revision()).await?;
+        let old_id = self.wait_for_voter(member, 0).await?;
         let is_repaired = loss != Loss::Disk && has_donors;
-        self.say(&format!("m{member} suffers {loss:?}"));
+        self.log_step(&format!("m{member} suffers {loss:?}"));
         match loss {
             Loss::Disk => {
                 self.cluster.kill(member);
-                fs::remove_dir_all(self.cluster.folder(member)).map_err(|e| e.to_string())?;
+                fs::remove_dir_all(self.cluster.dir(member)).map_err(|e| e.to_string())?;
                 self.cluster.spawn(member).await?;
             }
             Loss::PageOfRead => self.overwrite_page(member).await?,
             Loss::PageOfWatch => {
                 self.overwrite_page(member).await?;
                 let addresses = self.cluster.addresses();
-                let habit = Habit::Stays(member);
+                let placement = Placement::Fixed(member);
                 let name = format!("from-the-start-m{member}");
-                self.watchers.push(Watcher::start(name, &addresses, habit, false));
+                self.watchers.push(Watcher::start(name, &addresses, placement, false));
             }
         }
         tokio::select! {
-            healed = self.wait_until_healed(member, old, is_repaired) => healed?,
+            healed = self.wait_until_healed(member, old_id, is_repaired) => healed?,
             () = self.keep_reading_first_row(member), if loss == Loss::PageOfRead => {}
         }
-        let aside = self.cluster.folder(member).join("member/damaged/snap/db");
-        if loss != Loss::Disk && !is_repaired && !aside.exists() {
+        let quarantined = self.cluster.dir(member).join("member/damaged/snap/db");
+        if loss != Loss::Disk && !is_repaired && !quarantined.exists() {
             return Err(format!("m{member} has not kept its damaged database"));
         }
-        self.serve(&self.cluster.members()).await
+        self.wait_serving(&self.cluster.members()).await
     }
 
     async fn wait_until_healed(
         &self,
         member: usize,
-        old: u64,
+        old_id: u64,
         is_repaired: bool,
     ) -> Result<(), String> {
         if !is_repaired {
-            return self.wait_for_voter(member, old).await.map(drop);
+            return self.wait_for_voter(member, old_id).await.map(drop);
         }
         // The file is read, since a request would be another way to meet the corruption.
-        let path = self.cluster.folder(member).join("member/snap/db");
+        let path = self.cluster.dir(member).join("member/snap/db");
         let size = rustix::param::page_size();
         WAIT.until_async("a mended page", async || {
             fs::read(&path).ok()?.chunks_exact(size).any(is_first_leaf).then_some(())
         })
         .await?;
-        match self.wait_for_voter(member, 0).await? == old {
+        match self.wait_for_voter(member, 0).await? == old_id {
             true => Ok(()),
             false => Err(format!("m{member} was replaced, although its log was intact")),
         }
@@ -98,11 +98,12 @@ impl Story {
         WAIT.until_async("a file with a full page", async || {
             let path = "/etcdserverpb.Maintenance/Hash";
             let request = pb::HashRequest {};
-            let answer: pb::HashResponse = self.cluster.ask(member, path, &request).await.ok()?;
-            (answer.header?.revision >= PAGE_FILLED).then_some(())
+            let response: pb::HashResponse =
+                self.cluster.call_as_root(member, path, &request).await.ok()?;
+            (response.header?.revision >= PAGE_FILLED).then_some(())
         })
         .await?;
-        let path = self.cluster.folder(member).join("member/snap/db");
+        let path = self.cluster.dir(member).join("member/snap/db");
         // Otherwise the member could reuse a free page between the search and the write.
         self.cluster.pause(member);
         let result = overwrite_first_leaf(&path);
@@ -117,29 +118,29 @@ impl Story {
             pb::RangeRequest { key, range_end, revision: FIRST_REVISION, ..Default::default() };
         loop {
             let _: Result<pb::RangeResponse, _> =
-                self.cluster.ask(member, "/etcdserverpb.KV/Range", &request).await;
-            sleep(5 * PAUSE).await;
+                self.cluster.call_as_root(member, "/etcdserverpb.KV/Range", &request).await;
+            sleep(5 * POLL_INTERVAL).await;
         }
     }
 
-    /// Waits until a member votes under another ID than `not`, in a cluster of the original size.
-    /// Returns its ID.
-    async fn wait_for_voter(&self, member: usize, not: u64) -> Result<u64, String> {
+    /// Waits until a member is a voter with an ID other than `excluded_id`, in a cluster of the
+    /// original size. Returns its ID.
+    async fn wait_for_voter(&self, member: usize, excluded_id: u64) -> Result<u64, String> {
         WAIT.until_async(&format!("m{member} as a voter"), async || {
             let path = "/etcdserverpb.Cluster/MemberList";
             let request = pb::MemberListRequest { linearizable: true };
             let list: pb::MemberListResponse =
-                self.cluster.ask(member, path, &request).await.ok()?;
-            let is_whole = list.members.len() == self.cluster.members().len()
-                && list.members.iter().all(|it| !it.is_learner && it.id != not);
-            is_whole.then_some(list.header?.member_id)
+                self.cluster.call_as_root(member, path, &request).await.ok()?;
+            let is_complete = list.members.len() == self.cluster.members().len()
+                && list.members.iter().all(|entry| !entry.is_learner && entry.id != excluded_id);
+            is_complete.then_some(list.header?.member_id)
         })
         .await
     }
 }
 
 fn is_first_leaf(page: &[u8]) -> bool {
-    page[8..10] == LEAF_FLAGS && page.windows(FIRST_ROW.len()).any(|it| it == FIRST_ROW)
+    page[8..10] == LEAF_FLAGS && page.windows(FIRST_ROW.len()).any(|window| window == FIRST_ROW)
 }
 
 /// Overwrites the leaf with the first revision, and its outdated copies in free pages.

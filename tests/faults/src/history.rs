@@ -81,7 +81,7 @@ impl Keys {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub(crate) enum Reply {
     /// The write was made.
     Written,
     /// The key was deleted; with the value before, if it existed.
@@ -98,12 +98,12 @@ pub(crate) struct Call {
     pub(crate) end: u64,
     pub(crate) operation: Operation,
     /// The response, with the revision in its header.
-    pub(crate) answer: Option<(i64, Answer)>,
+    pub(crate) response: Option<(i64, Reply)>,
 }
 
 /// One message to a watcher of all keys. Without events it is a progress notification.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Heard {
+pub(crate) struct WatchMessage {
     /// The revision in its header.
     pub(crate) header: i64,
     /// The changes. The second part is the value before, if the watcher has requested it.
@@ -112,16 +112,16 @@ pub(crate) struct Heard {
 
 /// A watcher that began at the first revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Watched {
+pub(crate) struct WatchHistory {
     pub(crate) name: String,
-    pub(crate) messages: Vec<Heard>,
+    pub(crate) messages: Vec<WatchMessage>,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CallHistory {
     pub(crate) changes: Vec<Change>,
     pub(crate) calls: Vec<Call>,
-    pub(crate) watchers: Vec<Watched>,
+    pub(crate) watchers: Vec<WatchHistory>,
     pub(crate) lease_calls: Vec<LeaseCall>,
     /// Whether all members could reach each other all the time. Then a lease must last as long as
     /// keep-alives are sent.
@@ -157,10 +157,10 @@ impl fmt::Display for Operation {
             Self::Delete { key } => write!(out, "delete {key}"),
             Self::Drop { key, expected } => write!(out, "drop {key} {expected}"),
             Self::Read { keys, at, is_linearizable } => {
-                let word = if *is_linearizable { "read" } else { "peek" };
+                let token = if *is_linearizable { "read" } else { "peek" };
                 match keys {
-                    Keys::One(key) => write!(out, "{word} {key}")?,
-                    Keys::Prefix(prefix) => write!(out, "{word} {prefix}*")?,
+                    Keys::One(key) => write!(out, "{token} {key}")?,
+                    Keys::Prefix(prefix) => write!(out, "{token} {prefix}*")?,
                 }
                 match at {
                     Some(at) => write!(out, " @{at}"),
@@ -173,18 +173,18 @@ impl fmt::Display for Operation {
 
 impl fmt::Display for Call {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { begin, end, operation, answer } = self;
+        let Self { begin, end, operation, response } = self;
         write!(out, "{begin} ")?;
         match end {
             &u64::MAX => write!(out, "- {operation}")?,
             end => write!(out, "{end} {operation}")?,
         }
-        let Some((revision, answer)) = answer else { return Ok(()) };
+        let Some((revision, response)) = response else { return Ok(()) };
         write!(out, " -> {revision} ")?;
-        match answer {
-            Answer::Written => out.write_str("written"),
-            Answer::Deleted(value) => write!(out, "deleted {}", Value(*value)),
-            Answer::Found(rows) => {
+        match response {
+            Reply::Written => out.write_str("written"),
+            Reply::Deleted(value) => write!(out, "deleted {}", Value(*value)),
+            Reply::Found(rows) => {
                 let rows: Vec<String> = rows.iter().map(Change::to_string).collect();
                 write!(out, "found {}", rows.join("; "))
             }
@@ -192,7 +192,7 @@ impl fmt::Display for Call {
     }
 }
 
-impl fmt::Display for Heard {
+impl fmt::Display for WatchMessage {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{}", self.header)?;
         for (number, (change, previous)) in self.events.iter().enumerate() {
@@ -217,8 +217,8 @@ impl CallHistory {
             let _ = writeln!(text, "call {call}");
         }
         for watcher in &self.watchers {
-            for heard in &watcher.messages {
-                let _ = writeln!(text, "heard {} {heard}", watcher.name);
+            for message in &watcher.messages {
+                let _ = writeln!(text, "heard {} {message}", watcher.name);
             }
         }
         for call in &self.lease_calls {
@@ -247,18 +247,18 @@ impl CallHistory {
     fn parse_line(&mut self, line: &str) -> Option<()> {
         let (kind, rest) = line.split_once(' ').unwrap_or((line, ""));
         match kind {
-            "change" => self.changes.push(parse_change(&words(rest))?),
+            "change" => self.changes.push(parse_change(&tokens(rest))?),
             "call" => self.calls.push(parse_call(rest)?),
-            "lease" => self.lease_calls.push(LeaseCall::parse(&words(rest))?),
+            "lease" => self.lease_calls.push(LeaseCall::parse(&tokens(rest))?),
             "steady" => self.is_steady = true,
             "heard" => {
                 let (name, rest) = rest.split_once(' ')?;
-                let heard = parse_heard(rest)?;
+                let message = parse_watch_message(rest)?;
                 match self.watchers.iter_mut().find(|watcher| watcher.name == name) {
-                    Some(watcher) => watcher.messages.push(heard),
+                    Some(watcher) => watcher.messages.push(message),
                     None => {
                         self.watchers
-                            .push(Watched { name: name.to_owned(), messages: vec![heard] });
+                            .push(WatchHistory { name: name.to_owned(), messages: vec![message] });
                     }
                 }
             }
@@ -268,16 +268,16 @@ impl CallHistory {
     }
 }
 
-fn words(text: &str) -> Vec<&str> {
+fn tokens(text: &str) -> Vec<&str> {
     text.split_whitespace().collect()
 }
 
-fn parse_value(word: &str) -> Option<Option<u64>> {
-    if word == "-" { Some(None) } else { word.parse().ok().map(Some) }
+fn parse_value(token: &str) -> Option<Option<u64>> {
+    if token == "-" { Some(None) } else { token.parse().ok().map(Some) }
 }
 
-fn parse_change(words: &[&str]) -> Option<Change> {
-    let [revision, key, value, created, version] = words else { return None };
+fn parse_change(tokens: &[&str]) -> Option<Change> {
+    let [revision, key, value, created, version] = tokens else { return None };
     Some(Change {
         revision: revision.parse().ok()?,
         key: (*key).to_owned(),
@@ -288,15 +288,15 @@ fn parse_change(words: &[&str]) -> Option<Change> {
 }
 
 fn parse_call(text: &str) -> Option<Call> {
-    let (asked, answer) = match text.split_once(" -> ") {
-        Some((asked, answer)) => (asked, Some(answer)),
+    let (request, response) = match text.split_once(" -> ") {
+        Some((request, response)) => (request, Some(response)),
         None => (text, None),
     };
-    let words = words(asked);
-    let [begin, end, operation @ ..] = words.as_slice() else { return None };
-    let answer = match answer {
-        Some(answer) => {
-            let (revision, rest) = answer.split_once(' ')?;
+    let tokens = tokens(request);
+    let [begin, end, operation @ ..] = tokens.as_slice() else { return None };
+    let response = match response {
+        Some(response) => {
+            let (revision, rest) = response.split_once(' ')?;
             Some((revision.parse().ok()?, parse_answer(rest)?))
         }
         None => None,
@@ -305,60 +305,60 @@ fn parse_call(text: &str) -> Option<Call> {
         begin: begin.parse().ok()?,
         end: if *end == "-" { u64::MAX } else { end.parse().ok()? },
         operation: parse_operation(operation)?,
-        answer,
+        response,
     })
 }
 
-fn parse_operation(words: &[&str]) -> Option<Operation> {
-    let own = |word: &&str| (**word).to_owned();
-    Some(match words {
-        ["put", key, value] => Operation::Put { key: own(key), value: value.parse().ok()? },
+fn parse_operation(tokens: &[&str]) -> Option<Operation> {
+    let owned = |token: &&str| (**token).to_owned();
+    Some(match tokens {
+        ["put", key, value] => Operation::Put { key: owned(key), value: value.parse().ok()? },
         ["pair", one, other, value] => {
-            Operation::Pair { keys: [own(one), own(other)], value: value.parse().ok()? }
+            Operation::Pair { keys: [owned(one), owned(other)], value: value.parse().ok()? }
         }
         ["swap", key, expected, value] => Operation::Swap {
-            key: own(key),
+            key: owned(key),
             expected: parse_value(expected)?,
             value: value.parse().ok()?,
         },
-        ["delete", key] => Operation::Delete { key: own(key) },
+        ["delete", key] => Operation::Delete { key: owned(key) },
         ["drop", key, expected] => {
-            Operation::Drop { key: own(key), expected: expected.parse().ok()? }
+            Operation::Drop { key: owned(key), expected: expected.parse().ok()? }
         }
-        [word @ ("read" | "peek"), keys, rest @ ..] => Operation::Read {
+        [token @ ("read" | "peek"), keys, rest @ ..] => Operation::Read {
             keys: match keys.strip_suffix('*') {
                 Some(prefix) => Keys::Prefix(prefix.to_owned()),
-                None => Keys::One(own(keys)),
+                None => Keys::One(owned(keys)),
             },
             at: match rest {
                 [] => None,
                 [at] => Some(at.strip_prefix('@')?.parse().ok()?),
                 _ => return None,
             },
-            is_linearizable: *word == "read",
+            is_linearizable: *token == "read",
         },
         _ => return None,
     })
 }
 
-fn parse_answer(text: &str) -> Option<Answer> {
-    let (word, rest) = text.split_once(' ').unwrap_or((text, ""));
-    Some(match word {
-        "written" => Answer::Written,
-        "deleted" => Answer::Deleted(parse_value(rest)?),
+fn parse_answer(text: &str) -> Option<Reply> {
+    let (token, rest) = text.split_once(' ').unwrap_or((text, ""));
+    Some(match token {
+        "written" => Reply::Written,
+        "deleted" => Reply::Deleted(parse_value(rest)?),
         "found" => {
             let rows = rest.split("; ").filter(|row| !row.is_empty());
-            Answer::Found(rows.map(|row| parse_change(&words(row))).collect::<Option<_>>()?)
+            Reply::Found(rows.map(|row| parse_change(&tokens(row))).collect::<Option<_>>()?)
         }
         _ => return None,
     })
 }
 
-fn parse_heard(text: &str) -> Option<Heard> {
+fn parse_watch_message(text: &str) -> Option<WatchMessage> {
     let (header, rest) = text.split_once(' ').unwrap_or((text, ""));
     let parse_event = |event: &str| {
-        let words = words(event);
-        let (change, previous) = words.split_at_checked(5)?;
+        let tokens = tokens(event);
+        let (change, previous) = tokens.split_at_checked(5)?;
         let previous = match previous {
             [] => None,
             [previous] => Some(parse_value(previous)?),
@@ -367,7 +367,7 @@ fn parse_heard(text: &str) -> Option<Heard> {
         Some((parse_change(change)?, previous))
     };
     let events = rest.split("; ").filter(|event| !event.is_empty());
-    Some(Heard {
+    Some(WatchMessage {
         header: header.parse().ok()?,
         events: events.map(parse_event).collect::<Option<_>>()?,
     })

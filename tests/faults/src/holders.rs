@@ -16,17 +16,17 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 use super::history::leases::{LEASE_KEYS, LOCK_KEYS, LeaseCall, LeaseOperation};
-use super::load::Record;
+use super::load::Recorder;
 
 /// The TTL of all leases.
 pub(super) const TTL: Duration = Duration::from_secs(3);
 /// The time between two keep-alives of a lease. A keep-alive does not wait for the response to the
 /// one before.
-const RENEWAL_INTERVAL: Duration = Duration::from_millis(250);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_millis(250);
 /// How long a client waits for a response, also for a lock.
-const CALL_LIMIT: Duration = Duration::from_secs(10);
+const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause before a client tries again after a failure.
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+const RETRY_BACKOFF: Duration = Duration::from_millis(100);
 /// The name of the lock, for which each member has one contender.
 const LOCK: &str = "a";
 /// The longest time for which a contender holds a lock before it releases or abandons it, in
@@ -35,7 +35,7 @@ const HOLD_MAX_MS: u64 = 400;
 
 /// The clients, which run until they are stopped.
 #[derive(Debug)]
-pub(super) struct Holders {
+pub(super) struct LeaseHolders {
     shared: Arc<Shared>,
     clients: JoinSet<()>,
 }
@@ -43,7 +43,7 @@ pub(super) struct Holders {
 #[derive(Debug)]
 struct Shared {
     /// Has the clock of the history.
-    record: Arc<Record>,
+    record: Arc<Recorder>,
     calls: Mutex<Vec<LeaseCall>>,
     next_lease: AtomicI64,
 }
@@ -54,9 +54,9 @@ impl Shared {
     }
 }
 
-impl Holders {
+impl LeaseHolders {
     /// Starts clients of the members at these addresses.
-    pub(super) fn start(addresses: &[Address], record: &Arc<Record>, mut rng: Rng) -> Self {
+    pub(super) fn start(addresses: &[Address], record: &Arc<Recorder>, mut rng: Rng) -> Self {
         let shared = Arc::new(Shared {
             record: Arc::clone(record),
             calls: Mutex::default(),
@@ -94,11 +94,11 @@ impl Client {
     async fn keep_leases(self: Arc<Self>) {
         loop {
             let Some(lease) = self.grant().await else { continue };
-            let keeping = async {
+            let attach_and_wait = async {
                 self.attach_key(lease).await?;
                 std::future::pending::<Option<()>>().await
             };
-            self.renew_during(lease, keeping).await;
+            self.renew_during(lease, attach_and_wait).await;
         }
     }
 
@@ -133,13 +133,13 @@ impl Client {
         work: impl Future<Output = Option<T>>,
     ) -> Option<T> {
         let mut work = std::pin::pin!(work);
-        let mut renewals = JoinSet::new();
-        let mut ticks = tokio::time::interval(RENEWAL_INTERVAL);
+        let mut keep_alives = JoinSet::new();
+        let mut ticks = tokio::time::interval(KEEP_ALIVE_INTERVAL);
         loop {
             tokio::select! {
                 result = &mut work => return result,
-                Some(Ok(Some(..=0))) = renewals.join_next() => return None,
-                _ = ticks.tick() => drop(renewals.spawn(Arc::clone(self).renew(lease))),
+                Some(Ok(Some(..=0))) = keep_alives.join_next() => return None,
+                _ = ticks.tick() => drop(keep_alives.spawn(Arc::clone(self).renew(lease))),
             }
         }
     }
@@ -147,7 +147,7 @@ impl Client {
     async fn grant(&self) -> Option<i64> {
         let id = self.shared.next_lease.fetch_add(1, Ordering::Relaxed);
         let request = pb::LeaseGrantRequest { id, ttl: TTL.as_secs() as i64 };
-        let ttl_of = |answer: &pb::LeaseGrantResponse| answer.ttl;
+        let ttl_of = |response: &pb::LeaseGrantResponse| response.ttl;
         self.recorded_call(id, LeaseOperation::Grant, &request, ttl_of).await.map(|_| id)
     }
 
@@ -161,8 +161,8 @@ impl Client {
     /// Returns the new TTL, which is 0 if the lease is gone.
     async fn renew(self: Arc<Self>, id: i64) -> Option<i64> {
         let request = pb::LeaseKeepAliveRequest { id };
-        let ttl_of = |answer: &pb::LeaseKeepAliveResponse| answer.ttl;
-        self.recorded_call(id, LeaseOperation::Renew, &request, ttl_of).await.map(|it| it.ttl)
+        let ttl_of = |response: &pb::LeaseKeepAliveResponse| response.ttl;
+        self.recorded_call(id, LeaseOperation::Renew, &request, ttl_of).await.map(|reply| reply.ttl)
     }
 
     async fn revoke(&self, id: i64) {
@@ -175,9 +175,9 @@ impl Client {
     async fn lock(&self, lease: i64, name: &str) -> Option<Bytes> {
         let request = v3lockpb::LockRequest { name: format!("{LOCK_KEYS}{name}").into(), lease };
         let operation = LeaseOperation::Lock(name.to_owned());
-        let answer: v3lockpb::LockResponse =
+        let response: v3lockpb::LockResponse =
             self.recorded_call(lease, operation, &request, |_| 0).await?;
-        Some(answer.key)
+        Some(response.key)
     }
 
     async fn unlock(&self, lease: i64, key: Bytes) {
@@ -209,13 +209,13 @@ impl Client {
                 begin: self.shared.record.now(),
                 lease,
                 operation,
-                answer: None,
+                response: None,
             });
             calls.len() - 1
         };
-        let answer = self.call(&channel, path, request).await?;
-        self.shared.calls()[number].answer = Some((self.shared.record.now(), ttl_of(&answer)));
-        Some(answer)
+        let response = self.call(&channel, path, request).await?;
+        self.shared.calls()[number].response = Some((self.shared.record.now(), ttl_of(&response)));
+        Some(response)
     }
 
     /// Makes a call; `None` if it has failed, in which case it may still take effect.
@@ -225,14 +225,14 @@ impl Client {
         path: &str,
         request: &impl Message,
     ) -> Option<A> {
-        let answer = timeout(CALL_LIMIT, channel.unary(path, request)).await.ok()?;
-        if answer.is_err() {
+        let response = timeout(CALL_TIMEOUT, channel.unary(path, request)).await.ok()?;
+        if response.is_err() {
             // The connection may be broken, or its token invalid. Calls that are in flight keep it
             // open.
             self.channel.lock().await.take_if(|current| Arc::ptr_eq(current, channel));
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
-        answer.ok()
+        response.ok()
     }
 
     async fn connect(&self) -> Option<Arc<Channel>> {
@@ -243,9 +243,9 @@ impl Client {
             }
             channel.clone()
         };
-        let channel = timeout(CALL_LIMIT, connecting).await.ok().flatten();
+        let channel = timeout(CALL_TIMEOUT, connecting).await.ok().flatten();
         if channel.is_none() {
-            sleep(RETRY_PAUSE).await;
+            sleep(RETRY_BACKOFF).await;
         }
         channel
     }

@@ -12,67 +12,67 @@ use std::collections::{BTreeMap, BTreeSet};
 use sim::check::linear::{self, Did};
 
 use super::history::leases::{LeaseOperation, OTHER_KEYS};
-use super::history::{Answer, Call, CallHistory, Change, Operation, Watched};
+use super::history::{Call, CallHistory, Change, Operation, Reply, WatchHistory};
 
 /// The result of checking a history.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Verdict {
-    pub(crate) breaches: Vec<String>,
+pub(crate) struct CheckResult {
+    pub(crate) violations: Vec<String>,
     /// The number of calls with a response, and without one.
-    pub(crate) answered: usize,
+    pub(crate) responses: usize,
     pub(crate) unknown: usize,
     /// The number of events that watchers have received.
     pub(crate) events: usize,
     /// The number of keep-alives that were answered, and of locks that were granted.
-    pub(crate) renewals: usize,
+    pub(crate) keep_alives: usize,
     pub(crate) locks: usize,
 }
 
 /// Checks a whole history, which begins with an empty store at revision 1.
-pub(crate) fn judge(history: &CallHistory) -> Verdict {
-    let is_known = |call: &&Call| call.answer.is_some();
-    let mut judge = Judge { history, rows: BTreeMap::new(), breaches: Vec::new() };
-    judge.follow_changes();
-    judge.attribute();
-    judge.check_answers();
-    judge.check_time();
-    judge.check_keys();
+pub(crate) fn check_history(history: &CallHistory) -> CheckResult {
+    let has_response = |call: &&Call| call.response.is_some();
+    let mut checker = Checker { history, rows: BTreeMap::new(), violations: Vec::new() };
+    checker.check_changes();
+    checker.check_attribution();
+    checker.check_responses();
+    checker.check_time();
+    checker.check_keys();
     let mut events = 0;
     for watcher in &history.watchers {
-        judge.check_watcher(watcher);
-        events += watcher.messages.iter().map(|heard| heard.events.len()).sum::<usize>();
+        checker.check_watcher(watcher);
+        events += watcher.messages.iter().map(|message| message.events.len()).sum::<usize>();
     }
-    judge.breaches.extend(leases::judge(history));
-    let answered = || history.lease_calls.iter().filter(|call| call.answer.is_some());
-    Verdict {
-        renewals: answered().filter(|call| call.operation == LeaseOperation::Renew).count(),
+    checker.violations.extend(leases::check_history(history));
+    let answered = || history.lease_calls.iter().filter(|call| call.response.is_some());
+    CheckResult {
+        keep_alives: answered().filter(|call| call.operation == LeaseOperation::Renew).count(),
         locks: answered().filter(|call| matches!(call.operation, LeaseOperation::Lock(_))).count(),
-        answered: history.calls.iter().filter(is_known).count(),
-        unknown: history.calls.iter().filter(|call| call.answer.is_none()).count(),
+        responses: history.calls.iter().filter(has_response).count(),
+        unknown: history.calls.iter().filter(|call| call.response.is_none()).count(),
         events,
-        breaches: judge.breaches,
+        violations: checker.violations,
     }
 }
 
-struct Judge<'a> {
+struct Checker<'a> {
     history: &'a CallHistory,
     /// The changes of each key, by revision.
     rows: BTreeMap<&'a str, Vec<&'a Change>>,
-    breaches: Vec<String>,
+    violations: Vec<String>,
 }
 
-impl<'a> Judge<'a> {
-    fn breach(&mut self, what: String) {
-        self.breaches.push(what);
+impl<'a> Checker<'a> {
+    fn report(&mut self, what: String) {
+        self.violations.push(what);
     }
 
     /// Checks that there is no gap between revisions, and that each row follows from the previous
     /// one.
-    fn follow_changes(&mut self) {
+    fn check_changes(&mut self) {
         let mut last = 1;
         for change in &self.history.changes {
             if change.revision != last && change.revision != last + 1 {
-                self.breach(format!("no revision between {last} and {}", change.revision));
+                self.report(format!("no revision between {last} and {}", change.revision));
             }
             last = last.max(change.revision);
             let rows = self.rows.entry(&change.key).or_default();
@@ -91,7 +91,7 @@ impl<'a> Judge<'a> {
             if repeats || deletes_nothing || (change.created, change.version) != (created, version)
             {
                 let before = before.map(Change::to_string);
-                self.breach(format!("change {change} cannot follow {before:?}"));
+                self.report(format!("change {change} cannot follow {before:?}"));
             }
         }
     }
@@ -116,7 +116,7 @@ impl<'a> Judge<'a> {
     }
 
     /// Checks that every change was requested, and happened only once.
-    fn attribute(&mut self) {
+    fn check_attribution(&mut self) {
         let mut values = BTreeSet::new();
         let mut deletions: BTreeMap<&str, usize> = BTreeMap::new();
         let mut deleted = BTreeSet::new();
@@ -128,11 +128,11 @@ impl<'a> Judge<'a> {
                 Operation::Pair { keys, value } => {
                     values.extend(keys.iter().map(|key| (key.as_str(), *value)));
                 }
-                Operation::Delete { key } | Operation::Drop { key, .. } => match &call.answer {
+                Operation::Delete { key } | Operation::Drop { key, .. } => match &call.response {
                     None => *deletions.entry(key).or_default() += 1,
-                    Some((revision, Answer::Deleted(Some(_)))) => {
+                    Some((revision, Reply::Deleted(Some(_)))) => {
                         if !deleted.insert((key.as_str(), *revision)) {
-                            self.breach(format!("{key} was deleted twice at {revision}"));
+                            self.report(format!("{key} was deleted twice at {revision}"));
                         }
                     }
                     Some(_) => {}
@@ -145,81 +145,81 @@ impl<'a> Judge<'a> {
             match change.value {
                 _ if key.starts_with(OTHER_KEYS) => {}
                 Some(value) if !values.remove(&(key, value)) => {
-                    self.breach(format!("change {change} was not asked for, or happened twice"));
+                    self.report(format!("change {change} was not asked for, or happened twice"));
                 }
                 None if !deleted.remove(&(key, change.revision)) => {
-                    match deletions.get_mut(key).filter(|left| **left > 0) {
-                        Some(left) => *left -= 1,
-                        None => self.breach(format!("nobody has asked for deletion {change}")),
+                    match deletions.get_mut(key).filter(|remaining| **remaining > 0) {
+                        Some(remaining) => *remaining -= 1,
+                        None => self.report(format!("nobody has asked for deletion {change}")),
                     }
                 }
                 _ => {}
             }
         }
         for (key, revision) in deleted {
-            self.breach(format!(
+            self.report(format!(
                 "the deletion of {key} at {revision} was acknowledged, and is lost"
             ));
         }
     }
 
     /// Checks that every response fits the changes up to the revision in its header.
-    fn check_answers(&mut self) {
+    fn check_responses(&mut self) {
         for call in &self.history.calls {
-            let Some((revision, answer)) = &call.answer else { continue };
-            if let Err(why) = self.check_answer(&call.operation, *revision, answer) {
-                self.breach(format!("{why}: call {call}"));
+            let Some((revision, response)) = &call.response else { continue };
+            if let Err(reason) = self.check_response(&call.operation, *revision, response) {
+                self.report(format!("{reason}: call {call}"));
             }
         }
     }
 
-    fn check_answer(
+    fn check_response(
         &self,
         operation: &Operation,
         revision: i64,
-        answer: &Answer,
+        response: &Reply,
     ) -> Result<(), String> {
         let wrote = |key: &String, value: u64| match self.change(key, revision) {
             Some(change) if change.value == Some(value) => Ok(()),
-            found => Err(format!("acknowledged and lost; there is {found:?}")),
+            actual => Err(format!("acknowledged and lost; there is {actual:?}")),
         };
         let before = |key: &String| self.row(key, revision - 1).and_then(|row| row.value);
         let now = |key: &String| self.row(key, revision).and_then(|row| row.value);
-        let is_same = |found: Option<u64>, expected: Option<u64>| {
-            if found == expected {
+        let is_same = |actual: Option<u64>, expected: Option<u64>| {
+            if actual == expected {
                 Ok(())
             } else {
-                Err(format!("it holds {expected:?}, not {found:?}"))
+                Err(format!("it holds {expected:?}, not {actual:?}"))
             }
         };
-        let refused = |key: &String, expected: Option<u64>, rows: &[Change]| {
+        let check_failed_compare = |key: &String, expected: Option<u64>, rows: &[Change]| {
             self.check_rows(rows, |other| other == key, revision)?;
-            let found = rows.first().and_then(|row| row.value);
-            if found == expected { Err("refused for no reason".to_owned()) } else { Ok(()) }
+            let actual = rows.first().and_then(|row| row.value);
+            if actual == expected { Err("refused for no reason".to_owned()) } else { Ok(()) }
         };
-        match (operation, answer) {
-            (Operation::Put { key, value }, Answer::Written) => wrote(key, *value),
-            (Operation::Pair { keys, value }, Answer::Written) => {
+        match (operation, response) {
+            (Operation::Put { key, value }, Reply::Written) => wrote(key, *value),
+            (Operation::Pair { keys, value }, Reply::Written) => {
                 keys.iter().try_for_each(|key| wrote(key, *value))
             }
-            (Operation::Swap { key, expected, value }, Answer::Written) => {
+            (Operation::Swap { key, expected, value }, Reply::Written) => {
                 wrote(key, *value)?;
                 is_same(*expected, before(key))
             }
-            (Operation::Delete { key }, Answer::Deleted(found)) => {
-                is_same(*found, if found.is_some() { before(key) } else { now(key) })
+            (Operation::Delete { key }, Reply::Deleted(actual)) => {
+                is_same(*actual, if actual.is_some() { before(key) } else { now(key) })
             }
-            (Operation::Drop { key, expected }, Answer::Deleted(found)) => {
-                is_same(*found, before(key))?;
-                is_same(Some(*expected), *found)
+            (Operation::Drop { key, expected }, Reply::Deleted(actual)) => {
+                is_same(*actual, before(key))?;
+                is_same(Some(*expected), *actual)
             }
-            (Operation::Swap { key, expected, .. }, Answer::Found(rows)) => {
-                refused(key, *expected, rows)
+            (Operation::Swap { key, expected, .. }, Reply::Found(rows)) => {
+                check_failed_compare(key, *expected, rows)
             }
-            (Operation::Drop { key, expected }, Answer::Found(rows)) => {
-                refused(key, Some(*expected), rows)
+            (Operation::Drop { key, expected }, Reply::Found(rows)) => {
+                check_failed_compare(key, Some(*expected), rows)
             }
-            (Operation::Read { keys, at, .. }, Answer::Found(rows)) => {
+            (Operation::Read { keys, at, .. }, Reply::Found(rows)) => {
                 if at.is_some_and(|at| at > revision) {
                     return Err("an answer from the future".to_owned());
                 }
@@ -231,13 +231,13 @@ impl<'a> Judge<'a> {
 
     fn check_rows(
         &self,
-        found: &[Change],
-        is_wanted: impl Fn(&str) -> bool,
+        actual: &[Change],
+        is_in_range: impl Fn(&str) -> bool,
         revision: i64,
     ) -> Result<(), String> {
-        let keys = self.rows.keys().filter(|key| is_wanted(key));
+        let keys = self.rows.keys().filter(|key| is_in_range(key));
         let expected: Vec<&Change> = keys.filter_map(|key| self.row(key, revision)).collect();
-        if expected.iter().copied().eq(found) {
+        if expected.iter().copied().eq(actual) {
             return Ok(());
         }
         let expected: Vec<String> = expected.into_iter().map(Change::to_string).collect();
@@ -250,7 +250,7 @@ impl<'a> Judge<'a> {
         let calls = &self.history.calls;
         let mut ends: Vec<(u64, i64)> = calls
             .iter()
-            .filter_map(|call| call.answer.as_ref().map(|(revision, _)| (call.end, *revision)))
+            .filter_map(|call| call.response.as_ref().map(|(revision, _)| (call.end, *revision)))
             .collect();
         ends.sort_unstable();
         let mut highest = 1;
@@ -260,31 +260,31 @@ impl<'a> Judge<'a> {
         }
         for call in calls {
             let count = ends.partition_point(|(end, _)| *end < call.begin);
-            let known = ends[..count].last().map_or(1, |(_, revision)| *revision);
-            let stale = match (&call.operation, &call.answer) {
+            let min_revision = ends[..count].last().map_or(1, |(_, revision)| *revision);
+            let stale = match (&call.operation, &call.response) {
                 (Operation::Read { is_linearizable, .. }, Some((revision, _))) => {
-                    *is_linearizable && *revision < known
+                    *is_linearizable && *revision < min_revision
                 }
                 (Operation::Read { .. }, None) => false,
-                (_, Some((_, Answer::Written | Answer::Deleted(Some(_))))) | (_, None) => {
-                    self.effect(call).is_some_and(|revision| revision <= known)
+                (_, Some((_, Reply::Written | Reply::Deleted(Some(_))))) | (_, None) => {
+                    self.commit_revision(call).is_some_and(|revision| revision <= min_revision)
                 }
-                (_, Some((revision, _))) => *revision < known,
+                (_, Some((revision, _))) => *revision < min_revision,
             };
             if stale {
-                self.breach(format!("revision {known} was known before: call {call}"));
+                self.report(format!("revision {min_revision} was known before: call {call}"));
             }
         }
     }
 
     /// The revision at which a write took effect, if that is known.
-    fn effect(&self, call: &Call) -> Option<i64> {
+    fn commit_revision(&self, call: &Call) -> Option<i64> {
         match &call.operation {
             Operation::Put { key, value }
             | Operation::Swap { key, value, .. }
             | Operation::Pair { keys: [key, _], value } => self.written(key, *value),
             Operation::Delete { .. } | Operation::Drop { .. } => {
-                call.answer.as_ref().map(|(revision, _)| *revision)
+                call.response.as_ref().map(|(revision, _)| *revision)
             }
             Operation::Read { .. } => None,
         }
@@ -294,7 +294,7 @@ impl<'a> Judge<'a> {
     fn check_keys(&mut self) {
         let mut keys: BTreeMap<&str, Vec<linear::Call>> = BTreeMap::new();
         for call in &self.history.calls {
-            for (key, did) in self.did(call) {
+            for (key, did) in self.register_ops(call) {
                 let call = linear::Call { begin: call.begin, end: call.end, did };
                 keys.entry(key).or_default().push(call);
             }
@@ -305,10 +305,10 @@ impl<'a> Judge<'a> {
                 Ok(false) => {
                     let calls = linear::shortest(&calls);
                     let last = &calls[calls.len().saturating_sub(8)..];
-                    self.breach(format!("{key} is not linearizable; its last calls: {last:?}"));
+                    self.report(format!("{key} is not linearizable; its last calls: {last:?}"));
                 }
                 Err(linear::TooHard) => {
-                    self.breach(format!("no verdict over the {} calls of {key}", calls.len()));
+                    self.report(format!("no verdict over the {} calls of {key}", calls.len()));
                 }
             }
         }
@@ -316,37 +316,37 @@ impl<'a> Judge<'a> {
 
     /// What a call did to the keys that it names. If a call was not answered and has left no
     /// change, it has not happened.
-    fn did(&self, call: &'a Call) -> Vec<(&'a str, Did)> {
-        let answer = call.answer.as_ref().map(|(_, answer)| answer);
-        let found = |rows: &[Change]| rows.first().and_then(|row| row.value);
-        match (&call.operation, answer) {
-            (Operation::Put { key, value }, answer) => {
-                let happened = answer.is_some() || self.written(key, *value).is_some();
+    fn register_ops(&self, call: &'a Call) -> Vec<(&'a str, Did)> {
+        let response = call.response.as_ref().map(|(_, response)| response);
+        let first_value = |rows: &[Change]| rows.first().and_then(|row| row.value);
+        match (&call.operation, response) {
+            (Operation::Put { key, value }, response) => {
+                let happened = response.is_some() || self.written(key, *value).is_some();
                 happened.then_some((key.as_str(), Did::Write(Some(*value)))).into_iter().collect()
             }
-            (Operation::Pair { keys, value }, answer) => {
-                let happened = answer.is_some() || self.written(&keys[0], *value).is_some();
+            (Operation::Pair { keys, value }, response) => {
+                let happened = response.is_some() || self.written(&keys[0], *value).is_some();
                 let both = keys.iter().filter(|_| happened);
                 both.map(|key| (key.as_str(), Did::Write(Some(*value)))).collect()
             }
-            (Operation::Swap { key, expected, value }, answer) => {
-                let outcome = match answer {
-                    Some(Answer::Found(rows)) => Some(Err(found(rows))),
+            (Operation::Swap { key, expected, value }, response) => {
+                let outcome = match response {
+                    Some(Reply::Found(rows)) => Some(Err(first_value(rows))),
                     Some(_) => Some(Ok(())),
                     None if self.written(key, *value).is_none() => return Vec::new(),
                     None => None,
                 };
                 vec![(key, Did::Swap(*expected, Some(*value), outcome))]
             }
-            (Operation::Delete { key }, Some(Answer::Deleted(found))) => {
-                let did = match found {
-                    Some(_) => Did::Swap(*found, None, Some(Ok(()))),
+            (Operation::Delete { key }, Some(Reply::Deleted(previous))) => {
+                let did = match previous {
+                    Some(_) => Did::Swap(*previous, None, Some(Ok(()))),
                     None => Did::Read(None),
                 };
                 vec![(key, did)]
             }
-            (Operation::Drop { key, expected }, Some(Answer::Found(rows))) => {
-                vec![(key, Did::Swap(Some(*expected), None, Some(Err(found(rows)))))]
+            (Operation::Drop { key, expected }, Some(Reply::Found(rows))) => {
+                vec![(key, Did::Swap(Some(*expected), None, Some(Err(first_value(rows)))))]
             }
             (Operation::Drop { key, expected }, Some(_)) => {
                 vec![(key, Did::Swap(Some(*expected), None, Some(Ok(()))))]
@@ -363,8 +363,8 @@ impl<'a> Judge<'a> {
                     at: None,
                     is_linearizable: true,
                 },
-                Some(Answer::Found(rows)),
-            ) => vec![(key, Did::Read(found(rows)))],
+                Some(Reply::Found(rows)),
+            ) => vec![(key, Did::Read(first_value(rows)))],
             _ => Vec::new(),
         }
     }
@@ -374,54 +374,57 @@ impl<'a> Judge<'a> {
         let Some(rows) = self.rows.get(key) else { return false };
         let deletions = rows.iter().filter(|row| row.value.is_none()).count();
         let acknowledged = self.history.calls.iter().filter(|call| {
-            let names = match &call.operation {
+            let targets_key = match &call.operation {
                 Operation::Delete { key: other } | Operation::Drop { key: other, .. } => {
                     other == key
                 }
                 _ => false,
             };
-            names && matches!(call.answer, Some((_, Answer::Deleted(Some(_)))))
+            targets_key && matches!(call.response, Some((_, Reply::Deleted(Some(_)))))
         });
         deletions > acknowledged.count()
     }
 
     /// Checks that a watcher received every change once, in order, whole revisions at a time, and
     /// that no progress notification came too early.
-    fn check_watcher(&mut self, watcher: &Watched) {
+    fn check_watcher(&mut self, watcher: &WatchHistory) {
         let mut expected = self.history.changes.iter();
         let mut last = 1;
-        for heard in &watcher.messages {
-            let first = heard.events.first().map(|(change, _)| change.revision);
+        for message in &watcher.messages {
+            let first = message.events.first().map(|(change, _)| change.revision);
             if first.is_some_and(|first| first <= last) {
-                self.breach(format!("{} has heard {last} already: {heard}", watcher.name));
+                self.report(format!("{} has heard {last} already: {message}", watcher.name));
                 return;
             }
-            for (change, previous) in &heard.events {
-                let wanted = expected.next();
-                if wanted != Some(change) {
-                    let wanted = wanted.map(Change::to_string);
-                    self.breach(format!("{} hears {change}, not {wanted:?}", watcher.name));
+            for (change, previous) in &message.events {
+                let next_change = expected.next();
+                if next_change != Some(change) {
+                    let next_change = next_change.map(Change::to_string);
+                    self.report(format!("{} hears {change}, not {next_change:?}", watcher.name));
                     return;
                 }
                 last = change.revision;
                 let before = self.row(&change.key, last - 1).and_then(|row| row.value);
                 if previous.is_some_and(|previous| previous != before) {
-                    self.breach(format!("{} hears of {previous:?} before {change}", watcher.name));
+                    self.report(format!("{} hears of {previous:?} before {change}", watcher.name));
                 }
             }
             let next = expected.as_slice().first().map(|change| change.revision);
-            let must_have = if heard.events.is_empty() { heard.header } else { last };
+            let must_have = if message.events.is_empty() { message.header } else { last };
             if next.is_some_and(|next| next <= must_have) {
                 let name = &watcher.name;
-                self.breach(format!("{name} hears of {must_have}, and not of {next:?}: {heard}"));
+                self.report(format!("{name} hears of {must_have}, and not of {next:?}: {message}"));
                 return;
             }
-            if heard.header < last {
-                self.breach(format!("{}: a header from before its events: {heard}", watcher.name));
+            if message.header < last {
+                self.report(format!(
+                    "{}: a header from before its events: {message}",
+                    watcher.name
+                ));
             }
         }
         if let Some(missing) = expected.next() {
-            self.breach(format!("{} never hears of {missing}", watcher.name));
+            self.report(format!("{} never hears of {missing}", watcher.name));
         }
     }
 }

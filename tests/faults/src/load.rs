@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::calls::{self, Outcome};
-use super::history::{Answer, Call, Keys, Operation};
+use super::history::{Call, Keys, Operation, Reply};
 
 /// The number of clients of each member. Each makes one call at a time.
 const CLIENTS: usize = 3;
@@ -20,30 +20,30 @@ const CLIENTS: usize = 3;
 const KEYS: u64 = 8;
 const CALLS_PER_GENERATION: u64 = 1500;
 /// How long a client waits for a response.
-const CALL_LIMIT: Duration = Duration::from_millis(1500);
+const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The pause before a client connects again to a member that could not be reached.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(30);
-/// The longest pause between two calls of a client, in milliseconds.
-const PAUSE_MAX_MS: u64 = 12;
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(30);
+/// The longest delay between two calls of a client, in milliseconds.
+const THINK_TIME_MAX_MS: u64 = 12;
 
 /// The record of all clients' calls.
 #[derive(Debug)]
-pub(super) struct Record {
+pub(super) struct Recorder {
     epoch: Instant,
     calls: Mutex<Vec<Call>>,
-    wrong: Mutex<Vec<String>>,
+    invalid_responses: Mutex<Vec<String>>,
     /// The number of writes that each member has acknowledged.
     written: Vec<AtomicU64>,
     /// The highest revision in any response.
     revision: AtomicI64,
-    begun: AtomicU64,
+    started_calls: AtomicU64,
     next_value: AtomicU64,
-    is_over: AtomicBool,
+    is_stopped: AtomicBool,
     /// The number of additional bytes in each value.
     padding: usize,
 }
 
-impl Record {
+impl Recorder {
     /// The time in the history.
     pub(super) fn now(&self) -> u64 {
         self.epoch.elapsed().as_nanos() as u64
@@ -62,29 +62,29 @@ impl Record {
 /// The clients, which run until they are stopped.
 #[derive(Debug)]
 pub(super) struct Load {
-    pub(super) record: Arc<Record>,
+    pub(super) record: Arc<Recorder>,
     clients: JoinSet<()>,
 }
 
 impl Load {
     /// Starts clients of the members at these addresses.
     pub(super) fn start(addresses: &[Address], padding: usize, seed: u64) -> Self {
-        let record = Arc::new(Record {
+        let record = Arc::new(Recorder {
             epoch: Instant::now(),
             calls: Mutex::default(),
-            wrong: Mutex::default(),
+            invalid_responses: Mutex::default(),
             written: addresses.iter().map(|_| AtomicU64::new(0)).collect(),
             revision: AtomicI64::new(1),
-            begun: AtomicU64::new(0),
+            started_calls: AtomicU64::new(0),
             next_value: AtomicU64::new(1),
-            is_over: AtomicBool::new(false),
+            is_stopped: AtomicBool::new(false),
             padding,
         });
         let mut rng = Rng::new(seed);
         let mut clients = JoinSet::new();
         for (member, address) in addresses.iter().enumerate() {
             for _ in 0..CLIENTS {
-                clients.spawn(work(Arc::clone(&record), member, address.clone(), rng.fork()));
+                clients.spawn(run_client(Arc::clone(&record), member, address.clone(), rng.fork()));
             }
         }
         Self { record, clients }
@@ -93,39 +93,40 @@ impl Load {
     /// Lets each client end its call. Returns all recorded calls, and the responses that no server
     /// may give.
     pub(super) async fn stop(mut self) -> (Vec<Call>, Vec<String>) {
-        self.record.is_over.store(true, Ordering::Relaxed);
+        self.record.is_stopped.store(true, Ordering::Relaxed);
         while self.clients.join_next().await.is_some() {}
         let calls = self.record.calls.lock().map(|mut all| std::mem::take(&mut *all));
-        let wrong = self.record.wrong.lock().map(|mut all| std::mem::take(&mut *all));
-        (calls.unwrap_or_default(), wrong.unwrap_or_default())
+        let invalid_responses =
+            self.record.invalid_responses.lock().map(|mut all| std::mem::take(&mut *all));
+        (calls.unwrap_or_default(), invalid_responses.unwrap_or_default())
     }
 }
 
-async fn work(record: Arc<Record>, member: usize, address: Address, rng: Rng) {
+async fn run_client(record: Arc<Recorder>, member: usize, address: Address, rng: Rng) {
     let mut client = Client { record, member, rng, last_seen: None };
     let mut channel = None;
-    while !client.record.is_over.load(Ordering::Relaxed) {
+    while !client.record.is_stopped.load(Ordering::Relaxed) {
         let connected = match channel.take() {
             Some(connected) => connected,
             None => match Channel::connect_to(&address).await {
                 Ok(connected) => connected,
                 Err(_) => {
-                    sleep(RECONNECT_PAUSE).await;
+                    sleep(RECONNECT_BACKOFF).await;
                     continue;
                 }
             },
         };
-        if client.one_call(&connected).await {
+        if client.call_once(&connected).await {
             channel = Some(connected);
         } else {
-            sleep(RECONNECT_PAUSE).await;
+            sleep(RECONNECT_BACKOFF).await;
         }
-        sleep(Duration::from_millis(client.rng.below(PAUSE_MAX_MS))).await;
+        sleep(Duration::from_millis(client.rng.below(THINK_TIME_MAX_MS))).await;
     }
 }
 
 struct Client {
-    record: Arc<Record>,
+    record: Arc<Recorder>,
     member: usize,
     rng: Rng,
     /// A key that the client has seen, and its value.
@@ -134,27 +135,28 @@ struct Client {
 
 impl Client {
     /// Makes and records a call. Returns whether the connection can still be used.
-    async fn one_call(&mut self, channel: &Channel) -> bool {
-        let operation = self.choose();
+    async fn call_once(&mut self, channel: &Channel) -> bool {
+        let operation = self.next_operation();
         let begin = self.record.now();
-        let sent = timeout(CALL_LIMIT, calls::call(channel, &operation, self.record.padding)).await;
+        let outcome =
+            timeout(CALL_TIMEOUT, calls::call(channel, &operation, self.record.padding)).await;
         let end = self.record.now();
-        let (call, is_connected) = match sent {
-            Ok(Outcome::Answered(revision, answer)) => {
-                self.learn(&operation, revision, &answer);
-                (Call { begin, end, operation, answer: Some((revision, answer)) }, true)
+        let (call, is_connected) = match outcome {
+            Ok(Outcome::Replied(revision, response)) => {
+                self.observe(&operation, revision, &response);
+                (Call { begin, end, operation, response: Some((revision, response)) }, true)
             }
             Ok(Outcome::Unknown(_)) => {
-                (Call { begin, end: u64::MAX, operation, answer: None }, false)
+                (Call { begin, end: u64::MAX, operation, response: None }, false)
             }
-            Ok(Outcome::Wrong(why)) => {
-                if let Ok(mut wrong) = self.record.wrong.lock() {
-                    wrong.push(format!("{why}: {operation}"));
+            Ok(Outcome::Invalid(reason)) => {
+                if let Ok(mut invalid_responses) = self.record.invalid_responses.lock() {
+                    invalid_responses.push(format!("{reason}: {operation}"));
                 }
                 return true;
             }
             // The member may be paused, so the connection is kept until it goes on.
-            Err(_) => (Call { begin, end: u64::MAX, operation, answer: None }, true),
+            Err(_) => (Call { begin, end: u64::MAX, operation, response: None }, true),
         };
         if let Ok(mut calls) = self.record.calls.lock() {
             calls.push(call);
@@ -162,37 +164,37 @@ impl Client {
         is_connected
     }
 
-    fn learn(&mut self, operation: &Operation, revision: i64, answer: &Answer) {
+    fn observe(&mut self, operation: &Operation, revision: i64, response: &Reply) {
         self.record.revision.fetch_max(revision, Ordering::Relaxed);
-        if matches!(answer, Answer::Written | Answer::Deleted(Some(_))) {
+        if matches!(response, Reply::Written | Reply::Deleted(Some(_))) {
             self.record.written[self.member].fetch_add(1, Ordering::Relaxed);
         }
-        let seen = match (operation, answer) {
+        let observed = match (operation, response) {
             (
                 Operation::Put { key, value } | Operation::Swap { key, value, .. },
-                Answer::Written,
+                Reply::Written,
             ) => Some((key, Some(*value))),
-            (Operation::Swap { key, .. }, Answer::Found(rows))
-            | (Operation::Drop { key, .. }, Answer::Found(rows))
-            | (Operation::Read { keys: Keys::One(key), at: None, .. }, Answer::Found(rows)) => {
+            (Operation::Swap { key, .. }, Reply::Found(rows))
+            | (Operation::Drop { key, .. }, Reply::Found(rows))
+            | (Operation::Read { keys: Keys::One(key), at: None, .. }, Reply::Found(rows)) => {
                 Some((key, rows.first().and_then(|row| row.value)))
             }
             _ => None,
         };
-        self.last_seen = seen.map(|(key, value)| (key.clone(), value));
+        self.last_seen = observed.map(|(key, value)| (key.clone(), value));
     }
 
-    fn choose(&mut self) -> Operation {
-        let begun = self.record.begun.fetch_add(1, Ordering::Relaxed);
-        let generation = begun / CALLS_PER_GENERATION;
+    fn next_operation(&mut self) -> Operation {
+        let started_calls = self.record.started_calls.fetch_add(1, Ordering::Relaxed);
+        let generation = started_calls / CALLS_PER_GENERATION;
         let number = self.rng.below(KEYS);
         let key = format!("k{generation:03}/{number}");
         let value = self.record.next_value.fetch_add(1, Ordering::Relaxed);
         // A client that has seen a value mostly makes a call that depends on it.
-        if let Some((key, seen)) = self.last_seen.take()
+        if let Some((key, last_value)) = self.last_seen.take()
             && self.rng.below(100) < 60
         {
-            return match (seen, self.rng.below(4)) {
+            return match (last_value, self.rng.below(4)) {
                 (Some(expected), 0) => Operation::Drop { key, expected },
                 (expected, _) => Operation::Swap { key, expected, value },
             };

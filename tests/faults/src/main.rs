@@ -20,11 +20,11 @@ mod healing;
 mod history;
 mod holders;
 mod judge;
-mod lease_stories;
+mod lease_scenarios;
 mod load;
 mod recorded;
+mod scenario;
 mod stories;
-mod story;
 mod watchers;
 
 use std::fs;
@@ -35,11 +35,11 @@ use std::time::{Duration, Instant};
 use harness::{Outcome, injection, our_binary, our_tool, run_parallel, tools};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use access::{Access, Manner};
+use access::{Access, Security};
 use cluster::FaultyCluster;
 use flood::Disks;
+use scenario::{FLAGS, Report, Scenario};
 use stories::{KINDS, Kind};
-use story::{FLAGS, Report, Story};
 
 const USAGE: &str =
     "usage: cargo xtask faults [--ours PATH] [--story NAME]... [--access plain|tls|users] [--chart] [--times N] [--seconds N] [--seed N] [--keep]
@@ -53,21 +53,21 @@ const GAP: &str = "gap";
 const FLOOD: &str = "flood";
 const FULL_DISKS: &str = "all-disks-full";
 /// The number of scenarios that run at the same time, because most of each is waiting.
-const AT_A_TIME: usize = 2;
+const PARALLELISM: usize = 2;
 /// The time after which a scenario has failed.
-const STORY_LIMIT: Duration = Duration::from_secs(240);
+const SCENARIO_TIMEOUT: Duration = Duration::from_secs(240);
 /// With fewer responses, events, keep-alives or locks, a scenario proves nothing.
-const ANSWERS_MIN: usize = 300;
+const RESPONSES_MIN: usize = 300;
 const EVENTS_MIN: usize = 800;
-const RENEWALS_MIN: usize = 10;
+const KEEP_ALIVES_MIN: usize = 10;
 const LOCKS_MIN: usize = 1;
 
 #[derive(Debug, Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     kinds: Vec<Kind>,
     /// How clients and members connect, if it is not as the scenario says.
-    manner: Option<Manner>,
+    security: Option<Security>,
     recorded: bool,
     gap: bool,
     flood: bool,
@@ -82,7 +82,7 @@ struct Options {
     seed: u64,
     keep: bool,
     /// The file of a history to check, instead of running scenarios.
-    judge: Option<PathBuf>,
+    history_file: Option<PathBuf>,
 }
 
 impl Options {
@@ -100,29 +100,31 @@ fn main() -> ExitCode {
 /// # Errors
 /// If the server cannot be built.
 fn run(options: Options) -> Result<bool, String> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
-    if let Some(path) = &options.judge {
-        outcome.case("history", judge_file(path));
+    if let Some(path) = &options.history_file {
+        outcome.case("history", check_history_file(path));
     } else {
         run_all(&options, &mut outcome)?;
     }
     outcome.print_skipped();
-    outcome.print_total("faults", begun);
+    outcome.print_total("faults", started_at);
     Ok(outcome.success())
 }
 
 fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     if options.recorded {
-        match recorded::judge_all() {
-            Ok(judged) => judged.into_iter().for_each(|(name, result)| outcome.case(&name, result)),
-            Err(why) => outcome.skipped.push(format!("{RECORDED}: {why}")),
+        match recorded::check_all() {
+            Ok(results) => {
+                results.into_iter().for_each(|(name, result)| outcome.case(&name, result))
+            }
+            Err(reason) => outcome.skipped.push(format!("{RECORDED}: {reason}")),
         }
     }
     if !options.starts_members() {
         return Ok(());
     }
-    let ours = our_binary(options.ours.clone())?;
+    let quorate = our_binary(options.quorate.clone())?;
     let name = if options.chart_flags.is_empty() { "faults" } else { "faults-chart" };
     let work = harness::root().join("target").join(name);
     // The lock is held until the end, because another run would remove our members' directories.
@@ -130,123 +132,128 @@ fn run_all(options: &Options, outcome: &mut Outcome) -> Result<(), String> {
     let lock = lock.map_err(|e| format!("{}: {e}", work.display()))?;
     lock.try_lock().map_err(|e| format!("is there another run? {}: {e}", work.display()))?;
     let _ = fs::remove_dir_all(&work);
-    tell_all(options, &ours, &work, outcome)?;
+    run_scenarios(options, &quorate, &work, outcome)?;
     if options.gap {
-        measure_gap(options, &ours, &work.join(GAP), outcome);
+        measure_gap(options, &quorate, &work.join(GAP), outcome);
     }
     if options.flood {
-        flood_both(options, &ours, &work, outcome);
+        flood_both(options, &quorate, &work, outcome);
     }
     if options.absence {
-        return_after_absence(options, &ours, &work, outcome);
+        return_after_absence(options, &quorate, &work, outcome);
     }
     if options.full_disks {
-        fill_all_disks(options, &ours, &work.join(FULL_DISKS), outcome)?;
+        fill_all_disks(options, &quorate, &work.join(FULL_DISKS), outcome)?;
     }
     Ok(())
 }
 
-fn return_after_absence(options: &Options, ours: &Path, work: &Path, outcome: &mut Outcome) {
+fn return_after_absence(options: &Options, quorate: &Path, work: &Path, outcome: &mut Outcome) {
     for (name, absence) in absence::CASES {
-        let folder = work.join(name);
-        let result =
-            absence::run(ours, &folder, absence).map(|line| println!("faults: {name}: {line}"));
+        let dir = work.join(name);
+        let result = absence::run(quorate, &dir, absence)
+            .map(|summary| println!("faults: {name}: {summary}"));
         if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&folder);
+            let _ = fs::remove_dir_all(&dir);
         }
-        outcome.case(name, result.map_err(|why| format!("{why} (see {})", folder.display())));
+        outcome.case(name, result.map_err(|reason| format!("{reason} (see {})", dir.display())));
     }
 }
 
 fn fill_all_disks(
     options: &Options,
-    ours: &Path,
-    folder: &Path,
+    quorate: &Path,
+    dir: &Path,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
-    let etcdutl = our_tool("etcdutl", ours, options.ours.is_some())?;
+    let etcdutl = our_tool("etcdutl", quorate, options.quorate.is_some())?;
     let time = Duration::from_secs(options.seconds);
-    match full_disks::run(ours, &etcdutl, &options.chart_flags, folder, time) {
+    match full_disks::run(quorate, &etcdutl, &options.chart_flags, dir, time) {
         Ok(true) => outcome.case(FULL_DISKS, Ok(())),
         Ok(false) => {
             outcome.skipped.push(format!("{FULL_DISKS}: this user may not mount file systems"))
         }
-        Err(why) => outcome.case(FULL_DISKS, Err(format!("{why} (see {})", folder.display()))),
+        Err(reason) => outcome.case(FULL_DISKS, Err(format!("{reason} (see {})", dir.display()))),
     }
     Ok(())
 }
 
-fn tell_all(
+fn run_scenarios(
     options: &Options,
-    ours: &Path,
+    quorate: &Path,
     work: &Path,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
-    let (kinds, skipped) = possible(&options.kinds);
+    let (kinds, skipped) = runnable(&options.kinds);
     outcome.skipped.extend(skipped);
     let run_one = |kind: Kind| {
-        let begun = Instant::now();
-        let folder = work.join(kind.name);
-        let result = tell(kind, ours, &folder, options).and_then(|report| {
-            let seconds = begun.elapsed().as_secs_f64();
-            println!("faults: {} {seconds:.0} s: {}", kind.name, line(&report));
-            if report.verdict.breaches.is_empty() { Ok(()) } else { Err(breaches(&report)) }
+        let started_at = Instant::now();
+        let dir = work.join(kind.name);
+        let result = run_scenario(kind, quorate, &dir, options).and_then(|report| {
+            let seconds = started_at.elapsed().as_secs_f64();
+            println!("faults: {} {seconds:.0} s: {}", kind.name, summary(&report));
+            if report.check_result.violations.is_empty() {
+                Ok(())
+            } else {
+                Err(violations(&report))
+            }
         });
         if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&folder);
+            let _ = fs::remove_dir_all(&dir);
         }
         (kind.name, result)
     };
-    for (name, result) in run_parallel(kinds, AT_A_TIME, run_one) {
-        let why = |why| format!("{why} (seed {}, see {})", options.seed, work.join(name).display());
-        outcome.case(name, result.map_err(why));
+    for (name, result) in run_parallel(kinds, PARALLELISM, run_one) {
+        let explain =
+            |reason| format!("{reason} (seed {}, see {})", options.seed, work.join(name).display());
+        outcome.case(name, result.map_err(explain));
     }
     Ok(())
 }
 
-/// Measures for how long writes fail after a leader is killed, with etcd and with ours.
-fn measure_gap(options: &Options, ours: &Path, folder: &Path, outcome: &mut Outcome) {
+/// Measures for how long writes fail after a leader is killed, with etcd and with quorate.
+fn measure_gap(options: &Options, quorate: &Path, dir: &Path, outcome: &mut Outcome) {
     let Ok(tools) = tools::prepare(&mut outcome.skipped) else { return };
     let etcd = tools.bin("etcd");
     let measured = runtime().and_then(|runtime| {
-        runtime.block_on(gap::measure(&etcd, ours, &options.chart_flags, folder, options.times))
+        runtime.block_on(gap::measure(&etcd, quorate, &options.chart_flags, dir, options.times))
     });
     if let Ok(gaps) = &measured {
         println!("gap in writes after SIGKILL of the leader:\n{}", gaps.table());
     }
-    outcome.case(GAP, measured.and_then(|gaps| gaps.verdict()));
+    outcome.case(GAP, measured.and_then(|gaps| gaps.check()));
     if !options.keep {
-        let _ = fs::remove_dir_all(folder);
+        let _ = fs::remove_dir_all(dir);
     }
 }
 
 /// Floods two clusters side by side: in one all disks stall, and in the other the leader's.
-fn flood_both(options: &Options, ours: &Path, work: &Path, outcome: &mut Outcome) {
-    if let Some(why) = injection::missing() {
-        outcome.skipped.push(format!("{FLOOD}: {why}"));
+fn flood_both(options: &Options, quorate: &Path, work: &Path, outcome: &mut Outcome) {
+    if let Some(reason) = injection::missing() {
+        outcome.skipped.push(format!("{FLOOD}: {reason}"));
         return;
     }
     let run_one = |(name, disks): (&'static str, Disks)| {
-        let folder = work.join(name);
-        let result = flood::run(ours, &options.chart_flags, &folder, disks)
+        let dir = work.join(name);
+        let result = flood::run(quorate, &options.chart_flags, &dir, disks)
             .map(|peaks| println!("faults: {name}: the members had at most {peaks:?} MiB"));
         if result.is_ok() && !options.keep {
-            let _ = fs::remove_dir_all(&folder);
+            let _ = fs::remove_dir_all(&dir);
         }
-        (name, result.map_err(|why| format!("{why} (see {})", folder.display())))
+        (name, result.map_err(|reason| format!("{reason} (see {})", dir.display())))
     };
     let both = [("flood-all-stall", Disks::All), ("flood-leader-stalls", Disks::Leader)];
-    for (name, result) in run_parallel(both, AT_A_TIME, run_one) {
+    for (name, result) in run_parallel(both, PARALLELISM, run_one) {
         outcome.case(name, result);
     }
 }
 
-fn judge_file(path: &Path) -> Result<(), String> {
+fn check_history_file(path: &Path) -> Result<(), String> {
     let text = fs::read_to_string(path).map_err(|e| format!("{}: {e}", path.display()))?;
-    let verdict = judge::judge(&history::CallHistory::parse(&text)?);
-    let report = Report { verdict, revisions: 0 };
-    println!("{}", line(&report));
-    if report.verdict.breaches.is_empty() { Ok(()) } else { Err(breaches(&report)) }
+    let check_result = judge::check_history(&history::CallHistory::parse(&text)?);
+    let report = Report { check_result, revisions: 0 };
+    println!("{}", summary(&report));
+    if report.check_result.violations.is_empty() { Ok(()) } else { Err(violations(&report)) }
 }
 
 fn runtime() -> Result<tokio::runtime::Runtime, String> {
@@ -261,11 +268,11 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     while let Some(arg) = args.next()? {
         match arg {
             Long("keep") => options.keep = true,
-            Long("ours") => options.ours = Some(args.value()?.into()),
-            Long("judge") => options.judge = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
+            Long("judge") => options.history_file = Some(args.value()?.into()),
             Long("access") => {
-                let manner = |text: &str| Manner::parse(text).ok_or("plain, tls or users");
-                options.manner = Some(args.value()?.parse_with(manner)?);
+                let security = |text: &str| Security::parse(text).ok_or("plain, tls or users");
+                options.security = Some(args.value()?.parse_with(security)?);
             }
             Long("chart") => options.chart_flags = harness::chart::default_flags()?,
             Long("seconds") => options.seconds = args.value()?.parse()?,
@@ -306,10 +313,10 @@ fn find(name: &str) -> Result<Kind, String> {
 }
 
 /// The scenarios that can run on this machine, and the reasons why others can't.
-fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
+fn runnable(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
     let missing =
         if kinds.iter().any(|kind| kind.needs_disk) { injection::missing() } else { None };
-    let mut possible = Vec::new();
+    let mut runnable = Vec::new();
     let mut skipped = Vec::new();
     let needs_etcd = kinds.iter().any(Kind::needs_etcd);
     let is_built = || tools::folders().is_ok_and(|tools| tools.bin("etcd").exists());
@@ -317,55 +324,61 @@ fn possible(kinds: &[Kind]) -> (Vec<Kind>, Vec<String>) {
     for kind in kinds {
         match &missing {
             _ if kind.needs_etcd() && !has_etcd => skipped.push(format!("{}: no etcd", kind.name)),
-            Some(why) if kind.needs_disk => skipped.push(format!("{}: {why}", kind.name)),
-            _ => possible.push(*kind),
+            Some(reason) if kind.needs_disk => skipped.push(format!("{}: {reason}", kind.name)),
+            _ => runnable.push(*kind),
         }
     }
-    (possible, skipped)
+    (runnable, skipped)
 }
 
-fn tell(kind: Kind, ours: &Path, folder: &Path, options: &Options) -> Result<Report, String> {
+fn run_scenario(
+    kind: Kind,
+    quorate: &Path,
+    dir: &Path,
+    options: &Options,
+) -> Result<Report, String> {
     let seed = options.seed;
-    let telling = async {
-        let access = Access::new(options.manner.unwrap_or(kind.manner), folder)?;
+    let run_to_end = async {
+        let access = Access::new(options.security.unwrap_or(kind.security), dir)?;
         let proxies = kind.has_proxies().then_some(seed);
         let flags: &[&str] =
             if options.chart_flags.is_empty() || kind.needs_short_log() { &FLAGS } else { &[] };
-        let mut cluster = FaultyCluster::new(ours, folder, kind.members, flags, access, proxies);
+        let mut cluster = FaultyCluster::new(quorate, dir, kind.members, flags, access, proxies);
         kind.prepare(&mut cluster)?;
-        cluster.add_own_flags(&options.chart_flags);
-        let mut story = Story::begin(cluster, folder, &kind, seed).await?;
-        kind.tell(&mut story).await?;
-        story.end(options.keep).await
+        cluster.add_quorate_flags(&options.chart_flags);
+        let mut scenario = Scenario::start(cluster, dir, &kind, seed).await?;
+        kind.inject_faults(&mut scenario).await?;
+        scenario.end(options.keep).await
     };
-    let told = runtime()?.block_on(async { tokio::time::timeout(STORY_LIMIT, telling).await });
-    let report = told.map_err(|_| format!("not over after {STORY_LIMIT:?}"))??;
-    let verdict = &report.verdict;
-    if verdict.answered < ANSWERS_MIN
-        || verdict.events < EVENTS_MIN
-        || verdict.renewals < RENEWALS_MIN
-        || verdict.locks < LOCKS_MIN
+    let timed =
+        runtime()?.block_on(async { tokio::time::timeout(SCENARIO_TIMEOUT, run_to_end).await });
+    let report = timed.map_err(|_| format!("not over after {SCENARIO_TIMEOUT:?}"))??;
+    let check_result = &report.check_result;
+    if check_result.responses < RESPONSES_MIN
+        || check_result.events < EVENTS_MIN
+        || check_result.keep_alives < KEEP_ALIVES_MIN
+        || check_result.locks < LOCKS_MIN
     {
-        return Err(format!("too little happened to mean anything: {}", line(&report)));
+        return Err(format!("too little happened to mean anything: {}", summary(&report)));
     }
     Ok(report)
 }
 
-fn line(report: &Report) -> String {
-    let Report { verdict, revisions } = report;
+fn summary(report: &Report) -> String {
+    let Report { check_result, revisions } = report;
     format!(
         "{} calls answered, {} unknown, {revisions} revisions, {} events heard, {} renewals, {} locks, {} breaches",
-        verdict.answered,
-        verdict.unknown,
-        verdict.events,
-        verdict.renewals,
-        verdict.locks,
-        verdict.breaches.len()
+        check_result.responses,
+        check_result.unknown,
+        check_result.events,
+        check_result.keep_alives,
+        check_result.locks,
+        check_result.violations.len()
     )
 }
 
-fn breaches(report: &Report) -> String {
-    const SHOWN: usize = 5;
-    let all = &report.verdict.breaches;
-    format!("{} breaches: {}", all.len(), all[..all.len().min(SHOWN)].join("\n  "))
+fn violations(report: &Report) -> String {
+    const PRINTED_MAX: usize = 5;
+    let all = &report.check_result.violations;
+    format!("{} breaches: {}", all.len(), all[..all.len().min(PRINTED_MAX)].join("\n  "))
 }

@@ -12,23 +12,23 @@ use sim::check::linear::{self, Call, Did, Value};
 const MODULE: &str = "github.com/anishathalye/porcupine@v1.1.0";
 
 /// The name of a history, and whether the checker classifies it correctly.
-pub(super) type Judged = (String, Result<(), String>);
+pub(super) type CaseResult = (String, Result<(), String>);
 
 /// Downloads the histories, and checks each.
 ///
 /// # Errors
 /// If the histories are not available on this machine.
-pub(super) fn judge_all() -> Result<Vec<Judged>, String> {
-    let folder = download()?;
-    let tests = read(&folder.join("porcupine_test.go"))?;
+pub(super) fn check_all() -> Result<Vec<CaseResult>, String> {
+    let dir = download()?;
+    let tests = read(&dir.join("porcupine_test.go"))?;
     let mut all = Vec::new();
-    for (number, is_good) in verdicts(&tests) {
+    for (number, expected) in expected_results(&tests) {
         let name = format!("etcd_{number:03}.log");
-        let log = read(&folder.join("test_data/jepsen").join(&name))?;
-        let found = linear::is_linearizable(&parse(&log));
-        let result = match found {
-            Ok(found) if found == is_good => Ok(()),
-            other => Err(format!("linearizable: {other:?}, and it is {is_good}")),
+        let log = read(&dir.join("test_data/jepsen").join(&name))?;
+        let actual = linear::is_linearizable(&parse(&log));
+        let result = match actual {
+            Ok(actual) if actual == expected => Ok(()),
+            other => Err(format!("linearizable: {other:?}, and it is {expected}")),
         };
         all.push((name, result));
     }
@@ -51,13 +51,13 @@ fn download() -> Result<PathBuf, String> {
 
 /// The number of each history, and whether it is linearizable, from lines such as
 /// `checkJepsen(t, 17, false)`.
-fn verdicts(tests: &str) -> Vec<(u32, bool)> {
+fn expected_results(tests: &str) -> Vec<(u32, bool)> {
     let calls = tests.lines().filter_map(|line| line.trim().strip_prefix("checkJepsen(t, "));
-    let verdict = |call: &str| {
-        let (number, is_good) = call.strip_suffix(')')?.split_once(", ")?;
-        Some((number.parse().ok()?, is_good.parse().ok()?))
+    let parse_result = |call: &str| {
+        let (number, expected) = call.strip_suffix(')')?.split_once(", ")?;
+        Some((number.parse().ok()?, expected.parse().ok()?))
     };
-    calls.filter_map(verdict).collect()
+    calls.filter_map(parse_result).collect()
 }
 
 /// Parses lines `INFO  jepsen.util - PROCESS :invoke|:ok|:fail|:info :read|:write|:cas VALUE`. Line
@@ -68,16 +68,16 @@ fn parse(log: &str) -> Vec<Call> {
     let mut dropped = Vec::new();
     for (time, line) in (0..).zip(log.lines()) {
         let Some((_, line)) = line.split_once(" - ") else { continue };
-        let words: Vec<&str> = line.split_whitespace().collect();
-        let [process, kind, operation, values @ ..] = words.as_slice() else { continue };
+        let tokens: Vec<&str> = line.split_whitespace().collect();
+        let [process, kind, operation, values @ ..] = tokens.as_slice() else { continue };
         if *kind == ":invoke" {
             let Some(did) = invoked(operation, values) else { continue };
             pending.push((process, calls.len()));
             calls.push(Call { begin: time, end: u64::MAX, did });
             continue;
         }
-        let Some(at) = pending.iter().position(|(other, _)| other == process) else { continue };
-        let (_, number) = pending.swap_remove(at);
+        let Some(index) = pending.iter().position(|(other, _)| other == process) else { continue };
+        let (_, number) = pending.swap_remove(index);
         match (*kind, calls[number].did) {
             (":ok", Did::Read(_)) => {
                 calls[number].end = time;
@@ -102,8 +102,8 @@ fn parse(log: &str) -> Vec<Call> {
             matches!(calls[*number].did, Did::Read(_)).then_some(*number)
         }),
     );
-    let kept = calls.into_iter().enumerate().filter(|(number, _)| !dropped.contains(number));
-    kept.map(|(_, call)| call).collect()
+    let retained = calls.into_iter().enumerate().filter(|(number, _)| !dropped.contains(number));
+    retained.map(|(_, call)| call).collect()
 }
 
 fn invoked(operation: &str, values: &[&str]) -> Option<Did> {
@@ -139,7 +139,7 @@ INFO  jepsen.util - 3\t:fail\t:read\t:timed-out";
         assert_eq!(calls, expected);
         assert_eq!(linear::is_linearizable(&calls), Ok(true));
         assert_eq!(
-            verdicts("\tcheckJepsen(t, 7, true)\n\tcheckJepsen(t, 8, false)\n"),
+            expected_results("\tcheckJepsen(t, 7, true)\n\tcheckJepsen(t, 8, false)\n"),
             [(7, true), (8, false)]
         );
     }

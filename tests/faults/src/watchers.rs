@@ -15,18 +15,18 @@ use tokio::time::{sleep, timeout};
 
 use super::calls;
 use super::cluster::WAIT;
-use super::history::{Heard, Watched};
+use super::history::{WatchHistory, WatchMessage};
 
 /// The pause before a watcher connects again.
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+const RECONNECT_BACKOFF: Duration = Duration::from_millis(50);
 
 /// How a watcher chooses its member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Habit {
+pub(super) enum Placement {
     /// Always the same one.
-    Stays(usize),
+    Fixed(usize),
     /// It moves to the next member at this interval.
-    Moves(Duration),
+    Rotating(Duration),
 }
 
 /// A running watcher.
@@ -40,9 +40,9 @@ pub(super) struct Watcher {
 #[derive(Debug, Default)]
 struct Shared {
     /// The revision up to which everything was received.
-    heard: AtomicI64,
-    watched: Mutex<Watched>,
-    wrong: Mutex<Vec<String>>,
+    received_revision: AtomicI64,
+    watch_history: Mutex<WatchHistory>,
+    invalid_responses: Mutex<Vec<String>>,
 }
 
 impl Watcher {
@@ -50,58 +50,63 @@ impl Watcher {
     pub(super) fn start(
         name: String,
         addresses: &[Address],
-        habit: Habit,
+        placement: Placement,
         with_previous: bool,
     ) -> Self {
         let shared = Arc::new(Shared::default());
-        let eyes = Eyes { shared: Arc::clone(&shared), with_previous };
-        let task = tokio::spawn(eyes.watch(addresses.to_vec(), habit));
+        let watch_task = WatchTask { shared: Arc::clone(&shared), with_previous };
+        let task = tokio::spawn(watch_task.watch(addresses.to_vec(), placement));
         Self { name, shared, task }
     }
 
     /// The revision up to which everything was received.
-    pub(super) fn heard(&self) -> i64 {
-        self.shared.heard.load(Ordering::Relaxed)
+    pub(super) fn received_revision(&self) -> i64 {
+        self.shared.received_revision.load(Ordering::Relaxed)
     }
 
     /// Stops the watcher. Returns what it has received, and responses that no server may send.
-    pub(super) fn stop(self) -> (Watched, Vec<String>) {
+    pub(super) fn stop(self) -> (WatchHistory, Vec<String>) {
         self.task.abort();
-        let watched = self.shared.watched.lock().map(|watched| watched.clone());
-        let wrong = self.shared.wrong.lock().map(|wrong| wrong.clone());
-        (Watched { name: self.name, ..watched.unwrap_or_default() }, wrong.unwrap_or_default())
+        let watch_history =
+            self.shared.watch_history.lock().map(|watch_history| watch_history.clone());
+        let invalid_responses =
+            self.shared.invalid_responses.lock().map(|invalid_responses| invalid_responses.clone());
+        (
+            WatchHistory { name: self.name, ..watch_history.unwrap_or_default() },
+            invalid_responses.unwrap_or_default(),
+        )
     }
 }
 
 type Responses = Stream<pb::WatchRequest, pb::WatchResponse>;
 
-struct Eyes {
+struct WatchTask {
     shared: Arc<Shared>,
     with_previous: bool,
 }
 
-impl Eyes {
-    async fn watch(self, addresses: Vec<Address>, habit: Habit) {
-        let mut member = match habit {
-            Habit::Stays(member) => member,
-            Habit::Moves(_) => 0,
+impl WatchTask {
+    async fn watch(self, addresses: Vec<Address>, placement: Placement) {
+        let mut member = match placement {
+            Placement::Fixed(member) => member,
+            Placement::Rotating(_) => 0,
         };
         loop {
-            let stay = async {
+            let session = async {
                 if let Ok((_channel, mut responses)) = self.open(&addresses[member]).await {
                     while let Ok(response) = responses.next().await {
-                        if !self.hear(&response) {
+                        if !self.record_response(&response) {
                             break;
                         }
                     }
                 }
-                sleep(RECONNECT_PAUSE).await;
+                sleep(RECONNECT_BACKOFF).await;
             };
-            match habit {
-                Habit::Stays(_) => stay.await,
-                Habit::Moves(pace) => {
+            match placement {
+                Placement::Fixed(_) => session.await,
+                Placement::Rotating(interval) => {
                     // The next member follows, whether the stream has ended or the time is over.
-                    let _ = timeout(pace, stay).await;
+                    let _ = timeout(interval, session).await;
                     member = (member + 1) % addresses.len();
                 }
             }
@@ -114,7 +119,7 @@ impl Eyes {
         let create = pb::WatchCreateRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
-            start_revision: self.shared.heard.load(Ordering::Relaxed) + 1,
+            start_revision: self.shared.received_revision.load(Ordering::Relaxed) + 1,
             progress_notify: true,
             prev_kv: self.with_previous,
             ..pb::WatchCreateRequest::default()
@@ -125,29 +130,30 @@ impl Eyes {
     }
 
     /// Records a response. Returns whether the watcher can go on.
-    fn hear(&self, response: &pb::WatchResponse) -> bool {
+    fn record_response(&self, response: &pb::WatchResponse) -> bool {
         if response.created {
             return true;
         }
         match self.read(response) {
-            Ok(heard) => {
-                let last = heard.events.last().map_or(heard.header, |(change, _)| change.revision);
-                self.shared.heard.fetch_max(last, Ordering::Relaxed);
-                if let Ok(mut watched) = self.shared.watched.lock() {
-                    watched.messages.push(heard);
+            Ok(message) => {
+                let last =
+                    message.events.last().map_or(message.header, |(change, _)| change.revision);
+                self.shared.received_revision.fetch_max(last, Ordering::Relaxed);
+                if let Ok(mut watch_history) = self.shared.watch_history.lock() {
+                    watch_history.messages.push(message);
                 }
                 true
             }
-            Err(why) => {
-                if let Ok(mut wrong) = self.shared.wrong.lock() {
-                    wrong.push(why);
+            Err(reason) => {
+                if let Ok(mut invalid_responses) = self.shared.invalid_responses.lock() {
+                    invalid_responses.push(reason);
                 }
                 false
             }
         }
     }
 
-    fn read(&self, response: &pb::WatchResponse) -> Result<Heard, String> {
+    fn read(&self, response: &pb::WatchResponse) -> Result<WatchMessage, String> {
         if response.canceled || response.fragment {
             return Err(format!("canceled or in pieces: {}", response.cancel_reason));
         }
@@ -165,15 +171,19 @@ impl Eyes {
             };
             events.push((change, previous));
         }
-        Ok(Heard { header, events })
+        Ok(WatchMessage { header, events })
     }
 }
 
 /// Waits until all watchers have received everything up to `revision`.
 pub(super) async fn wait_for(watchers: &[Watcher], revision: i64) -> Result<(), String> {
-    let late = || watchers.iter().find(|watcher| watcher.heard() < revision);
-    WAIT.until_async("the watchers", async || match late() {
-        Some(late) => Err(format!("{} has heard {}, not {revision}", late.name, late.heard())),
+    let lagging = || watchers.iter().find(|watcher| watcher.received_revision() < revision);
+    WAIT.until_async("the watchers", async || match lagging() {
+        Some(lagging) => Err(format!(
+            "{} has heard {}, not {revision}",
+            lagging.name,
+            lagging.received_revision()
+        )),
         None => Ok(()),
     })
     .await

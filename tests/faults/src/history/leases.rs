@@ -29,7 +29,7 @@ pub(crate) struct LeaseCall {
     pub(crate) operation: LeaseOperation,
     /// When the response came, and the TTL in it in seconds, or 0. `None` if the outcome is not
     /// known.
-    pub(crate) answer: Option<(u64, i64)>,
+    pub(crate) response: Option<(u64, i64)>,
 }
 
 impl fmt::Display for LeaseCall {
@@ -42,18 +42,20 @@ impl fmt::Display for LeaseCall {
             LeaseOperation::Lock(name) => write!(out, "lock {name}"),
             LeaseOperation::Unlock => out.write_str("unlock"),
         }?;
-        self.answer.map_or(Ok(()), |(end, ttl)| write!(out, " -> {end} {ttl}"))
+        self.response.map_or(Ok(()), |(end, ttl)| write!(out, " -> {end} {ttl}"))
     }
 }
 
 impl LeaseCall {
     /// Reads the words that are written for a call.
-    pub(super) fn parse(words: &[&str]) -> Option<Self> {
-        let (asked, answer) = match words {
-            [asked @ .., "->", end, ttl] => (asked, Some((end.parse().ok()?, ttl.parse().ok()?))),
-            asked => (asked, None),
+    pub(super) fn parse(tokens: &[&str]) -> Option<Self> {
+        let (request, response) = match tokens {
+            [request @ .., "->", end, ttl] => {
+                (request, Some((end.parse().ok()?, ttl.parse().ok()?)))
+            }
+            request => (request, None),
         };
-        let [lease, begin, operation @ ..] = asked else { return None };
+        let [lease, begin, operation @ ..] = request else { return None };
         let operation = match operation {
             ["grant"] => LeaseOperation::Grant,
             ["renew"] => LeaseOperation::Renew,
@@ -62,6 +64,6 @@ impl LeaseCall {
             ["unlock"] => LeaseOperation::Unlock,
             _ => return None,
         };
-        Some(Self { begin: begin.parse().ok()?, lease: lease.parse().ok()?, operation, answer })
+        Some(Self { begin: begin.parse().ok()?, lease: lease.parse().ok()?, operation, response })
     }
 }

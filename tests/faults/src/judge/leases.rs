@@ -21,7 +21,7 @@ struct Lease<'a> {
 }
 
 /// A lock that was granted.
-struct Hold<'a> {
+struct LockHold<'a> {
     call: &'a LeaseCall,
     name: &'a str,
     granted: u64,
@@ -30,37 +30,38 @@ struct Hold<'a> {
 }
 
 /// Returns the violations.
-pub(super) fn judge(history: &CallHistory) -> Vec<String> {
+pub(super) fn check_history(history: &CallHistory) -> Vec<String> {
     let leases = collect(history);
-    let mut breaches = Vec::new();
+    let mut violations = Vec::new();
     for (id, lease) in &leases {
         if lease.remains {
-            breaches.push(format!("lease {id} is not renewed any more, and does not end"));
+            violations.push(format!("lease {id} is not renewed any more, and does not end"));
         }
         let Some(ended) = lease.ended(history) else { continue };
         if lease.first(&LeaseOperation::Revoke) <= ended {
             continue;
         }
-        match lease.promise() {
+        match lease.guaranteed_until() {
             Some((until, call)) if ended < until => {
-                breaches
+                violations
                     .push(format!("lease {id} has ended at {ended}, before the TTL of: {call}"));
             }
             Some((_, call)) if history.is_steady && lease.is_renewed_between(call, ended) => {
-                breaches.push(format!("lease {id} has ended at {ended}, although it was renewed"));
+                violations
+                    .push(format!("lease {id} has ended at {ended}, although it was renewed"));
             }
             _ => {}
         }
     }
-    let holds: Vec<Hold<'_>> = leases.values().filter_map(Lease::hold).collect();
+    let holds: Vec<LockHold<'_>> = leases.values().filter_map(Lease::hold).collect();
     for first in &holds {
-        for second in holds.iter().filter(|second| second.intrudes_on(first)) {
+        for second in holds.iter().filter(|second| second.overlaps(first)) {
             let until = first.until;
-            breaches
+            violations
                 .push(format!("{} is held until {until}, and again: {}", first.call, second.call));
         }
     }
-    breaches
+    violations
 }
 
 fn collect(history: &CallHistory) -> BTreeMap<i64, Lease<'_>> {
@@ -88,55 +89,56 @@ impl<'a> Lease<'a> {
     }
 
     /// The latest end that a grant or a keep-alive has acknowledged, and that call.
-    fn promise(&self) -> Option<(u64, &'a LeaseCall)> {
-        let promise = |call: &&'a LeaseCall| {
-            let (_, ttl) = call.answer.filter(|(_, ttl)| *ttl > 0)?;
+    fn guaranteed_until(&self) -> Option<(u64, &'a LeaseCall)> {
+        let guaranteed_until = |call: &&'a LeaseCall| {
+            let (_, ttl) = call.response.filter(|(_, ttl)| *ttl > 0)?;
             Some((call.begin + ttl.unsigned_abs() * SECOND, *call))
         };
-        self.calls.iter().filter_map(promise).max_by_key(|(until, _)| *until)
+        self.calls.iter().filter_map(guaranteed_until).max_by_key(|(until, _)| *until)
     }
 
     /// When a client first learned of the end: from a keep-alive, or from a revision at which the
     /// key was deleted.
     fn ended(&self, history: &CallHistory) -> Option<u64> {
-        let renewals = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
-        let refusals = renewals.filter_map(|call| call.answer).filter(|(_, ttl)| *ttl <= 0);
+        let keep_alives = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
+        let expired_responses =
+            keep_alives.filter_map(|call| call.response).filter(|(_, ttl)| *ttl <= 0);
         let later_calls = history.calls.iter().filter(|call| {
-            let revision = call.answer.as_ref().map(|(revision, _)| *revision);
+            let revision = call.response.as_ref().map(|(revision, _)| *revision);
             self.deleted.is_some() && revision >= self.deleted
         });
-        refusals.map(|(end, _)| end).chain(later_calls.map(|call| call.end)).min()
+        expired_responses.map(|(end, _)| end).chain(later_calls.map(|call| call.end)).min()
     }
 
     /// Whether keep-alives were sent from `acknowledged` to `end` without a gap of half the TTL.
     fn is_renewed_between(&self, acknowledged: &LeaseCall, end: u64) -> bool {
-        let gap_max = acknowledged.answer.map_or(0, |(_, ttl)| ttl.unsigned_abs() * SECOND / 2);
-        let renewals = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
+        let gap_max = acknowledged.response.map_or(0, |(_, ttl)| ttl.unsigned_abs() * SECOND / 2);
+        let keep_alives = self.calls.iter().filter(|call| call.operation == LeaseOperation::Renew);
         let mut covered = acknowledged.begin + gap_max;
-        for renewal in renewals {
-            if renewal.begin <= covered {
-                covered = covered.max(renewal.begin + gap_max);
+        for keep_alive in keep_alives {
+            if keep_alive.begin <= covered {
+                covered = covered.max(keep_alive.begin + gap_max);
             }
         }
         end <= covered
     }
 
-    fn hold(&self) -> Option<Hold<'a>> {
+    fn hold(&self) -> Option<LockHold<'a>> {
         let released = self.first(&LeaseOperation::Unlock).min(self.first(&LeaseOperation::Revoke));
-        let until = released.min(self.promise()?.0);
-        self.calls.iter().find_map(|&call| match (&call.operation, call.answer) {
+        let until = released.min(self.guaranteed_until()?.0);
+        self.calls.iter().find_map(|&call| match (&call.operation, call.response) {
             (LeaseOperation::Lock(name), Some((granted, _))) => {
-                Some(Hold { call, name, granted, until })
+                Some(LockHold { call, name, granted, until })
             }
             _ => None,
         })
     }
 }
 
-impl Hold<'_> {
+impl LockHold<'_> {
     /// Whether this lock was granted while `first` was held.
-    fn intrudes_on(&self, first: &Self) -> bool {
-        // A response that arrives after the end of its own lease may be about an earlier turn.
+    fn overlaps(&self, first: &Self) -> bool {
+        // A response that arrives after the end of its own lease may be about an earlier hold.
         let is_current = self.granted < self.until || self.call.begin > first.granted;
         self.name == first.name
             && self.call.lease != first.call.lease

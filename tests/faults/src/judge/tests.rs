@@ -5,18 +5,18 @@ use std::path::PathBuf;
 use super::*;
 use crate::history::Keys;
 
-fn folder() -> PathBuf {
+fn dir() -> PathBuf {
     harness::root().join("tests/faults/testdata/histories")
 }
 
 fn text(name: &str) -> String {
-    fs::read_to_string(folder().join(name)).expect("the history is there")
+    fs::read_to_string(dir().join(name)).expect("the history is there")
 }
 
 /// Small histories, each followed by the violations that the checker must find. `UPDATE=1` writes
 /// these anew.
 #[test]
-fn small_histories_with_known_verdicts() {
+fn small_histories_with_known_results() {
     let before = text("small.txt");
     let mut after = String::new();
     let mut cases = 0;
@@ -27,8 +27,8 @@ fn small_histories_with_known_verdicts() {
             cases += 1;
             after.push_str("----\n");
             let history = CallHistory::parse(history).expect("a history");
-            for breach in judge(&history).breaches {
-                let _ = writeln!(after, "{breach}");
+            for report in check_history(&history).violations {
+                let _ = writeln!(after, "{report}");
             }
         }
         after.push('\n');
@@ -36,7 +36,7 @@ fn small_histories_with_known_verdicts() {
     assert!(cases >= 20, "{cases}");
     let after = format!("{}\n", after.trim_end());
     if std::env::var_os("UPDATE").is_some() {
-        fs::write(folder().join("small.txt"), after).expect("it is written");
+        fs::write(dir().join("small.txt"), after).expect("it is written");
     } else {
         assert_eq!(after, before);
     }
@@ -47,7 +47,7 @@ fn small_histories_with_known_verdicts() {
 fn recorded() -> [CallHistory; 2] {
     ["kill-leader.txt", "deaf-leader.txt"].map(|name| {
         let history = CallHistory::parse(&text(name)).expect("a history");
-        assert!(history.calls.iter().any(|call| call.answer.is_none()), "{name}");
+        assert!(history.calls.iter().any(|call| call.response.is_none()), "{name}");
         history
     })
 }
@@ -55,15 +55,17 @@ fn recorded() -> [CallHistory; 2] {
 #[test]
 fn recorded_histories_are_good_and_read_back() {
     for history in recorded() {
-        let verdict = judge(&history);
-        assert_eq!(verdict.breaches, [""; 0]);
-        assert!(verdict.answered > 100 && verdict.unknown > 0 && verdict.events > 200);
+        let check_result = check_history(&history);
+        assert_eq!(check_result.violations, [""; 0]);
+        assert!(
+            check_result.responses > 100 && check_result.unknown > 0 && check_result.events > 200
+        );
         assert_eq!(CallHistory::parse(&history.write()), Ok(history));
     }
 }
 
 fn is_refused(history: &CallHistory, what: &str) {
-    assert!(!judge(history).breaches.is_empty(), "{what} is not noticed");
+    assert!(!check_history(history).violations.is_empty(), "{what} is not noticed");
 }
 
 #[test]
@@ -118,17 +120,18 @@ fn a_recorded_history_with_one_stale_read_is_bad() {
             else {
                 continue;
             };
-            let known = history.calls.iter().filter(|other| other.end < call.begin);
-            let known = known.filter_map(|other| other.answer.as_ref().map(|(at, _)| *at)).max();
+            let min_revision = history.calls.iter().filter(|other| other.end < call.begin);
+            let min_revision =
+                min_revision.filter_map(|other| other.response.as_ref().map(|(at, _)| *at)).max();
             let changes = history.changes.iter().filter(|change| change.key == *key);
             let seen: Vec<&Change> =
-                changes.filter(|change| Some(change.revision) <= known).collect();
+                changes.filter(|change| Some(change.revision) <= min_revision).collect();
             let [.., before, last] = seen.as_slice() else { continue };
             let row = before.value.map(|_| (*before).clone());
-            for header in [last.revision - 1, known.unwrap_or_default()] {
+            for header in [last.revision - 1, min_revision.unwrap_or_default()] {
                 let mut bad = history.clone();
-                let found = Answer::Found(row.clone().into_iter().collect());
-                bad.calls[number].answer = Some((header, found));
+                let stale_reply = Reply::Found(row.clone().into_iter().collect());
+                bad.calls[number].response = Some((header, stale_reply));
                 is_refused(&bad, &format!("the stale {call}"));
                 tried += 1;
             }

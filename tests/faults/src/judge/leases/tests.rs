@@ -12,19 +12,19 @@ const TWICE: &str = "and again";
 /// Checks a whole history after [`GRANT`]. In its text, a time may be given in seconds, like `3s`.
 #[track_caller]
 fn assert_breaches(lines: &[&str], expected: &[&str]) {
-    let in_nanoseconds = |word: &str| match word.strip_suffix('s').map(str::parse::<u64>) {
+    let in_nanoseconds = |token: &str| match token.strip_suffix('s').map(str::parse::<u64>) {
         Some(Ok(seconds)) => (seconds * SECOND).to_string(),
-        _ => word.to_owned(),
+        _ => token.to_owned(),
     };
     let text = format!("{GRANT}{}", lines.join("\n"));
     let convert = |line: &str| line.split(' ').map(in_nanoseconds).collect::<Vec<_>>().join(" ");
     let text = text.lines().map(convert).collect::<Vec<_>>().join("\n");
     let history = CallHistory::parse(&text).expect("a history");
     assert_eq!(CallHistory::parse(&history.write()).as_ref(), Ok(&history));
-    let breaches = crate::judge::judge(&history).breaches;
-    assert_eq!(breaches.len(), expected.len(), "{breaches:?}");
-    for (breach, text) in breaches.iter().zip(expected) {
-        assert!(breach.contains(text), "{breach}");
+    let violations = crate::judge::check_history(&history).violations;
+    assert_eq!(violations.len(), expected.len(), "{violations:?}");
+    for (report, text) in violations.iter().zip(expected) {
+        assert!(report.contains(text), "{report}");
     }
 }
 
@@ -38,7 +38,7 @@ fn a_lease_must_last_for_its_ttl_from_when_the_request_was_sent() {
 }
 
 #[test]
-fn only_acknowledged_renewals_count() {
+fn only_acknowledged_keep_alives_count() {
     let seen = "call 3s 4s read a -> 3 found";
     assert_breaches(&[ENDS, seen, "lease 1 2s renew"], &[]);
     assert_breaches(&[ENDS, seen, "lease 1 1s renew -> 3s 3"], &[]);
@@ -48,7 +48,7 @@ fn only_acknowledged_renewals_count() {
 }
 
 #[test]
-fn a_revocation_excuses_only_a_later_end() {
+fn a_revocation_justifies_only_a_later_end() {
     let seen = "call 1s 2s read a -> 3 found";
     assert_breaches(&[ENDS, seen, "lease 1 1s revoke"], &[]);
     assert_breaches(&[ENDS, seen, "lease 1 3s revoke"], &[EARLY]);
@@ -61,11 +61,11 @@ fn an_abandoned_lease_must_end() {
 }
 
 #[test]
-fn in_a_steady_story_unanswered_renewals_count_too() {
+fn in_a_steady_scenario_unacknowledged_keep_alives_count_too() {
     let seen = "call 3s 4s read a -> 3 found";
-    let renewals = "lease 1 1s renew\nlease 1 2s renew\nlease 1 3s renew";
-    assert_breaches(&[ENDS, seen, renewals], &[]);
-    assert_breaches(&["steady", ENDS, seen, renewals], &[RENEWED]);
+    let keep_alives = "lease 1 1s renew\nlease 1 2s renew\nlease 1 3s renew";
+    assert_breaches(&[ENDS, seen, keep_alives], &[]);
+    assert_breaches(&["steady", ENDS, seen, keep_alives], &[RENEWED]);
     assert_breaches(&["steady", ENDS, seen, "lease 1 1s renew"], &[]);
     assert_breaches(&["steady", ENDS, seen, "lease 1 2s renew\nlease 1 3s renew"], &[]);
 }
@@ -87,7 +87,7 @@ fn a_lock_is_not_granted_again_before_it_is_released_or_its_ttl_has_passed() {
 }
 
 #[test]
-fn a_late_answer_is_a_breach_only_if_it_cannot_be_about_an_earlier_turn() {
+fn a_late_response_is_a_violation_only_if_it_cannot_be_about_an_earlier_hold() {
     let second = "lease 2 4s grant -> 4s 9\nlease 2 4s lock a -> 5s 0";
     assert_breaches(&[second, "lease 1 1s lock a -> 7s 0"], &[]);
     assert_breaches(&[second, "lease 1 6s lock a -> 7s 0"], &[TWICE]);

@@ -8,12 +8,12 @@ use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 use tokio::time::{Instant, sleep};
 
-use super::cluster::{PATIENCE, PAUSE};
+use super::cluster::{POLL_INTERVAL, TIMEOUT};
 use super::history::leases::OTHER_KEYS;
 use super::holders::TTL;
-use super::story::Story;
+use super::scenario::Scenario;
 
-/// The flag that allows the transactions of [`Story::long_apply`].
+/// The flag that allows the transactions of [`Scenario::long_apply`].
 pub(super) const MANY_OPERATIONS: &str = "--max-txn-ops=40000";
 /// The maximum number of comparisons in a transaction. More would exceed the size of a request.
 const COMPARISONS_MAX: usize = 40_000;
@@ -25,25 +25,25 @@ const LONG_APPLY: Duration = TTL.saturating_add(Duration::from_secs(2));
 /// almost two more election timeouts.
 const AFTER_QUORUM_CHECK: Duration = Duration::from_millis(1100);
 
-impl Story {
+impl Scenario {
     /// Sends ever longer transactions to the leader, until one takes longer to apply than a TTL.
     pub(super) async fn long_apply(&mut self) -> Result<(), String> {
         let address = self.cluster.address(self.leader().await?);
         let channel = Channel::connect_to(&address).await.map_err(|e| e.to_string())?;
         let send = async |request: pb::TxnRequest| {
-            let answer =
+            let response =
                 channel.unary::<_, pb::TxnResponse>("/etcdserverpb.KV/Txn", &request).await;
-            answer.map(drop).map_err(|failure| format!("a transaction has failed: {failure}"))
+            response.map(drop).map_err(|failure| format!("a transaction has failed: {failure}"))
         };
         send(transaction(0, COMPARED_KEYS)).await?;
         let mut comparisons = 16;
         loop {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let result = send(transaction(comparisons, 1)).await;
-            let took = begun.elapsed();
-            self.say(&format!("{comparisons} comparisons took {took:.1?}"));
+            let took = started_at.elapsed();
+            self.log_step(&format!("{comparisons} comparisons took {took:.1?}"));
             if took >= LONG_APPLY {
-                return self.serve(&self.cluster.members()).await;
+                return self.wait_serving(&self.cluster.members()).await;
             }
             result?;
             if comparisons == COMPARISONS_MAX {
@@ -60,12 +60,12 @@ impl Story {
         for member in self.cluster.members() {
             self.make_leader(member).await?;
             sleep(TTL / 2).await;
-            self.say(&format!("m{member} is killed"));
+            self.log_step(&format!("m{member} is killed"));
             self.cluster.kill(member);
-            self.serve(&self.cluster.others(&[member])).await?;
+            self.wait_serving(&self.cluster.others(&[member])).await?;
             sleep(TTL).await;
             self.cluster.start(member).await?;
-            self.serve(&[member]).await?;
+            self.wait_serving(&[member]).await?;
         }
         Ok(())
     }
@@ -78,18 +78,18 @@ impl Story {
             self.make_leader(others[0]).await?;
             self.make_leader(member).await?;
             sleep(AFTER_QUORUM_CHECK).await;
-            self.say(&format!("m{member} is alone, and connections to it are refused"));
+            self.log_step(&format!("m{member} is alone, and connections to it are refused"));
             let network = self.cluster.network.as_mut().ok_or("no network")?;
             network.cut(&[member], &others);
             network.close(member);
             network.reset();
-            self.serve(&others).await?;
+            self.wait_serving(&others).await?;
             sleep(2 * TTL).await;
-            self.say("the network heals");
+            self.log_step("the network heals");
             let network = self.cluster.network.as_mut().ok_or("no network")?;
             network.heal();
             network.open(member).await?;
-            self.serve(&[member]).await?;
+            self.wait_serving(&[member]).await?;
         }
         Ok(())
     }
@@ -98,19 +98,21 @@ impl Story {
         let header =
             self.cluster.status(member).await?.header.ok_or("a status without a header")?;
         let request = pb::MoveLeaderRequest { target_id: header.member_id };
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let leader = self.leader().await?;
             if leader == member {
-                self.say(&format!("m{member} leads"));
+                self.log_step(&format!("m{member} leads"));
                 return Ok(());
             }
-            let moved: Result<pb::MoveLeaderResponse, _> =
-                self.cluster.ask(leader, "/etcdserverpb.Maintenance/MoveLeader", &request).await;
+            let moved: Result<pb::MoveLeaderResponse, _> = self
+                .cluster
+                .call_as_root(leader, "/etcdserverpb.Maintenance/MoveLeader", &request)
+                .await;
             if Instant::now() > deadline {
                 return Err(format!("m{member} does not become the leader: {moved:?}"));
             }
-            sleep(PAUSE).await;
+            sleep(POLL_INTERVAL).await;
         }
     }
 }
