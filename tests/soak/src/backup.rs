@@ -11,8 +11,8 @@ use harness::server::{free_port, http_page};
 
 use crate::members::{COUNT, Members, SURVIVOR};
 use crate::metrics::Metrics;
-use crate::samples::Subject;
-use crate::{PATIENCE, Result, WAIT, daily};
+use crate::samples::Process;
+use crate::{Result, TIMEOUT, WAIT, daily};
 
 const FLAGS: [&str; 3] = ["--flush-interval=1s", "--merge-after=20s", "--command-timeout=10s"];
 
@@ -20,7 +20,7 @@ pub(crate) struct Backup {
     guard: KillOnDrop,
     child: KillOnDrop,
     etcdutl: PathBuf,
-    subject: Subject,
+    process: Process,
 }
 
 impl Backup {
@@ -31,28 +31,28 @@ impl Backup {
         certificates: &Certificates,
         out: &Path,
     ) -> Result<Self> {
-        let subject = Subject::new("backup", out, free_port());
-        let port = subject.metrics_port;
+        let process = Process::new("backup", out, free_port());
+        let port = process.metrics_port;
         let urls: Vec<_> = (0..COUNT).map(|number| members.url(number)).collect();
         let mut command = Command::new(etcdutl);
-        command.args(["backup", "follow"]).arg(&subject.dir).arg("--work-dir").arg(out);
+        command.args(["backup", "follow"]).arg(&process.dir).arg("--work-dir").arg(out);
         command.args(FLAGS).args(["base-interval", "hash-interval", "keep"].map(daily));
         command.arg(format!("--listen-metrics-urls=http://127.0.0.1:{port}"));
         command.env("ETCDCTL_ENDPOINTS", urls.join(",")).envs(certificates.etcdctl("root"));
-        command.stdin(Stdio::null()).stderr(File::create(subject.log())?);
+        command.stdin(Stdio::null()).stderr(File::create(process.log())?);
         let child = KillOnDrop::spawn(&mut command)?;
-        subject.set_pid(Some(child.0.id()));
+        process.set_pid(Some(child.0.id()));
         let mut backup =
-            Self { guard: guard(child.0.id())?, child, etcdutl: etcdutl.to_owned(), subject };
+            Self { guard: guard(child.0.id())?, child, etcdutl: etcdutl.to_owned(), process };
         WAIT.until("the first base", || {
-            backup.has_ended() || http_page(port, "/health", PATIENCE).is_ok()
+            backup.has_ended() || http_page(port, "/health", TIMEOUT).is_ok()
         })?;
         backup.check_running()?;
         Ok(backup)
     }
 
-    pub(crate) fn subject(&self) -> &Subject {
-        &self.subject
+    pub(crate) fn process(&self) -> &Process {
+        &self.process
     }
 
     pub(crate) fn has_ended(&mut self) -> bool {
@@ -62,7 +62,7 @@ impl Backup {
     fn check_running(&mut self) -> Result {
         if self.has_ended() {
             return Err(
-                format!("the backup has ended; see {}", self.subject.log().display()).into()
+                format!("the backup has ended; see {}", self.process.log().display()).into()
             );
         }
         Ok(())
@@ -74,13 +74,13 @@ impl Backup {
         self.check_running()?;
         let revision = members.revision(SURVIVOR)? as f64;
         let metrics = WAIT.until("the backup of the last revision", || {
-            let metrics = Metrics::read(self.subject.metrics_port).ok()?;
+            let metrics = Metrics::read(self.process.metrics_port).ok()?;
             (metrics.get("etcd_backup_stored_revision")? >= revision).then_some(metrics)
         })?;
         if metrics.get("etcd_backup_timeline") != Some(1.0) {
             return Err(format!(
                 "it has begun a new timeline; see {}",
-                self.subject.log().display()
+                self.process.log().display()
             )
             .into());
         }
@@ -88,8 +88,8 @@ impl Backup {
         drop(self.child);
         for flags in [&[][..], &["--restore"]] {
             let mut verify = Command::new(&self.etcdutl);
-            verify.args(["backup", "verify"]).arg(&self.subject.dir).args(flags);
-            for line in succeed(&mut verify, PATIENCE)?.lines() {
+            verify.args(["backup", "verify"]).arg(&self.process.dir).args(flags);
+            for line in succeed(&mut verify, TIMEOUT)?.lines() {
                 println!("soak: backup: {line}");
             }
         }

@@ -12,7 +12,7 @@ use harness::process::{KillOnDrop, last_lines, wait_within};
 
 use crate::members::Members;
 use crate::options::Options;
-use crate::{PATIENCE, Result};
+use crate::{Result, TIMEOUT};
 
 pub(crate) struct GoClient {
     child: KillOnDrop,
@@ -21,14 +21,14 @@ pub(crate) struct GoClient {
 
 impl GoClient {
     pub(crate) fn start(
-        program: &Path,
+        binary: &Path,
         members: &Members,
         certificates: &Certificates,
         options: &Options,
     ) -> Result<Self> {
         let log = options.out.join("client.log");
         let file = File::create(&log)?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         command.arg("-cacert").arg(certificates.crt("ca"));
         command.arg("-cert").arg(certificates.crt("root"));
         command.arg("-key").arg(certificates.key("root"));
@@ -52,7 +52,7 @@ impl GoClient {
     pub(crate) fn finish(mut self) -> Result {
         // If the client has ended already, its log says why.
         let _ = writeln!(self.child.0.stdin.as_ref().ok_or("it has no input")?);
-        let code = wait_within(&mut self.child.0, PATIENCE, Duration::from_millis(100))?;
+        let code = wait_within(&mut self.child.0, TIMEOUT, Duration::from_millis(100))?;
         let log = fs::read_to_string(&self.log)?;
         if code.ok_or("its last checks do not end")? != 0 {
             return Err(last_lines(&log, 3).into());

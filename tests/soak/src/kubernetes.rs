@@ -67,17 +67,17 @@ async fn send_rounds(
     let mut succeeded = 0_u64;
     let mut failed = 0_u64;
     for round in (0..).take_while(|_| !owner.is_closed()) {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut calls = JoinSet::new();
         for (time, request @ (_, action)) in schedule_round(NODES, ROUND, seed, round) {
             // Compaction is left to the members, so that it shows if they neglect it.
             if action != Action::Compact && !owner.is_closed() {
-                sleep_until((begun + time).into()).await;
-                calls.spawn_local(Rc::clone(&plane).perform(begun + time, request));
+                sleep_until((started_at + time).into()).await;
+                calls.spawn_local(Rc::clone(&plane).perform(started_at + time, request));
             }
         }
-        for answer in calls.join_all().await {
-            match answer.error {
+        for response in calls.join_all().await {
+            match response.error {
                 None => succeeded += 1,
                 Some(_) => failed += 1,
             }

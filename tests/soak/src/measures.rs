@@ -36,16 +36,16 @@ impl Measure {
         }
     }
 
-    /// One figure for consecutive samples, in the unit of the title.
+    /// One value for consecutive samples, in the unit of the title.
     pub(crate) fn level(self, samples: &[Sample]) -> Option<f64> {
         let quartile = |value: fn(&Sample) -> f64| lower_quartile(samples.iter().map(value));
         match self {
-            Self::Memory => quartile(|it| it.memory / 1e6),
-            Self::Descriptors => quartile(|it| it.descriptors),
-            Self::Threads => quartile(|it| it.threads),
-            Self::Disk => quartile(|it| it.disk / 1e6),
+            Self::Memory => quartile(|sample| sample.memory / 1e6),
+            Self::Descriptors => quartile(|sample| sample.descriptors),
+            Self::Threads => quartile(|sample| sample.threads),
+            Self::Disk => quartile(|sample| sample.disk / 1e6),
             // A quantile would leave out periodic work, whose cost is the most likely to grow.
-            Self::Cpu => cpu_per(samples, |it| it.revision).map(|seconds| seconds * 1e6),
+            Self::Cpu => cpu_per(samples, |sample| sample.revision).map(|seconds| seconds * 1e6),
         }
     }
 
@@ -68,7 +68,8 @@ impl Measure {
         if self == Self::Cpu {
             // On a machine that gets busier, all work takes more CPU time. The client's work is
             // constant, so it is the control.
-            let ratios = by_quarter(samples, run, |part| cpu_per(part, |it| it.client_cpu))?;
+            let ratios =
+                by_quarter(samples, run, |part| cpu_per(part, |sample| sample.client_cpu))?;
             is_rising &= keeps_rising(ratios, noise_factor(run) * self.noise(ratios[0]));
         }
         Some(Trend { levels, is_rising })
@@ -99,7 +100,7 @@ fn by_quarter(
 }
 
 /// Prints the levels of all quarters, and records a case for each measure of each process.
-pub(crate) fn judge(all: &[Series], run: Duration, outcome: &mut Outcome) {
+pub(crate) fn check_trends(all: &[Series], run: Duration, outcome: &mut Outcome) {
     if run < RUN_MIN {
         outcome
             .skipped
@@ -109,9 +110,9 @@ pub(crate) fn judge(all: &[Series], run: Duration, outcome: &mut Outcome) {
     let title = format!("quarters after a warm-up of {:.0?}", warm_up(run));
     println!("{title:<40}     first    second     third      last");
     for measure in Measure::ALL {
-        for Series { subject, samples, .. } in all {
-            let name = format!("{} of {}", measure.title(), subject.name);
-            let Some(trend) = measure.trend(samples, run, subject.restarts) else {
+        for Series { process, samples, .. } in all {
+            let name = format!("{} of {}", measure.title(), process.name);
+            let Some(trend) = measure.trend(samples, run, process.restarts) else {
                 outcome.case(&name, Err("a quarter has no samples or no writes".to_owned()));
                 continue;
             };
@@ -168,20 +169,24 @@ mod tests {
 
     #[test]
     fn repeated_steps_are_a_leak_and_a_single_step_is_not() {
-        assert!(rises(Measure::Threads, |it, second| it.threads = (second / 300.0).floor()));
-        assert!(rises(Measure::Descriptors, |it, second| it.descriptors = (second / 300.0).floor()));
-        assert!(rises(Measure::Disk, |it, second| it.disk = 64e6 * (second / 600.0).floor()));
+        assert!(rises(Measure::Threads, |sample, second| sample.threads = (second / 300.0).floor()));
+        assert!(rises(Measure::Descriptors, |sample, second| sample.descriptors =
+            (second / 300.0).floor()));
+        assert!(
+            rises(Measure::Disk, |sample, second| sample.disk = 64e6 * (second / 600.0).floor())
+        );
         for step in (0..3600).step_by(100).map(f64::from) {
-            assert!(!rises(Measure::Disk, |it, second| it.disk = 64e6 * f64::from(second > step)));
+            assert!(!rises(Measure::Disk, |sample, second| sample.disk =
+                64e6 * f64::from(second > step)));
         }
     }
 
     #[test]
     fn cpu_time_counts_only_if_it_rises_by_itself_and_against_the_client() {
         let cpu_rises = |member: f64, client: f64| {
-            rises(Measure::Cpu, |it, second| {
-                it.cpu = second.powf(member);
-                it.client_cpu = second.powf(client);
+            rises(Measure::Cpu, |sample, second| {
+                sample.cpu = second.powf(member);
+                sample.client_cpu = second.powf(client);
             })
         };
         assert!(cpu_rises(1.5, 1.0));
@@ -190,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_verdict_without_samples() {
+    fn there_is_no_trend_without_samples() {
         assert!(Measure::ALL.iter().all(|measure| measure.trend(&[], HOUR, false).is_none()));
     }
 }

@@ -14,8 +14,8 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::metrics::Metrics;
 use crate::options::Options;
-use crate::samples::Subject;
-use crate::{PATIENCE, Result, WAIT, daily};
+use crate::samples::Process;
+use crate::{Result, TIMEOUT, WAIT, daily};
 
 pub(crate) const COUNT: usize = 3;
 /// The member that is never killed, because a restart would hide its leaks.
@@ -30,7 +30,7 @@ const FLAGS: [&str; 5] = [
     "--watch-progress-notify-interval=5s",
 ];
 /// Nothing corrupts a disk here, so self-healing would only cover up a bug.
-const SIGNS_OF_DAMAGE: [&str; 5] = [
+const CORRUPTION_METRICS: [&str; 5] = [
     "etcd_server_scrub_damaged_pages",
     "etcd_server_self_heal_audits_total{verdict=\"damaged\"}",
     "etcd_server_self_heal_audits_total{verdict=\"outvoted\"}",
@@ -42,7 +42,7 @@ pub(crate) struct Members {
     /// These are dropped first, so that none of them holds the ID of a process that is gone.
     guards: [Option<KillOnDrop>; COUNT],
     cluster: Cluster,
-    subjects: Vec<Subject>,
+    processes: Vec<Process>,
     tls: Tls,
 }
 
@@ -52,13 +52,13 @@ impl Members {
         certificates: &Certificates,
         options: &Options,
     ) -> Result<Self> {
-        let mut cluster = Cluster::new(etcd, [], PATIENCE);
-        let mut subjects = Vec::new();
+        let mut cluster = Cluster::new(etcd, [], TIMEOUT);
+        let mut processes = Vec::new();
         for number in 0..COUNT {
             let name = format!("m{}", number + 1);
             let member = Member::named(&name, options.out.join(&name)).secured();
-            let subject = Subject::new(&name, &options.out, member.health_port);
-            subjects.push(Subject { restarts: number != SURVIVOR, ..subject });
+            let process = Process::new(&name, &options.out, member.health_port);
+            processes.push(Process { restarts: number != SURVIVOR, ..process });
             cluster.add(Member { peer_scheme: "https", ..member });
         }
         let flags = flags(options);
@@ -66,14 +66,14 @@ impl Members {
         cluster.flags = [flags, certificates.server_flags(), certificates.peer_flags()].concat();
         let tls = Tls::new().authorities(certificates.crt("ca"));
         let tls = tls.certificate(certificates.crt("root"), certificates.key("root"));
-        let mut members = Self { guards: Default::default(), cluster, subjects, tls };
+        let mut members = Self { guards: Default::default(), cluster, processes, tls };
         (0..COUNT).try_for_each(|number| members.launch(number))?;
         members.cluster.wait_all_healthy()?;
         Ok(members)
     }
 
-    pub(crate) fn subjects(&self) -> &[Subject] {
-        &self.subjects
+    pub(crate) fn processes(&self) -> &[Process] {
+        &self.processes
     }
 
     pub(crate) fn endpoints(&self) -> Vec<String> {
@@ -95,14 +95,14 @@ impl Members {
 
     /// Retries `attempt` with a new connection to one member until it succeeds, or a member has
     /// crashed.
-    fn insist<T>(
+    fn retry<T>(
         &self,
         what: &str,
         number: usize,
         attempt: impl AsyncFn(&Client) -> Result<T>,
     ) -> Result<T> {
         let runtime = runtime()?;
-        WAIT.until(&format!("{what} at {}", self.subjects[number].name), || {
+        WAIT.until(&format!("{what} at {}", self.processes[number].name), || {
             if let Err(crash) = self.check_running() {
                 return Ok(Err(crash));
             }
@@ -123,12 +123,11 @@ impl Members {
         Ok(())
     }
 
-    fn check_undamaged(&self, number: usize) -> Result {
-        let Subject { name, metrics_port, .. } = &self.subjects[number];
-        let metrics =
-            self.insist("metrics", number, async |_| Ok(Metrics::read(*metrics_port)?))?;
-        match SIGNS_OF_DAMAGE.iter().find(|sign| metrics.get(sign) > Some(0.0)) {
-            Some(sign) => Err(format!("{name} reports {sign}; see its log").into()),
+    fn check_no_corruption(&self, number: usize) -> Result {
+        let Process { name, metrics_port, .. } = &self.processes[number];
+        let metrics = self.retry("metrics", number, async |_| Ok(Metrics::read(*metrics_port)?))?;
+        match CORRUPTION_METRICS.iter().find(|metric| metrics.get(metric) > Some(0.0)) {
+            Some(metric) => Err(format!("{name} reports {metric}; see its log").into()),
             None => Ok(()),
         }
     }
@@ -136,13 +135,13 @@ impl Members {
     pub(crate) fn launch(&mut self, number: usize) -> Result {
         let pid = self.cluster.launch(number, &[])?.pid();
         self.guards[number] = Some(guard(pid)?);
-        self.subjects[number].set_pid(Some(pid));
+        self.processes[number].set_pid(Some(pid));
         Ok(())
     }
 
     pub(crate) fn kill(&mut self, number: usize) -> Result {
-        self.check_undamaged(number)?;
-        self.subjects[number].set_pid(None);
+        self.check_no_corruption(number)?;
+        self.processes[number].set_pid(None);
         self.guards[number] = None;
         self.cluster.kill(number);
         Ok(())
@@ -154,42 +153,47 @@ impl Members {
 
     /// Waits until a member serves a linearizable read, and returns its revision.
     pub(crate) fn revision(&self, number: usize) -> Result<i64> {
-        self.insist("a read", number, async |client| {
+        self.retry("a read", number, async |client| {
             Ok(client.get("probe").await?.header.unwrap_or_default().revision)
         })
     }
 
     pub(crate) fn leader(&self) -> Result<usize> {
-        self.insist("a leader", SURVIVOR, async |client| self.find_leader(client).await)
+        self.retry("a leader", SURVIVOR, async |client| self.find_leader(client).await)
     }
 
     async fn find_leader(&self, client: &Client) -> Result<usize> {
         let leader = client.status(&self.url(SURVIVOR)).await?.leader;
         let list = client.member_list().await?.members;
-        let name = &list.iter().find(|it| it.id == leader).ok_or("there is none")?.name;
-        Ok(self.subjects.iter().position(|it| it.name == *name).ok_or("it has no name")?)
+        let name = &list.iter().find(|member| member.id == leader).ok_or("there is none")?.name;
+        Ok(self.processes.iter().position(|member| member.name == *name).ok_or("it has no name")?)
     }
 
     /// A member's entry in the cluster's list.
-    async fn listed(
+    async fn find_member(
         &self,
         client: &Client,
         number: usize,
     ) -> Result<Option<client::cluster::Member>> {
         let url = self.cluster.member(number).peer_url();
-        Ok(client.member_list().await?.members.into_iter().find(|it| it.peer_urls.contains(&url)))
+        Ok(client
+            .member_list()
+            .await?
+            .members
+            .into_iter()
+            .find(|member| member.peer_urls.contains(&url)))
     }
 
     pub(crate) fn make_leader(&self, number: usize) -> Result {
-        self.insist("a leader change", SURVIVOR, async |client| {
-            let id = self.listed(client, number).await?.ok_or("the member is gone")?.id;
+        self.retry("a leader change", SURVIVOR, async |client| {
+            let id = self.find_member(client, number).await?.ok_or("the member is gone")?.id;
             let leader = Client::connect(self.config(self.find_leader(client).await?)).await?;
             Ok(leader.move_leader(id).await.map(drop)?)
         })
     }
 
     pub(crate) fn defragment(&self, number: usize) -> Result {
-        self.insist("a defragmentation", number, async |client| {
+        self.retry("a defragmentation", number, async |client| {
             Ok(client.defragment(&self.url(number)).await.map(drop)?)
         })
     }
@@ -197,15 +201,15 @@ impl Members {
     /// Replaces a member with an empty one that has a new ID and the same URLs.
     pub(crate) fn replace(&mut self, number: usize) -> Result {
         self.kill(number)?;
-        self.insist("the removal of a member", SURVIVOR, async |client| {
-            if let Some(old) = self.listed(client, number).await? {
+        self.retry("the removal of a member", SURVIVOR, async |client| {
+            if let Some(old) = self.find_member(client, number).await? {
                 client.member_remove(old.id).await?;
             }
             Ok(())
         })?;
-        fs::remove_dir_all(&self.subjects[number].dir)?;
-        self.insist("the addition of a learner", SURVIVOR, async |client| {
-            if self.listed(client, number).await?.is_none() {
+        fs::remove_dir_all(&self.processes[number].dir)?;
+        self.retry("the addition of a learner", SURVIVOR, async |client| {
+            if self.find_member(client, number).await?.is_none() {
                 client.member_add_as_learner([self.cluster.member(number).peer_url()]).await?;
             }
             Ok(())
@@ -216,8 +220,8 @@ impl Members {
         }
         self.cluster.nodes[number].flags = vec!["--initial-cluster-state=existing".to_owned()];
         self.launch(number)?;
-        self.insist("the promotion of a learner", SURVIVOR, async |client| {
-            let new = self.listed(client, number).await?.ok_or("the learner is gone")?;
+        self.retry("the promotion of a learner", SURVIVOR, async |client| {
+            let new = self.find_member(client, number).await?.ok_or("the learner is gone")?;
             if new.is_learner {
                 client.member_promote(new.id).await?;
             }
@@ -227,27 +231,28 @@ impl Members {
 
     /// Checks that all members have the same keys and history, and that none has an alarm.
     pub(crate) fn check_agreement(&self) -> Result {
-        let hashes = self.insist("comparable hashes", SURVIVOR, async |client| {
+        let hashes = self.retry("comparable hashes", SURVIVOR, async |client| {
             // A new revision cannot have been compacted.
             let revision = client.put("probe", "").await?.header.unwrap_or_default().revision;
             let mut hashes = Vec::new();
             for number in 0..COUNT {
                 hashes.push(client.hash_kv(&self.url(number), revision).await?);
             }
-            if hashes.iter().any(|it| it.compact_revision != hashes[0].compact_revision) {
+            if hashes.iter().any(|response| response.compact_revision != hashes[0].compact_revision)
+            {
                 return Err("the members have compacted to different revisions".into());
             }
             Ok(hashes)
         })?;
-        if hashes.iter().any(|it| it.hash != hashes[0].hash) {
+        if hashes.iter().any(|response| response.hash != hashes[0].hash) {
             return Err(format!("the hashes differ: {hashes:?}").into());
         }
         let alarms = self
-            .insist("the alarms", SURVIVOR, async |client| Ok(client.alarm_list().await?.alarms))?;
+            .retry("the alarms", SURVIVOR, async |client| Ok(client.alarm_list().await?.alarms))?;
         if !alarms.is_empty() {
             return Err(format!("there are alarms: {alarms:?}").into());
         }
-        (0..COUNT).try_for_each(|number| self.check_undamaged(number))
+        (0..COUNT).try_for_each(|number| self.check_no_corruption(number))
     }
 }
 

@@ -77,13 +77,13 @@ impl Options {
     }
 }
 
-pub(crate) struct Programs {
+pub(crate) struct Binaries {
     pub(crate) etcd: PathBuf,
     pub(crate) etcdutl: PathBuf,
     pub(crate) client: PathBuf,
 }
 
-impl Programs {
+impl Binaries {
     /// Takes the binaries from `--bin`, or builds them.
     pub(crate) fn find(options: &Options) -> Result<Self> {
         let etcd = match &options.bin {

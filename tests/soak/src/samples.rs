@@ -17,7 +17,7 @@ const COLUMNS: &str = "process,seconds,revision,memory_bytes,descriptors,threads
 
 /// A member or the backup process, over all its restarts.
 #[derive(Clone)]
-pub(crate) struct Subject {
+pub(crate) struct Process {
     pub(crate) name: String,
     pub(crate) dir: PathBuf,
     pub(crate) metrics_port: u16,
@@ -25,7 +25,7 @@ pub(crate) struct Subject {
     pub(crate) pid: Arc<Mutex<Option<u32>>>,
 }
 
-impl Subject {
+impl Process {
     pub(crate) fn new(name: &str, out: &Path, metrics_port: u16) -> Self {
         Self {
             name: name.to_owned(),
@@ -55,26 +55,26 @@ pub(crate) struct Sample {
     pub(crate) descriptors: f64,
     pub(crate) threads: f64,
     pub(crate) disk: f64,
-    /// The CPU seconds since the start of the run, of the subject and of Go's client.
+    /// The CPU seconds since the start of the run, of this process and of Go's client.
     pub(crate) cpu: f64,
     pub(crate) client_cpu: f64,
 }
 
 pub(crate) struct Series {
-    pub(crate) subject: Subject,
+    pub(crate) process: Process,
     pub(crate) samples: Vec<Sample>,
     last_pid: Option<u32>,
     cpu_before_restart: f64,
 }
 
 impl Series {
-    fn new(subject: Subject) -> Self {
-        Self { subject, samples: Vec::new(), last_pid: None, cpu_before_restart: 0.0 }
+    fn new(process: Process) -> Self {
+        Self { process, samples: Vec::new(), last_pid: None, cpu_before_restart: 0.0 }
     }
 
-    /// Returns `None` while the subject is down.
+    /// Returns `None` while the process is down.
     fn measure(&mut self, time: Duration, revision: f64, client: u32) -> Option<Sample> {
-        let pid = (*self.subject.pid.lock().expect("no holder panics"))?;
+        let pid = (*self.process.pid.lock().expect("no holder panics"))?;
         if self.last_pid.replace(pid) != Some(pid) {
             self.cpu_before_restart = self.samples.last().map_or(0.0, |last| last.cpu);
         }
@@ -85,7 +85,7 @@ impl Series {
             memory: anonymous_memory(pid).ok()?,
             descriptors: count("fd")?,
             threads: count("task")?,
-            disk: tree_bytes(&self.subject.dir) as f64,
+            disk: tree_bytes(&self.process.dir) as f64,
             cpu: self.cpu_before_restart + cpu_seconds(pid).ok()?,
             client_cpu: cpu_seconds(client).ok()?,
         })
@@ -100,11 +100,11 @@ pub(crate) struct Sampler {
 }
 
 impl Sampler {
-    /// `subjects` begins with the members.
-    pub(crate) fn new(subjects: Vec<Subject>, client_pid: u32, out: &Path) -> io::Result<Self> {
+    /// `processes` begins with the members.
+    pub(crate) fn new(processes: Vec<Process>, client_pid: u32, out: &Path) -> io::Result<Self> {
         let mut file = File::create(out.join("samples.csv"))?;
         writeln!(file, "{COLUMNS}")?;
-        let series = subjects.into_iter().map(Series::new).collect();
+        let series = processes.into_iter().map(Series::new).collect();
         Ok(Self { series, client_pid, file, next_progress: Duration::ZERO })
     }
 
@@ -113,15 +113,16 @@ impl Sampler {
     }
 
     pub(crate) fn sample(&mut self, now: Duration) -> io::Result<()> {
-        let metrics = Metrics::read(self.series[SURVIVOR].subject.metrics_port).ok();
-        let revision = metrics.and_then(|it| it.get("etcd_debugging_mvcc_current_revision"));
+        let metrics = Metrics::read(self.series[SURVIVOR].process.metrics_port).ok();
+        let revision =
+            metrics.and_then(|scrape| scrape.get("etcd_debugging_mvcc_current_revision"));
         let Some(revision) = revision else { return Ok(()) };
         let seconds = now.as_secs();
         let mut progress = Vec::new();
         for series in &mut self.series {
             let Some(sample) = series.measure(now, revision, self.client_pid) else { continue };
             series.samples.push(sample);
-            let name = &series.subject.name;
+            let name = &series.process.name;
             let Sample { memory, descriptors, threads, disk, cpu, client_cpu, .. } = sample;
             let line = format!(
                 "{name},{seconds},{revision},{memory},{descriptors},{threads},{disk},{cpu:.4},{client_cpu:.4}\n"

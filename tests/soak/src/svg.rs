@@ -31,10 +31,10 @@ pub(crate) fn draw(all: &[Series], run: Duration) -> Result<String, fmt::Error> 
         "<svg xmlns='http://www.w3.org/2000/svg' width='{width}' height='{height}' font-family='sans-serif' font-size='13'>"
     )?;
     writeln!(svg, "<rect width='{width}' height='{height}' fill='white'/>")?;
-    for (number, (Series { subject, .. }, color)) in all.iter().zip(COLORS).enumerate() {
+    for (number, (Series { process, .. }, color)) in all.iter().zip(COLORS).enumerate() {
         let x = MARGIN + WIDTH * number as f64 / all.len() as f64;
-        let fate = if subject.restarts { "killed and replaced" } else { "never killed" };
-        writeln!(svg, "<text x='{x}' y='22' fill='{color}'>{}: {fate}</text>", subject.name)?;
+        let label = if process.restarts { "killed and replaced" } else { "never killed" };
+        writeln!(svg, "<text x='{x}' y='22' fill='{color}'>{}: {label}</text>", process.name)?;
     }
     for (number, measure) in Measure::ALL.into_iter().enumerate() {
         writeln!(svg, "<g transform='translate({MARGIN} {})'>", top(number))?;

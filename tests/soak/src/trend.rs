@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// The history takes two retentions to reach its size, and the backup store two more.
 const WARM_UP_MIN: Duration = crate::DAY.saturating_mul(4);
-/// A quarter must hold about one disturbance of each kind.
+/// A quarter must hold about one fault of each kind.
 const QUARTER_MIN: Duration = crate::DAY.saturating_mul(2);
 pub(crate) const RUN_MIN: Duration = WARM_UP_MIN.saturating_add(QUARTER_MIN.saturating_mul(4));
 /// From this length of a quarter on, more samples hardly make its level steadier.

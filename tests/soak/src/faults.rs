@@ -15,10 +15,10 @@ use crate::Result;
 use crate::members::{COUNT, Members, SURVIVOR};
 
 /// How long a member is dead or paused: sometimes less than an election timeout, and mostly more.
-const ABSENCE_MILLIS: Range<u64> = 300..4000;
+const DOWNTIME_MILLIS: Range<u64> = 300..4000;
 /// The time after a leader change. It is long enough for leases to expire, and much shorter than
 /// [`crate::DAY`].
-const CALM_MILLIS: Range<u64> = 6000..12_000;
+const QUIET_MILLIS: Range<u64> = 6000..12_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Kind {
@@ -39,7 +39,7 @@ const KINDS: [Kind; 6] = [
     Kind::Replace,
 ];
 
-pub(crate) struct Disturbances {
+pub(crate) struct FaultInjector {
     random: fastrand::Rng,
     /// Each kind happens once before any happens again, so that all parts of a run are alike.
     upcoming: Vec<Kind>,
@@ -47,7 +47,7 @@ pub(crate) struct Disturbances {
     log: File,
 }
 
-impl Disturbances {
+impl FaultInjector {
     pub(crate) fn new(seed: u64, out: &Path) -> Result<Self> {
         let log = File::create(out.join("disturbances.log"))?;
         let random = fastrand::Rng::with_seed(seed);
@@ -56,7 +56,7 @@ impl Disturbances {
 
     /// Changes the leader, leaves the cluster alone for a while, disturbs one member, and waits
     /// until that serves again.
-    pub(crate) fn disturb(&mut self, members: &mut Members, now: Duration) -> Result {
+    pub(crate) fn inject_next(&mut self, members: &mut Members, now: Duration) -> Result {
         if self.upcoming.is_empty() {
             self.upcoming.extend(KINDS);
             self.random.shuffle(&mut self.upcoming);
@@ -76,19 +76,19 @@ impl Disturbances {
             // A defragmentation would hide the growth of the survivor's file.
             Kind::Defragment | Kind::Replace => self.any_except(&[SURVIVOR]),
         };
-        let name = |number: usize| &members.subjects()[number].name;
+        let name = |number: usize| &members.processes()[number].name;
         writeln!(self.log, "{now:.0?}: {} leads, then {kind:?} {}", name(leader), name(target))?;
         members.make_leader(leader)?;
-        self.sleep(CALM_MILLIS);
+        self.sleep(QUIET_MILLIS);
         match kind {
             Kind::KillLeader | Kind::KillFollower => {
                 members.kill(target)?;
-                self.sleep(ABSENCE_MILLIS);
+                self.sleep(DOWNTIME_MILLIS);
                 members.launch(target)?;
             }
             Kind::PauseLeader | Kind::PauseFollower => {
                 members.signal(target, Signal::STOP)?;
-                self.sleep(ABSENCE_MILLIS);
+                self.sleep(DOWNTIME_MILLIS);
                 members.signal(target, Signal::CONT)?;
             }
             Kind::Defragment => members.defragment(target)?,
@@ -108,7 +108,7 @@ impl Disturbances {
     }
 }
 
-impl fmt::Display for Disturbances {
+impl fmt::Display for FaultInjector {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(out, "{} leader transfers", self.counts.values().sum::<u64>())?;
         self.counts.iter().try_for_each(|(kind, count)| write!(out, ", {count} {kind:?}"))

@@ -10,7 +10,7 @@ use harness::Outcome;
 use crate::DAY;
 use crate::members::SURVIVOR;
 use crate::metrics::Metrics;
-use crate::samples::Subject;
+use crate::samples::Process;
 use crate::trend::RUN_MIN;
 
 /// A fault may make a task miss some runs, but it counts as stalled after this many periods.
@@ -19,34 +19,35 @@ const PERIODS_MAX: u32 = 6;
 const SEGMENT_TIME: Duration = Duration::from_secs(240);
 
 /// The evidence that a maintenance task has run.
-enum Sign {
+enum Evidence {
     /// A metric reaches a new maximum.
     Metric { port: u16, name: &'static str, highest: f64 },
     /// One of these logs gets a line with all these texts.
     Line { logs: Vec<BufReader<File>>, texts: &'static [&'static str] },
 }
 
-impl Sign {
-    fn metric(subject: &Subject, name: &'static str) -> Self {
-        Self::Metric { port: subject.metrics_port, name, highest: 0.0 }
+impl Evidence {
+    fn metric(process: &Process, name: &'static str) -> Self {
+        Self::Metric { port: process.metrics_port, name, highest: 0.0 }
     }
 
     fn line<'a>(
-        subjects: impl IntoIterator<Item = &'a Subject>,
+        processes: impl IntoIterator<Item = &'a Process>,
         texts: &'static [&'static str],
     ) -> io::Result<Self> {
-        let logs = subjects.into_iter().map(|it| File::open(it.log()).map(BufReader::new));
+        let logs =
+            processes.into_iter().map(|process| File::open(process.log()).map(BufReader::new));
         Ok(Self::Line { logs: logs.collect::<io::Result<_>>()?, texts })
     }
 
-    /// Whether it has appeared since the last call. `pages` keeps the metrics of each port for
-    /// other signs.
-    fn has_appeared(&mut self, pages: &mut BTreeMap<u16, Option<Metrics>>) -> io::Result<bool> {
+    /// Whether it has appeared since the last call. `scrapes` keeps the metrics of each port for
+    /// other tasks.
+    fn has_appeared(&mut self, scrapes: &mut BTreeMap<u16, Option<Metrics>>) -> io::Result<bool> {
         let mut has_appeared = false;
         match self {
             Self::Metric { port, name, highest } => {
-                let page = pages.entry(*port).or_insert_with(|| Metrics::read(*port).ok());
-                if let Some(value) = page.as_ref().and_then(|page| page.get(name)) {
+                let scrape = scrapes.entry(*port).or_insert_with(|| Metrics::read(*port).ok());
+                if let Some(value) = scrape.as_ref().and_then(|scrape| scrape.get(name)) {
                     has_appeared = value > *highest;
                     *highest = highest.max(value);
                 }
@@ -65,14 +66,14 @@ impl Sign {
 
 /// When a maintenance task has run.
 #[derive(Default)]
-struct Turns {
+struct RunStats {
     count: u32,
     last: Duration,
     longest_gap: Duration,
 }
 
-impl Turns {
-    fn note(&mut self, now: Duration, is_done: bool) {
+impl RunStats {
+    fn record(&mut self, now: Duration, is_done: bool) {
         self.longest_gap = self.longest_gap.max(now - self.last);
         if is_done {
             self.count += 1;
@@ -94,30 +95,39 @@ impl Turns {
     }
 }
 
-struct Duty {
+struct PeriodicTask {
     name: String,
     period: Duration,
-    sign: Sign,
-    turns: Turns,
+    evidence: Evidence,
+    runs: RunStats,
 }
 
-pub(crate) struct Duties {
-    duties: Vec<Duty>,
-    next_look: Duration,
+pub(crate) struct PeriodicTasks {
+    periodic_tasks: Vec<PeriodicTask>,
+    next_poll: Duration,
 }
 
-impl Duties {
-    pub(crate) fn new(members: &[Subject], backup: &Subject, has_chart: bool) -> io::Result<Self> {
+impl PeriodicTasks {
+    pub(crate) fn new(members: &[Process], backup: &Process, has_chart: bool) -> io::Result<Self> {
         let survivor = &members[SURVIVOR];
-        let mut duties = Vec::new();
-        let mut add = |name: &str, period, sign| {
-            duties.push(Duty { name: name.to_owned(), period, sign, turns: Turns::default() });
+        let mut periodic_tasks = Vec::new();
+        let mut add = |name: &str, period, evidence| {
+            periodic_tasks.push(PeriodicTask {
+                name: name.to_owned(),
+                period,
+                evidence,
+                runs: RunStats::default(),
+            });
         };
         for member in members {
             // A replacement begins its periods anew.
             let period = if member.restarts { 2 * DAY } else { DAY };
-            let mut add_metric = |duty, metric| {
-                add(&format!("{duty} of {}", member.name), period, Sign::metric(member, metric));
+            let mut add_metric = |task, metric| {
+                add(
+                    &format!("{task} of {}", member.name),
+                    period,
+                    Evidence::metric(member, metric),
+                );
             };
             add_metric("compaction", "etcd_debugging_mvcc_compact_revision");
             add_metric("scrub", "etcd_server_scrub_last_pass_timestamp_seconds");
@@ -126,49 +136,53 @@ impl Duties {
             }
         }
         if has_chart {
-            add("hash check", DAY, Sign::line(members, &["finished peer corruption check"])?);
+            add("hash check", DAY, Evidence::line(members, &["finished peer corruption check"])?);
             add(
                 "compaction hash check",
                 DAY,
-                Sign::line(members, &["finished compaction hash check"])?,
+                Evidence::line(members, &["finished compaction hash check"])?,
             );
         }
-        add("raft snapshot", DAY, Sign::line([survivor], &["saved snapshot to disk"])?);
-        add("purge of snapshots", DAY, Sign::line([survivor], &["purged", ".snap"])?);
-        add("purge of the WAL", SEGMENT_TIME, Sign::line([survivor], &["purged", ".wal"])?);
+        add("raft snapshot", DAY, Evidence::line([survivor], &["saved snapshot to disk"])?);
+        add("purge of snapshots", DAY, Evidence::line([survivor], &["purged", ".snap"])?);
+        add("purge of the WAL", SEGMENT_TIME, Evidence::line([survivor], &["purged", ".wal"])?);
         // The survivor expires leases only while it leads.
         add(
             "expiry of leases",
             2 * DAY,
-            Sign::metric(survivor, "etcd_debugging_server_lease_expired_total"),
+            Evidence::metric(survivor, "etcd_debugging_server_lease_expired_total"),
         );
-        add("base of the backup", DAY, Sign::metric(backup, "etcd_backup_base_revision"));
-        add("pruning of the backup", DAY, Sign::metric(backup, "etcd_backup_pruned_objects_total"));
-        add("merging of the backup", DAY, Sign::line([backup], &["merged segments"])?);
-        Ok(Self { duties, next_look: Duration::ZERO })
+        add("base of the backup", DAY, Evidence::metric(backup, "etcd_backup_base_revision"));
+        add(
+            "pruning of the backup",
+            DAY,
+            Evidence::metric(backup, "etcd_backup_pruned_objects_total"),
+        );
+        add("merging of the backup", DAY, Evidence::line([backup], &["merged segments"])?);
+        Ok(Self { periodic_tasks, next_poll: Duration::ZERO })
     }
 
     pub(crate) fn observe(&mut self, now: Duration) -> io::Result<()> {
-        if now < self.next_look {
+        if now < self.next_poll {
             return Ok(());
         }
-        self.next_look = now + DAY / 8;
-        let mut pages = BTreeMap::new();
-        for duty in &mut self.duties {
-            duty.turns.note(now, duty.sign.has_appeared(&mut pages)?);
+        self.next_poll = now + DAY / 8;
+        let mut scrapes = BTreeMap::new();
+        for task in &mut self.periodic_tasks {
+            task.runs.record(now, task.evidence.has_appeared(&mut scrapes)?);
         }
         Ok(())
     }
 
-    pub(crate) fn judge(&self, run: Duration, outcome: &mut Outcome) {
+    pub(crate) fn check_all(&self, run: Duration, outcome: &mut Outcome) {
         println!("{:<40}      seen   longest gap", "housekeeping");
-        for Duty { name, period, turns, .. } in &self.duties {
-            println!("{name:<40}{:>10}{:>14.0?}", turns.count, turns.longest_gap);
-            let verdict = turns.check(*period, run);
-            if turns.count == 0 && verdict.is_ok() {
+        for PeriodicTask { name, period, runs, .. } in &self.periodic_tasks {
+            println!("{name:<40}{:>10}{:>14.0?}", runs.count, runs.longest_gap);
+            let result = runs.check(*period, run);
+            if runs.count == 0 && result.is_ok() {
                 outcome.skipped.push(format!("{name}: the run is too short"));
             } else {
-                outcome.case(name, verdict);
+                outcome.case(name, result);
             }
         }
     }
@@ -181,9 +195,9 @@ mod tests {
     #[test]
     fn a_duty_may_miss_turns_but_must_not_stop_or_be_rare() {
         let passes = |is_done: fn(u32) -> bool| {
-            let mut turns = Turns::default();
-            (1..=90).for_each(|day| turns.note(day * DAY, is_done(day)));
-            turns.check(DAY, 90 * DAY).is_ok()
+            let mut runs = RunStats::default();
+            (1..=90).for_each(|day| runs.record(day * DAY, is_done(day)));
+            runs.check(DAY, 90 * DAY).is_ok()
         };
         assert!(passes(|day| day % 10 > 1));
         assert!(!passes(|day| day < 80));
