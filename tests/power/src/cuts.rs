@@ -12,7 +12,7 @@ use harness::process;
 use crate::client::Client;
 use crate::disk::{Disk, Image, Loss};
 use crate::host::MOUNT_POINTS;
-use crate::recorder::{Phase, Recording, SUBJECT};
+use crate::recorder::{MEMBER_UNDER_TEST, Phase, Recording};
 use crate::setup::Setup;
 use crate::writer::LostRevisions;
 use crate::{Result, TIMEOUT};
@@ -59,9 +59,9 @@ impl Checker<'_> {
     pub(crate) fn check_cut(&self, phase: &Phase, name: &str, rng: &mut Rng) -> Result {
         let first = Cut::draw(&self.recording.disks, &phase.time, rng);
         let recovery = self.recover_or_save(&first, first.time, name)?;
-        // The disk of a witness is not recorded, so its state at the instant of a second cut is
+        // The stale peer's disk is not recorded, so its state at the instant of a second cut is
         // unknown.
-        if self.recording.witness.is_none() {
+        if self.recording.stale_peer.is_none() {
             let second = Cut::draw(&recovery.disks, &recovery.time, rng);
             self.recover_or_save(&second, first.time, &format!("{name}-recovery"))?;
         }
@@ -98,7 +98,7 @@ impl Checker<'_> {
             Err(error) => error,
         };
         for (image, disk) in cut.images.iter().zip(MOUNT_POINTS) {
-            image.save(&self.setup.folder.join(format!("{name}.{disk}.img")))?;
+            image.save(&self.setup.dir.join(format!("{name}.{disk}.img")))?;
         }
         Err(format!("after losing {:?}, saved as {name}.*.img: {error}", cut.losses).into())
     }
@@ -107,19 +107,19 @@ impl Checker<'_> {
         let Self { setup, recording } = self;
         let host = setup.boot(images)?;
         let mut cluster = setup.cluster(&host, recording.member.clone())?;
-        if let Some(witness) = &recording.witness {
-            let copy = setup.folder.join("witness-copy");
+        if let Some(stale_peer) = &recording.stale_peer {
+            let copy = setup.dir.join("witness-copy");
             let _ = fs::remove_dir_all(&copy);
             let mut cp = Command::new("cp");
             process::succeed(
-                cp.args(["-a", "--sparse=always"]).args([&witness.dir, &copy]),
+                cp.args(["-a", "--sparse=always"]).args([&stale_peer.dir, &copy]),
                 TIMEOUT,
             )?;
-            cluster.add(witness.with_dir(copy));
+            cluster.add(stale_peer.with_dir(copy));
         }
         let start = Instant::now();
         cluster.start_all()?;
-        let client = Client::connect(&cluster.endpoint(SUBJECT))?;
+        let client = Client::connect(&cluster.endpoint(MEMBER_UNDER_TEST))?;
         for writer in &recording.writers {
             writer.check(&client, acknowledged_until)?;
         }
@@ -127,7 +127,7 @@ impl Checker<'_> {
         let time = start..Instant::now();
         drop(cluster);
 
-        let mut verify = host.command(&setup.programs.etcdutl);
+        let mut verify = host.command(&setup.binaries.etcdutl);
         process::succeed(
             verify.arg("verify").arg(setup.data_dir()).args(setup.wal_flag()),
             TIMEOUT,

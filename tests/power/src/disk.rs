@@ -28,9 +28,9 @@ impl Image {
     pub(crate) fn read(&self, offset: usize, length: usize) -> Vec<u8> {
         let mut data = Vec::with_capacity(length);
         while data.len() < length {
-            let at = offset + data.len();
-            let block = self.blocks.get(&(at / BLOCK)).map_or(&ZEROS, Arc::as_ref);
-            let rest = &block[at % BLOCK..];
+            let position = offset + data.len();
+            let block = self.blocks.get(&(position / BLOCK)).map_or(&ZEROS, Arc::as_ref);
+            let rest = &block[position % BLOCK..];
             data.extend_from_slice(&rest[..rest.len().min(length - data.len())]);
         }
         data
@@ -92,13 +92,13 @@ impl Loss {
         };
         let mut parts: Vec<Write> = writes.iter().flat_map(|write| write.split(unit)).collect();
         // Losing zeros seldom changes anything.
-        let nonzero = (0..parts.len()).filter(|&at| parts[at].data != ZEROS[..SECTOR]);
+        let nonzero = (0..parts.len()).filter(|&index| parts[index].data != ZEROS[..SECTOR]);
         let chosen = rng.choice(nonzero.collect::<Vec<_>>());
         match (self, chosen) {
             (Self::All, _) => parts.clear(),
             (Self::Nothing, _) | (_, None) => {}
-            (Self::Tail, Some(at)) => parts.truncate(at),
-            (Self::OneSector, Some(at)) => drop(parts.remove(at)),
+            (Self::Tail, Some(index)) => parts.truncate(index),
+            (Self::OneSector, Some(index)) => drop(parts.remove(index)),
             (Self::HalfOfWrites | Self::HalfOfBlocks | Self::HalfOfSectors, _) => {
                 parts.retain(|_| rng.bool());
             }
@@ -185,7 +185,7 @@ mod tests {
         disk.flushes = vec![second(2), second(4)];
         for loss in Loss::KINDS {
             let image = disk.cut(second(4), loss, &mut Rng::with_seed(1));
-            let kept = |number| {
+            let surviving_sectors = |number| {
                 let data = image.read(offset(number), SECTORS * SECTOR);
                 data.chunks(SECTOR).filter(|sector| *sector == [1; SECTOR]).count()
             };
@@ -196,9 +196,9 @@ mod tests {
                 Loss::HalfOfWrites => 0..=SECTORS,
                 Loss::Tail | Loss::HalfOfBlocks | Loss::HalfOfSectors => 1..=SECTORS - 1,
             };
-            assert_eq!(kept(1), SECTORS, "{loss:?}");
-            assert!(expected.contains(&kept(3)), "{loss:?}");
-            assert_eq!(kept(5), 0, "{loss:?}");
+            assert_eq!(surviving_sectors(1), SECTORS, "{loss:?}");
+            assert!(expected.contains(&surviving_sectors(3)), "{loss:?}");
+            assert_eq!(surviving_sectors(5), 0, "{loss:?}");
         }
     }
 }

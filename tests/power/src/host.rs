@@ -34,30 +34,30 @@ pub(crate) const FILE_SYSTEMS: [FileSystem; 3] = [
 
 impl FileSystem {
     /// Makes an empty file system with the default options.
-    pub(crate) fn format(self, folder: &Path) -> Result<Image> {
-        let mut host = Host::new(folder)?;
+    pub(crate) fn format(self, dir: &Path) -> Result<Image> {
+        let mut host = Host::new(dir)?;
         let file = host.attach(&Image::default())?;
         let mut mkfs = host.command(format!("mkfs.{}", self.name));
         process::succeed(mkfs.arg("-q").arg(file), TIMEOUT)
-            .map_err(|why| format!("{why}\nCheck that {} is installed.", self.package))?;
+            .map_err(|reason| format!("{reason}\nCheck that {} is installed.", self.package))?;
         Ok(host.shut_down()?.remove(0).current)
     }
 }
 
 pub(crate) struct Host {
     /// Holds the namespace until it is killed or its standard input is closed.
-    keeper: KillOnDrop,
-    folder: PathBuf,
+    namespace_holder: KillOnDrop,
+    dir: PathBuf,
     disks: Vec<JoinHandle<io::Result<Disk>>>,
 }
 
 impl Host {
     /// Mounts copies of the images at [`MOUNT_POINTS`].
-    pub(crate) fn boot(folder: &Path, file_system: FileSystem, images: &[Image]) -> Result<Self> {
-        let mut host = Self::new(folder)?;
+    pub(crate) fn boot(dir: &Path, file_system: FileSystem, images: &[Image]) -> Result<Self> {
+        let mut host = Self::new(dir)?;
         for (image, name) in images.iter().zip(MOUNT_POINTS) {
             let file = host.attach(image)?;
-            let mount_point = folder.join(name);
+            let mount_point = dir.join(name);
             fs::create_dir_all(&mount_point)?;
             let mut mount = host.command("mount");
             mount.args(["--no-mtab", "-t", file_system.name, "-o", "loop"]);
@@ -66,21 +66,22 @@ impl Host {
         Ok(host)
     }
 
-    fn new(folder: &Path) -> Result<Self> {
-        fs::create_dir_all(folder)?;
+    fn new(dir: &Path) -> Result<Self> {
+        fs::create_dir_all(dir)?;
         let mut unshare = Command::new("unshare");
         unshare.args(["--mount", "--propagation=private", "sh", "-c", "echo && read -r _"]);
-        let mut keeper = KillOnDrop::spawn(unshare.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
-        let mut stdout = keeper.0.stdout.take().ok_or("no stdout")?;
+        let mut namespace_holder =
+            KillOnDrop::spawn(unshare.stdin(Stdio::piped()).stdout(Stdio::piped()))?;
+        let mut stdout = namespace_holder.0.stdout.take().ok_or("no stdout")?;
         if stdout.read(&mut [0])? == 0 {
             return Err("cannot make a mount namespace".into());
         }
-        Ok(Self { keeper, folder: folder.to_owned(), disks: Vec::new() })
+        Ok(Self { namespace_holder, dir: dir.to_owned(), disks: Vec::new() })
     }
 
     /// Serves a copy of an image, and returns the path of its file in the namespace.
     fn attach(&mut self, image: &Image) -> Result<PathBuf> {
-        let file = self.folder.join(format!("disk-{}", self.disks.len()));
+        let file = self.dir.join(format!("disk-{}", self.disks.len()));
         File::create(&file)?;
         let device = File::options().read(true).write(true).open("/dev/fuse");
         let device = device.map_err(|e| format!("/dev/fuse: {e}"))?;
@@ -98,18 +99,18 @@ impl Host {
     /// The arguments with which `nsenter` runs a binary in the namespace, until the thread that has
     /// started it ends.
     fn nsenter_arguments(&self) -> String {
-        format!("--mount --target {} setpriv --pdeathsig KILL", self.keeper.0.id())
+        format!("--mount --target {} setpriv --pdeathsig KILL", self.namespace_holder.0.id())
     }
 
-    pub(crate) fn command(&self, program: impl AsRef<Path>) -> Command {
+    pub(crate) fn command(&self, binary: impl AsRef<Path>) -> Command {
         let mut command = Command::new("nsenter");
-        command.args(self.nsenter_arguments().split(' ')).arg(program.as_ref());
+        command.args(self.nsenter_arguments().split(' ')).arg(binary.as_ref());
         command
     }
 
     /// Writes a script that runs the server on this host, and returns its path.
     pub(crate) fn wrap(&self, server: &Path) -> Result<PathBuf> {
-        let path = self.folder.join("etcd.sh");
+        let path = self.dir.join("etcd.sh");
         let command = format!("nsenter {} '{}'", self.nsenter_arguments(), server.display());
         fs::write(&path, format!("#!/bin/sh\nexec {command} \"$@\"\n"))?;
         fs::set_permissions(&path, fs::Permissions::from_mode(0o755))?;
@@ -118,7 +119,7 @@ impl Host {
 
     /// Unmounts the disks, and returns them. The host's other processes must have ended.
     pub(crate) fn shut_down(self) -> Result<Vec<Disk>> {
-        drop(self.keeper);
+        drop(self.namespace_holder);
         let mut disks = Vec::new();
         for thread in self.disks {
             disks.push(thread.join().map_err(|_| "the thread of a disk has panicked")??);

@@ -12,8 +12,8 @@ mod disk;
 mod fuse;
 mod host;
 mod recorder;
+mod scenarios;
 mod setup;
-mod stories;
 mod writer;
 
 use std::fs;
@@ -29,8 +29,8 @@ use lexopt::prelude::{Long, ValueExt as _};
 use cuts::Checker;
 use host::FILE_SYSTEMS;
 use recorder::Recorder;
-use setup::{Programs, Setup};
-use stories::{CONTROL, STORIES, Story};
+use scenarios::{CONTROL, SCENARIOS, Scenario};
+use setup::{Binaries, Setup};
 
 type Result<T = (), E = Box<dyn std::error::Error + Send + Sync>> = std::result::Result<T, E>;
 
@@ -45,7 +45,7 @@ const PREREQUISITES: &str = "Power cuts need root (in a container, --privileged)
 const TIMEOUT: Duration = Duration::from_secs(120);
 
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     seed: u64,
     cuts: NonZeroUsize,
     only: String,
@@ -56,10 +56,11 @@ fn main() -> ExitCode {
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
-    let mut options = Options { ours: None, seed: 1, cuts: NonZeroUsize::MIN, only: String::new() };
+    let mut options =
+        Options { quorate: None, seed: 1, cuts: NonZeroUsize::MIN, only: String::new() };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("seed") => options.seed = args.value()?.parse()?,
             Long("cuts") => {
                 options.cuts =
@@ -76,40 +77,40 @@ fn run(options: &Options) -> Result<bool> {
     if !rustix::process::geteuid().is_root() {
         return Err(PREREQUISITES.into());
     }
-    let etcd = harness::our_binary(options.ours.clone())?;
-    let etcdutl = harness::our_tool("etcdutl", &etcd, options.ours.is_some())?;
-    let programs = Programs { etcd, etcdutl };
+    let etcd = harness::our_binary(options.quorate.clone())?;
+    let etcdutl = harness::our_tool("etcdutl", &etcd, options.quorate.is_some())?;
+    let binaries = Binaries { etcd, etcdutl };
     let work = harness::target_dir().join("power");
     let _lock = harness::lock(&work)?;
     let Options { seed, cuts, .. } = options;
-    let ours = options.ours.as_ref().map(|path| format!(" --ours '{}'", path.display()));
+    let quorate = options.quorate.as_ref().map(|path| format!(" --ours '{}'", path.display()));
     let command =
-        format!("cargo xtask power{} --seed {seed} --cuts {cuts}", ours.unwrap_or_default());
+        format!("cargo xtask power{} --seed {seed} --cuts {cuts}", quorate.unwrap_or_default());
     println!("power: the seed is {seed}");
 
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
     let mut seeds = Rng::with_seed(options.seed);
     for file_system in FILE_SYSTEMS {
         for has_wal_disk in [false, true] {
             let layout = if has_wal_disk { "two-disks" } else { "one-disk" };
-            for story in &STORIES {
-                let name = format!("{}/{layout}/{}", file_system.name, story.name);
+            for scenario in &SCENARIOS {
+                let name = format!("{}/{layout}/{}", file_system.name, scenario.name);
                 // A scenario gets the same seed with and without `--only`.
                 let rng = seeds.fork();
                 if !name.contains(&options.only) {
                     continue;
                 }
                 println!("{name}");
-                let folder = work.join(&name);
-                let _ = fs::remove_dir_all(&folder);
-                let setup = Setup { programs: &programs, file_system, has_wal_disk, folder };
-                if run_story(story, &setup, options.cuts, rng, &mut outcome)? {
-                    fs::remove_dir_all(&setup.folder)?;
+                let dir = work.join(&name);
+                let _ = fs::remove_dir_all(&dir);
+                let setup = Setup { binaries: &binaries, file_system, has_wal_disk, dir };
+                if run_scenario(scenario, &setup, options.cuts, rng, &mut outcome)? {
+                    fs::remove_dir_all(&setup.dir)?;
                 } else {
                     println!(
                         "see {}, and repeat with `{command} --only {name}`",
-                        setup.folder.display()
+                        setup.dir.display()
                     );
                 }
             }
@@ -118,14 +119,14 @@ fn run(options: &Options) -> Result<bool> {
     if outcome.passed + outcome.failed == 0 {
         return Err(format!("no story matches {}\n{USAGE}", options.only).into());
     }
-    outcome.print_total("power", begun);
+    outcome.print_total("power", started_at);
     Ok(outcome.success())
 }
 
 /// Runs a scenario and checks its cuts. Returns whether all have passed, or an error if this
 /// machine cannot run it.
-fn run_story(
-    story: &Story,
+fn run_scenario(
+    scenario: &Scenario,
     setup: &Setup<'_>,
     cuts: NonZeroUsize,
     mut rng: Rng,
@@ -136,13 +137,13 @@ fn run_story(
         |name: &str, result: Result| outcome.case(name, result.map_err(|e| e.to_string()));
     let mut recorder =
         Recorder::new(setup, &mut rng).map_err(|e| format!("{e}\n{PREREQUISITES}"))?;
-    let played = (story.play)(&mut recorder);
+    let run_result = (scenario.run)(&mut recorder);
     let recording = recorder.finish()?;
     let checker = Checker { setup, recording: &recording };
-    if played.is_err() {
-        report(story.name, played);
-    } else if story.name == CONTROL {
-        report(story.name, checker.check_control(&mut rng));
+    if run_result.is_err() {
+        report(scenario.name, run_result);
+    } else if scenario.name == CONTROL {
+        report(scenario.name, checker.check_control(&mut rng));
     } else {
         for phase in &recording.phases {
             for number in 1..=cuts.get() {

@@ -16,7 +16,7 @@ use crate::writer::Writer;
 use crate::{Result, TIMEOUT};
 
 /// The number of the member whose power is cut.
-pub(crate) const SUBJECT: usize = 0;
+pub(crate) const MEMBER_UNDER_TEST: usize = 0;
 const WRITERS: i64 = 3;
 
 pub(crate) struct Phase {
@@ -30,7 +30,7 @@ pub(crate) struct Recording {
     pub(crate) phases: Vec<Phase>,
     pub(crate) writers: Vec<Writer>,
     pub(crate) member: Member,
-    pub(crate) witness: Option<Member>,
+    pub(crate) stale_peer: Option<Member>,
 }
 
 pub(crate) struct Recorder<'a> {
@@ -41,7 +41,7 @@ pub(crate) struct Recorder<'a> {
     pub(crate) endpoint: String,
     /// A member that was killed before the first phase. It completes the quorum after a cut, but
     /// has none of the later writes.
-    pub(crate) witness: Option<Member>,
+    pub(crate) stale_peer: Option<Member>,
     writers: Vec<Writer>,
     phases: Vec<Phase>,
 }
@@ -50,16 +50,16 @@ impl<'a> Recorder<'a> {
     pub(crate) fn new(setup: &'a Setup<'a>, rng: &mut Rng) -> Result<Self> {
         let host = setup.boot(&setup.empty_images()?)?;
         let cluster = setup.cluster(&host, Member::new(setup.data_dir()))?;
-        let endpoint = cluster.endpoint(SUBJECT);
+        let endpoint = cluster.endpoint(MEMBER_UNDER_TEST);
         let writers = (1..=WRITERS).map(|id| Writer::new(id, rng.fork())).collect();
-        Ok(Self { setup, cluster, host, endpoint, witness: None, writers, phases: Vec::new() })
+        Ok(Self { setup, cluster, host, endpoint, stale_peer: None, writers, phases: Vec::new() })
     }
 
     pub(crate) fn finish(self) -> Result<Recording> {
-        let Self { cluster, host, witness, writers, phases, .. } = self;
-        let member = cluster.member(SUBJECT).clone();
+        let Self { cluster, host, stale_peer, writers, phases, .. } = self;
+        let member = cluster.member(MEMBER_UNDER_TEST).clone();
         drop(cluster);
-        Ok(Recording { disks: host.shut_down()?, phases, writers, member, witness })
+        Ok(Recording { disks: host.shut_down()?, phases, writers, member, stale_peer })
     }
 
     pub(crate) fn phase(
@@ -94,12 +94,12 @@ impl<'a> Recorder<'a> {
     }
 
     pub(crate) fn start(&mut self, flags: &[&str]) -> Result {
-        Ok(self.cluster.start(SUBJECT, flags)?)
+        Ok(self.cluster.start(MEMBER_UNDER_TEST, flags)?)
     }
 
     /// Adds a member whose files are not on the recorded disks, and returns its number.
     pub(crate) fn add_peer(&mut self, name: &str) -> usize {
-        let number = self.cluster.add(Member::named(name, self.setup.folder.join(name)));
+        let number = self.cluster.add(Member::named(name, self.setup.dir.join(name)));
         // A slow fsync here would hide an early acknowledgement of the member under test.
         self.cluster.nodes[number].flags.push("--unsafe-no-fsync".to_owned());
         number

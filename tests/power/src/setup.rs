@@ -9,36 +9,36 @@ use crate::disk::Image;
 use crate::host::{FileSystem, Host, MOUNT_POINTS};
 use crate::{Result, TIMEOUT};
 
-pub(crate) struct Programs {
+pub(crate) struct Binaries {
     pub(crate) etcd: PathBuf,
     pub(crate) etcdutl: PathBuf,
 }
 
 pub(crate) struct Setup<'a> {
-    pub(crate) programs: &'a Programs,
+    pub(crate) binaries: &'a Binaries,
     pub(crate) file_system: FileSystem,
     /// Whether `--wal-dir` is on a second disk.
     pub(crate) has_wal_disk: bool,
-    pub(crate) folder: PathBuf,
+    pub(crate) dir: PathBuf,
 }
 
 impl Setup<'_> {
     pub(crate) fn empty_images(&self) -> Result<Vec<Image>> {
         let disks = if self.has_wal_disk { 2 } else { 1 };
-        (0..disks).map(|_| self.file_system.format(&self.folder)).collect()
+        (0..disks).map(|_| self.file_system.format(&self.dir)).collect()
     }
 
     pub(crate) fn boot(&self, images: &[Image]) -> Result<Host> {
-        Host::boot(&self.folder, self.file_system, images)
+        Host::boot(&self.dir, self.file_system, images)
     }
 
     pub(crate) fn data_dir(&self) -> PathBuf {
-        self.folder.join(MOUNT_POINTS[0]).join("etcd")
+        self.dir.join(MOUNT_POINTS[0]).join("etcd")
     }
 
     pub(crate) fn wal_dir(&self) -> PathBuf {
         if self.has_wal_disk {
-            self.folder.join(MOUNT_POINTS[1]).join("etcd")
+            self.dir.join(MOUNT_POINTS[1]).join("etcd")
         } else {
             self.data_dir().join("member/wal")
         }
@@ -50,7 +50,7 @@ impl Setup<'_> {
 
     /// A cluster of one member on this host, which does not run yet.
     pub(crate) fn cluster(&self, host: &Host, member: Member) -> Result<Cluster> {
-        let mut cluster = Cluster::new(&host.wrap(&self.programs.etcd)?, [member], TIMEOUT);
+        let mut cluster = Cluster::new(&host.wrap(&self.binaries.etcd)?, [member], TIMEOUT);
         cluster.nodes[0].flags.extend(self.wal_flag());
         Ok(cluster)
     }

@@ -152,9 +152,9 @@ impl Writer {
         }
         let mut allowed = self.changes[acknowledged..].iter().filter(|change| change.sent < cut);
         if !allowed.any(|change| change.result == state) {
-            let why =
+            let reason =
                 format!("writer {} has other keys or leases than at revision {expected}", self.id);
-            return Err(why.into());
+            return Err(reason.into());
         }
         Ok(())
     }
