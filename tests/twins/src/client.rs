@@ -18,14 +18,14 @@ use crate::Result;
 
 /// The timeout for every wait. It is far longer than the members' own timeouts, so their responses
 /// are what counts.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
 
 /// Runs clients on this thread. Their connections are closed afterwards.
 pub(crate) fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
     let runtime = Builder::new_current_thread().enable_all().build().map_err(text)?;
     let work = Box::pin(work);
-    let ended = runtime.block_on(async { timeout(PATIENCE, work).await });
-    ended.map_err(|_| format!("not over after {PATIENCE:?}"))?
+    let ended = runtime.block_on(async { timeout(TIMEOUT, work).await });
+    ended.map_err(|_| format!("not over after {TIMEOUT:?}"))?
 }
 
 pub(crate) fn text(error: impl ToString) -> String {
@@ -49,11 +49,11 @@ impl Client {
         rpc: Rpc,
         request: &impl Message,
     ) -> Result<A> {
-        let Some(place) = &self.gateway else {
+        let Some(endpoint) = &self.gateway else {
             return self.channel.unary(rpc.method().path, request).await.map_err(text);
         };
-        let answer = post(place, rpc, &request.encode_to_vec()).await.map_err(text)?;
-        A::decode(answer.as_slice()).map_err(text)
+        let response = post(endpoint, rpc, &request.encode_to_vec()).await.map_err(text)?;
+        A::decode(response.as_slice()).map_err(text)
     }
 
     /// Makes a call of which only the success matters.
@@ -72,8 +72,8 @@ impl Client {
     pub(crate) async fn put(&self, key: String, bytes: usize) -> Result<i64> {
         let value = vec![b'v'; bytes].into();
         let request = pb::PutRequest { key: key.into(), value, ..Default::default() };
-        let answer: pb::PutResponse = self.call(Rpc::KvPut, &request).await?;
-        Ok(answer.header.unwrap_or_default().revision)
+        let response: pb::PutResponse = self.call(Rpc::KvPut, &request).await?;
+        Ok(response.header.unwrap_or_default().revision)
     }
 
     /// Makes a linearizable read.
@@ -90,20 +90,20 @@ impl Client {
 /// Sends an encoded request as JSON on a new connection, and returns the encoded response. With
 /// HTTP/1.0 that arrives without chunks.
 async fn post(
-    place: &str,
+    endpoint: &str,
     rpc: Rpc,
     request: &[u8],
 ) -> std::result::Result<Vec<u8>, Box<dyn Error>> {
     let route = ROUTES.iter().find(|route| route.rpc == rpc).ok_or("the gateway has no path")?;
     let mut body = String::new();
     json::encode(route.input, request, false, &mut body)?;
-    let fields = format!("Host: {place}\r\nContent-Length: {}", body.len());
+    let fields = format!("Host: {endpoint}\r\nContent-Length: {}", body.len());
     let request = format!("POST {} HTTP/1.0\r\n{fields}\r\n\r\n{body}", route.path);
-    let mut socket = TcpStream::connect(place).await?;
+    let mut socket = TcpStream::connect(endpoint).await?;
     socket.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    socket.read_to_string(&mut answer).await?;
-    let (head, body) = answer.split_once("\r\n\r\n").ok_or("the gateway has not answered")?;
+    let mut response = String::new();
+    socket.read_to_string(&mut response).await?;
+    let (head, body) = response.split_once("\r\n\r\n").ok_or("the gateway has not answered")?;
     if head.split(' ').nth(1) != Some("200") {
         return Err(body.trim().into());
     }

@@ -1,14 +1,14 @@
-//! `cargo xtask twins`: runs the same scenario on etcd, on ours and on both mixtures, over
+//! `cargo xtask twins`: runs the same scenario on etcd, on quorate and on both mixtures, over
 //! high-latency links and on slow disks.
 //!
 //! A cell names the conditions, and a seed draws a scenario of bursts for it (`story.rs`). Each
-//! burst is run on the four clusters (`twin.rs`, `play.rs`). Whatever etcd's cluster serves, the
-//! others must serve, in at most twice the time plus one second.
+//! burst is run on the four clusters (`twin.rs`, `burst_run.rs`). Whatever etcd's cluster serves,
+//! the others must serve, in at most twice the time plus one second.
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
+mod burst_run;
 mod client;
-mod play;
 mod story;
 mod twin;
 
@@ -20,10 +20,10 @@ use std::{fs, thread};
 use harness::{Outcome, injection, our_binary, run_parallel, tools};
 use lexopt::prelude::{Long, ValueExt as _};
 
-use client::PATIENCE;
-use play::play;
-use story::{Burst, CELLS, KINDS, WAYS, Way};
-use twin::{LINEUPS, Lineup, Twin};
+use burst_run::run_burst;
+use client::TIMEOUT;
+use story::{ALL_ROUTES, Burst, CELLS, KINDS, Route};
+use twin::{COMPOSITIONS, Composition, Twin};
 
 type Result<T = ()> = std::result::Result<T, String>;
 
@@ -34,17 +34,17 @@ usage: cargo xtask twins [--ours PATH] [--seed N] [--cell NAME]... [--burst NAME
 /// turn.
 const REPLAYS: usize = 3;
 /// A burst that etcd does not serve is divided by this, until it does.
-const SHRINK: usize = 4;
+const SHRINK_FACTOR: usize = 4;
 
 /// An empty list of names stands for all.
 #[derive(Debug, Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     seed: u32,
     cells: Vec<&'static str>,
     bursts: Vec<&'static str>,
     clusters: Vec<&'static str>,
-    way: Option<Way>,
+    route: Option<Route>,
 }
 
 fn main() -> ExitCode {
@@ -55,16 +55,18 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
     let mut options = Options { seed: 1, ..Options::default() };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("seed") => options.seed = args.value()?.parse()?,
-            Long("cell") => options.cells.push(choose(&mut args, &CELLS.map(|it| it.name))?),
-            Long("burst") => options.bursts.push(choose(&mut args, &KINDS.map(|it| it.0))?),
+            Long("cell") => options.cells.push(choose(&mut args, &CELLS.map(|entry| entry.name))?),
+            Long("burst") => options.bursts.push(choose(&mut args, &KINDS.map(|entry| entry.0))?),
             Long("cluster") => {
-                options.clusters.push(choose(&mut args, &LINEUPS.map(|it| it.name)[1..])?);
+                options
+                    .clusters
+                    .push(choose(&mut args, &COMPOSITIONS.map(|entry| entry.name)[1..])?);
             }
             Long("way") => {
-                let name = choose(&mut args, &WAYS.map(Way::name))?;
-                options.way = WAYS.into_iter().find(|way| way.name() == name);
+                let name = choose(&mut args, &ALL_ROUTES.map(Route::name))?;
+                options.route = ALL_ROUTES.into_iter().find(|route| route.name() == name);
             }
             _ => return Err(arg.unexpected()),
         }
@@ -77,9 +79,9 @@ fn choose(
     args: &mut lexopt::Parser,
     names: &[&'static str],
 ) -> std::result::Result<&'static str, lexopt::Error> {
-    let given = args.value()?.string()?;
-    let name = names.iter().copied().find(|name| *name == given);
-    Ok(name.ok_or_else(|| format!("there is no {given}; choose from {}", names.join(", ")))?)
+    let value = args.value()?.string()?;
+    let name = names.iter().copied().find(|name| *name == value);
+    Ok(name.ok_or_else(|| format!("there is no {value}; choose from {}", names.join(", ")))?)
 }
 
 fn is_chosen(chosen: &[&str], name: &str) -> bool {
@@ -88,40 +90,40 @@ fn is_chosen(chosen: &[&str], name: &str) -> bool {
 
 fn run(options: Options) -> Result<bool> {
     let tools = tools::folders()?;
-    let servers = [tools.release(api::ETCD_VERSION)?, our_binary(options.ours.clone())?];
+    let servers = [tools.release(api::ETCD_VERSION)?, our_binary(options.quorate.clone())?];
     let work = tools.work.join("twins");
     // Another run would remove our members' directories.
     let _lock = harness::lock(&work)?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
     for (number, cell) in CELLS.iter().enumerate() {
         if !is_chosen(&options.cells, cell.name) {
             continue;
         }
         if cell.sync_ms > 0
-            && let Some(why) = injection::missing()
+            && let Some(reason) = injection::missing()
         {
-            outcome.skipped.push(format!("{}: {why}", cell.name));
+            outcome.skipped.push(format!("{}: {reason}", cell.name));
             continue;
         }
-        let folder = work.join(cell.name);
-        let _ = fs::remove_dir_all(&folder);
-        if let Err(why) = tell(number, &options, &servers, &folder, &mut outcome) {
-            let advice = advice(&options, cell.name, "", &folder);
-            outcome.case(cell.name, Err(format!("{why}\n  {advice}")));
+        let dir = work.join(cell.name);
+        let _ = fs::remove_dir_all(&dir);
+        if let Err(reason) = run_cell(number, &options, &servers, &dir, &mut outcome) {
+            let repro_hint = repro_hint(&options, cell.name, "", &dir);
+            outcome.case(cell.name, Err(format!("{reason}\n  {repro_hint}")));
         }
     }
     outcome.print_skipped();
-    outcome.print_total("twins", begun);
+    outcome.print_total("twins", started_at);
     Ok(outcome.success())
 }
 
-/// How to repeat a failure. `more` are the options that narrow it down within its cell.
-fn advice(options: &Options, cell: &str, more: &str, logs: &Path) -> String {
-    let ours = options.ours.as_ref().map(|path| format!(" --ours {}", path.display()));
+/// How to repeat a failure. `extra_args` are the options that narrow it down within its cell.
+fn repro_hint(options: &Options, cell: &str, extra_args: &str, logs: &Path) -> String {
+    let quorate = options.quorate.as_ref().map(|path| format!(" --ours {}", path.display()));
     format!(
-        "repeat it with `cargo xtask twins{} --seed {} --cell {cell}{more}`; the logs are in {}",
-        ours.unwrap_or_default(),
+        "repeat it with `cargo xtask twins{} --seed {} --cell {cell}{extra_args}`; the logs are in {}",
+        quorate.unwrap_or_default(),
         options.seed,
         logs.display()
     )
@@ -129,49 +131,53 @@ fn advice(options: &Options, cell: &str, more: &str, logs: &Path) -> String {
 
 /// Runs the scenario of a cell. Each burst is a case for each cluster but etcd's. An error means
 /// that the scenario cannot go on.
-fn tell(
+fn run_cell(
     number: usize,
     options: &Options,
     servers: &[PathBuf; 2],
-    folder: &Path,
+    dir: &Path,
     outcome: &mut Outcome,
 ) -> Result {
     let cell = CELLS[number];
-    let mut lineups: Vec<Lineup> = LINEUPS.to_vec();
-    lineups.retain(|it| it.name == LINEUPS[0].name || is_chosen(&options.clusters, it.name));
-    let twins = side_by_side(&lineups, |_, lineup| {
-        let started = Twin::start(*lineup, cell, servers, &folder.join(lineup.name));
-        started.map_err(|why| format!("{}: {why}", lineup.name))
+    let mut compositions: Vec<Composition> = COMPOSITIONS.to_vec();
+    compositions.retain(|candidate| {
+        candidate.name == COMPOSITIONS[0].name || is_chosen(&options.clusters, candidate.name)
+    });
+    let twins = map_parallel(&compositions, |_, composition| {
+        let started = Twin::start(*composition, cell, servers, &dir.join(composition.name));
+        started.map_err(|reason| format!("{}: {reason}", composition.name))
     })?;
-    let mut story = story::draw(number, options.seed, options.way);
-    story.retain(|burst| is_chosen(&options.bursts, burst.name));
+    let mut bursts = story::draw(number, options.seed, options.route);
+    bursts.retain(|burst| is_chosen(&options.bursts, burst.name));
     let mut wins = vec![0; twins.len()];
-    for drawn in &story {
-        let (burst, played) = play_on_all(*drawn, &twins)?;
-        let etcd = played[0].clone()?;
+    for planned in &bursts {
+        let (burst, results) = run_on_all(*planned, &twins)?;
+        let etcd = results[0].clone()?;
         let mut line = format!("{} {burst}: etcd {etcd:.2?}", cell.name);
-        for (at, first) in played.into_iter().enumerate().skip(1) {
-            let pair = [&twins[0], &twins[at]];
+        for (index, first) in results.into_iter().enumerate().skip(1) {
+            let pair = [&twins[0], &twins[index]];
             let replay = |side: usize| {
                 pair[side].settle(burst.member)?;
-                play(burst, pair[side])
+                run_burst(burst, pair[side])
             };
-            let verdict = judge(etcd, first, replay);
-            let name = twins[at].name;
-            if let Ok([etcd, other]) = &verdict {
-                wins[at] += usize::from(other < etcd);
+            let result = check_burst(etcd, first, replay);
+            let name = twins[index].name;
+            if let Ok([etcd, other]) = &result {
+                wins[index] += usize::from(other < etcd);
                 line += &format!(", {name} {other:.2?}");
             }
-            let more =
-                format!(" --burst {} --way {} --cluster {name}", burst.name, burst.way.name());
-            let explain = |why| format!("{why}\n  {}", advice(options, cell.name, &more, folder));
+            let extra_args =
+                format!(" --burst {} --way {} --cluster {name}", burst.name, burst.route.name());
+            let explain = |reason| {
+                format!("{reason}\n  {}", repro_hint(options, cell.name, &extra_args, dir))
+            };
             let case = format!("{} {burst} on {name}", cell.name);
-            outcome.case(&case, verdict.map(drop).map_err(explain));
+            outcome.case(&case, result.map(drop).map_err(explain));
         }
         println!("twins: {line}");
     }
     for (twin, wins) in twins.iter().zip(wins).skip(1) {
-        let share = format!("{wins} of {} bursts", story.len());
+        let share = format!("{wins} of {} bursts", bursts.len());
         println!("twins: in {}, {} was faster than etcd in {share}", cell.name, twin.name);
     }
     Ok(())
@@ -179,51 +185,52 @@ fn tell(
 
 /// Runs a burst on all clusters, with fewer calls if etcd does not serve it. Returns it as it was
 /// run, with their results.
-fn play_on_all(mut burst: Burst, twins: &[Twin]) -> Result<(Burst, Vec<Result<Duration>>)> {
+fn run_on_all(mut burst: Burst, twins: &[Twin]) -> Result<(Burst, Vec<Result<Duration>>)> {
     loop {
-        let played = side_by_side(twins, |at, twin| {
+        let results = map_parallel(twins, |index, twin| {
             // The clusters use the CPUs one at a time, but wait concurrently.
-            thread::sleep(burst.busy_time() * at as u32);
-            twin.settle(burst.member).map_err(|why| format!("{}: {why}", twin.name))?;
-            Ok(play(burst, twin))
+            thread::sleep(burst.busy_time() * index as u32);
+            twin.settle(burst.member).map_err(|reason| format!("{}: {reason}", twin.name))?;
+            Ok(run_burst(burst, twin))
         })?;
-        let Some(why) = played[0].clone().err() else { return Ok((burst, played)) };
-        let why = format!("etcd does not serve {burst}: {why}");
-        if burst.count < SHRINK {
-            return Err(why);
+        let Some(reason) = results[0].clone().err() else { return Ok((burst, results)) };
+        let reason = format!("etcd does not serve {burst}: {reason}");
+        if burst.count < SHRINK_FACTOR {
+            return Err(reason);
         }
-        println!("twins: {why}");
-        burst = burst.with_count(burst.count / SHRINK);
+        println!("twins: {reason}");
+        burst = burst.with_count(burst.count / SHRINK_FACTOR);
     }
 }
 
 /// Calls `work` for each job and its index on a thread of its own, and returns the results in the
 /// order of the jobs.
-fn side_by_side<Job: Sync, T: Send>(
+fn map_parallel<Job: Sync, T: Send>(
     jobs: &[Job],
     work: impl Fn(usize, &Job) -> Result<T> + Sync,
 ) -> Result<Vec<T>> {
-    let mut results = run_parallel(0..jobs.len(), jobs.len(), |at| (at, work(at, &jobs[at])));
-    results.sort_by_key(|(at, _)| *at);
+    let mut results =
+        run_parallel(0..jobs.len(), jobs.len(), |index| (index, work(index, &jobs[index])));
+    results.sort_by_key(|(index, _)| *index);
     results.into_iter().map(|(_, result)| result).collect()
 }
 
 /// Checks a burst that etcd has served, and returns the times that count, of etcd and of the other
 /// cluster. `replay` runs it again, on etcd's cluster for 0 and on the other for 1.
-fn judge(
+fn check_burst(
     etcd: Duration,
     first: Result<Duration>,
     mut replay: impl FnMut(usize) -> Result<Duration>,
 ) -> Result<[Duration; 2]> {
     let is_in_time = |[etcd, other]: [Duration; 2]| other <= 2 * etcd + Duration::from_secs(1);
-    let unserved = |why: String| format!("not served: {why}");
+    let unserved = |reason: String| format!("not served: {reason}");
     let times = [etcd, first.map_err(unserved)?];
     if is_in_time(times) {
         return Ok(times);
     }
     let mut rounds: [Vec<Duration>; 2] = [Vec::new(), Vec::new()];
     for _ in 0..REPLAYS {
-        rounds[0].push(replay(0).unwrap_or(PATIENCE));
+        rounds[0].push(replay(0).unwrap_or(TIMEOUT));
         rounds[1].push(replay(1).map_err(unserved)?);
     }
     rounds.iter_mut().for_each(|times| times.sort());
@@ -238,7 +245,7 @@ fn judge(
 mod tests {
     use std::time::Duration;
 
-    use super::judge;
+    use super::check_burst;
 
     /// Whether a cluster passes with these milliseconds in its runs, where etcd takes a second in
     /// each. 0 stands for a rejection.
@@ -250,18 +257,18 @@ mod tests {
             ms => Ok(Duration::from_millis(ms)),
         };
         let first = next();
-        judge(etcd, first, |side| if side == 0 { Ok(etcd) } else { next() }).is_ok()
+        check_burst(etcd, first, |side| if side == 0 { Ok(etcd) } else { next() }).is_ok()
     }
 
     #[test]
-    fn a_missed_time_is_judged_by_the_median_of_its_replays() {
+    fn a_slow_burst_is_checked_by_the_median_of_its_replays() {
         assert!(passes(&[3000]));
         assert!(passes(&[3001, 9000, 3000, 500]));
         assert!(!passes(&[3001, 9000, 3001, 500]));
     }
 
     #[test]
-    fn a_refusal_fails_at_once() {
+    fn a_rejection_fails_at_once() {
         assert!(!passes(&[0]));
         assert!(!passes(&[3001, 500, 0]));
     }

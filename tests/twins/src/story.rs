@@ -110,7 +110,7 @@ pub(crate) enum Call {
     Revocation,
     Compaction,
     Status,
-    Login,
+    Authenticate,
 }
 
 /// The last two end each scenario in this order, because their leases then expire, which would
@@ -129,22 +129,22 @@ pub(crate) const KINDS: [(&str, Kind); 16] = [
     ("revocations", Kind::Calls(Call::Revocation)),
     ("compactions", Kind::Calls(Call::Compaction)),
     ("status", Kind::Calls(Call::Status)),
-    ("logins", Kind::Calls(Call::Login)),
+    ("logins", Kind::Calls(Call::Authenticate)),
     ("many-streams", Kind::ManyStreams),
     ("one-stream", Kind::OneStream),
 ];
 
 /// How clients reach their member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Route {
     Direct,
     Gateway,
     Proxy,
 }
 
-pub(crate) const WAYS: [Way; 3] = [Way::Direct, Way::Gateway, Way::Proxy];
+pub(crate) const ALL_ROUTES: [Route; 3] = [Route::Direct, Route::Gateway, Route::Proxy];
 
-impl Way {
+impl Route {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Direct => "direct",
@@ -159,7 +159,7 @@ impl Way {
 pub(crate) struct Burst {
     pub(crate) name: &'static str,
     pub(crate) kind: Kind,
-    pub(crate) way: Way,
+    pub(crate) route: Route,
     pub(crate) member: usize,
     pub(crate) count: usize,
     pub(crate) connections: usize,
@@ -189,25 +189,25 @@ impl Burst {
             Kind::Calls(Call::LargePut) => count.min(bytes_max / LARGE_BYTES),
             // etcd checks all passwords at once. With hundreds, its heartbeats are so late that it
             // loses the leadership.
-            Kind::Calls(Call::Login) if self.member == LEADER => count.min(100),
+            Kind::Calls(Call::Authenticate) if self.member == LEADER => count.min(100),
             // Each of them reads all keys.
             Kind::Calls(Call::Compaction) => count / 50,
             Kind::Calls(_) | Kind::Watchers => count,
             Kind::OneStream => leases,
             Kind::ManyStreams => (leases / 2).min(LEASES_PER_STREAM * calls_max.min(STREAMS_MAX)),
         };
-        if self.way == Way::Gateway && !matches!(self.kind, Kind::Calls(_)) {
-            self.way = Way::Direct;
+        if self.route == Route::Gateway && !matches!(self.kind, Kind::Calls(_)) {
+            self.route = Route::Direct;
         }
         // A follower of etcd takes one RTT for each keep-alive of a stream, and etcd's proxy puts
         // all keep-alives on one stream.
         self.member = match self.kind {
-            Kind::ManyStreams if self.way == Way::Direct => FOLLOWER,
+            Kind::ManyStreams if self.route == Route::Direct => FOLLOWER,
             Kind::ManyStreams | Kind::OneStream => LEADER,
             Kind::Calls(_) | Kind::Watchers => self.member,
         };
         // Each call through the gateway also opens a connection of its own.
-        if self.kind == Kind::OneStream || self.way == Way::Gateway {
+        if self.kind == Kind::OneStream || self.route == Route::Gateway {
             self.connections = 1;
         }
         self.with_count(self.count)
@@ -222,29 +222,33 @@ impl fmt::Display for Burst {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, count, .. } = self;
         let member = if self.member == LEADER { "the leader" } else { "a follower" };
-        let connections = if self.way == Way::Gateway { self.count } else { self.connections };
-        write!(out, "{name} ({count} at {member}, {}, connections: {connections})", self.way.name())
+        let connections = if self.route == Route::Gateway { self.count } else { self.connections };
+        write!(
+            out,
+            "{name} ({count} at {member}, {}, connections: {connections})",
+            self.route.name()
+        )
     }
 }
 
 /// The scenario of the cell with this number, which has one burst of each kind. Each kind takes the
-/// ways in turn from cell to cell and from seed to seed, unless `way` is given.
-pub(crate) fn draw(number: usize, seed: u32, way: Option<Way>) -> Vec<Burst> {
+/// routes in turn from cell to cell and from seed to seed, unless `route` is given.
+pub(crate) fn draw(number: usize, seed: u32, route: Option<Route>) -> Vec<Burst> {
     let mut rng = Rng::with_seed(u64::from(seed) * CELLS.len() as u64 + number as u64);
-    let mut story = Vec::new();
-    for (at, (name, kind)) in KINDS.into_iter().enumerate() {
+    let mut bursts = Vec::new();
+    for (index, (name, kind)) in KINDS.into_iter().enumerate() {
         let burst = Burst {
             name,
             kind,
-            way: way.unwrap_or(WAYS[(at + number + seed as usize) % WAYS.len()]),
+            route: route.unwrap_or(ALL_ROUTES[(index + number + seed as usize) % ALL_ROUTES.len()]),
             member: if rng.bool() { LEADER } else { FOLLOWER },
             count: COUNTS[rng.usize(0..COUNTS.len())],
             connections: if rng.bool() { 1 } else { MANY_CONNECTIONS },
         };
-        story.push(burst.fit(CELLS[number]));
+        bursts.push(burst.fit(CELLS[number]));
     }
-    rng.shuffle(&mut story[..KINDS.len() - 2]);
-    story
+    rng.shuffle(&mut bursts[..KINDS.len() - 2]);
+    bursts
 }
 
 #[cfg(test)]
@@ -256,7 +260,7 @@ mod tests {
         for seed in 0..10 {
             for number in 0..CELLS.len() {
                 for burst in draw(number, seed, None) {
-                    assert!(draw(number, seed, Some(burst.way)).contains(&burst), "{burst}");
+                    assert!(draw(number, seed, Some(burst.route)).contains(&burst), "{burst}");
                     assert!((1..=burst.count).contains(&burst.connections), "{burst}");
                 }
             }

@@ -15,23 +15,23 @@ use harness::{Cluster, GrpcProxy, Wait};
 use tokio::time::timeout;
 
 use crate::Result;
-use crate::client::{Client, PATIENCE, block_on, text};
-use crate::story::{Cell, FOLLOWER, LEADER, Way};
+use crate::client::{Client, TIMEOUT, block_on, text};
+use crate::story::{Cell, FOLLOWER, LEADER, Route};
 
 /// Indexes of the two servers.
 const ETCD: usize = 0;
-const OURS: usize = 1;
+const QUORATE: usize = 1;
 /// A user with all rights, whose name is also its password and its role.
 pub(crate) const ROOT: &str = "root";
 /// A lease that outlasts the scenario, and its TTL.
-pub(crate) const LASTING_LEASE: i64 = 1;
-pub(crate) const LASTING_SECONDS: u64 = 3600;
+pub(crate) const LONG_LEASE: i64 = 1;
+pub(crate) const LONG_TTL_SECONDS: u64 = 3600;
 /// More IDs than a burst needs.
 const BURST_IDS: i64 = 1_000_000;
 
 /// Which servers a cluster has.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Lineup {
+pub(crate) struct Composition {
     pub(crate) name: &'static str,
     /// The servers of the members with even numbers, like the leader, and of those with odd ones.
     members: [usize; 2],
@@ -39,11 +39,11 @@ pub(crate) struct Lineup {
 }
 
 /// The others are compared with the first.
-pub(crate) const LINEUPS: [Lineup; 4] = [
-    Lineup { name: "etcd", members: [ETCD, ETCD], proxy: ETCD },
-    Lineup { name: "quorate", members: [OURS, OURS], proxy: OURS },
-    Lineup { name: "etcd-leads", members: [ETCD, OURS], proxy: OURS },
-    Lineup { name: "quorate-leads", members: [OURS, ETCD], proxy: OURS },
+pub(crate) const COMPOSITIONS: [Composition; 4] = [
+    Composition { name: "etcd", members: [ETCD, ETCD], proxy: ETCD },
+    Composition { name: "quorate", members: [QUORATE, QUORATE], proxy: QUORATE },
+    Composition { name: "etcd-leads", members: [ETCD, QUORATE], proxy: QUORATE },
+    Composition { name: "quorate-leads", members: [QUORATE, ETCD], proxy: QUORATE },
 ];
 
 /// A running cluster. When it is dropped, only its logs remain.
@@ -59,17 +59,17 @@ pub(crate) struct Twin {
 }
 
 impl Twin {
-    /// Starts a cluster in `folder`. `servers` are the programs of etcd and of ours.
+    /// Starts a cluster in `dir`. `servers` are the binaries of etcd and of quorate.
     pub(crate) fn start(
-        lineup: Lineup,
+        composition: Composition,
         cell: Cell,
         servers: &[PathBuf; 2],
-        folder: &Path,
+        dir: &Path,
     ) -> Result<Self> {
         let names = (0..cell.members).map(|number| format!("m{number}"));
-        let members = names.map(|name| Member::named(&name, folder.join(&name)));
+        let members = names.map(|name| Member::named(&name, dir.join(&name)));
         let script = harness::root().join("tests/twins/limited.sh");
-        let mut cluster = Cluster::new(&script, members, PATIENCE);
+        let mut cluster = Cluster::new(&script, members, TIMEOUT);
         cluster.flags = vec![
             format!("--heartbeat-interval={}", cell.heartbeat_ms()),
             format!("--election-timeout={}", cell.election_ms()),
@@ -79,7 +79,7 @@ impl Twin {
             "--bcrypt-cost=4".to_owned(),
         ];
         let mut twin = Self {
-            name: lineup.name,
+            name: composition.name,
             cell,
             network: UniformNetwork::before(&mut cluster)?,
             cluster,
@@ -89,7 +89,7 @@ impl Twin {
         };
         let files = cell.files.to_string();
         for number in 0..cell.members {
-            let server = servers[lineup.members[number % 2]].display().to_string();
+            let server = servers[composition.members[number % 2]].display().to_string();
             // Some limits apply to each reactor, so more reactors on a larger machine would hide
             // them.
             let threads = ("ETCD_FRONT_DOOR_THREADS", "1");
@@ -102,7 +102,7 @@ impl Twin {
         twin.cluster.servers().try_for_each(|server| server.wait_version(&version))?;
         block_on(twin.make_user_and_lease())?;
         for member in [LEADER, FOLLOWER] {
-            let proxy = GrpcProxy::start(&servers[lineup.proxy], twin.cluster.member(member))?;
+            let proxy = GrpcProxy::start(&servers[composition.proxy], twin.cluster.member(member))?;
             twin.proxies.push(proxy);
         }
         twin.slow_down()?;
@@ -110,7 +110,7 @@ impl Twin {
     }
 
     async fn make_user_and_lease(&self) -> Result {
-        let client = self.connect(Way::Direct, LEADER).await?;
+        let client = self.connect(Route::Direct, LEADER).await?;
         let user = pb::AuthUserAddRequest {
             name: ROOT.to_owned(),
             password: ROOT.to_owned(),
@@ -119,7 +119,7 @@ impl Twin {
         client.send(Rpc::AuthUserAdd, &user).await?;
         let role = pb::AuthUserGrantRoleRequest { user: ROOT.to_owned(), role: ROOT.to_owned() };
         client.send(Rpc::AuthUserGrantRole, &role).await?;
-        client.grant(LASTING_LEASE, LASTING_SECONDS).await
+        client.grant(LONG_LEASE, LONG_TTL_SECONDS).await
     }
 
     /// Gives the links and the disks the times of the cell, and checks that a write waits for them.
@@ -130,11 +130,11 @@ impl Twin {
             let injections = self.cluster.servers().map(|server| slow_syncs(server, sync_ms));
             self.slow_syncs = injections.collect::<Result<_>>()?;
         }
-        let begun = Instant::now();
+        let started_at = Instant::now();
         block_on(async {
-            self.connect(Way::Direct, LEADER).await?.put("key".to_owned(), 1).await
+            self.connect(Route::Direct, LEADER).await?.put("key".to_owned(), 1).await
         })?;
-        if begun.elapsed() < Duration::from_millis(round_trip_ms + sync_ms) {
+        if started_at.elapsed() < Duration::from_millis(round_trip_ms + sync_ms) {
             return Err("a write does not wait for the links and the disks".to_owned());
         }
         Ok(())
@@ -143,16 +143,17 @@ impl Twin {
     /// Waits until the right member leads, and until `member` has applied all that earlier bursts
     /// have left.
     pub(crate) fn settle(&self, member: usize) -> Result {
-        let wait = Wait::new(PATIENCE / 2);
+        let wait = Wait::new(TIMEOUT / 2);
         block_on(async {
-            wait.until_async("the first member to lead", async || self.lead().await).await?;
+            wait.until_async("the first member to lead", async || self.ensure_leader().await)
+                .await?;
             wait.until_async("a read", async || self.read(member).await).await
         })
     }
 
     /// Succeeds if the first member leads, and otherwise has the leadership transferred to it.
-    async fn lead(&self) -> Result {
-        let client = self.connect(Way::Direct, LEADER).await?;
+    async fn ensure_leader(&self) -> Result {
+        let client = self.connect(Route::Direct, LEADER).await?;
         let status: pb::StatusResponse = client.call(Rpc::MaintenanceStatus, &()).await?;
         let leader = status.leader;
         let target_id = status.header.unwrap_or_default().member_id;
@@ -162,7 +163,7 @@ impl Twin {
         let request = pb::MoveLeaderRequest { target_id };
         let limit = Duration::from_millis(self.cell.election_ms());
         for member in FOLLOWER..self.cell.members {
-            let client = self.connect(Way::Direct, member).await?;
+            let client = self.connect(Route::Direct, member).await?;
             // All members but the leader reject this.
             let _ = timeout(limit, client.send(Rpc::MaintenanceMoveLeader, &request)).await;
         }
@@ -170,20 +171,20 @@ impl Twin {
     }
 
     async fn read(&self, member: usize) -> Result {
-        self.connect(Way::Direct, member).await?.get("key".to_owned()).await
+        self.connect(Route::Direct, member).await?.get("key".to_owned()).await
     }
 
-    pub(crate) async fn connect(&self, way: Way, member: usize) -> Result<Client> {
-        let place = match way {
-            Way::Direct | Way::Gateway => self.cluster.endpoint(member),
-            Way::Proxy => self.proxies[member].endpoint.clone(),
+    pub(crate) async fn connect(&self, route: Route, member: usize) -> Result<Client> {
+        let endpoint = match route {
+            Route::Direct | Route::Gateway => self.cluster.endpoint(member),
+            Route::Proxy => self.proxies[member].endpoint.clone(),
         };
-        Client::connect(place.into(), way == Way::Gateway).await
+        Client::connect(endpoint.into(), route == Route::Gateway).await
     }
 
-    pub(crate) async fn log_in(&self, member: usize) -> Result<Client> {
-        let place = self.cluster.endpoint(member);
-        Client::connect(Address { place, tls: None, login: Some([ROOT; 2]) }, false).await
+    pub(crate) async fn connect_as_root(&self, member: usize) -> Result<Client> {
+        let endpoint = self.cluster.endpoint(member);
+        Client::connect(Address { place: endpoint, tls: None, login: Some([ROOT; 2]) }, false).await
     }
 
     /// The first of enough IDs for the leases and keys of a burst, none of which has been used.
@@ -205,8 +206,8 @@ impl Drop for Twin {
 /// Delays the fsyncs of a member's WAL. Those of the database stay quick: etcd commits it for each
 /// revocation, and would serve too little to demand anything of the others.
 fn slow_syncs(server: &Server, sync_ms: u64) -> Result<Injection> {
-    let folder = server.member.dir.join("member/wal").canonicalize().map_err(text)?;
-    let entries = fs::read_dir(folder).map_err(text)?;
+    let dir = server.member.dir.join("member/wal").canonicalize().map_err(text)?;
+    let entries = fs::read_dir(dir).map_err(text)?;
     let mut files: Vec<PathBuf> = entries.flatten().map(|entry| entry.path()).collect();
     files.retain(|file| file.extension().is_some_and(|extension| extension == "wal"));
     let fault = format!("delay_enter={}", sync_ms * 1000);

@@ -16,43 +16,43 @@ use tokio::time::sleep;
 
 use crate::Result;
 use crate::client::{Client, block_on, text};
-use crate::story::{Burst, Call, GRANTS_PER_SECOND, Kind, LARGE_BYTES, LEASES_PER_STREAM, Way};
-use crate::twin::{LASTING_LEASE, LASTING_SECONDS, ROOT, Twin};
+use crate::story::{Burst, Call, GRANTS_PER_SECOND, Kind, LARGE_BYTES, LEASES_PER_STREAM, Route};
+use crate::twin::{LONG_LEASE, LONG_TTL_SECONDS, ROOT, Twin};
 
 const SMALL_BYTES: usize = 256;
 /// A lease is renewed this many times in its TTL, as by clientv3. So it would have ended before the
 /// last of as many keep-alives.
-const RENEWALS: u32 = 3;
+const KEEP_ALIVES_PER_TTL: u32 = 3;
 
 /// Returns how long the burst has taken, or what was not served.
-pub(crate) fn play(burst: Burst, twin: &Twin) -> Result<Duration> {
+pub(crate) fn run_burst(burst: Burst, twin: &Twin) -> Result<Duration> {
     block_on(async {
-        let connections = (0..burst.connections).map(|_| twin.connect(burst.way, burst.member));
-        let play = Play {
+        let connections = (0..burst.connections).map(|_| twin.connect(burst.route, burst.member));
+        let burst_run = BurstRun {
             burst,
             clients: try_join_all(connections).await?,
             first_id: twin.fresh_ids(),
             ttl_seconds: twin.cell.ttl_seconds(),
         };
-        play.prepare(twin).await.map_err(|why| format!("in the preparation, {why}"))?;
-        let begun = Instant::now();
-        let served = play.run().await.map(|()| begun.elapsed());
-        if burst.kind == Kind::Calls(Call::Login) {
-            twin.log_in(burst.member).await?.send(Rpc::AuthDisable, &()).await?;
+        burst_run.prepare(twin).await.map_err(|reason| format!("in the preparation, {reason}"))?;
+        let started_at = Instant::now();
+        let result = burst_run.run().await.map(|()| started_at.elapsed());
+        if burst.kind == Kind::Calls(Call::Authenticate) {
+            twin.connect_as_root(burst.member).await?.send(Rpc::AuthDisable, &()).await?;
         }
-        served
+        result
     })
 }
 
 /// The calls, streams and leases of a burst are numbered from 0.
-struct Play {
+struct BurstRun {
     burst: Burst,
     clients: Vec<Client>,
     first_id: i64,
     ttl_seconds: u64,
 }
 
-impl Play {
+impl BurstRun {
     fn client(&self, number: usize) -> &Client {
         &self.clients[number % self.clients.len()]
     }
@@ -62,12 +62,13 @@ impl Play {
     }
 
     async fn prepare(&self, twin: &Twin) -> Result {
-        let client = twin.connect(Way::Direct, self.burst.member).await?;
+        let client = twin.connect(Route::Direct, self.burst.member).await?;
         match self.burst.kind {
             Kind::Calls(Call::TimeToLive | Call::Revocation) => {
-                all(self.burst.count, |number| client.grant(self.id(number), LASTING_SECONDS)).await
+                all(self.burst.count, |number| client.grant(self.id(number), LONG_TTL_SECONDS))
+                    .await
             }
-            Kind::Calls(Call::Login) => client.send(Rpc::AuthEnable, &()).await,
+            Kind::Calls(Call::Authenticate) => client.send(Rpc::AuthEnable, &()).await,
             _ => Ok(()),
         }
     }
@@ -94,19 +95,19 @@ impl Play {
             Call::LargePut => client.put(name, LARGE_BYTES).await.map(drop),
             Call::Range => client.get(name).await,
             Call::Transaction | Call::Lock => {
-                let mut request = lock_request(&name, LASTING_LEASE);
+                let mut request = lock_request(&name, LONG_LEASE);
                 if call == Call::Transaction {
                     // Without its read of the prefix, the request only creates a key.
                     request.success.truncate(1);
                     request.failure.truncate(1);
                 }
-                let answer: pb::TxnResponse = client.call(Rpc::KvTxn, &request).await?;
-                demand(answer.succeeded, "a new key exists already")
+                let response: pb::TxnResponse = client.call(Rpc::KvTxn, &request).await?;
+                ensure(response.succeeded, "a new key exists already")
             }
             Call::LockService => {
-                let request = LockRequest { name: name.into(), lease: LASTING_LEASE };
-                let answer: LockResponse = client.call(Rpc::Lock, &request).await?;
-                client.send(Rpc::LockUnlock, &UnlockRequest { key: answer.key }).await
+                let request = LockRequest { name: name.into(), lease: LONG_LEASE };
+                let response: LockResponse = client.call(Rpc::Lock, &request).await?;
+                client.send(Rpc::LockUnlock, &UnlockRequest { key: response.key }).await
             }
             Call::Deletion => {
                 let range_end = prefix_end(name.as_bytes());
@@ -114,12 +115,12 @@ impl Play {
                     pb::DeleteRangeRequest { key: name.into(), range_end, prev_kv: false };
                 client.send(Rpc::KvDeleteRange, &request).await
             }
-            Call::Grant => client.grant(id, LASTING_SECONDS).await,
+            Call::Grant => client.grant(id, LONG_TTL_SECONDS).await,
             Call::TimeToLive => {
                 let request = pb::LeaseTimeToLiveRequest { id, keys: false };
-                let answer: pb::LeaseTimeToLiveResponse =
+                let response: pb::LeaseTimeToLiveResponse =
                     client.call(Rpc::LeaseTimeToLive, &request).await?;
-                demand(answer.ttl > 0, "a lease is lost")
+                ensure(response.ttl > 0, "a lease is lost")
             }
             Call::Revocation => client.send(Rpc::LeaseRevoke, &pb::LeaseRevokeRequest { id }).await,
             Call::Compaction => {
@@ -127,7 +128,7 @@ impl Play {
                 let request = pb::CompactionRequest { revision, physical: false };
                 match client.send(Rpc::KvCompact, &request).await {
                     // The compaction of another client has come first.
-                    Err(why) if why.contains("has been compacted") => Ok(()),
+                    Err(reason) if reason.contains("has been compacted") => Ok(()),
                     other => other,
                 }
             }
@@ -136,7 +137,7 @@ impl Play {
                 let request = pb::MemberListRequest { linearizable: true };
                 client.send(Rpc::ClusterMemberList, &request).await
             }
-            Call::Login => {
+            Call::Authenticate => {
                 let request =
                     pb::AuthenticateRequest { name: ROOT.to_owned(), password: ROOT.to_owned() };
                 client.send(Rpc::Authenticate, &request).await
@@ -162,13 +163,13 @@ impl Play {
             stream.send(&pb::WatchRequest { request_union }, false).map_err(text)?;
         }
         for _ in 0..count {
-            let answer = stream.next().await.map_err(text)?;
-            demand(answer.created && !answer.canceled, "a watcher is refused")?;
+            let response = stream.next().await.map_err(text)?;
+            ensure(response.created && !response.canceled, "a watcher is refused")?;
         }
         client.put(format!("{prefix}last"), SMALL_BYTES).await?;
         for _ in 0..count {
-            let answer = stream.next().await.map_err(text)?;
-            demand(answer.events.len() == 1, "a watcher has not had its event")?;
+            let response = stream.next().await.map_err(text)?;
+            ensure(response.events.len() == 1, "a watcher has not had its event")?;
         }
         Ok(())
     }
@@ -180,20 +181,20 @@ impl Play {
         let mut stream: Stream<pb::LeaseKeepAliveRequest, pb::LeaseKeepAliveResponse> =
             client.stream(Rpc::LeaseKeepAlive).await?;
         let ids = (number..self.burst.count).step_by(streams).map(|lease| self.id(lease));
-        let mut left: HashMap<i64, u32> = ids.map(|id| (id, RENEWALS)).collect();
+        let mut remaining: HashMap<i64, u32> = ids.map(|id| (id, KEEP_ALIVES_PER_TTL)).collect();
         let mut waits: FuturesUnordered<_> =
-            left.keys().map(|id| self.until_due(client, *id, true)).collect();
-        while !left.is_empty() {
+            remaining.keys().map(|id| self.until_due(client, *id, true)).collect();
+        while !remaining.is_empty() {
             tokio::select! {
                 Some(due) = waits.next() => {
                     stream.send(&pb::LeaseKeepAliveRequest { id: due? }, false).map_err(text)?;
                 }
-                answer = stream.next() => {
-                    let pb::LeaseKeepAliveResponse { id, ttl, .. } = answer.map_err(text)?;
-                    demand(ttl > 0, "a lease is lost")?;
-                    let renewals = left.remove(&id).ok_or("an answer has no renewal")? - 1;
-                    if renewals > 0 {
-                        left.insert(id, renewals);
+                response = stream.next() => {
+                    let pb::LeaseKeepAliveResponse { id, ttl, .. } = response.map_err(text)?;
+                    ensure(ttl > 0, "a lease is lost")?;
+                    let keep_alives = remaining.remove(&id).ok_or("an answer has no renewal")? - 1;
+                    if keep_alives > 0 {
+                        remaining.insert(id, keep_alives);
                         waits.push(self.until_due(client, id, false));
                     }
                 }
@@ -210,7 +211,7 @@ impl Play {
             sleep(Duration::from_secs_f64(seconds)).await;
             client.grant(id, self.ttl_seconds).await?;
         }
-        sleep(Duration::from_secs(self.ttl_seconds) / RENEWALS).await;
+        sleep(Duration::from_secs(self.ttl_seconds) / KEEP_ALIVES_PER_TTL).await;
         Ok(id)
     }
 }
@@ -225,6 +226,6 @@ async fn all<F: Future<Output = Result>>(count: usize, client: impl Fn(usize) ->
     }
 }
 
-fn demand(holds: bool, otherwise: &str) -> Result {
-    if holds { Ok(()) } else { Err(otherwise.to_owned()) }
+fn ensure(condition: bool, message: &str) -> Result {
+    if condition { Ok(()) } else { Err(message.to_owned()) }
 }
