@@ -20,10 +20,10 @@ use crate::write_log::{Entry, WriteLog};
 /// While reads wait for a cache, it asks for progress at most this often. They wait for at most the
 /// limit.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
-const PROGRESS_LIMIT: Duration = Duration::from_secs(3);
+const PROGRESS_TIMEOUT: Duration = Duration::from_secs(3);
 /// A watch is stuck if it gets neither an event nor a progress notification in more rounds than
 /// this.
-const SILENT_ROUNDS_MAX: u32 = 5;
+const IDLE_ROUNDS_MAX: u32 = 5;
 
 pub(crate) struct Cache {
     resource: Resource,
@@ -37,9 +37,9 @@ pub(crate) struct Cache {
     next_request: Cell<Instant>,
     events: RefCell<Vec<Entry>>,
     /// The revision after which `events` begins.
-    checked: Cell<i64>,
+    checked_revision: Cell<i64>,
     /// The number of rounds in a row in which the watch has got nothing.
-    silent_rounds: Cell<u32>,
+    idle_rounds: Cell<u32>,
     end: RefCell<Option<End>>,
 }
 
@@ -59,14 +59,14 @@ impl Cache {
         values: Rc<Values>,
     ) -> Result<Rc<Self>> {
         let prefix = resource.prefix();
-        let mut parts = client.get(prefix.as_str()).prefix().stream().await?;
+        let mut chunks = client.get(prefix.as_str()).prefix().stream().await?;
         let mut revision = 0;
         let mut listed = 0;
         let mut objects = HashMap::new();
-        while let Some(part) = parts.next().await? {
-            revision = revision.max(part.header.unwrap_or_default().revision);
-            listed += part.kvs.len() as u64;
-            objects.extend(part.kvs.iter().map(|it| (it.key.to_vec(), it.mod_revision)));
+        while let Some(chunk) = chunks.next().await? {
+            revision = revision.max(chunk.header.unwrap_or_default().revision);
+            listed += chunk.kvs.len() as u64;
+            objects.extend(chunk.kvs.iter().map(|kv| (kv.key.to_vec(), kv.mod_revision)));
         }
         if let Some(count) = count
             && listed != count
@@ -85,16 +85,16 @@ impl Cache {
             objects: RefCell::new(objects),
             next_request: Cell::new(Instant::now()),
             events: RefCell::default(),
-            checked: Cell::new(revision),
-            silent_rounds: Cell::default(),
+            checked_revision: Cell::new(revision),
+            idle_rounds: Cell::default(),
             end: RefCell::default(),
         });
-        let follower = Rc::clone(&cache);
+        let task_cache = Rc::clone(&cache);
         spawn_local(async move {
-            let error = follower.follow(watcher).await.err();
+            let error = task_cache.follow(watcher).await.err();
             // The watch will get nothing more, so no read needs to wait for it.
-            let revision = follower.revision.send_replace(i64::MAX);
-            follower.end.replace(error.map(|error| End { error, revision }));
+            let revision = task_cache.revision.send_replace(i64::MAX);
+            task_cache.end.replace(error.map(|error| End { error, revision }));
         });
         Ok(cache)
     }
@@ -112,13 +112,13 @@ impl Cache {
                 revision = entry.revision;
                 self.events.borrow_mut().push(entry);
             }
-            self.revision.send_modify(|known| *known = revision.max(*known));
+            self.revision.send_modify(|current| *current = revision.max(*current));
         }
     }
 
     /// Checks an event, and changes its object.
     fn apply(&self, event: &Event, time: Instant) -> Result<Entry> {
-        let stamp_of = |it: &KeyValue| self.values.stamp_of(&it.value, self.resource.value_bytes());
+        let stamp_of = |kv: &KeyValue| self.values.stamp_of(&kv.value, self.resource.value_bytes());
         let new = event.kv.as_ref().ok_or("an event has no key")?;
         let is_put = event.r#type() == EventType::Put;
         let stamp = if is_put { Some(stamp_of(new).ok_or("a value is damaged")?) } else { None };
@@ -135,8 +135,8 @@ impl Cache {
         Ok(Entry { revision: new.mod_revision, stamp, time })
     }
 
-    pub(crate) async fn reach(&self, revision: i64) {
-        let _ = self.revision.subscribe().wait_for(|known| *known >= revision).await;
+    pub(crate) async fn wait_for_revision(&self, revision: i64) {
+        let _ = self.revision.subscribe().wait_for(|current| *current >= revision).await;
     }
 
     /// Learns the current revision with a linearizable get of a key that does not exist.
@@ -147,17 +147,19 @@ impl Cache {
 
     /// Asks for progress until the watch has reached this revision.
     async fn wait_for(&self, client: &Client, revision: i64) -> Result {
-        let ask = async {
+        let request_progress = async {
             while *self.revision.borrow() < revision {
                 let now = Instant::now();
                 if now >= self.next_request.get() {
                     client.request_progress();
                     self.next_request.set(now + PROGRESS_INTERVAL);
                 }
-                let _ = timeout_at(self.next_request.get().into(), self.reach(revision)).await;
+                let _ =
+                    timeout_at(self.next_request.get().into(), self.wait_for_revision(revision))
+                        .await;
             }
         };
-        Ok(timeout(PROGRESS_LIMIT, ask).await?)
+        Ok(timeout(PROGRESS_TIMEOUT, request_progress).await?)
     }
 
     /// A consistent list: learns the current revision, and waits until the watch has reached it.
@@ -170,8 +172,8 @@ impl Cache {
     /// Returns `None` if the watch does not get that far in time.
     pub(crate) async fn look_up(&self, client: &Client, key: &str, revision: i64) -> Option<i64> {
         self.wait_for(client, revision).await.ok()?;
-        let found = self.objects.borrow().get(key.as_bytes()).copied().unwrap_or(0);
-        (!self.has_ended()).then_some(found)
+        let mod_revision = self.objects.borrow().get(key.as_bytes()).copied().unwrap_or(0);
+        (!self.has_ended()).then_some(mod_revision)
     }
 
     pub(crate) fn has_ended(&self) -> bool {
@@ -187,9 +189,9 @@ impl Cache {
             Some(end) if end.error.is::<client::Error>() => end.revision,
             Some(end) => return Err(end.error.to_string().into()),
         };
-        let checked = self.checked.replace(reached);
-        self.silent_rounds.set(if reached == checked { self.silent_rounds.get() + 1 } else { 0 });
-        if self.silent_rounds.get() > SILENT_ROUNDS_MAX {
+        let checked = self.checked_revision.replace(reached);
+        self.idle_rounds.set(if reached == checked { self.idle_rounds.get() + 1 } else { 0 });
+        if self.idle_rounds.get() > IDLE_ROUNDS_MAX {
             return Err(format!("it is stuck at revision {reached}").into());
         }
         write_log.between(checked, reached).check(&self.events.take(), &mut Vec::new())?;
@@ -202,8 +204,8 @@ impl Cache {
         write_log: &WriteLog,
         lags: &mut Vec<Duration>,
     ) -> std::result::Result<(), String> {
-        let checked = write_log.check(&self.events.borrow(), lags);
-        let result = self.end.take().map_or(checked, |end| Err(end.error.to_string()));
-        result.map_err(|why| format!("a watch of {}: {why}", self.resource.prefix()))
+        let log_result = write_log.check(&self.events.borrow(), lags);
+        let result = self.end.take().map_or(log_result, |end| Err(end.error.to_string()));
+        result.map_err(|reason| format!("a watch of {}: {reason}", self.resource.prefix()))
     }
 }

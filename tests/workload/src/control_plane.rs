@@ -23,12 +23,12 @@ pub const COMPACTION_KEY: &str = "compact_rev_key";
 const SEED: u64 = 1;
 const EVENTS_PER_LEASE: u32 = 1000;
 /// The number of puts that are in flight at once while the first objects are stored.
-const PUTS_AT_ONCE: usize = 64;
+const PUTS_IN_FLIGHT: usize = 64;
 
-/// What has become of a request.
+/// The result of a request: its latency, and its error if it failed.
 #[derive(Debug)]
 pub struct Answer {
-    /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that refusing
+    /// For a write, the time since it was due. A failure counts as [`PATIENCE`], so that rejecting
     /// is never fast.
     pub write_took: Option<Duration>,
     /// The same for a get.
@@ -46,17 +46,17 @@ struct ApiServer {
 
 struct SharedLease {
     id: i64,
-    granted: Instant,
+    granted_at: Instant,
     events: u32,
 }
 
 /// What the API servers know of an object.
 #[derive(Default)]
-struct Known {
+struct ObjectState {
     /// The revision of its last acknowledged put, or 0 if it does not exist.
     revision: Cell<i64>,
     /// Keeps its writes in order when the server falls behind.
-    turn: Mutex<()>,
+    write_lock: Mutex<()>,
 }
 
 #[derive(Default)]
@@ -65,7 +65,7 @@ struct Compactions {
     version: i64,
     /// The revision of the last round, to which the next one compacts.
     next: i64,
-    done: i64,
+    compact_revision: i64,
 }
 
 #[expect(missing_debug_implementations, reason = "it holds every object and write")]
@@ -73,7 +73,7 @@ pub struct ControlPlane {
     servers: Vec<ApiServer>,
     values: Rc<Values>,
     period: Duration,
-    objects: RefCell<BTreeMap<Object, Rc<Known>>>,
+    objects: RefCell<BTreeMap<Object, Rc<ObjectState>>>,
     write_logs: BTreeMap<Resource, RefCell<WriteLog>>,
     compactions: Mutex<Compactions>,
     last_stamp: Cell<u64>,
@@ -81,7 +81,7 @@ pub struct ControlPlane {
     /// The first event that has a lease.
     expiring: Cell<Option<Object>>,
     /// The first response that was wrong.
-    wrong: RefCell<Option<String>>,
+    first_violation: RefCell<Option<String>>,
 }
 
 impl ApiServer {
@@ -109,13 +109,13 @@ impl ApiServer {
     }
 
     /// Lists and watches again where a watch has ended.
-    async fn renew_caches(&mut self, values: &Rc<Values>) -> Result {
+    async fn restart_caches(&mut self, values: &Rc<Values>) -> Result {
         for (resource, cache) in &mut self.caches {
             if cache.has_ended() {
                 let client = &self.clients[resource];
-                let renewed =
+                let restarted =
                     Cache::start(client, self.release, *resource, None, Rc::clone(values));
-                *cache = timeout(PATIENCE, renewed).await??;
+                *cache = timeout(PATIENCE, restarted).await??;
             }
         }
         Ok(())
@@ -132,15 +132,15 @@ impl ApiServer {
         let mut shared = self.event_lease.lock().await;
         if let Some(lease) = &mut *shared
             && lease.events < EVENTS_PER_LEASE
-            && lease.granted.elapsed() < period / 2
+            && lease.granted_at.elapsed() < period / 2
         {
             lease.events += 1;
             return Ok(lease.id);
         }
-        let granted = Instant::now();
+        let granted_at = Instant::now();
         let ttl = (2 * period).as_secs().cast_signed();
         let id = self.clients[&Resource::Events].lease_grant(ttl).await?.id;
-        *shared = Some(SharedLease { id, granted, events: 1 });
+        *shared = Some(SharedLease { id, granted_at, events: 1 });
         Ok(id)
     }
 }
@@ -164,7 +164,7 @@ impl ControlPlane {
             last_stamp: Cell::default(),
             value_bytes: Cell::default(),
             expiring: Cell::default(),
-            wrong: RefCell::default(),
+            first_violation: RefCell::default(),
         };
         plane.store(&connect(0).await?, nodes).await?;
         for number in 0..API_SERVERS {
@@ -178,19 +178,21 @@ impl ControlPlane {
     /// Puts the objects one by one and in a mixed order. Large transactions would be faster, but
     /// etcd keeps its last entries in memory, which would distort that row.
     async fn store(&self, client: &Client, nodes: u64) -> Result {
-        let stored = |it: Resource| (0..it.stored(nodes)).map(move |number| it.object(number));
+        let stored = |resource: Resource| {
+            (0..resource.stored(nodes)).map(move |number| resource.object(number))
+        };
         let mut objects: Vec<_> = Resource::all().flat_map(stored).collect();
         fastrand::Rng::with_seed(SEED).shuffle(&mut objects);
         let mut running = JoinSet::<Result>::new();
         for object in objects {
-            if running.len() == PUTS_AT_ONCE {
+            if running.len() == PUTS_IN_FLIGHT {
                 running.join_next().await.transpose()?.transpose()?;
             }
             let value = self.values.make(self.new_stamp(), object.resource.value_bytes());
             let put = client.put(object.key(), value);
-            let known = self.known(object);
+            let state = self.object_state(object);
             running.spawn_local(async move {
-                known.revision.set(put.await?.header.unwrap_or_default().revision);
+                state.revision.set(put.await?.header.unwrap_or_default().revision);
                 Ok(())
             });
         }
@@ -201,7 +203,7 @@ impl ControlPlane {
         self.last_stamp.replace(self.last_stamp.get() + 1)
     }
 
-    fn known(&self, object: Object) -> Rc<Known> {
+    fn object_state(&self, object: Object) -> Rc<ObjectState> {
         Rc::clone(self.objects.borrow_mut().entry(object).or_default())
     }
 
@@ -211,34 +213,36 @@ impl ControlPlane {
     }
 
     pub async fn perform(self: Rc<Self>, due: Instant, (server, action): Request) -> Answer {
-        let acting = Box::pin(self.act(&self.servers[server], action, due));
-        let result = timeout_at((due + PATIENCE).into(), acting).await;
+        let execution = Box::pin(self.execute(&self.servers[server], action, due));
+        let result = timeout_at((due + PATIENCE).into(), execution).await;
         let error = result.unwrap_or_else(|elapsed| Err(elapsed.into())).err();
         let took = if error.is_some() { PATIENCE } else { due.elapsed() };
         let write_took = matches!(action, Action::Write(..)).then_some(took);
         let get_took = matches!(action, Action::Get(_)).then_some(took);
         if let Action::Write(object, _) = action {
-            self.write_logs[&object.resource].borrow_mut().uncertain +=
+            self.write_logs[&object.resource].borrow_mut().indeterminate +=
                 usize::from(error.is_some());
         }
         // All errors but those of the client and of timers come from the checks of responses.
-        let is_wrong =
+        let is_violation =
             error.as_ref().is_some_and(|err| !err.is::<client::Error>() && !err.is::<Elapsed>());
         let error = error.map(|err| format!("{action:?}: {err}"));
-        if is_wrong && self.wrong.borrow().is_none() {
-            self.wrong.replace(error.clone());
+        if is_violation && self.first_violation.borrow().is_none() {
+            self.first_violation.replace(error.clone());
         }
         Answer { write_took, get_took, error }
     }
 
-    async fn act(&self, server: &ApiServer, action: Action, due: Instant) -> Result {
+    async fn execute(&self, server: &ApiServer, action: Action, due: Instant) -> Result {
         match action {
             Action::Write(object, change) => self.write(server, object, change, due).await,
             Action::Get(object) => self.get(server, object).await,
-            Action::ConsistentList(it) => server.caches[&it].catch_up(&server.clients[&it]).await,
-            Action::PagedList(it) => {
-                let check = |found: &KeyValue| self.check_value(it, found);
-                list::in_pages(&server.clients[&it], &it.prefix(), check).await
+            Action::ConsistentList(resource) => {
+                server.caches[&resource].catch_up(&server.clients[&resource]).await
+            }
+            Action::PagedList(resource) => {
+                let check = |kv: &KeyValue| self.check_value(resource, kv);
+                list::in_pages(&server.clients[&resource], &resource.prefix(), check).await
             }
             Action::CountEvents => {
                 let events = server.clients[&Resource::Events].get(Resource::Events.prefix());
@@ -250,19 +254,25 @@ impl ControlPlane {
 
     /// Changes an object if it has the known revision. Otherwise the object is read, by the
     /// transaction or from the cache, and the transaction is retried.
-    async fn write(&self, via: &ApiServer, object: Object, change: Change, due: Instant) -> Result {
+    async fn write(
+        &self,
+        server: &ApiServer,
+        object: Object,
+        change: Change,
+        due: Instant,
+    ) -> Result {
         let resource = object.resource;
         let key = object.key();
-        let known = self.known(object);
-        let _turn = known.turn.lock().await;
+        let state = self.object_state(object);
+        let _guard = state.write_lock.lock().await;
         let stamp = (change != Change::Delete).then(|| self.new_stamp());
-        let lease = if resource == Resource::Events { via.lease(self.period).await? } else { 0 };
-        let client = &via.clients[&resource];
-        let cache = via.cache_for_objects(resource).filter(|_| change != Change::Create);
+        let lease = if resource == Resource::Events { server.lease(self.period).await? } else { 0 };
+        let client = &server.clients[&resource];
+        let cache = server.cache_for_objects(resource).filter(|_| change != Change::Create);
         let mut is_outdated = change == Change::ConflictingUpdate;
         loop {
             // No object has the revision 1, which is that of the empty database.
-            let expected = if is_outdated { 1 } else { known.revision.get() };
+            let expected = if is_outdated { 1 } else { state.revision.get() };
             let unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, expected);
             let mut txn = client.txn().when(unchanged);
             txn = match stamp.map(|stamp| self.values.make(stamp, resource.value_bytes())) {
@@ -272,20 +282,20 @@ impl ControlPlane {
             if change != Change::Create && cache.is_none() {
                 txn = txn.otherwise(Get::new(key.as_str()));
             }
-            let mut answer = txn.await?;
-            let revision = answer.header.unwrap_or_default().revision;
-            if answer.succeeded && is_outdated {
+            let mut response = txn.await?;
+            let revision = response.header.unwrap_or_default().revision;
+            if response.succeeded && is_outdated {
                 return Err("an update of an outdated revision has succeeded".into());
             }
-            if answer.succeeded {
-                known.revision.set(if stamp.is_some() { revision } else { 0 });
+            if response.succeeded {
+                state.revision.set(if stamp.is_some() { revision } else { 0 });
                 return self.record(object, expected, Entry { revision, stamp, time: due });
             }
-            let read = answer.responses.pop().and_then(|it| OpResponse::try_from(it).ok());
+            let read = response.responses.pop().and_then(|op| OpResponse::try_from(op).ok());
             let current = match (cache, read) {
                 (Some(cache), None) => self.read_cached(client, cache, object, revision).await?,
-                (None, Some(OpResponse::Get(found))) => {
-                    found.kvs.first().map_or(0, |found| found.mod_revision)
+                (None, Some(OpResponse::Get(range))) => {
+                    range.kvs.first().map_or(0, |range| range.mod_revision)
                 }
                 // A creation finds an object that a failed write has left behind.
                 (None, None) if change == Change::Create => {
@@ -294,11 +304,12 @@ impl ControlPlane {
                 _ => return Err("a transaction has neither written nor read its object".into()),
             };
             // Only a failed write that took effect can have changed the object unnoticed.
-            if current != known.revision.get() && self.write_logs[&resource].borrow().uncertain == 0
+            if current != state.revision.get()
+                && self.write_logs[&resource].borrow().indeterminate == 0
             {
                 return Err("the object does not have the revision of its last write".into());
             }
-            known.revision.set(current);
+            state.revision.set(current);
             is_outdated = false;
         }
     }
@@ -318,29 +329,29 @@ impl ControlPlane {
     }
 
     /// Reads an object, which must be at least as new as its last acknowledged write.
-    async fn get(&self, via: &ApiServer, object: Object) -> Result {
-        let client = &via.clients[&object.resource];
-        let acknowledged = self.known(object).revision.get();
-        let found = match via.cache_for_objects(object.resource) {
+    async fn get(&self, server: &ApiServer, object: Object) -> Result {
+        let client = &server.clients[&object.resource];
+        let acknowledged = self.object_state(object).revision.get();
+        let mod_revision = match server.cache_for_objects(object.resource) {
             Some(cache) => {
                 let revision = cache.current_revision(client).await?;
                 self.read_cached(client, cache, object, revision).await?
             }
             None => self.read_stored(client, object).await?,
         };
-        let is_right = match found {
+        let is_valid = match mod_revision {
             0 => matches!(object.resource, Resource::Pods | Resource::Events),
-            _ => found >= acknowledged,
+            _ => mod_revision >= acknowledged,
         };
-        if is_right { Ok(()) } else { Err("the object is outdated or missing".into()) }
+        if is_valid { Ok(()) } else { Err("the object is outdated or missing".into()) }
     }
 
     /// Reads an object from the server. Returns its `mod_revision`, or 0 if it does not exist.
     async fn read_stored(&self, client: &Client, object: Object) -> Result<i64> {
-        let answer = client.get(object.key()).limit(1).await?;
-        let Some(found) = answer.kvs.first() else { return Ok(0) };
-        self.check_value(object.resource, found)?;
-        Ok(found.mod_revision)
+        let response = client.get(object.key()).limit(1).await?;
+        let Some(kv) = response.kvs.first() else { return Ok(0) };
+        self.check_value(object.resource, kv)?;
+        Ok(kv.mod_revision)
     }
 
     /// The same from a cache, once that has reached `revision`. If it does not in time, the server
@@ -353,13 +364,13 @@ impl ControlPlane {
         revision: i64,
     ) -> Result<i64> {
         match cache.look_up(client, &object.key(), revision).await {
-            Some(found) => Ok(found),
+            Some(mod_revision) => Ok(mod_revision),
             None => self.read_stored(client, object).await,
         }
     }
 
-    fn check_value(&self, resource: Resource, found: &KeyValue) -> Result {
-        self.values.stamp_of(&found.value, resource.value_bytes()).ok_or("a value is damaged")?;
+    fn check_value(&self, resource: Resource, kv: &KeyValue) -> Result {
+        self.values.stamp_of(&kv.value, resource.value_bytes()).ok_or("a value is damaged")?;
         Ok(())
     }
 
@@ -375,7 +386,7 @@ impl ControlPlane {
         let previous = std::mem::replace(&mut rounds.next, revision);
         if previous > 0 {
             client.compact(previous, false).await?;
-            rounds.done = previous;
+            rounds.compact_revision = previous;
         }
         Ok(())
     }
@@ -390,7 +401,7 @@ impl ControlPlane {
         let all = async {
             for (cache, write_log) in self.caches() {
                 let last = write_log.borrow().last_revision();
-                cache.reach(last).await;
+                cache.wait_for_revision(last).await;
             }
         };
         let _ = timeout(PATIENCE, all).await;
@@ -399,7 +410,7 @@ impl ControlPlane {
     /// Returns the lag of each event, and whether the server has done all its work.
     pub async fn verify(&self) -> (Vec<Duration>, std::result::Result<(), String>) {
         let mut lags = Vec::new();
-        let mut verified = self.wrong.take().map_or(Ok(()), Err);
+        let mut verified = self.first_violation.take().map_or(Ok(()), Err);
         for (cache, write_log) in self.caches() {
             verified = verified.and(cache.check(&write_log.borrow(), &mut lags));
         }
@@ -412,14 +423,14 @@ impl ControlPlane {
     /// Checks the responses and events of one round of an endless run, and forgets them, so that
     /// memory stays bounded.
     pub async fn finish_round(&mut self) -> Result {
-        if let Some(wrong) = self.wrong.take() {
-            return Err(wrong.into());
+        if let Some(first_violation) = self.first_violation.take() {
+            return Err(first_violation.into());
         }
         for (resource, write_log) in &mut self.write_logs {
             let write_log = write_log.get_mut();
             let mut slowest = i64::MAX;
             for cache in self.servers.iter().filter_map(|server| server.caches.get(resource)) {
-                let explain = |why| format!("a watch of {}: {why}", resource.prefix());
+                let explain = |reason| format!("a watch of {}: {reason}", resource.prefix());
                 slowest = slowest.min(cache.check_round(write_log).map_err(explain)?);
             }
             *write_log = write_log.between(slowest, i64::MAX);
@@ -428,7 +439,7 @@ impl ControlPlane {
         for server in &mut self.servers {
             // Its member may be down. A watch that is not renewed in the next rounds either counts
             // as stuck.
-            let _ = server.renew_caches(&self.values).await;
+            let _ = server.restart_caches(&self.values).await;
         }
         Ok(())
     }
@@ -436,7 +447,7 @@ impl ControlPlane {
     /// Checks that compacted revisions are gone, and that events expire.
     async fn check_removals(&self) -> Result {
         let client = &self.servers[0].compactor;
-        let compacted = self.compactions.lock().await.done;
+        let compacted = self.compactions.lock().await.compact_revision;
         let old = client.get(COMPACTION_KEY).revision(compacted - 1).await;
         if !old.is_err_and(|err| err.is(EtcdError::Compacted)) {
             return Err("the history is not compacted".into());

@@ -26,18 +26,20 @@ pub async fn in_pages(
         }
         let keys = page.kvs.len() as i64;
         let expected = (remaining.min(PAGE_KEYS), remaining, remaining > PAGE_KEYS);
-        let got = (keys, page.count, page.more);
-        if got != expected {
+        let actual = (keys, page.count, page.more);
+        if actual != expected {
             let what = "(keys, count, more)";
-            return Err(format!("a page of {prefix} has {what} {got:?}, not {expected:?}").into());
+            return Err(
+                format!("a page of {prefix} has {what} {actual:?}, not {expected:?}").into()
+            );
         }
-        for found in &page.kvs {
-            if *found.key < *from {
-                return Err(format!("{:?} is out of order", found.key).into());
+        for kv in &page.kvs {
+            if *kv.key < *from {
+                return Err(format!("{:?} is out of order", kv.key).into());
             }
-            visit(found)?;
+            visit(kv)?;
             from.clear();
-            from.extend_from_slice(&found.key);
+            from.extend_from_slice(&kv.key);
             from.push(0);
         }
         if !page.more {

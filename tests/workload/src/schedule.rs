@@ -12,7 +12,7 @@ pub const PERIODS: u32 = 4;
 
 /// For each node: the seconds between updates of its Lease object, status reports, pod
 /// replacements, and consistent lists.
-const RENEWAL_SECONDS: f64 = 10.0;
+const HEARTBEAT_SECONDS: f64 = 10.0;
 const STATUS_SECONDS: f64 = 300.0;
 const REPLACEMENT_SECONDS: f64 = 200.0;
 const LIST_SECONDS: f64 = 1000.0;
@@ -73,8 +73,8 @@ pub fn schedule_round(
     seed: u64,
     round: u64,
 ) -> Vec<(Duration, Request)> {
-    let in_a_round = (nodes as f64 / REPLACEMENT_SECONDS * duration.as_secs_f64()).ceil() as u64;
-    let replaced = round * in_a_round;
+    let per_round = (nodes as f64 / REPLACEMENT_SECONDS * duration.as_secs_f64()).ceil() as u64;
+    let replaced = round * per_round;
     let mut requests = schedule(nodes, duration, seed.wrapping_add(round));
     for (_, (_, action)) in &mut requests {
         let (Action::Write(object, _) | Action::Get(object)) = action else { continue };
@@ -90,7 +90,7 @@ pub fn schedule_round(
 impl Planner {
     fn heartbeats(&mut self, nodes: u64) {
         for (resource, interval) in
-            [(Resource::Leases, RENEWAL_SECONDS), (Resource::Nodes, STATUS_SECONDS)]
+            [(Resource::Leases, HEARTBEAT_SECONDS), (Resource::Nodes, STATUS_SECONDS)]
         {
             for (number, time) in self.spread(nodes as f64 / interval) {
                 self.write(time, resource.object(number % nodes), Change::Update);
@@ -103,14 +103,14 @@ impl Planner {
     /// deletion, a status and the deletion.
     fn replacements(&mut self, nodes: u64) {
         let rate = nodes as f64 / REPLACEMENT_SECONDS;
-        let in_a_second = rate.ceil() as u64;
+        let per_second = rate.ceil() as u64;
         for (number, time) in self.spread(rate * POD_WRITES as f64) {
             let oldest = number / POD_WRITES;
             let newest = oldest + Resource::Pods.stored(nodes);
             let (pod, change) = match number % POD_WRITES {
                 0 => (newest, Change::Create),
-                step @ 1..=4 => (newest - step * in_a_second, Change::Update),
-                step @ 5..=6 => (oldest + (7 - step) * in_a_second, Change::Update),
+                step @ 1..=4 => (newest - step * per_second, Change::Update),
+                step @ 5..=6 => (oldest + (7 - step) * per_second, Change::Update),
                 _ => (oldest, Change::Delete),
             };
             self.write(self.in_bursts(time), Resource::Pods.object(pod), change);
@@ -133,16 +133,17 @@ impl Planner {
             self.add(time, Action::ConsistentList(resource));
         }
         // Each API server checks its caches once, in its own part of the run.
-        let checks = (0..API_SERVERS).flat_map(|server| cached.iter().map(move |it| (server, *it)));
+        let checks =
+            (0..API_SERVERS).flat_map(|server| cached.iter().map(move |kind| (server, *kind)));
         let gap = self.seconds / (API_SERVERS * cached.len()) as f64;
         for (number, (server, resource)) in checks.enumerate() {
             let time = Duration::from_secs_f64(number as f64 * gap);
             self.requests.push((time, (server, Action::PagedList(resource))));
         }
         for period in 0..PERIODS {
-            let begin = f64::from(period) * self.period();
-            self.add(begin + 0.25 * self.period(), Action::CountEvents);
-            self.add(begin + 0.5 * self.period(), Action::Compact);
+            let start = f64::from(period) * self.period();
+            self.add(start + 0.25 * self.period(), Action::CountEvents);
+            self.add(start + 0.5 * self.period(), Action::Compact);
         }
     }
 

@@ -4,10 +4,10 @@
 /// Values are cut from a text of this length, so making one costs only a copy.
 const TEXT_BYTES: usize = 4 << 20;
 /// The text alternates between random bytes and a repetition of bytes that lie at most
-/// `REACH_BYTES` back.
+/// `WINDOW_BYTES` back.
 const RANDOM_BYTES: usize = 24;
 const REPEATED_BYTES: usize = 43;
-const REACH_BYTES: usize = 300;
+const WINDOW_BYTES: usize = 300;
 
 /// A source of values. Each begins with its stamp, a number from which the rest follows.
 #[derive(Debug)]
@@ -18,13 +18,13 @@ pub struct Values {
 impl Values {
     pub fn new(seed: u64) -> Self {
         let mut random = fastrand::Rng::with_seed(seed);
-        let mut text = vec![0; REACH_BYTES];
+        let mut text = vec![0; WINDOW_BYTES];
         random.fill(&mut text);
         while text.len() < TEXT_BYTES {
             let mut fresh = [0; RANDOM_BYTES];
             random.fill(&mut fresh);
             text.extend_from_slice(&fresh);
-            let from = text.len() - random.usize(REPEATED_BYTES..REACH_BYTES);
+            let from = text.len() - random.usize(REPEATED_BYTES..WINDOW_BYTES);
             text.extend_from_within(from..from + REPEATED_BYTES);
         }
         Self { text }

@@ -18,7 +18,7 @@ pub(crate) struct Entry {
 pub(crate) struct WriteLog {
     acknowledged: BTreeMap<i64, Entry>,
     /// The number of writes that have failed. Each may have had an effect.
-    pub(crate) uncertain: usize,
+    pub(crate) indeterminate: usize,
 }
 
 impl WriteLog {
@@ -37,7 +37,7 @@ impl WriteLog {
     pub(crate) fn between(&self, after: i64, last: i64) -> Self {
         let part = self.acknowledged.range((Excluded(after), Included(last)));
         let acknowledged = part.map(|(revision, write)| (*revision, *write)).collect();
-        Self { acknowledged, uncertain: self.uncertain }
+        Self { acknowledged, indeterminate: self.indeterminate }
     }
 
     /// Checks that a watch got each acknowledged write, once and in order, and nothing else. Adds
@@ -58,7 +58,7 @@ impl WriteLog {
         if matched < self.acknowledged.len() {
             return Err(format!("it got {matched} of {} writes", self.acknowledged.len()));
         }
-        if events.len() - matched > self.uncertain {
+        if events.len() - matched > self.indeterminate {
             return Err("it got events without a write".to_owned());
         }
         Ok(())
@@ -90,7 +90,7 @@ mod tests {
         for revisions in [&[][..], &[5], &[7, 5], &[5, 5, 7], &[5, 6, 7]] {
             assert_eq!(check(&write_log, revisions, Some(1)), None, "{revisions:?}");
         }
-        write_log.uncertain = 1;
+        write_log.indeterminate = 1;
         assert_eq!(check(&write_log, &[5, 6, 7], Some(1)), Some(vec![lag; 2]));
         assert_eq!(check(&write_log, &[5, 6], Some(1)), None);
     }
