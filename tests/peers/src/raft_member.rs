@@ -25,20 +25,20 @@ use transport::{
 use wal::snap::{Snapshotter, db_name};
 
 const TICK: Duration = Duration::from_millis(100);
-const LIMIT: Duration = Duration::from_secs(40);
+const TIMEOUT: Duration = Duration::from_secs(40);
 /// The length of the hash that etcdctl appends to a saved database.
 const SNAPSHOT_HASH: usize = 32;
 /// The election timeout is longer than etcd's, so that etcd campaigns first.
 const ELECTION_TICKS: u32 = 50;
 
-/// Passes events on through a channel, and serves HTTP requests from a list that the player keeps
+/// Passes events on through a channel, and serves HTTP requests from a list that the member keeps
 /// up to date.
-struct PlayerOwner {
+struct TransportOwner {
     events: Sender<Event>,
     members: Mutex<String>,
 }
 
-impl Owner for PlayerOwner {
+impl Owner for TransportOwner {
     fn event(&self, event: Event) -> Option<Event> {
         self.events.send(event).err().map(|err| err.0)
     }
@@ -56,19 +56,19 @@ impl Owner for PlayerOwner {
     }
 }
 
-/// The member that this module describes.
-pub(crate) struct Player {
+/// A Raft member without a state machine.
+pub(crate) struct RaftMember {
     pub(crate) config: Config,
     metrics: Metrics,
     transport: Arc<Transport>,
-    player_owner: Arc<PlayerOwner>,
+    transport_owner: Arc<TransportOwner>,
     events: Receiver<Event>,
     node: RawNode<MemoryStorage>,
     pub(crate) members: BTreeMap<u64, cluster::Member>,
     conf_state: ConfState,
     /// The database that belongs to the last snapshot.
     pub(crate) db: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
     committed: VecDeque<Bytes>,
     pub(crate) applied: u64,
     pub(crate) snapshots_sent: usize,
@@ -80,21 +80,21 @@ pub(crate) struct Player {
     is_stopped: Arc<AtomicBool>,
 }
 
-impl Player {
+impl RaftMember {
     /// Joins the cluster of the member at `first_url`. This member must have been added to the
     /// cluster, with this `port`.
-    pub(crate) fn join(folder: &Path, port: u16, first_url: &str) -> Result<Self, String> {
-        std::fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+    pub(crate) fn join(dir: &Path, port: u16, first_url: &str) -> Result<Self, String> {
+        std::fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
         let url = format!("http://127.0.0.1:{port}");
         let urls = PeerUrl::parse_all(&[first_url]).map_err(|e| e.to_string())?;
         let first = urls.into_iter().next().ok_or("no URL")?;
-        let answer =
-            Call::get(first, "/members", LIMIT).send_blocking().map_err(|e| e.to_string())?;
-        let cluster_id = answer.headers.get("X-Etcd-Cluster-ID").and_then(|id| id.to_str().ok());
+        let response =
+            Call::get(first, "/members", TIMEOUT).send_blocking().map_err(|e| e.to_string())?;
+        let cluster_id = response.headers.get("X-Etcd-Cluster-ID").and_then(|id| id.to_str().ok());
         let cluster_id = cluster_id.and_then(|id| u64::from_str_radix(id, 16).ok());
-        let members = cluster::members_from_json(&answer.body).map_err(|e| e.to_string())?;
-        let own = members.iter().find(|member| member.peer_urls.contains(&url));
-        let id = own.ok_or("etcd does not know our member")?.id;
+        let members = cluster::members_from_json(&response.body).map_err(|e| e.to_string())?;
+        let local_member = members.iter().find(|member| member.peer_urls.contains(&url));
+        let id = local_member.ok_or("etcd does not know our member")?.id;
         let config = Config {
             id,
             cluster_id: cluster_id.ok_or("no cluster id")?,
@@ -116,25 +116,26 @@ impl Player {
         };
         let node = RawNode::new(raft_config, MemoryStorage::new()).map_err(|e| e.to_string())?;
         let (sender, events) = channel();
-        let player_owner = Arc::new(PlayerOwner { events: sender, members: Mutex::default() });
-        let owner = Arc::clone(&player_owner) as Arc<dyn Owner>;
+        let transport_owner =
+            Arc::new(TransportOwner { events: sender, members: Mutex::default() });
+        let owner = Arc::clone(&transport_owner) as Arc<dyn Owner>;
         let metrics = Metrics::new().map_err(|e| e.to_string())?;
-        let snapshotter = Snapshotter::new(OsDisk, folder);
+        let snapshotter = Snapshotter::new(OsDisk, dir);
         let transport = Transport::start(config.clone(), owner, snapshotter, metrics.clone());
         let transport = Arc::new(transport.map_err(|e| e.to_string())?);
         let is_stopped = Arc::new(AtomicBool::new(false));
         accept(port, &transport, &is_stopped)?;
-        let mut player = Self {
+        let mut raft_member = Self {
             config,
             metrics,
             transport,
-            player_owner,
+            transport_owner,
             events,
             node,
             members: BTreeMap::new(),
             conf_state: ConfState::default(),
             db: PathBuf::new(),
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             committed: VecDeque::new(),
             applied: 0,
             snapshots_sent: 0,
@@ -144,8 +145,8 @@ impl Player {
             next_tick: Instant::now() + TICK,
             is_stopped,
         };
-        members.into_iter().try_for_each(|member| player.add(member))?;
-        Ok(player)
+        members.into_iter().try_for_each(|member| raft_member.add_member(member))?;
+        Ok(raft_member)
     }
 
     pub(crate) fn others(&self) -> impl Iterator<Item = u64> {
@@ -154,9 +155,11 @@ impl Player {
 
     /// How often this member has lost the connection to a peer.
     pub(crate) fn disconnections(&self) -> u64 {
-        let own = format!("{:x}", self.config.id);
+        let local_id = format!("{:x}", self.config.id);
         let counters = &self.metrics.disconnected_peers_total;
-        self.others().map(|id| counters.with_label_values(&[&own, &format!("{id:x}")]).get()).sum()
+        self.others()
+            .map(|id| counters.with_label_values(&[&local_id, &format!("{id:x}")]).get())
+            .sum()
     }
 
     pub(crate) fn url(&self) -> &str {
@@ -181,7 +184,7 @@ impl Player {
     pub(crate) fn compact(&mut self, file: &Path, index: u64) -> Result<(), String> {
         let bytes = std::fs::read(file).map_err(|e| format!("{}: {e}", file.display()))?;
         let db = bytes.get(..bytes.len().saturating_sub(SNAPSHOT_HASH)).unwrap_or_default();
-        self.db = self.folder.join("own.db");
+        self.db = self.dir.join("own.db");
         std::fs::write(&self.db, db).map_err(|e| format!("{}: {e}", self.db.display()))?;
         let members = self.members.values().cloned();
         let data = Cluster::from_members(self.config.cluster_id, members).v2_snapshot();
@@ -192,10 +195,10 @@ impl Player {
     }
 
     /// Transfers leadership to another voter.
-    pub(crate) fn hand_over(&mut self) {
-        let own = self.config.id;
-        let other = self.conf_state.voters.iter().copied().find(|&id| id != own);
-        self.node.transfer_leader(other.unwrap_or(own));
+    pub(crate) fn transfer_leadership(&mut self) {
+        let local_id = self.config.id;
+        let other = self.conf_state.voters.iter().copied().find(|&id| id != local_id);
+        self.node.transfer_leader(other.unwrap_or(local_id));
     }
 
     /// Runs the member until `is_done` returns true.
@@ -204,12 +207,12 @@ impl Player {
         what: &str,
         mut is_done: impl FnMut(&Self) -> bool,
     ) -> Result<(), String> {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         while !is_done(self) {
             if Instant::now() > deadline {
-                return Err(format!("{what} has not come in {LIMIT:?}"));
+                return Err(format!("{what} has not come in {TIMEOUT:?}"));
             }
-            self.turn()?;
+            self.poll_once()?;
         }
         Ok(())
     }
@@ -217,7 +220,7 @@ impl Player {
     pub(crate) fn run_for(&mut self, time: Duration) -> Result<(), String> {
         let end = Instant::now() + time;
         while Instant::now() < end {
-            self.turn()?;
+            self.poll_once()?;
         }
         Ok(())
     }
@@ -228,12 +231,12 @@ impl Player {
         other: JoinHandle<Result<T, String>>,
     ) -> Result<Result<T, String>, String> {
         while !other.is_finished() {
-            self.turn()?;
+            self.poll_once()?;
         }
         other.join().map_err(|_| "a thread has panicked".to_owned())
     }
 
-    fn turn(&mut self) -> Result<(), String> {
+    fn poll_once(&mut self) -> Result<(), String> {
         let wait = self.next_tick.saturating_duration_since(Instant::now());
         let mut event = self.events.recv_timeout(wait.min(Duration::from_millis(5))).ok();
         while let Some(next) = event {
@@ -273,7 +276,7 @@ impl Player {
         if let Some(snapshot) = &ready.snapshot {
             self.conf_state = snapshot.metadata.conf_state.clone();
             self.applied = snapshot.metadata.index;
-            self.db = self.folder.join(db_name(snapshot.metadata.index));
+            self.db = self.dir.join(db_name(snapshot.metadata.index));
             let storage = self.node.storage_mut();
             storage.apply_snapshot(snapshot.clone()).map_err(|e| e.to_string())?;
         }
@@ -286,7 +289,7 @@ impl Player {
         }
         for entry in std::mem::take(&mut ready.committed_entries) {
             if entry.entry_type == EntryType::ConfChange {
-                self.change(&entry.data)?;
+                self.apply_change(&entry.data)?;
             }
             self.applied = entry.index;
             self.committed.push_back(entry.data);
@@ -306,7 +309,7 @@ impl Player {
         Ok(())
     }
 
-    fn change(&mut self, data: &Bytes) -> Result<(), String> {
+    fn apply_change(&mut self, data: &Bytes) -> Result<(), String> {
         let change = ConfChange::decode(data.clone()).map_err(|e| e.to_string())?;
         let conf_state = self.node.apply_conf_change(&change.to_v2());
         self.conf_state = conf_state.map_err(|e| e.to_string())?;
@@ -315,7 +318,7 @@ impl Player {
             ConfChangeType::AddNode if self.members.contains_key(&change.node_id) => Ok(()),
             ConfChangeType::AddNode | ConfChangeType::AddLearnerNode => {
                 let member = cluster::Member::from_json(&change.context);
-                self.add(member.map_err(|e| e.to_string())?)
+                self.add_member(member.map_err(|e| e.to_string())?)
             }
             ConfChangeType::RemoveNode => {
                 self.members.remove(&change.node_id);
@@ -327,25 +330,25 @@ impl Player {
         }
     }
 
-    fn add(&mut self, member: cluster::Member) -> Result<(), String> {
+    fn add_member(&mut self, member: cluster::Member) -> Result<(), String> {
         let added = self.transport.add_peer(member.id, &member.peer_urls);
         added.map_err(|e| e.to_string())?;
         self.members.insert(member.id, member);
         let json = cluster::members_to_json(self.members.values());
-        if let Ok(mut members) = self.player_owner.members.lock() {
+        if let Ok(mut members) = self.transport_owner.members.lock() {
             *members = json;
         }
         Ok(())
     }
 }
 
-impl Drop for Player {
+impl Drop for RaftMember {
     fn drop(&mut self) {
         self.is_stopped.store(true, Ordering::Relaxed);
     }
 }
 
-/// Passes connections to the transport as long as the player exists.
+/// Passes connections to the transport as long as the member exists.
 fn accept(
     port: u16,
     transport: &Arc<Transport>,

@@ -1,4 +1,4 @@
-//! Sends the same requests to the peer ports of etcd and ours. Status, headers and body of the
+//! Sends the same requests to the peer ports of etcd and quorate. Status, headers and body of the
 //! responses must be equal.
 
 use std::io::{Read, Write};
@@ -26,7 +26,7 @@ const HEADERS: [&str; 6] = [
 
 /// Headers that identify the caller: an ordinary member, none, an old release, a later release, and
 /// a member of another cluster.
-const ASKERS: [&str; 5] = [
+const CALLER_HEADERS: [&str; 5] = [
     "X-Server-From: 77\r\nX-Server-Version: 3.6.1\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: $CLUSTER\r\n",
     "",
     "X-Server-From: 77\r\nX-Server-Version: 2.3.8\r\nX-Min-Cluster-Version: 2.1.0\r\nX-Etcd-Cluster-ID: $CLUSTER\r\n",
@@ -34,7 +34,7 @@ const ASKERS: [&str; 5] = [
     "X-Server-From: 77\r\nX-Server-Version: 3.7.5\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: 1234\r\n",
 ];
 
-const LINES: [&str; 25] = [
+const REQUEST_LINES: [&str; 25] = [
     "GET /",
     "GET /raft",
     "PUT /raft",
@@ -78,78 +78,82 @@ const REDIRECTED: [&str; 6] = [
 /// The first responses that differ.
 pub(crate) fn check(
     etcd: Port,
-    ours: Port,
+    quorate: Port,
     cluster_id: u64,
     is_old: bool,
 ) -> Result<usize, String> {
-    let mut asked = 0;
-    let mut ask = |line: &str, asker: &str, body: &dyn Fn(Port) -> Vec<u8>| {
-        let asker = asker.replace("$CLUSTER", &format!("{cluster_id:x}"));
-        let theirs = answer(etcd.port, line, &asker, &body(etcd))?;
-        let mut answer = answer(ours.port, line, &asker, &body(ours))?;
+    let mut request_count = 0;
+    let mut compare = |line: &str, caller: &str, body: &dyn Fn(Port) -> Vec<u8>| {
+        let caller = caller.replace("$CLUSTER", &format!("{cluster_id:x}"));
+        let etcd_response = fetch(etcd.port, line, &caller, &body(etcd))?;
+        let mut response = fetch(quorate.port, line, &caller, &body(quorate))?;
         if is_old {
-            answer = answer.replace("x-server-version: 3.7.5", "x-server-version: 3.5.1");
+            response = response.replace("x-server-version: 3.7.5", "x-server-version: 3.5.1");
         }
-        asked += 1;
-        if theirs == answer {
+        request_count += 1;
+        if etcd_response == response {
             return Ok(());
         }
-        Err(format!("{line} ({asker:?}):\netcd: {theirs}\nours: {answer}"))
+        Err(format!("{line} ({caller:?}):\netcd: {etcd_response}\nours: {response}"))
     };
-    for line in LINES {
-        for asker in ASKERS {
+    for line in REQUEST_LINES {
+        for caller in CALLER_HEADERS {
             // This is a message without content or receiver.
-            if is_old && (line, asker) == ("POST /raft", ASKERS[0]) {
+            if is_old && (line, caller) == ("POST /raft", CALLER_HEADERS[0]) {
                 continue;
             }
-            ask(line, asker, &|_| Vec::new())?;
+            compare(line, caller, &|_| Vec::new())?;
         }
     }
     if !is_old {
         for line in REDIRECTED {
-            ask(line, "", &|_| Vec::new())?;
+            compare(line, "", &|_| Vec::new())?;
         }
     }
-    let honest = ASKERS[0];
+    let valid_caller = CALLER_HEADERS[0];
     let message =
         |msg_type, to| Message { msg_type, to, from: 0x77, term: 1, ..Message::default() };
-    ask("POST /raft", honest, &|_| b"\x0f".to_vec())?;
-    ask("POST /raft", honest, &|_| b"junk".to_vec())?;
-    ask("POST /raft", honest, &|port| {
+    compare("POST /raft", valid_caller, &|_| b"\x0f".to_vec())?;
+    compare("POST /raft", valid_caller, &|_| b"junk".to_vec())?;
+    compare("POST /raft", valid_caller, &|port| {
         message(MessageType::HeartbeatResp, port.id).encode_to_vec()
     })?;
-    ask("POST /raft", honest, &|port| message(MessageType::Hup, port.id).encode_to_vec())?;
+    compare("POST /raft", valid_caller, &|port| {
+        message(MessageType::Hup, port.id).encode_to_vec()
+    })?;
     // 3.5 does not check the receiver of a message.
     if !is_old {
-        ask("POST /raft", honest, &|_| message(MessageType::HeartbeatResp, 0x78).encode_to_vec())?;
+        compare("POST /raft", valid_caller, &|_| {
+            message(MessageType::HeartbeatResp, 0x78).encode_to_vec()
+        })?;
     }
     let framed = |message: Message| {
         let bytes = message.encode_to_vec();
         [&(bytes.len() as u64).to_be_bytes(), bytes.as_slice()].concat()
     };
     let snapshot = "POST /raft/snapshot";
-    ask(snapshot, honest, &|port| framed(message(MessageType::Vote, port.id)))?;
-    ask(snapshot, honest, &|_| 9_u64.to_be_bytes().to_vec())?;
-    ask(snapshot, honest, &|_| b"\0\0\0".to_vec())?;
+    compare(snapshot, valid_caller, &|port| framed(message(MessageType::Vote, port.id)))?;
+    compare(snapshot, valid_caller, &|_| 9_u64.to_be_bytes().to_vec())?;
+    compare(snapshot, valid_caller, &|_| b"\0\0\0".to_vec())?;
     // Release 3.5 accepts this length, and allocates a buffer for it.
     if !is_old {
-        ask(snapshot, honest, &|_| (64_u64 << 20 | 1).to_be_bytes().to_vec())?;
+        compare(snapshot, valid_caller, &|_| (64_u64 << 20 | 1).to_be_bytes().to_vec())?;
     }
-    Ok(asked)
+    Ok(request_count)
 }
 
 /// The status, the compared headers and the body, as one text.
-fn answer(port: u16, line: &str, asker: &str, body: &[u8]) -> Result<String, String> {
-    let what = |err| format!("{line} to {port}: {err}");
-    let mut stream = TcpStream::connect(("127.0.0.1", port)).map_err(what)?;
-    stream.set_read_timeout(Some(Duration::from_secs(10))).map_err(what)?;
+fn fetch(port: u16, line: &str, caller: &str, body: &[u8]) -> Result<String, String> {
+    let describe = |err| format!("{line} to {port}: {err}");
+    let mut stream = TcpStream::connect(("127.0.0.1", port)).map_err(describe)?;
+    stream.set_read_timeout(Some(Duration::from_secs(10))).map_err(describe)?;
     let len = body.len();
     let head = format!(
-        "{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n{asker}\r\n"
+        "{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n{caller}\r\n"
     );
-    stream.write_all(&[head.as_bytes(), body].concat()).map_err(what)?;
-    let answer = read_answer(&mut stream).map_err(what)?;
-    let (head, body) = answer.split_once("\r\n\r\n").unwrap_or((&answer, ""));
+    stream.write_all(&[head.as_bytes(), body].concat()).map_err(describe)?;
+    let response = read_response(&mut stream).map_err(describe)?;
+    let (head, body) = response.split_once("\r\n\r\n").unwrap_or((&response, ""));
     // If etcd closes the connection after a response, that response has a single chunk.
     let is_chunked = head.contains("Transfer-Encoding: chunked");
     let body = body.split_once("\r\n").filter(|_| is_chunked).map_or(body, |(_, chunk)| chunk);
@@ -168,22 +172,22 @@ fn answer(port: u16, line: &str, asker: &str, body: &[u8]) -> Result<String, Str
 
 /// Reads one response. It does not wait for the end of the connection, because etcd closes it some
 /// seconds later.
-fn read_answer(stream: &mut TcpStream) -> std::io::Result<String> {
+fn read_response(stream: &mut TcpStream) -> std::io::Result<String> {
     let mut bytes = Vec::new();
     loop {
-        let answer = String::from_utf8_lossy(&bytes);
-        if let Some((head, body)) = answer.split_once("\r\n\r\n") {
+        let response = String::from_utf8_lossy(&bytes);
+        if let Some((head, body)) = response.split_once("\r\n\r\n") {
             let head = head.to_ascii_lowercase();
             let len = head.split_once("content-length: ").map(|(_, rest)| rest.lines().next());
-            let is_whole = match len.flatten().and_then(|len| len.parse::<usize>().ok()) {
+            let is_complete = match len.flatten().and_then(|len| len.parse::<usize>().ok()) {
                 Some(len) => body.len() >= len,
                 None if head.contains("transfer-encoding: chunked") => {
                     body.matches("\r\n").count() >= 2
                 }
                 None => true,
             };
-            if is_whole {
-                return Ok(answer.into_owned());
+            if is_complete {
+                return Ok(response.into_owned());
             }
         }
         let mut part = [0; 4096];
