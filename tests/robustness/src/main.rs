@@ -32,7 +32,7 @@ const USAGE: &str =
     "usage: cargo xtask robustness [--ours PATH] [--rounds N] [--scenario RE] [--last-release]";
 
 /// The timeout of a round, which normally takes two minutes.
-const ROUND_LIMIT: Duration = Duration::from_secs(30 * 60);
+const ROUND_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 
 /// The number of scenarios in a round: four loads on clusters of one and of three members, and the
 /// regressions.
@@ -42,7 +42,7 @@ const SCENARIOS: usize = 8 + 10;
 const ATTEMPTS: usize = 3;
 
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     rounds: usize,
     /// The scenarios to run, as the part of Go's `-test.run` after the test's name.
     scenario: Option<String>,
@@ -51,7 +51,7 @@ struct Options {
 }
 
 /// What all rounds share.
-struct Bench {
+struct Runner {
     suite: Suite,
     work: PathBuf,
     /// The suite has its own network namespace if possible, because its ports are fixed.
@@ -70,34 +70,36 @@ fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
     let tools = tools::prepare(&mut outcome.skipped)?;
     let suite = tools.suite("robustness")?;
-    let ours = match options.ours {
-        Some(ours) => ours.canonicalize().map_err(|e| format!("--ours {}: {e}", ours.display()))?,
+    let quorate = match options.quorate {
+        Some(quorate) => {
+            quorate.canonicalize().map_err(|e| format!("--ours {}: {e}", quorate.display()))?
+        }
         None => harness::server_with("failpoints", &["--release"], "release")?,
     };
     let work = tools.work.join("robustness");
     let _ = fs::remove_dir_all(&work);
-    let bench = Bench { alone: tools.alone()?, suite, work };
-    bench.lay_out(&ours, [tools.bin("etcdctl"), tools.bin("etcdutl")])?;
+    let runner = Runner { alone: tools.alone()?, suite, work };
+    runner.create_bin_dir(&quorate, [tools.bin("etcdctl"), tools.bin("etcdutl")])?;
     if options.last_release {
-        let link = bench.bin().join("etcd-last-release");
+        let link = runner.bin().join("etcd-last-release");
         symlink(tools.last_release_with_gofail()?, &link)
             .map_err(|e| format!("{}: {e}", link.display()))?;
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     if options.scenario.is_none() {
-        points::run(&ours, &bench.work, &mut outcome)?;
+        points::run(&quorate, &runner.work, &mut outcome)?;
         println!("points: {} passed, {} failed", outcome.passed, outcome.failed);
     }
     for round in 1..=options.rounds {
-        let mut scenarios = bench.round(&round.to_string(), options.scenario.as_deref())?;
+        let mut scenarios = runner.round(&round.to_string(), options.scenario.as_deref())?;
         for scenario in &mut scenarios {
-            bench.again_if_undecided(round, scenario)?;
+            runner.retry_if_inconclusive(round, scenario)?;
             println!("round {round}: {scenario}");
-            outcome.case(&scenario.name, scenario.verdict());
+            outcome.case(&scenario.name, scenario.check());
         }
         if options.scenario.is_none() && scenarios.len() != SCENARIOS {
-            let why = format!("{} scenarios instead of {SCENARIOS}", scenarios.len());
-            outcome.case(&format!("round {round}"), Err(why));
+            let reason = format!("{} scenarios instead of {SCENARIOS}", scenarios.len());
+            outcome.case(&format!("round {round}"), Err(reason));
         } else if scenarios.is_empty() {
             outcome.case(&format!("round {round}"), Err("no such scenario".to_owned()));
         }
@@ -108,16 +110,16 @@ fn run(options: Options) -> Result<bool, String> {
         outcome.passed,
         outcome.failed,
         options.rounds,
-        begun.elapsed().as_secs_f64()
+        started_at.elapsed().as_secs_f64()
     );
     Ok(outcome.success())
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
-    let mut options = Options { ours: None, rounds: 1, scenario: None, last_release: false };
+    let mut options = Options { quorate: None, rounds: 1, scenario: None, last_release: false };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("last-release") => options.last_release = true,
             Long("rounds") => options.rounds = args.value()?.parse()?,
             Long("scenario") => options.scenario = Some(args.value()?.string()?),
@@ -127,16 +129,16 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     Ok(options)
 }
 
-impl Bench {
+impl Runner {
     fn bin(&self) -> PathBuf {
         self.work.join("bin")
     }
 
     /// Makes the directory in which the suite looks for servers and tools.
-    fn lay_out(&self, ours: &Path, tools: [PathBuf; 2]) -> Result<(), String> {
+    fn create_bin_dir(&self, quorate: &Path, tools: [PathBuf; 2]) -> Result<(), String> {
         let error = |e: std::io::Error| format!("{}: {e}", self.work.display());
         fs::create_dir_all(self.bin()).map_err(error)?;
-        symlink(ours, self.bin().join("etcd")).map_err(error)?;
+        symlink(quorate, self.bin().join("etcd")).map_err(error)?;
         for tool in tools {
             let name = tool.file_name().ok_or("a tool without a name")?;
             symlink(&tool, self.bin().join(name)).map_err(error)?;
@@ -145,9 +147,9 @@ impl Bench {
         symlink(self.suite.module.join("fixtures"), self.work.join("fixtures")).map_err(error)
     }
 
-    fn again_if_undecided(&self, round: usize, scenario: &mut Scenario) -> Result<(), String> {
+    fn retry_if_inconclusive(&self, round: usize, scenario: &mut Scenario) -> Result<(), String> {
         for attempt in 2..=ATTEMPTS {
-            if !scenario.is_undecided() {
+            if !scenario.is_inconclusive() {
                 break;
             }
             println!("round {round}: {scenario}");
@@ -156,8 +158,8 @@ impl Bench {
             let levels: Vec<String> =
                 scenario.name.split('/').map(|level| format!("^{level}$")).collect();
             let name = format!("{round}-{}-{attempt}", scenario.name.replace('/', "-"));
-            if let Some(again) = self.round(&name, Some(&levels.join("/")))?.pop() {
-                *scenario = again;
+            if let Some(retried) = self.round(&name, Some(&levels.join("/")))?.pop() {
+                *scenario = retried;
             }
         }
         Ok(())
@@ -166,11 +168,11 @@ impl Bench {
     /// Runs each scenario once. After a failure, the log and the suite's results stay in the work
     /// directory.
     fn round(&self, round: &str, scenario: Option<&str>) -> Result<Vec<Scenario>, String> {
-        let folder = self.work.join(format!("round-{round}"));
-        let temporary = folder.join("tmp");
-        let results = folder.join("results");
-        for folder in [&temporary, &results] {
-            fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+        let dir = self.work.join(format!("round-{round}"));
+        let temporary = dir.join("tmp");
+        let results = dir.join("results");
+        for dir in [&temporary, &results] {
+            fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
         }
         let pattern = match scenario {
             Some(scenario) => format!("^TestRobustness/{scenario}"),
@@ -179,20 +181,20 @@ impl Bench {
         let mut command = self.alone.command();
         command.arg(&self.suite.tests).arg("-bin-dir").arg(self.bin());
         command.args(["-test.v", "-test.run", &pattern]);
-        command.arg(format!("-test.timeout={}s", ROUND_LIMIT.as_secs()));
-        command.current_dir(&folder).env("TMPDIR", &temporary).env("RESULTS_DIR", &results);
-        let output = process::run(&mut command, b"", ROUND_LIMIT + Duration::from_secs(30))?;
+        command.arg(format!("-test.timeout={}s", ROUND_TIMEOUT.as_secs()));
+        command.current_dir(&dir).env("TMPDIR", &temporary).env("RESULTS_DIR", &results);
+        let output = process::run(&mut command, b"", ROUND_TIMEOUT + Duration::from_secs(30))?;
         let text = [output.stdout, output.stderr].concat();
-        let log = folder.with_extension("log");
+        let log = dir.with_extension("log");
         fs::write(&log, &text).map_err(|e| format!("{}: {e}", log.display()))?;
         let scenarios = report::read(&String::from_utf8_lossy(&text));
         let _ = fs::remove_dir_all(&temporary);
-        if scenarios.iter().all(|scenario| scenario.verdict().is_ok()) && output.code == 0 {
-            let _ = fs::remove_dir_all(&folder);
+        if scenarios.iter().all(|scenario| scenario.check().is_ok()) && output.code == 0 {
+            let _ = fs::remove_dir_all(&dir);
         } else {
             println!("round {round}: see {} and {}", log.display(), results.display());
         }
-        if output.code != 0 && scenarios.iter().all(|scenario| scenario.verdict().is_ok()) {
+        if output.code != 0 && scenarios.iter().all(|scenario| scenario.check().is_ok()) {
             return Err(format!("the suite ended with {}, see {}", output.code, log.display()));
         }
         Ok(scenarios)

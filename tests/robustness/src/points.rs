@@ -15,7 +15,7 @@ use harness::server::{Member, free_port, http};
 use harness::{Cluster, Outcome, Wait};
 
 /// The timeout for a process to exit, or to become healthy.
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// The number of entries between two snapshots, and of those that are kept after one.
 const SNAPSHOT_COUNT: usize = 50;
 /// The code of a Go program that panicked.
@@ -27,7 +27,7 @@ enum Trigger {
     /// A write, which reaches the point on a follower.
     Put,
     /// A write, which reaches the point on the leader.
-    Lead,
+    PutOnLeader,
     Defragment,
     Compact,
     MemberUpdate,
@@ -47,7 +47,7 @@ const POINTS: [(&str, Trigger); 32] = [
     ("raftBeforeSave", Trigger::Put),
     ("raftAfterSave", Trigger::Put),
     ("raftBeforeFollowerSend", Trigger::Put),
-    ("raftBeforeLeaderSend", Trigger::Lead),
+    ("raftBeforeLeaderSend", Trigger::PutOnLeader),
     ("raftBeforeAdvance", Trigger::Put),
     ("walBeforeSync", Trigger::Put),
     ("walAfterSync", Trigger::Put),
@@ -73,59 +73,59 @@ const POINTS: [(&str, Trigger); 32] = [
 /// Triggers all failpoints. Each is a case, and so is the comparison of the members' data at the
 /// end.
 pub(crate) fn run(binary: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
-    let folder = work.join("points");
-    fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    let mut trial = Trial::start(binary, &folder)?;
+    let dir = work.join("points");
+    fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    let mut harness_cluster = FailpointCluster::start(binary, &dir)?;
     for (point, trigger) in POINTS {
-        let result = trial.strike(point, trigger);
-        let is_lost = result.is_err();
+        let result = harness_cluster.hit_failpoint(point, trigger);
+        let has_failed = result.is_err();
         outcome.case(point, result);
-        if is_lost {
+        if has_failed {
             // All members are restarted. Otherwise each further point would wait in vain for a
             // member that is down.
-            trial.restart_all()?;
+            harness_cluster.restart_all()?;
         }
     }
-    outcome.case("hashes after all points", trial.compare());
+    outcome.case("hashes after all points", harness_cluster.compare());
     Ok(())
 }
 
-struct Trial {
+struct FailpointCluster {
     cluster: Cluster,
     /// For each member, the port of gofail's HTTP server.
     gofail: [u16; 3],
 }
 
-impl Trial {
-    fn start(binary: &Path, folder: &Path) -> Result<Self, String> {
-        let members = ["n0", "n1", "n2"].map(|name| Member::named(name, folder.join(name)));
-        let mut cluster = Cluster::new(binary, members, LIMIT);
+impl FailpointCluster {
+    fn start(binary: &Path, dir: &Path) -> Result<Self, String> {
+        let members = ["n0", "n1", "n2"].map(|name| Member::named(name, dir.join(name)));
+        let mut cluster = Cluster::new(binary, members, TIMEOUT);
         cluster.flags = vec![
             format!("--snapshot-count={SNAPSHOT_COUNT}"),
             format!("--snapshot-catchup-entries={SNAPSHOT_COUNT}"),
             "--compaction-batch-limit=10".to_owned(),
         ];
-        let mut trial = Self { cluster, gofail: std::array::from_fn(|_| free_port()) };
-        trial.restart_all()?;
-        Ok(trial)
+        let mut harness_cluster = Self { cluster, gofail: std::array::from_fn(|_| free_port()) };
+        harness_cluster.restart_all()?;
+        Ok(harness_cluster)
     }
 
     fn restart_all(&mut self) -> Result<(), String> {
-        (0..self.gofail.len()).try_for_each(|at| self.launch(at, ""))?;
+        (0..self.gofail.len()).try_for_each(|member| self.launch(member, ""))?;
         self.cluster.wait_all_healthy()
     }
 
     /// Starts a member with these failpoints set from the start.
-    fn launch(&mut self, at: usize, points: &str) -> Result<(), String> {
-        let address = format!("127.0.0.1:{}", self.gofail[at]);
+    fn launch(&mut self, member: usize, points: &str) -> Result<(), String> {
+        let address = format!("127.0.0.1:{}", self.gofail[member]);
         let variables = [("GOFAIL_HTTP", address.as_str()), ("GOFAIL_FAILPOINTS", points)];
-        self.cluster.launch_with(at, &[], &variables).map(drop)
+        self.cluster.launch_with(member, &[], &variables).map(drop)
     }
 
     /// Triggers a failpoint. The member must exit and recover.
-    fn strike(&mut self, point: &str, trigger: Trigger) -> Result<(), String> {
+    fn hit_failpoint(&mut self, point: &str, trigger: Trigger) -> Result<(), String> {
         let leader = self.cluster.leader()?;
-        let target = if trigger == Trigger::Lead { leader } else { (leader + 1) % 3 };
+        let target = if trigger == Trigger::PutOnLeader { leader } else { (leader + 1) % 3 };
         if trigger == Trigger::Snapshot {
             self.cluster.kill(target);
             // The entries that the member needs must no longer be in the leader's log.
@@ -139,7 +139,7 @@ impl Trial {
             // The member may exit before it responds.
             let _ = self.trigger(trigger, target, leader);
         }
-        self.wait_end(target)?;
+        self.wait_for_panic(target)?;
         self.launch(target, "")?;
         self.cluster.wait_healthy(target)
     }
@@ -147,7 +147,7 @@ impl Trial {
     fn trigger(&self, trigger: Trigger, target: usize, leader: usize) -> Result<(), String> {
         match trigger {
             Trigger::Put => self.fill((target + 1) % 3, 1),
-            Trigger::Lead => self.fill(leader, 1),
+            Trigger::PutOnLeader => self.fill(leader, 1),
             Trigger::Defragment => {
                 let request = pb::DefragmentRequest {};
                 self.call::<_, pb::DefragmentResponse>(target, "Maintenance/Defragment", &request)
@@ -170,71 +170,76 @@ impl Trial {
     }
 
     /// Sets a failpoint through gofail's HTTP server.
-    fn set(&self, at: usize, point: &str) -> Result<(), String> {
-        let port = self.gofail[at];
+    fn set(&self, member: usize, point: &str) -> Result<(), String> {
+        let port = self.gofail[member];
         let rest = "Content-Length: 5\r\n\r\npanic";
-        match http(port, &format!("PUT /{point}"), rest, LIMIT) {
-            Ok(answer) if answer.starts_with("HTTP/1.1 204") => Ok(()),
+        match http(port, &format!("PUT /{point}"), rest, TIMEOUT) {
+            Ok(response) if response.starts_with("HTTP/1.1 204") => Ok(()),
             other => Err(format!("{point} cannot be set: {other:?}")),
         }
     }
 
-    fn wait_end(&mut self, at: usize) -> Result<(), String> {
-        match self.cluster.take(at)?.wait(LIMIT) {
+    fn wait_for_panic(&mut self, member: usize) -> Result<(), String> {
+        match self.cluster.take(member)?.wait(TIMEOUT) {
             Ok(EXIT_PANIC) => Ok(()),
             Ok(code) => Err(format!("the process ended with {code}")),
-            Err(why) => Err(format!("the point was not reached: {why}")),
+            Err(reason) => Err(format!("the point was not reached: {reason}")),
         }
     }
 
-    fn call<Q, A>(&self, at: usize, method: &str, request: &Q) -> Result<A, String>
+    fn call<Q, A>(&self, member: usize, method: &str, request: &Q) -> Result<A, String>
     where
         Q: prost::Message,
         A: prost::Message + Default,
     {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
         let runtime = runtime.map_err(|err| err.to_string())?;
-        let address = self.cluster.endpoint(at);
+        let address = self.cluster.endpoint(member);
         runtime.block_on(async {
             let call = async {
                 let channel = Channel::connect(&address).await?;
                 channel.unary(&format!("/etcdserverpb.{method}"), request).await
             };
-            match tokio::time::timeout(LIMIT, call).await {
-                Ok(answer) => answer.map_err(|failure| failure.to_string()),
-                Err(_) => Err(format!("no answer to {method} in {LIMIT:?}")),
+            match tokio::time::timeout(TIMEOUT, call).await {
+                Ok(response) => response.map_err(|failure| failure.to_string()),
+                Err(_) => Err(format!("no answer to {method} in {TIMEOUT:?}")),
             }
         })
     }
 
     /// Writes a few keys, this many times in total.
-    fn fill(&self, at: usize, count: usize) -> Result<(), String> {
+    fn fill(&self, member: usize, count: usize) -> Result<(), String> {
         for number in 0..count {
             let key = format!("key-{}", number % 7).into();
             let request = pb::PutRequest { key, value: vec![7; 100].into(), ..Default::default() };
-            self.call::<_, pb::PutResponse>(at, "KV/Put", &request)?;
+            self.call::<_, pb::PutResponse>(member, "KV/Put", &request)?;
         }
         Ok(())
     }
 
-    fn status(&self, at: usize) -> Result<pb::StatusResponse, String> {
-        self.call(at, "Maintenance/Status", &pb::StatusRequest {})
+    fn status(&self, member: usize) -> Result<pb::StatusResponse, String> {
+        self.call(member, "Maintenance/Status", &pb::StatusRequest {})
     }
 
     /// Checks that all members have the same data, as soon as they have applied the same entries.
     fn compare(&self) -> Result<(), String> {
-        let hash = |at| {
+        let hash = |member| {
             let request = pb::HashKvRequest { revision: 0 };
-            let answer: pb::HashKvResponse = self.call(at, "Maintenance/HashKV", &request)?;
-            Ok((answer.header.unwrap_or_default().revision, answer.hash, answer.compact_revision))
+            let response: pb::HashKvResponse = self.call(member, "Maintenance/HashKV", &request)?;
+            Ok((
+                response.header.unwrap_or_default().revision,
+                response.hash,
+                response.compact_revision,
+            ))
         };
-        let wait = Wait::new(LIMIT).until("equal revisions, hashes and compact revisions", || {
-            match (0..self.gofail.len()).map(hash).collect::<Result<Vec<_>, String>>() {
-                Ok(all) if all.iter().any(|it| *it != all[0]) => Err(format!("{all:?}")),
-                // A call that fails ends the wait, and fails the case.
-                result => Ok(result),
-            }
-        });
+        let wait =
+            Wait::new(TIMEOUT).until("equal revisions, hashes and compact revisions", || {
+                match (0..self.gofail.len()).map(hash).collect::<Result<Vec<_>, String>>() {
+                    Ok(all) if all.iter().any(|other| *other != all[0]) => Err(format!("{all:?}")),
+                    // A call that fails ends the wait, and fails the case.
+                    result => Ok(result),
+                }
+            });
         wait?.map(drop)
     }
 }

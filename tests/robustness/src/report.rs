@@ -15,8 +15,8 @@ pub(crate) struct Scenario {
     /// The failpoint that was triggered.
     failpoint: Option<String>,
     /// Whether the cluster was healthy again afterwards.
-    is_struck: bool,
-    ended: Option<Verdict>,
+    is_triggered: bool,
+    status: Option<Verdict>,
     seconds: String,
     reasons: Vec<String>,
     /// The lines that the suite marks as different when it prints two values, without their signs.
@@ -25,8 +25,8 @@ pub(crate) struct Scenario {
 
 impl Scenario {
     /// Whether the scenario counts as passed, or else why not.
-    pub(crate) fn verdict(&self) -> Result<(), String> {
-        let why = match (self.ended, self.is_struck) {
+    pub(crate) fn check(&self) -> Result<(), String> {
+        let reason = match (self.status, self.is_triggered) {
             (Some(Verdict::Pass), true) => return Ok(()),
             (Some(Verdict::Pass), false) => "no failpoint was struck".to_owned(),
             (Some(Verdict::Skip), _) => {
@@ -36,7 +36,7 @@ impl Scenario {
             (None, _) => "did not end".to_owned(),
         };
         let reasons: String = self.reasons.iter().map(|line| format!("\n    {line}")).collect();
-        Err(why + &reasons)
+        Err(reason + &reasons)
     }
 }
 
@@ -47,28 +47,31 @@ impl Scenario {
     /// a snapshot kept up for a minute, because its own streams bypass the suite's proxy; or the
     /// suite could not merge the WALs, because etcd 3.6 encodes the ID 0 in the first entry and 3.7
     /// does not.
-    pub(crate) fn is_undecided(&self) -> bool {
-        const SEARCH: &str = ": linearization: Timeout";
-        const NOT_STRUCK: &str = ": failed triggering failpoint, err: context deadline exceeded";
+    pub(crate) fn is_inconclusive(&self) -> bool {
+        const LINEARIZATION_TIMEOUT: &str = ": linearization: Timeout";
+        const NOT_TRIGGERED: &str = ": failed triggering failpoint, err: context deadline exceeded";
         const FIRST_ENTRY: &str = ": mismatching entries on raft index 1, diff:";
         const ID_ZERO: &str = r#""\b\x00","#;
         // These errors follow if the load is ended because no failpoint was triggered.
         const ENDED_EARLY: [&str; 2] =
             [": client didn't collect all events, max revision not set", ": context canceled"];
         let has = |what: &str| self.reasons.iter().any(|line| line.contains(what));
-        let kept_up = has("blackholedMemberRevision: ") && has(NOT_STRUCK);
+        let kept_up = has("blackholedMemberRevision: ") && has(NOT_TRIGGERED);
         let has_two_encodings = has(FIRST_ENTRY) && self.differences == [ID_ZERO];
         // Findings of the validators, the failpoint and the comparison of the members are reported
         // by main_test.go.
         let is_finding = |line: &String| {
             let ends_early = ENDED_EARLY.iter().any(|text| line.ends_with(text));
-            let is_known = line.ends_with(SEARCH)
-                || (kept_up && (ends_early || line.ends_with(NOT_STRUCK)))
+            let is_expected = line.ends_with(LINEARIZATION_TIMEOUT)
+                || (kept_up && (ends_early || line.ends_with(NOT_TRIGGERED)))
                 || (has_two_encodings && line.contains(FIRST_ENTRY));
-            line.starts_with("main_test.go:") && !is_known
+            line.starts_with("main_test.go:") && !is_expected
         };
-        self.ended == Some(Verdict::Fail)
-            && (has("Requiring minimal") || has(SEARCH) || kept_up || has_two_encodings)
+        self.status == Some(Verdict::Fail)
+            && (has("Requiring minimal")
+                || has(LINEARIZATION_TIMEOUT)
+                || kept_up
+                || has_two_encodings)
             && !self.reasons.iter().any(is_finding)
             && !has("panic: ")
     }
@@ -76,9 +79,9 @@ impl Scenario {
 
 impl fmt::Display for Scenario {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let verdict = if self.verdict().is_ok() { "ok" } else { "FAIL" };
+        let label = if self.check().is_ok() { "ok" } else { "FAIL" };
         let failpoint = self.failpoint.as_deref().unwrap_or("-");
-        write!(f, "{:<40} {failpoint:<44} {verdict} {}", self.name, self.seconds)
+        write!(f, "{:<40} {failpoint:<44} {label} {}", self.name, self.seconds)
     }
 }
 
@@ -93,38 +96,38 @@ pub(crate) fn read(log: &str) -> Vec<Scenario> {
             if scenarios.last().is_none_or(|last| last.name != name) {
                 scenarios.push(Scenario { name: name.to_owned(), ..Scenario::default() });
             }
-        } else if let Some((ended, name, seconds)) = result(text) {
+        } else if let Some((status, name, seconds)) = result(text) {
             if let Some(scenario) = scenarios.iter_mut().find(|scenario| scenario.name == name) {
                 // The scenario and its failpoint are separate tests, one inside the other. The
                 // worse result counts.
-                let is_worse = matches!(scenario.ended, None | Some(Verdict::Pass));
+                let is_worse = matches!(scenario.status, None | Some(Verdict::Pass));
                 if is_worse {
-                    scenario.ended = Some(ended);
+                    scenario.status = Some(status);
                 }
                 scenario.seconds = seconds.to_owned();
             }
         } else if let Some(scenario) = scenarios.last_mut() {
-            note(scenario, line, text);
+            record_line(scenario, line, text);
         }
     }
     scenarios
 }
 
 /// Records what a line says about the scenario that is running.
-fn note(scenario: &mut Scenario, line: &str, text: &str) {
+fn record_line(scenario: &mut Scenario, line: &str, text: &str) {
     let message = |what: &str| line.contains(&format!("\tINFO\t{what}\t"));
     if message("Triggering failpoint") {
         scenario.failpoint = field(line, "failpoint").map(str::to_owned);
     } else if message("Finished triggering failpoint") {
-        scenario.is_struck = true;
+        scenario.is_triggered = true;
     } else if let Some(difference) = difference(text) {
         if scenario.differences.len() < REASONS_MAX {
             scenario.differences.push(difference.to_owned());
         }
     } else if is_reason(text) {
         // A test that waits repeats the same message, of which only the last one is kept.
-        let place = |line: &str| line.split_once(": ").map(|(place, _)| place.to_owned());
-        if scenario.reasons.last().is_some_and(|last| place(last) == place(text)) {
+        let location = |line: &str| line.split_once(": ").map(|(location, _)| location.to_owned());
+        if scenario.reasons.last().is_some_and(|last| location(last) == location(text)) {
             scenario.reasons.pop();
         }
         if scenario.reasons.len() < REASONS_MAX {
@@ -141,11 +144,11 @@ fn difference(text: &str) -> Option<&str> {
 
 /// Whether a line was written by a test itself, like `traffic.go:134: ...`, or by a panic in Go.
 fn is_reason(text: &str) -> bool {
-    let place = text.split_once(": ").map_or("", |(place, _)| place);
-    let is_place = place.split_once(".go:").is_some_and(|(file, number)| {
+    let location = text.split_once(": ").map_or("", |(location, _)| location);
+    let is_location = location.split_once(".go:").is_some_and(|(file, number)| {
         file != "logger" && !file.contains(' ') && number.parse::<u32>().is_ok()
     });
-    is_place || text.starts_with("panic: ") || text.starts_with("Error:")
+    is_location || text.starts_with("panic: ") || text.starts_with("Error:")
 }
 
 /// The value of a field in zap's JSON. The fields that are read here contain no escapes.
@@ -156,8 +159,8 @@ fn field<'a>(line: &'a str, name: &str) -> Option<&'a str> {
 
 /// Parses a line such as `--- PASS: TestRobustnessRegression/Issue14370 (4.84s)`.
 fn result(text: &str) -> Option<(Verdict, &str, &str)> {
-    let (ended, name, seconds) = parse_result(text)?;
-    Some((ended, scenario_name(name)?, seconds))
+    let (status, name, seconds) = parse_result(text)?;
+    Some((status, scenario_name(name)?, seconds))
 }
 
 /// The scenario of a test. For example,
@@ -182,8 +185,8 @@ mod tests {
     fn summary(log: &str) -> Vec<String> {
         let line = |scenario: &Scenario| {
             let failpoint = scenario.failpoint.as_deref().unwrap_or("-");
-            let verdict = scenario.verdict().err().unwrap_or_else(|| "ok".to_owned());
-            format!("{} {failpoint} {} {verdict}", scenario.name, scenario.seconds)
+            let label = scenario.check().err().unwrap_or_else(|| "ok".to_owned());
+            format!("{} {failpoint} {} {label}", scenario.name, scenario.seconds)
         };
         read(log).iter().map(line).collect()
     }
@@ -226,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn undecided_results_are_distinguished_from_failures() {
+    fn inconclusive_results_are_distinguished_from_failures() {
         let cases = [
             ("traffic.go:179: Requiring minimal 100.0 qps", true),
             (
@@ -296,8 +299,8 @@ mod tests {
             "=== RUN   TestRobustnessRegression/Issue1\n{STRUCK}    {reasons}\n    --- FAIL: \
              TestRobustnessRegression/Issue1 (1.00s)\n"
         );
-        let found: Vec<bool> = read(&log).iter().map(Scenario::is_undecided).collect();
-        assert_eq!(found, [expected], "{reasons}");
+        let actual: Vec<bool> = read(&log).iter().map(Scenario::is_inconclusive).collect();
+        assert_eq!(actual, [expected], "{reasons}");
     }
 
     #[test]
