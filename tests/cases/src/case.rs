@@ -14,7 +14,7 @@ pub(super) struct Case {
     pub(super) name: String,
     pub(super) script: PathBuf,
     /// Whether etcd, too, must pass. That shows that the script expects what etcd does.
-    pub(super) is_run_with_etcd: bool,
+    pub(super) runs_with_etcd: bool,
 }
 
 impl Case {
@@ -26,16 +26,16 @@ impl Case {
 }
 
 /// Returns the cases below a directory, in the order of their names.
-pub(super) fn find(folder: &Path) -> io::Result<Vec<Case>> {
+pub(super) fn find(dir: &Path) -> io::Result<Vec<Case>> {
     let mut cases = Vec::new();
-    for group in paths_in(folder)?.iter().filter(|path| path.is_dir()) {
+    for group in paths_in(dir)?.iter().filter(|path| path.is_dir()) {
         for script in paths_in(group)? {
             let text = fs::read_to_string(&script)?;
-            let name = script.strip_prefix(folder).unwrap_or(&script).with_extension("");
+            let name = script.strip_prefix(dir).unwrap_or(&script).with_extension("");
             cases.push(Case {
                 name: name.display().to_string(),
                 script,
-                is_run_with_etcd: !text.lines().any(|line| line.starts_with(NOT_WITH_ETCD)),
+                runs_with_etcd: !text.lines().any(|line| line.starts_with(NOT_WITH_ETCD)),
             });
         }
     }
@@ -43,8 +43,8 @@ pub(super) fn find(folder: &Path) -> io::Result<Vec<Case>> {
     Ok(cases)
 }
 
-fn paths_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
-    fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect()
+fn paths_in(dir: &Path) -> io::Result<Vec<PathBuf>> {
+    fs::read_dir(dir)?.map(|entry| Ok(entry?.path())).collect()
 }
 
 #[cfg(test)]
@@ -58,8 +58,8 @@ mod tests {
 
     #[test]
     fn a_case_runs_with_etcd_unless_it_says_why_not() {
-        assert!(case("long/full-disk").is_run_with_etcd);
-        assert!(!case("long/frozen-leader").is_run_with_etcd);
+        assert!(case("long/full-disk").runs_with_etcd);
+        assert!(!case("long/frozen-leader").runs_with_etcd);
     }
 
     #[test]

@@ -29,13 +29,13 @@ const USAGE: &str =
 A name is that of a group or of a case, such as startup or long/full-disk.";
 const WORKERS: usize = 4;
 /// The timeout for one run of a script. The slowest one waits for five minutes.
-const LIMIT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(900);
 /// How many lines of a failed script's output the report shows.
 const LAST_LINES: usize = 6;
 
 #[derive(Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     reference: Option<PathBuf>,
     workers: usize,
     only: Vec<String>,
@@ -43,11 +43,11 @@ struct Options {
 }
 
 /// What all cases share.
-struct Runner {
-    ours: PathBuf,
+struct CaseRunner {
+    quorate: PathBuf,
     /// The directory with etcd's programs.
     reference: PathBuf,
-    alone: Alone,
+    netns: Alone,
     /// The directory where outputs are kept.
     work: PathBuf,
 }
@@ -61,7 +61,7 @@ fn main() -> ExitCode {
 /// # Errors
 /// If no case has such a name, or nothing can be run on this machine.
 fn run(options: Options) -> Result<bool, String> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut cases = select(&options.only)?;
     cases.retain(|case| !options.except.iter().any(|name| case.has_name(name)));
     let mut outcome = Outcome::default();
@@ -69,27 +69,27 @@ fn run(options: Options) -> Result<bool, String> {
         Some(_) => tools::folders()?,
         None => tools::prepare(&mut outcome.skipped)?,
     };
-    let runner = Runner::prepare(&tools, &options, &cases)?;
-    let workers = if runner.alone.has_network { options.workers } else { 1 };
+    let runner = CaseRunner::prepare(&tools, &options, &cases)?;
+    let workers = if runner.netns.has_network { options.workers } else { 1 };
     let run_and_time = |case: &Case| {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = runner.run(case);
-        let verdict = if result.is_ok() { "ok" } else { "FAIL" };
-        eprintln!("cases: {:5.1} s {verdict} {}", begun.elapsed().as_secs_f64(), case.name);
+        let status = if result.is_ok() { "ok" } else { "FAIL" };
+        eprintln!("cases: {:5.1} s {status} {}", started_at.elapsed().as_secs_f64(), case.name);
         (case.name.clone(), result)
     };
     for (name, result) in run_parallel(&cases, workers, run_and_time) {
         outcome.case(&name, result);
     }
     outcome.print_skipped();
-    outcome.print_total("cases", begun);
+    outcome.print_total("cases", started_at);
     Ok(outcome.success())
 }
 
 /// Returns the cases with these names, or all if there are no names.
 fn select(names: &[String]) -> Result<Vec<Case>, String> {
-    let folder = harness::root().join("conformance/cases");
-    let mut cases = case::find(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+    let dir = harness::root().join("conformance/cases");
+    let mut cases = case::find(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
     if let Some(name) = names.iter().find(|name| !cases.iter().any(|case| case.has_name(name))) {
         return Err(format!("there is no case {name}\n{USAGE}"));
     }
@@ -101,7 +101,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     let mut options = Options { workers: WORKERS, ..Options::default() };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("ref") => options.reference = Some(args.value()?.into()),
             Long("workers") => options.workers = args.value()?.parse::<NonZeroUsize>()?.get(),
             Long("except") => options.except.push(args.value()?.string()?),
@@ -112,10 +112,10 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     Ok(options)
 }
 
-impl Runner {
+impl CaseRunner {
     fn prepare(tools: &Tools, options: &Options, cases: &[Case]) -> Result<Self, String> {
         let reference = match &options.reference {
-            Some(folder) => folder.clone(),
+            Some(dir) => dir.clone(),
             None => {
                 tools.next_release()?;
                 if cases.iter().any(|case| case.has_name("moving") || case.has_name("upgrade")) {
@@ -129,38 +129,38 @@ impl Runner {
         };
         let work = tools.work.join("cases");
         fs::create_dir_all(&work).map_err(|e| format!("{}: {e}", work.display()))?;
-        let ours = our_binary(options.ours.clone())?;
+        let quorate = our_binary(options.quorate.clone())?;
         for tool in ["etcdctl", "etcdutl"] {
-            our_tool(tool, &ours, options.ours.is_some())?;
+            our_tool(tool, &quorate, options.quorate.is_some())?;
         }
-        Ok(Self { ours, reference, alone: tools.alone()?, work })
+        Ok(Self { quorate, reference, netns: tools.alone()?, work })
     }
 
     fn run(&self, case: &Case) -> Result<(), String> {
-        if case.is_run_with_etcd {
+        if case.runs_with_etcd {
             let result = self.run_script(case, &self.reference.join("etcd"), "etcd");
-            result.map_err(|why| format!("with etcd itself: {why}"))?;
+            result.map_err(|reason| format!("with etcd itself: {reason}"))?;
         }
-        self.run_script(case, &self.ours, "ours")
+        self.run_script(case, &self.quorate, "ours")
     }
 
     /// Runs the script of a case with this server, and keeps its output in a file with the ending
     /// `kind`.
     fn run_script(&self, case: &Case, server: &Path, kind: &str) -> Result<(), String> {
-        let mut command = self.alone.command();
+        let mut command = self.netns.command();
         // Combines both outputs into one text, as a terminal shows them.
         command.args(["bash", "-c", "exec bash \"$@\" 2>&1", "case"]);
         command.arg(&case.script).arg(server).arg(&self.reference);
-        let output = process::run(&mut command, b"", LIMIT)?;
+        let output = process::run(&mut command, b"", TIMEOUT)?;
         let text = output.text();
         let log = self.work.join(format!("{}.{kind}", case.name.replace('/', "-")));
         fs::write(&log, &text).map_err(|e| format!("{}: {e}", log.display()))?;
-        let why = match output.code {
+        let reason = match output.code {
             0 => return Ok(()),
             -1 => "did not end in time".to_owned(),
             code => format!("ended with {code}"),
         };
         let last_lines = process::last_lines(&text, LAST_LINES);
-        Err(format!("{why}: {last_lines}\n    all of it: {}", log.display()))
+        Err(format!("{reason}: {last_lines}\n    all of it: {}", log.display()))
     }
 }

@@ -12,8 +12,8 @@ use harness::{Outcome, Wait};
 use serde_json::{Value, json};
 
 use crate::node::{ADDRESS, Node, path_with};
-use crate::stories::kubeadm::{PAGE, back_to};
-use crate::{PATIENCE, Result, attempt, ensure, expect_text};
+use crate::stories::kubeadm::{PAGE, rollback_substitutions};
+use crate::{Result, TIMEOUT, ensure, expect_text, try_shell};
 
 /// Creates objects through the API server of each possible node, and lists those that were
 /// acknowledged.
@@ -28,7 +28,7 @@ const WRITER: &str = r#"cd /etc/kubernetes/pki
     done
     wait"#;
 /// Prints the language and the role of a node's member, and the cluster's version.
-const FACTS: &str = "cd /etc/kubernetes/pki/etcd
+const MEMBER_INFO: &str = "cd /etc/kubernetes/pki/etcd
     curl -sSf http://127.0.0.1:2381/metrics | grep -E '^etcd_server_(go_version|is_learner)'
     curl -sSf --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key https://127.0.0.1:2379/version";
 const ETCDCTL: &str = "cd /etc/kubernetes/pki/etcd; etcdctl --cacert ca.crt --cert healthcheck-client.crt --key healthcheck-client.key -w json";
@@ -42,34 +42,40 @@ type Stage = fn(&mut Cluster) -> Result;
 const STAGES: [(&str, Stage, &str); 5] = [
     ("found", Cluster::grow, "go"),
     ("replace", Cluster::replace, "rust"),
-    ("join", Cluster::exchange_a_node, "rust"),
+    ("join", Cluster::replace_node, "rust"),
     ("upgrade", Cluster::upgrade, "rust"),
-    ("put back", Cluster::put_back, "go"),
+    ("put back", Cluster::roll_back, "go"),
 ];
 
 struct Cluster {
     /// The first is the cluster's endpoint.
     nodes: Vec<Node>,
     /// The release of etcd that kubeadm pins.
-    pinned: String,
-    /// The folder of the Kubernetes to upgrade to.
-    newer: PathBuf,
+    pinned_release: String,
+    /// The directory with the binaries of the Kubernetes release to upgrade to.
+    upgrade_bin_dir: PathBuf,
     /// The number of writes that were acknowledged before this stage.
     written: usize,
 }
 
 /// Counts each stage as a case, up to the first that fails.
-pub(crate) fn tell(ours: &Path, newer: &Path, outcome: &mut Outcome) -> Result {
+pub(crate) fn run(quorate: &Path, newer: &Path, outcome: &mut Outcome) -> Result {
     let pinned = pinned_release()?;
     let etcd = harness::tools::folders()?.release(&pinned)?;
-    let first = Node::start(ours, Some(&etcd), &format!("controlPlaneEndpoint: {ADDRESS}:6443"))?;
+    let first =
+        Node::start(quorate, Some(&etcd), &format!("controlPlaneEndpoint: {ADDRESS}:6443"))?;
     let _writer =
         KillOnDrop::spawn(first.command(WRITER).stdin(Stdio::null()).stderr(Stdio::null()))?;
-    let mut cluster = Cluster { nodes: vec![first], pinned, newer: newer.to_owned(), written: 0 };
+    let mut cluster = Cluster {
+        nodes: vec![first],
+        pinned_release: pinned,
+        upgrade_bin_dir: newer.to_owned(),
+        written: 0,
+    };
     for (name, stage, language) in STAGES {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let result = stage(&mut cluster).and_then(|()| cluster.check(language));
-        let seconds = begun.elapsed().as_secs();
+        let seconds = started_at.elapsed().as_secs();
         println!("three nodes: {name}: {seconds} s, {} writes so far", cluster.written);
         let has_failed = result.is_err();
         outcome.case(&format!("three nodes: {name}"), result.map_err(|error| error.to_string()));
@@ -83,13 +89,14 @@ pub(crate) fn tell(ours: &Path, newer: &Path, outcome: &mut Outcome) -> Result {
 /// Asks the kubeadm on the path for its release of etcd.
 fn pinned_release() -> Result<String> {
     let list = "kubeadm config images list --kubernetes-version $(kubeadm version -o short)";
-    let images = attempt(list, Command::new("bash").args(["-c", list]))?;
-    let release = images.lines().find_map(|it| it.split_once("/etcd:")?.1.split_once('-'));
+    let images = try_shell(list, Command::new("bash").args(["-c", list]))?;
+    let release = images.lines().find_map(|line| line.split_once("/etcd:")?.1.split_once('-'));
     Ok(release.ok_or("kubeadm names no image of etcd")?.0.to_owned())
 }
 
 fn shell(node: &Node, commands: &str) -> std::result::Result<String, String> {
-    attempt(commands, &mut node.command(commands)).map_err(|why| format!("{}: {why}", node.name()))
+    try_shell(commands, &mut node.command(commands))
+        .map_err(|reason| format!("{}: {reason}", node.name()))
 }
 
 impl Cluster {
@@ -105,12 +112,12 @@ impl Cluster {
     }
 
     fn replace(&mut self) -> Result {
-        self.follow("Replace a member", &[])?;
+        self.run_doc_section("Replace a member", &[])?;
         self.configure(Page::open(PAGE)?.yaml("Joins and upgrades")?)
     }
 
     /// kubeadm removes a member, and then adds a learner and promotes it.
-    fn exchange_a_node(&mut self) -> Result {
+    fn replace_node(&mut self) -> Result {
         let last = self.nodes.pop().ok_or("there is no node")?;
         shell(&last, "kubeadm reset phase remove-etcd-member")?;
         let name = last.name().to_owned();
@@ -123,8 +130,8 @@ impl Cluster {
     }
 
     fn upgrade(&mut self) -> Result {
-        let mut version = Command::new(self.newer.join("kubeadm"));
-        let version = process::succeed(version.args(["version", "-o", "short"]), PATIENCE)?;
+        let mut version = Command::new(self.upgrade_bin_dir.join("kubeadm"));
+        let version = process::succeed(version.args(["version", "-o", "short"]), TIMEOUT)?;
         let version = version.trim();
         // The nodes can pull nothing, and their add-ons are no pods.
         let settings = json!({
@@ -133,11 +140,11 @@ impl Cluster {
             "node": {"skipPhases": ["preflight", "addon"]},
         });
         for (node, verb) in self.nodes.iter().zip(["apply", "node", "node"]) {
-            node.add_images(&self.newer)?;
+            node.add_images(&self.upgrade_bin_dir)?;
             let upgrade = format!(
                 "echo '{settings}' >/etc/upgrade.yaml
                  PATH='{}' kubeadm upgrade {verb} --config /etc/upgrade.yaml 2>&1 | tee /var/log/upgrade.log",
-                path_with(&self.newer),
+                path_with(&self.upgrade_bin_dir),
             );
             shell(node, &upgrade)?;
             let manifest = shell(node, "cat /etc/kubernetes/manifests/kube-apiserver.yaml")?;
@@ -146,13 +153,16 @@ impl Cluster {
         Ok(())
     }
 
-    fn put_back(&mut self) -> Result {
+    fn roll_back(&mut self) -> Result {
         self.configure(DEFAULT_SECTION)?;
-        self.follow("Roll back to etcd under kubeadm", &back_to(&self.pinned))
+        self.run_doc_section(
+            "Roll back to etcd under kubeadm",
+            &rollback_substitutions(&self.pinned_release),
+        )
     }
 
     /// Runs the commands below a heading of the recipe on one node after the other.
-    fn follow(&self, heading: &str, changes: &[(&str, &str)]) -> Result {
+    fn run_doc_section(&self, heading: &str, changes: &[(&str, &str)]) -> Result {
         let mut page = Page::open(PAGE)?;
         for node in &self.nodes {
             page.follow(heading, changes, |commands| shell(node, commands))?;
@@ -172,17 +182,18 @@ impl Cluster {
         Ok(shell(&self.nodes[0], &edit).map(drop)?)
     }
 
-    /// Checks that three voters in this language hold etcd's version, agree, and have every
+    /// Checks that three voters in this language keep etcd's cluster version, agree, and have every
     /// acknowledged write.
     fn check(&mut self, language: &str) -> Result {
-        let held = self.pinned.rsplit_once('.').ok_or("the release has no patch number")?.0;
+        let pinned_version =
+            self.pinned_release.rsplit_once('.').ok_or("the release has no patch number")?.0;
         for node in &self.nodes {
-            let facts = shell(node, FACTS)?;
-            expect_text(&facts, &format!(r#"server_go_version="{language}"#))?;
-            expect_text(&facts, &format!(r#""etcdcluster":"{held}.0""#))?;
-            expect_text(&facts, "etcd_server_is_learner 0")?;
+            let info = shell(node, MEMBER_INFO)?;
+            expect_text(&info, &format!(r#"server_go_version="{language}"#))?;
+            expect_text(&info, &format!(r#""etcdcluster":"{pinned_version}.0""#))?;
+            expect_text(&info, "etcd_server_is_learner 0")?;
         }
-        let wait = || Wait::new(PATIENCE).every(Duration::from_secs(1));
+        let wait = || Wait::new(TIMEOUT).every(Duration::from_secs(1));
         // The API servers compact, and members hash alike only after the same compaction.
         wait().until("three equal hashes", || self.compare_hashes())?;
 
@@ -200,17 +211,21 @@ impl Cluster {
     }
 
     fn compare_hashes(&self) -> std::result::Result<(), String> {
-        let etcdctl = |words: &str| {
-            let answer = shell(&self.nodes[0], &format!("{ETCDCTL} {words}"))?;
-            serde_json::from_str::<Value>(&answer).map_err(|error| error.to_string())
+        let etcdctl = |args: &str| {
+            let json = shell(&self.nodes[0], &format!("{ETCDCTL} {args}"))?;
+            serde_json::from_str::<Value>(&json).map_err(|error| error.to_string())
         };
         let revision = etcdctl("get none")?["header"]["revision"].take();
-        let answers = etcdctl(&format!("endpoint hashkv --cluster --rev {revision}"))?;
-        let hashes: Vec<_> =
-            answers.as_array().into_iter().flatten().map(|it| &it["HashKV"]["hash"]).collect();
+        let responses = etcdctl(&format!("endpoint hashkv --cluster --rev {revision}"))?;
+        let hashes: Vec<_> = responses
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|response| &response["HashKV"]["hash"])
+            .collect();
         match hashes[..] {
             [a, b, c] if a.is_number() && a == b && b == c => Ok(()),
-            _ => Err(answers.to_string()),
+            _ => Err(responses.to_string()),
         }
     }
 }

@@ -29,33 +29,33 @@ const USAGE: &str = "usage: cargo xtask chart [--ours PATH] [--bitnami PATH] [--
   --only        objects, rollouts, scaling, mistakes, single, manual, secure, takeover, kubeadm or reboot
   --upgrade-to  instead of these stories, runs the recipe for kubeadm on three nodes, and upgrades them from the
                 Kubernetes on the path to the one in this folder";
-/// The time limit for each command, and for each condition that a story waits for.
-const PATIENCE: Duration = Duration::from_secs(600);
-/// How many stories run at a time. They mostly wait for names to leave the cache.
-const STORIES_AT_ONCE: usize = 4;
+/// The time limit for each command, and for each condition that a scenario waits for.
+const TIMEOUT: Duration = Duration::from_secs(600);
+/// How many scenarios run at a time. They mostly wait for DNS cache entries to expire.
+const MAX_CONCURRENT_SCENARIOS: usize = 4;
 
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[derive(Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     bitnami: Option<PathBuf>,
     only: Vec<String>,
     upgrade_to: Option<PathBuf>,
-    /// The part to perform, in the process on the node.
+    /// The step to run, in the process on the node.
     inside: Option<String>,
 }
 
 impl Options {
-    fn has(&self, story: &str) -> bool {
-        self.only.is_empty() || self.only.iter().any(|only| only == story)
+    fn has(&self, scenario: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|only| only == scenario)
     }
 }
 
 fn main() -> ExitCode {
     harness::main(USAGE, parse, |options| {
         let result = match &options.inside {
-            Some(part) => stories::perform(part, &options).map(|()| true),
+            Some(part) => stories::run_step(part, &options).map(|()| true),
             None => run(&options),
         };
         result.map_err(|error| error.to_string())
@@ -66,7 +66,7 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
     let mut options = Options::default();
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("bitnami") => options.bitnami = Some(args.value()?.into()),
             Long("only") => options.only.push(args.value()?.string()?),
             Long("upgrade-to") => options.upgrade_to = Some(args.value()?.into()),
@@ -81,70 +81,77 @@ fn parse(mut args: lexopt::Parser) -> std::result::Result<Options, lexopt::Error
 }
 
 fn run(options: &Options) -> Result<bool> {
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let mut outcome = Outcome::default();
     outcome.case("values", values::check().map_err(|error| error.to_string()));
     match Node::check() {
-        Ok(()) => tell_stories(options, &mut outcome)?,
-        Err(why) => println!("skipped: the chart on Kubernetes, since {why}"),
+        Ok(()) => run_scenarios(options, &mut outcome)?,
+        Err(reason) => println!("skipped: the chart on Kubernetes, since {reason}"),
     }
-    outcome.print_total("chart", begun);
+    outcome.print_total("chart", started_at);
     Ok(outcome.success())
 }
 
-fn tell_stories(options: &Options, outcome: &mut Outcome) -> Result {
-    let ours = our_binary(options.ours.clone())?;
+fn run_scenarios(options: &Options, outcome: &mut Outcome) -> Result {
+    let quorate = our_binary(options.quorate.clone())?;
     for tool in ["etcdctl", "etcdutl"] {
-        our_tool(tool, &ours, options.ours.is_some())?;
+        our_tool(tool, &quorate, options.quorate.is_some())?;
     }
     if let Some(newer) = &options.upgrade_to {
-        return control_planes::tell(&ours, newer, outcome);
+        return control_planes::run(&quorate, newer, outcome);
     }
-    // The node has no network, so all that the stories need is built or installed first.
+    // The node has no network, so all that the scenarios need is built or installed first.
     if options.has("secure") {
         harness::seaweed::program()?;
     }
     let needs_etcd = options.has("kubeadm") || options.has("takeover");
     let etcd = needs_etcd.then(|| harness::tools::folders()?.last_release()).transpose()?;
-    let build_bitnamis = || harness::tools::folders()?.release(takeover::BITNAMIS_RELEASE);
-    let bitnamis = options.has("takeover").then(build_bitnamis).transpose()?;
-    let node = Node::start(&ours, etcd.as_deref(), &kubeadm::first_etcd(options.has("kubeadm"))?)?;
-    if let Some(etcd) = bitnamis {
+    let build_bitnami_etcd = || harness::tools::folders()?.release(takeover::BITNAMI_RELEASE);
+    let bitnami_etcd = options.has("takeover").then(build_bitnami_etcd).transpose()?;
+    let node = Node::start(
+        &quorate,
+        etcd.as_deref(),
+        &kubeadm::initial_etcd_section(options.has("kubeadm"))?,
+    )?;
+    if let Some(etcd) = bitnami_etcd {
         node.add_etcd(&etcd)?;
     }
-    let perform = |part| node.perform(part, options);
+    let run_step = |part| node.run_step(part, options);
 
-    // The other stories then run on an API server that quorate serves.
+    // The other scenarios then run on an API server that quorate serves.
     if options.has("kubeadm") {
-        outcome.case(kubeadm::REPLACE, perform(kubeadm::REPLACE));
+        outcome.case(kubeadm::REPLACE, run_step(kubeadm::REPLACE));
     }
-    let chosen = stories::SIDE_BY_SIDE.iter().map(|(name, _)| *name).filter(|it| options.has(it));
-    for (name, result) in run_parallel(chosen, STORIES_AT_ONCE, |name| (name, perform(name))) {
+    let selected =
+        stories::CONCURRENT.iter().map(|(name, _)| *name).filter(|name| options.has(name));
+    for (name, result) in
+        run_parallel(selected, MAX_CONCURRENT_SCENARIOS, |name| (name, run_step(name)))
+    {
         outcome.case(name, result);
     }
     if options.has("reboot") {
-        let count = node::folder(reboot::WRITE).join(reboot::COUNT);
+        let count = node::dir(reboot::WRITE).join(reboot::COUNT);
         let has_writes = || fs::exists(&count).is_ok_and(|exists| exists).then_some(());
         // The reboot kills the writer, too.
         let (_, rebooted) = run_both(
-            || perform(reboot::WRITE),
+            || run_step(reboot::WRITE),
             || {
-                wait_for(PATIENCE, Duration::from_millis(100), has_writes);
+                wait_for(TIMEOUT, Duration::from_millis(100), has_writes);
                 node.reboot()
             },
         );
-        outcome.case("reboot", rebooted.and_then(|()| perform(reboot::CHECK)));
+        outcome.case("reboot", rebooted.and_then(|()| run_step(reboot::CHECK)));
     }
     if options.has("kubeadm") {
-        outcome.case(kubeadm::PUT_BACK, perform(kubeadm::PUT_BACK));
+        outcome.case(kubeadm::ROLL_BACK, run_step(kubeadm::ROLL_BACK));
     }
     Ok(())
 }
 
 /// Runs a shell with these commands. Returns their output, or as an error all that they have
 /// printed.
-fn attempt(commands: &str, shell: &mut Command) -> std::result::Result<String, String> {
-    let output = process::run(shell, b"", PATIENCE)?;
+fn try_shell(commands: &str, shell: &mut Command) -> std::result::Result<String, String> {
+    let output = process::run(shell, b"", TIMEOUT)?;
     let errors = String::from_utf8_lossy(&output.stderr);
     match output.code {
         0 => Ok(output.text()),
@@ -152,12 +159,12 @@ fn attempt(commands: &str, shell: &mut Command) -> std::result::Result<String, S
     }
 }
 
-/// Fails a story unless `text` contains `part`.
+/// Fails a scenario unless `text` contains `part`.
 fn expect_text(text: &str, part: &str) -> Result {
     ensure(text.contains(part), &format!("expected {part:?} in {text:?}"))
 }
 
-/// Fails a story with `complaint` unless the condition holds.
-fn ensure(condition: bool, complaint: &str) -> Result {
-    if condition { Ok(()) } else { Err(complaint.into()) }
+/// Fails a scenario with `message` unless the condition holds.
+fn ensure(condition: bool, message: &str) -> Result {
+    if condition { Ok(()) } else { Err(message.into()) }
 }

@@ -6,7 +6,7 @@ use std::{env, fs};
 
 use harness::process;
 
-use crate::{Options, PATIENCE, Result};
+use crate::{Options, Result, TIMEOUT};
 
 /// The address of the first node, at which pods reach its programs.
 pub(crate) const ADDRESS: &str = "10.99.0.1";
@@ -15,75 +15,80 @@ pub(crate) const ADDRESS: &str = "10.99.0.1";
 /// rest is deleted.
 pub(crate) struct Node {
     name: String,
-    ours: PathBuf,
+    quorate: PathBuf,
     /// The server in the node's image of etcd, if it has one.
     etcd: PathBuf,
 }
 
-const FIRST: &str = "node";
+const FIRST_NODE: &str = "node";
 
-/// The folder of a node's files. On the node, nothing else of the machine can be written.
-fn state(name: &str) -> PathBuf {
-    env::var_os("STATE").filter(|_| is_inside()).map_or_else(|| work().join(name), Into::into)
+/// The directory of a node's files. On the node, nothing else of the machine can be written.
+fn state_dir(name: &str) -> PathBuf {
+    match env::var_os("STATE") {
+        Some(dir) if is_inside() => dir.into(),
+        _ => work_dir().join(name),
+    }
 }
 
 fn is_inside() -> bool {
-    env::args().any(|word| word == "--inside")
+    env::args().any(|arg| arg == "--inside")
 }
 
-fn work() -> PathBuf {
+fn work_dir() -> PathBuf {
     harness::target_dir().join("chart")
 }
 
-/// The working directory of a story.
-pub(crate) fn folder(story: &str) -> PathBuf {
-    state(FIRST).join("log/stories").join(story)
+/// The working directory of a scenario.
+pub(crate) fn dir(scenario: &str) -> PathBuf {
+    state_dir(FIRST_NODE).join("log/stories").join(scenario)
 }
 
 fn script(name: &str, verb: &str) -> Command {
     let mut command = Command::new("bash");
     command.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/node.sh")).arg(verb);
-    command.env("STATE", state(name));
+    command.env("STATE", state_dir(name));
     command
 }
 
-/// The path of this process, with a folder before it.
-pub(crate) fn path_with(folder: &Path) -> String {
-    format!("{}:{}", folder.display(), env::var("PATH").unwrap_or_default())
+/// This process's `PATH`, with `dir` prepended.
+pub(crate) fn path_with(dir: &Path) -> String {
+    format!("{}:{}", dir.display(), env::var("PATH").unwrap_or_default())
 }
 
 fn run(command: &mut Command) -> std::result::Result<(), String> {
     match command.status().map_err(|error| error.to_string())? {
         status if status.success() => Ok(()),
-        status => Err(format!("{status}; the logs are kept in {}", work().join("logs").display())),
+        status => {
+            Err(format!("{status}; the logs are kept in {}", work_dir().join("logs").display()))
+        }
     }
 }
 
 impl Node {
     /// Fails with the reason if this machine cannot run the node.
     pub(crate) fn check() -> std::result::Result<(), String> {
-        process::run(&mut script(FIRST, "check"), b"", PATIENCE)?.success("node.sh").map(drop)
+        process::run(&mut script(FIRST_NODE, "check"), b"", TIMEOUT)?.success("node.sh").map(drop)
     }
 
-    /// Lays out the image with the programs beside `ours`, and starts the first node. `kubeadm` has
-    /// further settings of its cluster.
-    pub(crate) fn start(ours: &Path, etcd: Option<&Path>, kubeadm: &str) -> Result<Self> {
+    /// Lays out the image with the programs beside `quorate`, and starts the first node. `kubeadm`
+    /// has further settings of its cluster.
+    pub(crate) fn start(quorate: &Path, etcd: Option<&Path>, kubeadm: &str) -> Result<Self> {
         // A run that was killed has left its nodes.
-        for entry in fs::read_dir(work()).into_iter().flatten() {
+        for entry in fs::read_dir(work_dir()).into_iter().flatten() {
             let name = entry?.file_name().to_string_lossy().into_owned();
-            if name.starts_with(FIRST) {
+            if name.starts_with(FIRST_NODE) {
                 run(&mut script(&name, "down"))?;
             }
         }
         // There may be none from an earlier run.
-        let _ = fs::remove_dir_all(work().join("logs"));
-        fs::create_dir_all(work().join("logs"))?;
-        let programs = ours.parent().ok_or("the server has no folder")?;
+        let _ = fs::remove_dir_all(work_dir().join("logs"));
+        fs::create_dir_all(work_dir().join("logs"))?;
+        let bin_dir = quorate.parent().ok_or("the server has no folder")?;
         let built = env::current_exe()?.with_file_name("dist");
         let mut dist = if built.exists() { Command::new(built) } else { xtask_dist() };
-        process::succeed(dist.arg("--binaries").arg(programs).arg("image"), PATIENCE)?;
+        process::succeed(dist.arg("--binaries").arg(bin_dir).arg("image"), TIMEOUT)?;
         let etcd = etcd.map(Path::to_owned).unwrap_or_default();
-        let node = Self { name: FIRST.to_owned(), ours: fs::canonicalize(ours)?, etcd };
+        let node = Self { name: FIRST_NODE.to_owned(), quorate: fs::canonicalize(quorate)?, etcd };
         run(node.with_images("up").env("KUBEADM", kubeadm))?;
         Ok(node)
     }
@@ -91,9 +96,9 @@ impl Node {
     /// Starts a further control plane node for the cluster of this one. Its address ends with
     /// `number`.
     pub(crate) fn join(&self, number: u8) -> Result<Self> {
-        let name = format!("{FIRST}{number}");
-        let node = Self { name, ours: self.ours.clone(), etcd: self.etcd.clone() };
-        run(node.with_images("join").arg(state(&self.name)).arg(number.to_string()))?;
+        let name = format!("{FIRST_NODE}{number}");
+        let node = Self { name, quorate: self.quorate.clone(), etcd: self.etcd.clone() };
+        run(node.with_images("join").arg(state_dir(&self.name)).arg(number.to_string()))?;
         Ok(node)
     }
 
@@ -107,9 +112,9 @@ impl Node {
         &self.name
     }
 
-    /// Gives the node the images of the Kubernetes whose programs are in this folder.
-    pub(crate) fn add_images(&self, programs: &Path) -> std::result::Result<(), String> {
-        run(script(&self.name, "images").env("PATH", path_with(programs)).env_remove("ETCD"))
+    /// Gives the node the images of the Kubernetes whose programs are in this directory.
+    pub(crate) fn add_images(&self, bin_dir: &Path) -> std::result::Result<(), String> {
+        run(script(&self.name, "images").env("PATH", path_with(bin_dir)).env_remove("ETCD"))
     }
 
     /// Gives the node an image with this server of etcd.
@@ -121,15 +126,19 @@ impl Node {
     pub(crate) fn command(&self, commands: &str) -> Command {
         let mut bash = script(&self.name, "run");
         bash.args(["bash", "-eo", "pipefail", "-c", commands]);
-        bash.env("PATH", path_with(self.ours.parent().unwrap_or(&self.ours)));
+        bash.env("PATH", path_with(self.quorate.parent().unwrap_or(&self.quorate)));
         bash
     }
 
-    /// Runs this program on the node, for one story or a part of one.
-    pub(crate) fn perform(&self, part: &str, options: &Options) -> std::result::Result<(), String> {
+    /// Runs this program on the node, for one scenario or a part of one.
+    pub(crate) fn run_step(
+        &self,
+        part: &str,
+        options: &Options,
+    ) -> std::result::Result<(), String> {
         let mut inside = script(&self.name, "run");
         inside.arg(env::current_exe().map_err(|error| error.to_string())?);
-        inside.args(["--inside", part, "--ours"]).arg(&self.ours);
+        inside.args(["--inside", part, "--ours"]).arg(&self.quorate);
         if let Some(chart) = &options.bitnami {
             inside.arg("--bitnami").arg(chart);
         }
@@ -149,11 +158,11 @@ fn xtask_dist() -> Command {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        let logs = work().join("logs").join(&self.name);
+        let logs = work_dir().join("logs").join(&self.name);
         let mut copy = Command::new("cp");
-        copy.arg("--recursive").arg(state(&self.name).join("log")).arg(logs);
-        if let Err(why) = run(&mut copy).and(run(&mut script(&self.name, "down"))) {
-            println!("!! The node was not cleaned up: {why}");
+        copy.arg("--recursive").arg(state_dir(&self.name).join("log")).arg(logs);
+        if let Err(reason) = run(&mut copy).and(run(&mut script(&self.name, "down"))) {
+            println!("!! The node was not cleaned up: {reason}");
         }
     }
 }

@@ -1,4 +1,5 @@
-//! What an operator does with the chart. Each story has a namespace, and one release named `demo`.
+//! What an operator does with the chart. Each scenario has a namespace, and one release named
+//! `demo`.
 
 pub(crate) mod kubeadm;
 mod manual;
@@ -15,52 +16,52 @@ pub(crate) mod takeover;
 use harness::page::Page;
 use serde_json::json;
 
-use crate::clients::{Access, Writer};
+use crate::clients::{ClientConfig, Writer};
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result};
 
 /// The page is docs/tasks/helm.md.
-type Story = fn(&Namespace, &mut Page, &Options) -> Result;
+type Scenario = fn(&Namespace, &mut Page, &Options) -> Result;
 
-/// The stories that leave the node alone. The longest come first.
-pub(crate) const SIDE_BY_SIDE: [(&str, Story); 8] = [
-    ("manual", manual::tell),
-    ("takeover", takeover::tell),
-    ("rollouts", rollouts::tell),
-    ("scaling", scaling::tell),
-    ("mistakes", mistakes::tell),
-    ("secure", secure::tell),
-    ("single", single::tell),
-    ("objects", objects::tell),
+/// The scenarios that do not change the node, and so can run concurrently. The longest come first.
+pub(crate) const CONCURRENT: [(&str, Scenario); 8] = [
+    ("manual", manual::run),
+    ("takeover", takeover::run),
+    ("rollouts", rollouts::run),
+    ("scaling", scaling::run),
+    ("mistakes", mistakes::run),
+    ("secure", secure::run),
+    ("single", single::run),
+    ("objects", objects::run),
 ];
 
 /// The name of the StatefulSet, unless the values change it.
 const NAME: &str = "demo-quorate";
 /// The name of the backup's Deployment and claim.
 const BACKUP: &str = "demo-quorate-backup";
-/// The headings of docs/tasks/helm.md whose commands run in other stories than `manual`.
+/// The headings of docs/tasks/helm.md whose commands run in other scenarios than `manual`.
 const UNDO: &str = "Undo an upgrade";
 const REPAIR: &str = "Upgrade to repair a pod";
 const TAKE_OVER: &str = "Migrate from Bitnami's chart";
 
 pub(crate) fn names() -> impl Iterator<Item = &'static str> {
-    SIDE_BY_SIDE.into_iter().map(|(name, _)| name).chain(["kubeadm", "reboot"])
+    CONCURRENT.into_iter().map(|(name, _)| name).chain(["kubeadm", "reboot"])
 }
 
-/// Performs a story, or a part of one that changes the node. This runs on the node.
-pub(crate) fn perform(part: &str, options: &Options) -> Result {
-    let (name, story): (_, Story) = match part {
+/// Runs a scenario, or a part of one that changes the node. This runs on the node.
+pub(crate) fn run_step(part: &str, options: &Options) -> Result {
+    let (name, scenario): (_, Scenario) = match part {
         kubeadm::REPLACE => ("kubeadm", kubeadm::replace),
-        kubeadm::PUT_BACK => ("kubeadm", kubeadm::put_back),
+        kubeadm::ROLL_BACK => ("kubeadm", kubeadm::roll_back),
         reboot::WRITE => (reboot::WRITE, reboot::write),
         reboot::CHECK => (reboot::WRITE, reboot::check),
-        _ => SIDE_BY_SIDE.into_iter().find(|(name, _)| *name == part).ok_or("no such story")?,
+        _ => CONCURRENT.into_iter().find(|(name, _)| *name == part).ok_or("no such story")?,
     };
-    let it = Namespace::open(name, options.ours.as_deref().ok_or("--inside needs --ours")?)?;
-    let result = story(&it, &mut Page::open("tasks/helm.md")?, options);
-    let result = result.map_err(|error| format!("{name}: {error}\n{}", it.describe()));
-    // This frees the processors for the other stories.
-    it.shell("kubectl delete statefulsets,deployments,jobs --all --wait=false")?;
+    let ns = Namespace::open(name, options.quorate.as_deref().ok_or("--inside needs --ours")?)?;
+    let result = scenario(&ns, &mut Page::open("tasks/helm.md")?, options);
+    let result = result.map_err(|error| format!("{name}: {error}\n{}", ns.describe()));
+    // This frees the processors for the other scenarios.
+    ns.shell("kubectl delete statefulsets,deployments,jobs --all --wait=false")?;
     Ok(result?)
 }
 
@@ -76,26 +77,26 @@ fn upgrade(flags: &str) -> String {
 }
 
 /// Installs a release without TLS and users, and writes to it.
-fn install(it: &Namespace, count: usize) -> Result<(Access, Writer)> {
-    it.step(&format!("install {count}"));
-    it.shell(&upgrade(&format!("--set=replicas={count}")))?;
-    it.wait_for_rollout()?;
-    let access = Access::plain(NAME, it);
+fn install(ns: &Namespace, count: usize) -> Result<(ClientConfig, Writer)> {
+    ns.step(&format!("install {count}"));
+    ns.shell(&upgrade(&format!("--set=replicas={count}")))?;
+    ns.wait_for_rollout()?;
+    let access = ClientConfig::plaintext(NAME, ns);
     let writer = Writer::start(&access);
-    writer.expect_all_kept(it, count)?;
+    writer.expect_no_lost_writes(ns, count)?;
     Ok((access, writer))
 }
 
 /// Defines the resources of cert-manager and of Prometheus' operator, without a schema. No
 /// controller acts on them.
-fn define_resources(it: &Namespace) -> Result {
+fn define_resources(ns: &Namespace) -> Result {
     for (group, kind) in
         [("cert-manager.io", "Certificate"), ("monitoring.coreos.com", "ServiceMonitor")]
     {
         let plural = format!("{}s", kind.to_lowercase());
         let schema = json!({"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": true}});
-        // Another story may create it at the same moment. The wait shows whether it exists.
-        let _ = it.create(&json!({
+        // Another scenario may create it at the same moment. The wait shows whether it exists.
+        let _ = ns.create(&json!({
             "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition",
             "metadata": {"name": format!("{plural}.{group}")},
             "spec": {
@@ -103,7 +104,7 @@ fn define_resources(it: &Namespace) -> Result {
                 "versions": [{"name": "v1", "served": true, "storage": true, "schema": schema}],
             },
         }));
-        it.wait(&plural, || Ok(it.get(&plural).is_ok()))?;
+        ns.wait(&plural, || Ok(ns.get(&plural).is_ok()))?;
     }
     Ok(())
 }

@@ -1,5 +1,5 @@
-//! The checks that need only Helm: the chart passes the linter, refuses mistakes, reads Bitnami's
-//! names of values, and knows the safe releases of etcd.
+//! The checks that need only Helm: the chart passes the linter, rejects invalid values, reads
+//! Bitnami's names of values, and knows the safe releases of etcd.
 
 use std::fs;
 use std::process::Command;
@@ -9,10 +9,10 @@ use cluster::releases::{Condition, NEWEST_KNOWN, Verdict};
 use harness::process;
 
 use crate::namespace::IMAGE;
-use crate::{PATIENCE, Result, ensure, expect_text};
+use crate::{Result, TIMEOUT, ensure, expect_text};
 
-/// Wrong values, and what Helm says about them.
-const MISTAKES: [(&str, &str); 26] = [
+/// Invalid values, and the error that Helm prints for each.
+const INVALID_VALUES: [(&str, &str); 26] = [
     ("replicas=2", "replicas must be odd: 2 members survive no more failures than 1"),
     ("replicas=0", "replicas"),
     ("replica=3", "has no value replica."),
@@ -45,7 +45,7 @@ const MISTAKES: [(&str, &str); 26] = [
 ];
 
 /// The same for the job that restores.
-const RESTORE_MISTAKES: [(&str, &str); 7] = [
+const INVALID_RESTORE_VALUES: [(&str, &str); 7] = [
     ("restore.claim=a", "Set exactly one of"),
     ("restore.at=1,restore.snapshot=a", "Set exactly one of"),
     ("restore.snapshot=a", "needs restore.claim"),
@@ -59,7 +59,7 @@ const RESTORE_MISTAKES: [(&str, &str); 7] = [
 ];
 
 /// Values, and a line that they lead to.
-const EFFECTS: [(&str, &str); 14] = [
+const EXPECTED_RENDERINGS: [(&str, &str); 14] = [
     ("replicaCount=5", "replicas: 5"),
     ("replicaCount=5,replicas=1", "replicas: 1"),
     ("auth.rbac.create=true,auth.rbac.rootPassword=a", r#""etcd-root-password": "YQ==""#),
@@ -92,7 +92,7 @@ const IMAGES: [(&str, bool); 12] = [
     ("etcd:3.8.0", false),
 ];
 
-/// The folder of the chart under test.
+/// The directory of the chart under test.
 pub(crate) fn chart() -> String {
     harness::root().join("charts/quorate").display().to_string()
 }
@@ -108,23 +108,23 @@ pub(crate) fn check() -> Result {
         helm(&["lint", "--strict", flag])?;
     }
     expect_text(&helm(&["template"])?, &format!("{IMAGE}:{}", env!("CARGO_PKG_VERSION")))?;
-    for (values, line) in EFFECTS {
+    for (values, line) in EXPECTED_RENDERINGS {
         expect_text(&helm(&["template", "--set", values])?, line)?;
     }
     let open = helm(&["template", &bitnami, "--set=auth.enabled=false"])?;
     ensure(!open.contains("kind: Secret"), "auth.rbac.create counts beside auth.enabled")?;
-    for (mistakes, flag) in
-        [(&MISTAKES[..], "--is-upgrade=false"), (&RESTORE_MISTAKES, "--is-upgrade")]
+    for (invalid_values, flag) in
+        [(&INVALID_VALUES[..], "--is-upgrade=false"), (&INVALID_RESTORE_VALUES, "--is-upgrade")]
     {
-        for (mistake, message) in mistakes {
-            let refusal = helm(&["template", flag, "--set", mistake]).err();
-            expect_text(&refusal.ok_or(format!("{mistake} is accepted"))?, message)?;
+        for (invalid_value, message) in invalid_values {
+            let rejection = helm(&["template", flag, "--set", invalid_value]).err();
+            expect_text(&rejection.ok_or(format!("{invalid_value} is accepted"))?, message)?;
         }
     }
     check_releases()
 }
 
-/// Without a cluster the chart finds no image to judge, so a chart of this test calls its template.
+/// Without a cluster the chart finds no image to check, so a chart of this test calls its template.
 fn check_releases() -> Result {
     let probe = harness::target_dir().join("chart/probe");
     let templates = probe.join("templates");
@@ -142,22 +142,22 @@ fn check_releases() -> Result {
         }
     }
     let line = |(image, has_users, _): &(String, bool, bool)| {
-        let why = format!(r#"include "quorate.whyUnsafe" (list "{image}" {has_users})"#);
-        format!("# {image}, users: {has_users}, safe: {{{{ {why} | empty }}}}\n")
+        let unsafe_reason = format!(r#"include "quorate.whyUnsafe" (list "{image}" {has_users})"#);
+        format!("# {image}, users: {has_users}, safe: {{{{ {unsafe_reason} | empty }}}}\n")
     };
     fs::write(templates.join("verdicts.yaml"), cases.iter().map(line).collect::<String>())?;
-    let verdicts = process::succeed(Command::new("helm").arg("template").arg(probe), PATIENCE)?;
+    let rendered = process::succeed(Command::new("helm").arg("template").arg(probe), TIMEOUT)?;
     cases.iter().try_for_each(|(image, has_users, is_safe)| {
-        expect_text(&verdicts, &format!("# {image}, users: {has_users}, safe: {is_safe}"))
+        expect_text(&rendered, &format!("# {image}, users: {has_users}, safe: {is_safe}"))
     })
 }
 
-/// Runs a command of Helm on the chart. The error is what Helm has said.
-fn helm(words: &[&str]) -> std::result::Result<String, String> {
+/// Runs a command of Helm on the chart. The error is Helm's output.
+fn helm(args: &[&str]) -> std::result::Result<String, String> {
     let mut helm = Command::new("helm");
     helm.current_dir(harness::root());
-    helm.args([words[0], &chart(), &format!("--set=image.repository={IMAGE}")]).args(&words[1..]);
-    let output = process::run(&mut helm, b"", PATIENCE)?;
+    helm.args([args[0], &chart(), &format!("--set=image.repository={IMAGE}")]).args(&args[1..]);
+    let output = process::run(&mut helm, b"", TIMEOUT)?;
     match output.code {
         0 => Ok(output.text()),
         _ => Err(output.text() + &String::from_utf8_lossy(&output.stderr)),

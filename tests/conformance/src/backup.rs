@@ -19,49 +19,49 @@ use harness::{Cluster, Outcome, run_parallel, wait_for};
 use serde_json::Value;
 
 use super::Setup;
-use workload::{Reading, Workload};
+use workload::{Observation, Workload};
 
 pub(super) const LONG: &str = "backup-long";
 const POINTS: usize = 50;
 const KILLS: u32 = 3;
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 
 type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 /// The size of a run.
 #[derive(Clone, Copy)]
 struct Plan {
-    writing: Duration,
-    /// The pause in the writes before and after each reading. A time is exact only if a probe falls
-    /// into it.
+    write_duration: Duration,
+    /// The pause in the writes before and after each observation. A time is exact only if a probe
+    /// falls into it.
     pause: Duration,
     follower_flags: &'static str,
     /// On how many restored directories etcd is started.
-    served: usize,
+    dirs_to_serve: usize,
 }
 
 const SHORT_PLAN: Plan = Plan {
-    writing: Duration::from_secs(4),
+    write_duration: Duration::from_secs(4),
     pause: Duration::from_millis(12),
     follower_flags: "--base-interval 2s --flush-interval 100ms --probe-interval 4ms",
-    served: 2,
+    dirs_to_serve: 2,
 };
 const LONG_PLAN: Plan = Plan {
-    writing: Duration::from_secs(600),
+    write_duration: Duration::from_secs(600),
     pause: Duration::from_millis(150),
     follower_flags: "--base-interval 3m",
-    served: POINTS,
+    dirs_to_serve: POINTS,
 };
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let tool = &setup.our_tool("etcdutl")?;
     let plan = if setup.part == LONG { LONG_PLAN } else { SHORT_PLAN };
-    let servers = vec![("ours", setup.ours.to_owned()), ("etcd", setup.tools.bin("etcd"))];
+    let servers = vec![("ours", setup.quorate.to_owned()), ("etcd", setup.tools.bin("etcd"))];
     let results = run_parallel(servers, 2, |(name, server)| {
         let dir = setup.work.join(name);
         let members = ["n1", "n2", "n3"].map(|name| Member::named(name, dir.join(name)));
-        let trial = Trial { setup, plan, tool, server, dir, members };
-        (name, trial.run().map_err(|error| error.to_string()))
+        let fixture = Fixture { setup, plan, tool, server, dir, members };
+        (name, fixture.run().map_err(|error| error.to_string()))
     });
     for (name, result) in results {
         let result = result.map(|summary| println!("{}: {name}: {summary}", setup.part));
@@ -71,7 +71,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 }
 
 /// The run with one kind of server.
-struct Trial<'a> {
+struct Fixture<'a> {
     setup: &'a Setup<'a>,
     plan: Plan,
     tool: &'a Path,
@@ -80,13 +80,13 @@ struct Trial<'a> {
     members: [Member; 3],
 }
 
-impl Trial<'_> {
+impl Fixture<'_> {
     fn run(&self) -> Result<String> {
         let mut cluster = self.start_cluster()?;
         let mut follower = self.start_follower()?;
         let mut workload = Workload::new(&self.members, self.plan.pause)?;
         self.wait_for_backup()?;
-        let phase = self.plan.writing / KILLS;
+        let phase = self.plan.write_duration / KILLS;
         for _ in 0..KILLS {
             workload.run(phase * 9 / 20)?;
             drop(cluster);
@@ -97,30 +97,34 @@ impl Trial<'_> {
             follower = self.start_follower()?;
         }
         let mut restored = 0;
-        let mut refused = 0;
-        let begun = Instant::now();
+        let mut rejected = 0;
+        let started_at = Instant::now();
         self.wait_for_backup()?;
         while restored < POINTS {
-            match workload.take_random_reading() {
-                Some(reading) if self.check(&reading, restored < self.plan.served)? => {
+            match workload.take_random_observation() {
+                Some(observation)
+                    if self.check(&observation, restored < self.plan.dirs_to_serve)? =>
+                {
                     restored += 1
                 }
-                Some(_) => refused += 1,
-                None if begun.elapsed() > 3 * LIMIT => return Err("too few times are exact".into()),
+                Some(_) => rejected += 1,
+                None if started_at.elapsed() > 3 * TIMEOUT => {
+                    return Err("too few times are exact".into());
+                }
                 // On a loaded machine, the follower misses most of the pauses.
                 None => {
                     workload.slow_down();
-                    workload.run(SHORT_PLAN.writing / 2)?;
+                    workload.run(SHORT_PLAN.write_duration / 2)?;
                     self.wait_for_backup()?;
                 }
             }
         }
         drop((follower, cluster));
-        let verdict = process::succeed(&mut self.backup("verify"), LIMIT)?;
+        let verify_output = process::succeed(&mut self.backup("verify"), TIMEOUT)?;
         fs::remove_dir_all(&self.dir)?;
         Ok(format!(
-            "{restored} times restored, {refused} refused with correct bounds. {}",
-            verdict.trim()
+            "{restored} times restored, {rejected} refused with correct bounds. {}",
+            verify_output.trim()
         ))
     }
 
@@ -147,34 +151,34 @@ impl Trial<'_> {
         wait_for_backup(self.tool, &self.dir.join("store"))
     }
 
-    /// Restores the time of a reading. Returns false if the tool rightly says that it cannot tell
-    /// the revision.
-    fn check(&self, reading: &Reading, serve: bool) -> Result<bool> {
+    /// Restores the time of an observation. Returns false if the tool correctly reports that it
+    /// cannot determine the revision.
+    fn check(&self, observation: &Observation, serve: bool) -> Result<bool> {
         let dir = self.dir.join("restored");
         let mut restore = self.backup("restore");
         restore
-            .args(["--tolerance", "0", "--at", &reading.time.to_string(), "--data-dir"])
+            .args(["--tolerance", "0", "--at", &observation.time.to_string(), "--data-dir"])
             .arg(&dir);
-        let output = process::run(&mut restore, b"", LIMIT)?;
-        let bounds = refusal_bounds(&String::from_utf8_lossy(&output.stderr));
-        if bounds.is_some_and(|(low, high)| (low..=high).contains(&reading.revision)) {
+        let output = process::run(&mut restore, b"", TIMEOUT)?;
+        let bounds = rejection_bounds(&String::from_utf8_lossy(&output.stderr));
+        if bounds.is_some_and(|(low, high)| (low..=high).contains(&observation.revision)) {
             return Ok(false);
         }
-        output.success(&format!("the restore of revision {}", reading.revision))?;
+        output.success(&format!("the restore of revision {}", observation.revision))?;
         let tools = self.setup.tools;
-        let found =
+        let actual =
             json(Command::new(tools.bin("etcdutl")).arg("hashkv").arg(dir.join("member/snap/db")))?;
-        if found["hash"] != reading.hash || found["hashRevision"] != reading.revision {
-            return Err(format!("restored {found}, but the reader saw {reading:?}").into());
+        if actual["hash"] != observation.hash || actual["hashRevision"] != observation.revision {
+            return Err(format!("restored {actual}, but the reader saw {observation:?}").into());
         }
         if serve {
             let flags = ["--heartbeat-interval=10", "--election-timeout=100"];
             let server = Server::start(&tools.bin("etcd"), &Member::new(dir.clone()), &flags)?;
             let served =
                 Workload::new(std::slice::from_ref(&server.member), Duration::ZERO)?.keys()?;
-            if served != reading.keys {
+            if served != observation.keys {
                 return Err(
-                    format!("etcd serves {served:?}, but the reader saw {reading:?}").into()
+                    format!("etcd serves {served:?}, but the reader saw {observation:?}").into()
                 );
             }
         }
@@ -192,16 +196,16 @@ pub(super) fn wait_for_backup(tool: &Path, store: &Path) -> Result {
         let end = timeline["bases"][0]["last_time"].as_str()?.parse::<jiff::Timestamp>().ok()?;
         (end > now).then_some(())
     };
-    Ok(wait_for(LIMIT, Duration::from_millis(50), has_caught_up)
+    Ok(wait_for(TIMEOUT, Duration::from_millis(50), has_caught_up)
         .ok_or("the follower does not catch up")?)
 }
 
 fn json(command: &mut Command) -> Result<Value> {
-    Ok(serde_json::from_str(&process::succeed(command.args(["-w", "json"]), LIMIT)?)?)
+    Ok(serde_json::from_str(&process::succeed(command.args(["-w", "json"]), TIMEOUT)?)?)
 }
 
 /// The revisions that the rejection of a time names.
-fn refusal_bounds(message: &str) -> Option<(i64, i64)> {
+fn rejection_bounds(message: &str) -> Option<(i64, i64)> {
     let range = message.split_once("a revision from ")?.1.split_once(':')?.0;
     let (low, high) = range.split_once(" to ")?;
     low.parse().ok().zip(high.parse().ok())

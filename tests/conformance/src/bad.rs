@@ -9,9 +9,9 @@ use harness::process;
 use super::Setup;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let mut command = Command::new(tools.bin("badinput"));
-    command.arg("-server").arg(ours).arg("-work").arg(work);
+    command.arg("-server").arg(quorate).arg("-work").arg(work);
     let output = process::run(&mut command, b"", Duration::from_secs(400))?;
     outcome.lines("bad", &output);
     Ok(())

@@ -23,7 +23,7 @@ const SCRIPTS: [&str; 2] = ["cli.txt", "ctl-auth.txt"];
 pub(super) struct Step {
     pub(super) line: usize,
     pub(super) text: String,
-    pub(super) words: Vec<String>,
+    pub(super) args: Vec<String>,
     /// Environment variables for this command alone.
     environment: Vec<(String, String)>,
     stdin: String,
@@ -40,7 +40,7 @@ pub(super) struct Step {
     pub(super) official: bool,
 }
 
-pub(super) struct Answer {
+pub(super) struct CommandOutput {
     pub(super) stdout: String,
     pub(super) stderr: String,
     code: i32,
@@ -48,27 +48,27 @@ pub(super) struct Answer {
 
 /// The programs with which a script is run.
 #[derive(Clone, Copy)]
-pub(super) struct Cast<'a> {
+pub(super) struct Binaries<'a> {
     pub(super) tools: &'a Tools,
     pub(super) etcdctl: &'a Path,
     pub(super) server: &'a Path,
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     // Both servers have the same identity, so that IDs derived from it can be compared.
     let member = Member::new(work.join("data"));
     let etcd = tools.bin("etcd");
     let etcdctl = tools.bin("etcdctl");
-    let cast = Cast { tools, etcdctl: &etcdctl, server: &etcd };
+    let binaries = Binaries { tools, etcdctl: &etcdctl, server: &etcd };
     for script in SCRIPTS {
         let mut steps = read(tools, script)?;
         if !tools.has_35() {
-            steps.retain(|step| !step.words[0].ends_with("35"));
+            steps.retain(|step| !step.args[0].ends_with("35"));
         }
-        let expected = play(cast, &member, work, &steps)?;
+        let expected = run_script(binaries, &member, work, &steps)?;
         eprintln!("cli: {} commands against the real server done", steps.len());
-        let actual = play(Cast { server: ours, ..cast }, &member, work, &steps)?;
+        let actual = run_script(Binaries { server: quorate, ..binaries }, &member, work, &steps)?;
         for (step, (want, got)) in steps.iter().zip(expected.iter().zip(&actual)) {
             outcome.case(&format!("{script}:{}: {}", step.line, step.text), compare(want, got));
         }
@@ -80,64 +80,64 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 pub(super) fn read(tools: &Tools, name: &str) -> Result<Vec<Step>, String> {
     let path = tools.source.join(name);
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-    parse(&text).map_err(|why| format!("{name}: {why}"))
+    parse(&text).map_err(|reason| format!("{name}: {reason}"))
 }
 
 /// Runs all steps on a new member, one after the other.
-pub(super) fn play(
-    cast: Cast<'_>,
+pub(super) fn run_script(
+    binaries: Binaries<'_>,
     member: &Member,
     work: &Path,
     steps: &[Step],
-) -> Result<Vec<Answer>, String> {
+) -> Result<Vec<CommandOutput>, String> {
     let _ = fs::remove_dir_all(&member.dir);
     let files = work.join("files");
     let _ = fs::remove_dir_all(&files);
     fs::create_dir_all(&files).map_err(|e| format!("{}: {e}", files.display()))?;
-    let server = Server::start(cast.server, member, &[])?;
+    let server = Server::start(binaries.server, member, &[])?;
     server.wait_version("3.7.0")?;
-    let mut known = vec![(files.display().to_string(), "$DIR".to_owned())];
-    let mut answers = Vec::with_capacity(steps.len());
+    let mut substitutions = vec![(files.display().to_string(), "$DIR".to_owned())];
+    let mut outputs = Vec::with_capacity(steps.len());
     for step in steps {
-        let output = execute(cast, &server.endpoint(), &files, step, &known)?;
+        let output = execute(binaries, &server.endpoint(), &files, step, &substitutions)?;
         if let Some(name) = &step.capture {
-            remember(&mut known, name, &output)?;
+            capture_lease_id(&mut substitutions, name, &output)?;
         }
-        answers.push(Answer {
-            stdout: readable(&output.stdout, &known),
-            stderr: readable(&output.stderr, &known),
+        outputs.push(CommandOutput {
+            stdout: normalise_output(&output.stdout, &substitutions),
+            stderr: normalise_output(&output.stderr, &substitutions),
             code: output.code,
         });
     }
     server.stop()?;
-    Ok(answers)
+    Ok(outputs)
 }
 
 fn execute(
-    cast: Cast<'_>,
+    binaries: Binaries<'_>,
     endpoint: &str,
     files: &Path,
     step: &Step,
-    known: &[(String, String)],
+    substitutions: &[(String, String)],
 ) -> Result<Output, String> {
-    let program = match step.words[0].as_str() {
-        "ctl" => cast.etcdctl.to_owned(),
-        "utl" => cast.tools.bin("etcdutl"),
-        "ctl35" => cast.tools.bin35("etcdctl"),
-        "utl35" => cast.tools.bin35("etcdutl"),
+    let binary = match step.args[0].as_str() {
+        "ctl" => binaries.etcdctl.to_owned(),
+        "utl" => binaries.tools.bin("etcdutl"),
+        "ctl35" => binaries.tools.bin35("etcdctl"),
+        "utl35" => binaries.tools.bin35("etcdutl"),
         other => return Err(format!("line {}: unknown program {other}", step.line)),
     };
     let expand = |text: &str| {
         let mut text = text.replace("$EP", endpoint);
-        for (value, name) in known {
+        for (value, name) in substitutions {
             text = text.replace(name.as_str(), value);
         }
         text
     };
-    let mut command = Command::new(program);
+    let mut command = Command::new(binary);
     command.current_dir(files);
-    command.args(step.words[1..].iter().map(|word| expand(word)));
-    if step.words[0].starts_with("ctl") && !step.text.contains("--endpoints") {
+    command.args(step.args[1..].iter().map(|word| expand(word)));
+    if step.args[0].starts_with("ctl") && !step.text.contains("--endpoints") {
         command.env("ETCDCTL_ENDPOINTS", endpoint);
     }
     command.envs(step.environment.iter().map(|(name, value)| (name, expand(value))));
@@ -153,7 +153,11 @@ fn execute(
 
 /// Remembers the lease ID in the response, as hexadecimal (etcdctl's notation) and as decimal
 /// (JSON).
-fn remember(known: &mut Vec<(String, String)>, name: &str, output: &Output) -> Result<(), String> {
+fn capture_lease_id(
+    substitutions: &mut Vec<(String, String)>,
+    name: &str,
+    output: &Output,
+) -> Result<(), String> {
     let text = output.text();
     // In the keys of locks the ID has no leading zeros.
     let is_id = |word: &&str| {
@@ -162,19 +166,19 @@ fn remember(known: &mut Vec<(String, String)>, name: &str, output: &Output) -> R
     let word = text.split([' ', '\n', '/', '"']).find(is_id);
     let word = word.ok_or_else(|| format!("no lease id for ${name} in {text:?}"))?;
     let id = u64::from_str_radix(word, 16).map_err(|e| e.to_string())?;
-    known.push((word.to_owned(), format!("${name}")));
-    known.push((id.to_string(), format!("#{name}")));
+    substitutions.push((word.to_owned(), format!("${name}")));
+    substitutions.push((id.to_string(), format!("#{name}")));
     Ok(())
 }
 
-fn readable(bytes: &[u8], known: &[(String, String)]) -> String {
+fn normalise_output(bytes: &[u8], substitutions: &[(String, String)]) -> String {
     match std::str::from_utf8(bytes) {
-        Ok(text) => normalise(text, known),
+        Ok(text) => normalise(text, substitutions),
         Err(_) => bytes.escape_ascii().to_string(),
     }
 }
 
-pub(super) fn compare(want: &Answer, got: &Answer) -> Result<(), String> {
+pub(super) fn compare(want: &CommandOutput, got: &CommandOutput) -> Result<(), String> {
     if want.code != got.code {
         let stderr = process::last_lines(&got.stderr, 2);
         return Err(format!("exit {} and not {}: {stderr}", got.code, want.code));
@@ -186,11 +190,11 @@ pub(super) fn compare(want: &Answer, got: &Answer) -> Result<(), String> {
             continue;
         }
         let end = "(end)";
-        let mut theirs = want.lines();
-        let mut mine = got.lines();
+        let mut want_lines = want.lines();
+        let mut got_lines = got.lines();
         loop {
-            let a = theirs.next().unwrap_or(end);
-            let b = mine.next().unwrap_or(end);
+            let a = want_lines.next().unwrap_or(end);
+            let b = got_lines.next().unwrap_or(end);
             if a != b || a == end {
                 return Err(format!("{stream} differs\n    etcd: {a}\n    ours: {b}"));
             }
@@ -239,10 +243,10 @@ fn parse(script: &str) -> Result<Vec<Step>, String> {
                 text = head;
             }
         }
-        step.words = words(text);
-        while let Some((name, value)) = step.words.first().and_then(|word| word.split_once('=')) {
+        step.args = split_args(text);
+        while let Some((name, value)) = step.args.first().and_then(|word| word.split_once('=')) {
             step.environment.push((name.to_owned(), value.to_owned()));
-            step.words.remove(0);
+            step.args.remove(0);
         }
         steps.push(step);
     }
@@ -250,8 +254,8 @@ fn parse(script: &str) -> Result<Vec<Step>, String> {
 }
 
 /// Splits at spaces. Single quotes keep a word together.
-fn words(text: &str) -> Vec<String> {
-    let mut words = Vec::new();
+fn split_args(text: &str) -> Vec<String> {
+    let mut args = Vec::new();
     let mut word: Option<String> = None;
     let mut quoted = false;
     for c in text.chars() {
@@ -260,12 +264,12 @@ fn words(text: &str) -> Vec<String> {
                 quoted = !quoted;
                 word.get_or_insert_default();
             }
-            ' ' if !quoted => words.extend(word.take()),
+            ' ' if !quoted => args.extend(word.take()),
             _ => word.get_or_insert_default().push(c),
         }
     }
-    words.extend(word);
-    words
+    args.extend(word);
+    args
 }
 
 #[cfg(test)]
@@ -278,10 +282,10 @@ mod tests {
             "# note\nctl put a ''\nctl txn -w json <<\nx\n\n<<\nctl watch 'a b' %lines=3\nctl l => L\nA=b ctl x %closed\n",
         );
         let word = |text: &str| text.split('|').map(str::to_owned).collect::<Vec<_>>();
-        let step = |line, text: &str, words| Step {
+        let step = |line, text: &str, split_args| Step {
             line,
             text: text.to_owned(),
-            words: word(words),
+            args: word(split_args),
             ..Step::default()
         };
         let expected = vec![

@@ -11,16 +11,16 @@ use harness::{Outcome, run_both};
 use super::Setup;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
-    let real = tools.bin("etcd");
+    let Setup { tools, quorate, work, .. } = *setup;
+    let etcd = tools.bin("etcd");
     let check = |server: &Path, name: &str| {
         let mut command = Command::new(tools.bin("clientcheck"));
         command.arg("-server").arg(server).arg("-work").arg(work.join(name));
         process::run(&mut command, b"", Duration::from_secs(400))
     };
     // The program waits most of the time, so both runs take place at the same time.
-    let (theirs, mine) = run_both(|| check(&real, "real"), || check(ours, "ours"));
-    outcome.lines("client, real server", &theirs?);
-    outcome.lines("client, ours", &mine?);
+    let (reference, actual) = run_both(|| check(&etcd, "real"), || check(quorate, "ours"));
+    outcome.lines("client, real server", &reference?);
+    outcome.lines("client, ours", &actual?);
     Ok(())
 }

@@ -22,13 +22,13 @@ use harness::process::{self, Signal};
 use harness::server::{Member, Server};
 
 use super::Setup;
-use super::cli::{self, Cast};
+use super::cli::{self, Binaries};
 
 /// The number of bytes of a snapshot that get through before the connection is blocked.
 const SNAPSHOT_BYTES: u64 = 256 << 10;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours: server, work, .. } = *setup;
+    let Setup { tools, quorate: server, work, .. } = *setup;
     let etcdctl = &setup.our_tool("etcdctl")?;
     let official = tools.bin("etcdctl");
     let member = Member::new(work.join("data"));
@@ -42,26 +42,28 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     ];
     for (script, server) in scripts {
         let mut steps = cli::read(tools, script)?;
-        steps.retain(|step| step.words[0] == "ctl" && !step.official);
-        let cast = Cast { tools, etcdctl: &official, server };
-        let expected = cli::play(cast, &member, work, &steps)?;
-        let actual = cli::play(Cast { etcdctl, ..cast }, &member, work, &steps)?;
+        steps.retain(|step| step.args[0] == "ctl" && !step.official);
+        let binaries = Binaries { tools, etcdctl: &official, server };
+        let expected = cli::run_script(binaries, &member, work, &steps)?;
+        let actual = cli::run_script(Binaries { etcdctl, ..binaries }, &member, work, &steps)?;
         for (step, (want, got)) in steps.iter().zip(expected.iter().zip(actual)) {
             let got = additions::remove(step, got);
             let name = format!("ctl {script}:{}: {}", step.line, step.text);
             outcome.case(&name, cli::compare(want, &got));
         }
     }
-    at_a_terminal(server, etcdctl, work, outcome)?;
+    check_terminal_output(server, etcdctl, work, outcome)?;
     hints::run(server, etcdctl, &work.join("hints"), "ours", outcome)?;
     hints::run(&etcd, etcdctl, &work.join("hints"), "etcd", outcome)?;
     outcome.case("ctl an interrupted snapshot", interrupted_snapshot(server, etcdctl, work));
     for (name, flags) in MIRRORS {
-        let theirs = mirror(server, &official, &official, flags, &work.join("theirs"));
-        let ours = mirror(server, &official, etcdctl, flags, &work.join("ours"));
-        let result = match (theirs, ours) {
-            (Ok(theirs), Ok(ours)) if theirs == ours => Ok(()),
-            (theirs, ours) => Err(format!("\n    etcd: {theirs:?}\n    ours: {ours:?}")),
+        let reference = mirror(server, &official, &official, flags, &work.join("theirs"));
+        let quorate = mirror(server, &official, etcdctl, flags, &work.join("ours"));
+        let result = match (reference, quorate) {
+            (Ok(reference), Ok(quorate)) if reference == quorate => Ok(()),
+            (reference, quorate) => {
+                Err(format!("\n    etcd: {reference:?}\n    ours: {quorate:?}"))
+            }
         };
         outcome.case(&format!("ctl make-mirror: {name}"), result);
     }
@@ -78,7 +80,7 @@ fn run_at_terminal(line: &str, work: &Path, typed: &str) -> Result<process::Outp
 
 /// Checks etcdctl at a terminal: etcd's commands stay plain, and ours have colours, hints and a
 /// full screen.
-fn at_a_terminal(
+fn check_terminal_output(
     server: &Path,
     etcdctl: &Path,
     work: &Path,
@@ -87,14 +89,19 @@ fn at_a_terminal(
     let server = Server::start(server, &Member::new(work.join("terminal")), &[])?;
     let endpoint = server.endpoint();
     let run = |line: &str, variable: &str, typed: &str| {
-        let at = if line.contains("--endpoints") { "" } else { &format!("--endpoints {endpoint}") };
-        run_at_terminal(&format!("{variable} {} {at} {line}", etcdctl.display()), work, typed)
+        let endpoint_flag =
+            if line.contains("--endpoints") { "" } else { &format!("--endpoints {endpoint}") };
+        run_at_terminal(
+            &format!("{variable} {} {endpoint_flag} {line}", etcdctl.display()),
+            work,
+            typed,
+        )
     };
-    let check = |output: &process::Output, code, has: &[&str], not: &[&str]| {
+    let check = |output: &process::Output, code, required: &[&str], forbidden: &[&str]| {
         let text = output.text();
-        let missing = has.iter().find(|part| !text.contains(**part));
-        let surplus = not.iter().find(|part| text.contains(**part));
-        match (missing, surplus) {
+        let missing = required.iter().find(|part| !text.contains(**part));
+        let unexpected = forbidden.iter().find(|part| text.contains(**part));
+        match (missing, unexpected) {
             _ if output.code != code => {
                 Err(format!("exit {} and not {code}: {text:?}", output.code))
             }
@@ -105,25 +112,33 @@ fn at_a_terminal(
     };
     let table = "top --interval 100ms --once";
     let once = "top --interval 100ms --once | cat";
-    let begin = "\x1b[?1049h\x1b[?25l";
-    let end = "\x1b[?25h\x1b[?1049l";
-    let nobody = "--endpoints 127.0.0.1:1 --command-timeout 200ms get a";
+    let enter_screen = "\x1b[?1049h\x1b[?25l";
+    let leave_screen = "\x1b[?25h\x1b[?1049l";
+    let unreachable = "--endpoints 127.0.0.1:1 --command-timeout 200ms get a";
     let results = [
         ("plain text", check(&run("endpoint health", "", "")?, 0, &["is healthy:"], &["\x1b"])),
-        ("a plain error", check(&run(nobody, "", "")?, 1, &["\nError: "], &["\x1b", "Hint"])),
+        ("a plain error", check(&run(unreachable, "", "")?, 1, &["\nError: "], &["\x1b", "Hint"])),
         ("colours", check(&run(table, "", "")?, 0, &["MEMBER", "\x1b[0m"], &[])),
         ("NO_COLOR", check(&run(table, "NO_COLOR=1", "")?, 0, &["MEMBER"], &["\x1b"])),
         ("TERM=dumb", check(&run(table, "TERM=dumb", "")?, 0, &["MEMBER"], &["\x1b"])),
         (
             "a hint",
             check(
-                &run(nobody, "ETCDCTL_DEBUG=true", "")?,
+                &run(unreachable, "ETCDCTL_DEBUG=true", "")?,
                 1,
                 &["Hint: nothing listens at 127.0.0.1:1"],
                 &[],
             ),
         ),
-        ("top", check(&run("top", "", "q")?, 0, &[begin, "leader", "q quits", end], &[])),
+        (
+            "top",
+            check(
+                &run("top", "", "q")?,
+                0,
+                &[enter_screen, "leader", "q quits", leave_screen],
+                &[],
+            ),
+        ),
         (
             "top follows keys",
             check(&run("top", "", "kbq")?, 0, &["busiest keys by bytes, from 1 of 1 members"], &[]),
@@ -152,11 +167,11 @@ const MIRRORS: [(&str, &[&str]); 5] = [
     ("changes alone, one by one", &["--rev", "4", "--max-txn-ops", "1"]),
 ];
 
-/// Makes a mirror with `etcdctl`, and returns the keys at its destination. `with` is the program
+/// Makes a mirror with `etcdctl`, and returns the keys at its destination. `client` is the program
 /// that writes and reads keys.
 fn mirror(
     server: &Path,
-    with: &Path,
+    client: &Path,
     etcdctl: &Path,
     flags: &[&str],
     work: &Path,
@@ -165,9 +180,9 @@ fn mirror(
     let source = Server::start(server, &Member::new(work.join("source")), &[])?;
     let destination = Server::start(server, &Member::new(work.join("destination")), &[])?;
     let limit = Duration::from_secs(20);
-    let run = |at: &Server, words: &[&str], stdin: &str| {
-        let mut command = Command::new(with);
-        command.args(["--endpoints", &at.endpoint()]).args(words);
+    let run = |target: &Server, args: &[&str], stdin: &str| {
+        let mut command = Command::new(client);
+        command.args(["--endpoints", &target.endpoint()]).args(args);
         process::run(&mut command, stdin.as_bytes(), limit)?.success("etcdctl")
     };
     for key in ["a/1", "a/2", "a/3", "b/1"] {
@@ -186,20 +201,20 @@ fn mirror(
     run(&source, &["txn"], "\nput a/4 x\nput a/1 y\ndel b/1\n\n\n")?;
     run(&source, &["put", "a/last", "z"], "")?;
     // The mirror runs until it is ended. When the last key has arrived, all others have, too.
-    let begun = Instant::now();
-    let mut found = String::new();
-    while !found.contains("last") && begun.elapsed() < limit {
-        found = run(&destination, &["get", "", "--prefix"], "")?;
+    let started_at = Instant::now();
+    let mut mirrored_keys = String::new();
+    while !mirrored_keys.contains("last") && started_at.elapsed() < limit {
+        mirrored_keys = run(&destination, &["get", "", "--prefix"], "")?;
         thread::sleep(Duration::from_millis(20));
     }
     process::signal(&child, Signal::TERM)?;
     let output = process::finish(child, Vec::new(), limit)?;
-    if !found.contains("last") {
-        return Err(format!("{} {found}", String::from_utf8_lossy(&output.stderr)));
+    if !mirrored_keys.contains("last") {
+        return Err(format!("{} {mirrored_keys}", String::from_utf8_lossy(&output.stderr)));
     }
     destination.stop()?;
     source.stop()?;
-    Ok(found)
+    Ok(mirrored_keys)
 }
 
 /// Interrupts etcdctl while it saves a snapshot: the partial file must be removed, and the old file
@@ -218,7 +233,7 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
     let part = work.join("old.db.part");
     fs::write(&file, "old").map_err(text)?;
     let mut child = Command::new(etcdctl)
-        .args(["--endpoints", &blocked_way(&server.endpoint())?, "snapshot", "save"])
+        .args(["--endpoints", &start_stalling_proxy(&server.endpoint())?, "snapshot", "save"])
         .arg(&file)
         .stdin(Stdio::null())
         .stdout(Stdio::null())
@@ -248,7 +263,7 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
 }
 
 /// An address that leads to the server, but lets only [`SNAPSHOT_BYTES`] come back.
-fn blocked_way(server: &str) -> Result<String, String> {
+fn start_stalling_proxy(server: &str) -> Result<String, String> {
     let listener = TcpListener::bind("127.0.0.1:0").map_err(|e| e.to_string())?;
     let address = listener.local_addr().map_err(|e| e.to_string())?;
     let server = server.to_owned();
@@ -260,14 +275,14 @@ fn blocked_way(server: &str) -> Result<String, String> {
                 return;
             };
             thread::spawn(move || std::io::copy(&mut from, &mut to));
-            thread::spawn(move || back(upstream, client));
+            thread::spawn(move || forward_then_stall(upstream, client));
         }
     });
     Ok(address.to_string())
 }
 
 /// Passes on the permitted bytes, and then keeps the connection open without sending anything.
-fn back(upstream: TcpStream, mut client: TcpStream) -> std::io::Result<()> {
+fn forward_then_stall(upstream: TcpStream, mut client: TcpStream) -> std::io::Result<()> {
     std::io::copy(&mut upstream.take(SNAPSHOT_BYTES), &mut client)?;
     client.flush()?;
     loop {

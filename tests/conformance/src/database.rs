@@ -9,7 +9,7 @@ pub(crate) type Row = (Vec<u8>, Vec<u8>);
 
 /// The rows of a bucket; none if there is no such bucket.
 pub(crate) fn rows(dir: &Path, bucket: &[u8]) -> Result<Vec<Row>, String> {
-    with(dir, |db| {
+    with_db(dir, |db| {
         let tx = db.begin_read();
         let mut rows = Vec::new();
         let Some(mut cursor) = tx.cursor(bucket)? else { return Ok(rows) };
@@ -24,7 +24,7 @@ pub(crate) fn rows(dir: &Path, bucket: &[u8]) -> Result<Vec<Row>, String> {
 
 /// Writes rows into the bucket of keys.
 pub(crate) fn put_keys(dir: &Path, rows: &[Row]) -> Result<(), String> {
-    with(dir, |db| {
+    with_db(dir, |db| {
         let mut tx = db.begin_write()?;
         let mut bucket = tx.bucket(b"key")?.ok_or("no bucket of keys")?;
         rows.iter().try_for_each(|(key, value)| bucket.put(key, value))?;
@@ -34,7 +34,7 @@ pub(crate) fn put_keys(dir: &Path, rows: &[Row]) -> Result<(), String> {
 
 type Failure = Box<dyn std::error::Error>;
 
-fn with<T>(
+fn with_db<T>(
     dir: &Path,
     work: impl FnOnce(&mut bolt::Db<OsDisk>) -> Result<T, Failure>,
 ) -> Result<T, String> {

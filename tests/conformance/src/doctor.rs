@@ -2,12 +2,12 @@
 //! nothing in healthy clusters. Where a remedy is a command, it is run, and must end the finding.
 
 mod config;
-mod lab;
+mod consistency;
+mod fixture;
 mod links;
 mod members;
 mod resources;
 mod security;
-mod sound;
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -16,20 +16,20 @@ use std::time::Duration;
 use harness::{Outcome, process, run_parallel};
 
 use crate::Setup;
-use lab::Lab;
+use fixture::Fixture;
 
 type Result<T = ()> = std::result::Result<T, String>;
-type Story = (&'static str, fn(&mut Lab) -> Result);
+type Scenario = (&'static str, fn(&mut Fixture) -> Result);
 
-const HEALTHY: Story = ("healthy", sound::healthy);
-const DATA: Story = ("data", sound::different_data);
-const SPACE: Story = ("space", resources::space);
-const CERTIFICATES: Story = ("certificates", security::certificates);
+const HEALTHY: Scenario = ("healthy", consistency::healthy);
+const DATA: Scenario = ("data", consistency::different_data);
+const SPACE: Scenario = ("space", resources::space);
+const CERTIFICATES: Scenario = ("certificates", security::certificates);
 
 /// The longest come first.
-const STORIES: [Story; 10] = [
+const SCENARIOS: [Scenario; 10] = [
     ("links", links::slow_and_cut),
-    ("members", members::come_and_go),
+    ("members", members::membership_changes),
     ("permissions", security::permissions),
     ("settings", members::settings),
     ("versions", members::versions),
@@ -40,7 +40,7 @@ const STORIES: [Story; 10] = [
     HEALTHY,
 ];
 /// These scenarios read what differs between releases: statuses, hashes, metrics and TLS.
-const OLD_STORIES: [Story; 4] = [SPACE, DATA, CERTIFICATES, HEALTHY];
+const OLD_RELEASE_SCENARIOS: [Scenario; 4] = [SPACE, DATA, CERTIFICATES, HEALTHY];
 
 /// The scenarios mostly wait.
 const WORKERS: usize = 4;
@@ -52,22 +52,24 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
     old.extend(setup.tools.has_35().then(|| ("3.5", setup.tools.bin35("etcd"))));
     match install_34(&setup.tools.work.with_file_name("etcd34")) {
         Ok(binary) => old.push(("3.4", binary)),
-        Err(why) => outcome.skipped.push(format!("doctor: etcd 3.4: {why}")),
+        Err(reason) => outcome.skipped.push(format!("doctor: etcd 3.4: {reason}")),
     }
-    let current = [("ours", setup.ours.to_owned()), ("3.7", setup.tools.bin("etcd"))];
+    let current = [("ours", setup.quorate.to_owned()), ("3.7", setup.tools.bin("etcd"))];
     let mut jobs = Vec::new();
-    for (stories, servers) in [(&STORIES[..], &current[..]), (&OLD_STORIES[..], &old[..])] {
-        for story in stories.iter().filter(|(name, _)| name.starts_with(&setup.tools.only)) {
-            jobs.extend(servers.iter().map(|server| (story, server)));
+    for (scenarios, servers) in
+        [(&SCENARIOS[..], &current[..]), (&OLD_RELEASE_SCENARIOS[..], &old[..])]
+    {
+        for scenario in scenarios.iter().filter(|(name, _)| name.starts_with(&setup.tools.only)) {
+            jobs.extend(servers.iter().map(|server| (scenario, server)));
         }
     }
-    let labs = run_parallel(jobs, WORKERS, |((name, story), (server, binary))| {
-        let folder = setup.work.join(format!("{name}-{server}"));
-        let mut lab = Lab::new(server, binary, &previous, &etcdctl, folder);
-        let result = story(&mut lab);
-        (format!("doctor {name}, {server}"), lab.finish(), result)
+    let results = run_parallel(jobs, WORKERS, |((name, scenario), (server, binary))| {
+        let dir = setup.work.join(format!("{name}-{server}"));
+        let mut fixture = Fixture::new(server, binary, &previous, &etcdctl, dir);
+        let result = scenario(&mut fixture);
+        (format!("doctor {name}, {server}"), fixture.finish(), result)
     });
-    for (title, cases, result) in labs {
+    for (title, cases, result) in results {
         outcome.passed += cases;
         if result.is_err() {
             outcome.case(&title, result);

@@ -18,7 +18,7 @@ pub(super) struct Exception {
 pub(super) fn read(tools: &Tools, list: &str) -> Result<Vec<Exception>, String> {
     let path = tools.source.join(list);
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
-    parse(&text).map_err(|why| format!("{list}:{why}"))
+    parse(&text).map_err(|reason| format!("{list}:{reason}"))
 }
 
 /// Parses lines of the form `name | reason`. Empty lines and those that begin with `#` are ignored.
@@ -55,13 +55,17 @@ pub(super) fn names(exceptions: &[Exception]) -> impl Iterator<Item = &str> {
 
 /// Whether a difference is known. Marks the exceptions that match it as used.
 pub(super) fn is_known(exceptions: &[Exception], name: &str) -> bool {
-    let known = exceptions.iter().filter(|exception| exception.covers(name));
-    known.map(|exception| exception.is_used.set(true)).count() > 0
+    let matching = exceptions.iter().filter(|exception| exception.covers(name));
+    matching.map(|exception| exception.is_used.set(true)).count() > 0
 }
 
 /// The numbers of the lines that matched no difference.
 pub(super) fn unused(exceptions: &[Exception]) -> Vec<usize> {
-    exceptions.iter().filter(|it| !it.is_used.get()).map(|it| it.line).collect()
+    exceptions
+        .iter()
+        .filter(|exception| !exception.is_used.get())
+        .map(|exception| exception.line)
+        .collect()
 }
 
 #[cfg(test)]

@@ -8,7 +8,7 @@
 //! refuse. The exception is corruption at which etcd silently drops acknowledged writes: ours must
 //! reject it.
 
-mod damage;
+mod corruption;
 
 use std::fs::{self, File};
 use std::path::{Path, PathBuf};
@@ -22,7 +22,7 @@ use harness::tools::Tools;
 use harness::{Outcome, run_parallel};
 
 use super::Setup;
-use damage::DAMAGES;
+use corruption::CORRUPTIONS;
 
 type Cases = Vec<(String, Result<(), String>)>;
 
@@ -30,7 +30,7 @@ type Cases = Vec<(String, Result<(), String>)>;
 const FLAGS: &[&str] = &["--snapshot-count", "500"];
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum End {
+enum Shutdown {
     Stop,
     Kill,
 }
@@ -39,69 +39,72 @@ enum End {
 struct Scenario {
     name: &'static str,
     origin: PathBuf,
-    end: End,
+    shutdown: Shutdown,
     /// The number of values of 700 kB written at the beginning. With 100 of them the WAL gets a
     /// second segment.
-    big: usize,
+    large_values: usize,
     /// Whether the origin itself may lose acknowledged writes when it is killed. 3.5.1 does (etcd
     /// 13766), because it may commit the index of an entry before the entry's data.
     may_lose: bool,
 }
 
 /// What the steps of a run share.
-struct Exchange<'a> {
+struct Fixture<'a> {
     tools: &'a Tools,
-    ours: &'a Path,
-    real: PathBuf,
+    quorate: &'a Path,
+    etcd: PathBuf,
     work: PathBuf,
     cases: Cases,
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
-    let real = tools.bin("etcd").canonicalize().map_err(|e| e.to_string())?;
+    let Setup { tools, quorate, work, .. } = *setup;
+    let etcd = tools.bin("etcd").canonicalize().map_err(|e| e.to_string())?;
     let old = tools.bin35("etcd");
     let scenario = |name, origin: &Path, end, big| Scenario {
         name,
         origin: origin.to_owned(),
-        end,
-        big,
+        shutdown: end,
+        large_values: big,
         may_lose: origin == old,
     };
     let mut scenarios = vec![
-        scenario("3.7.5 stopped", &real, End::Stop, 0),
-        scenario("3.7.5 killed", &real, End::Kill, 100),
-        scenario("ours stopped", ours, End::Stop, 100),
-        scenario("ours killed", ours, End::Kill, 0),
+        scenario("3.7.5 stopped", &etcd, Shutdown::Stop, 0),
+        scenario("3.7.5 killed", &etcd, Shutdown::Kill, 100),
+        scenario("ours stopped", quorate, Shutdown::Stop, 100),
+        scenario("ours killed", quorate, Shutdown::Kill, 0),
     ];
     if tools.has_35() {
-        scenarios.push(scenario("3.5.1 stopped", &old, End::Stop, 0));
-        scenarios.push(scenario("3.5.1 killed", &old, End::Kill, 0));
+        scenarios.push(scenario("3.5.1 stopped", &old, Shutdown::Stop, 0));
+        scenarios.push(scenario("3.5.1 killed", &old, Shutdown::Kill, 0));
     }
-    type Task<'a> = Box<dyn FnOnce(&mut Exchange<'a>) -> Result<(), String> + Send + 'a>;
+    type Task<'a> = Box<dyn FnOnce(&mut Fixture<'a>) -> Result<(), String> + Send + 'a>;
     let mut tasks: Vec<(&str, Task<'_>)> = Vec::new();
     for scenario in scenarios {
-        tasks.push((scenario.name, Box::new(move |exchange| exchange.pass_around(&scenario))));
+        tasks.push((
+            scenario.name,
+            Box::new(move |fixture| fixture.open_with_each_server(&scenario)),
+        ));
     }
-    tasks.push(("snapshots", Box::new(Exchange::snapshots)));
-    tasks.push(("damage", Box::new(Exchange::damage)));
+    tasks.push(("snapshots", Box::new(Fixture::snapshots)));
+    tasks.push(("damage", Box::new(Fixture::corruption)));
     // Two tasks run at the same time, because most of a step is waiting for the disk or for a
     // process to start.
     let finished = run_parallel(tasks, 2, |(name, task)| {
-        let begun = Instant::now();
-        let mut exchange = Exchange {
+        let started_at = Instant::now();
+        let mut fixture = Fixture {
             tools,
-            ours,
-            real: real.clone(),
+            quorate,
+            etcd: etcd.clone(),
             work: work.join(name.replace(' ', "-")),
             cases: Vec::new(),
         };
-        if let Err(why) = task(&mut exchange) {
-            exchange.cases.push(("not finished".to_owned(), Err(why)));
+        if let Err(reason) = task(&mut fixture) {
+            fixture.cases.push(("not finished".to_owned(), Err(reason)));
         }
-        eprintln!("files: {name}: {:.1} s", begun.elapsed().as_secs_f64());
-        let _ = fs::remove_dir_all(&exchange.work);
-        (name, exchange.cases)
+        eprintln!("files: {name}: {:.1} s", started_at.elapsed().as_secs_f64());
+        let _ = fs::remove_dir_all(&fixture.work);
+        (name, fixture.cases)
     });
     for (name, cases) in finished {
         for (case, result) in cases {
@@ -111,12 +114,12 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     Ok(())
 }
 
-impl Exchange<'_> {
+impl Fixture<'_> {
     fn case(&mut self, name: &str, result: Result<(), String>) {
         self.cases.push((name.to_owned(), result));
     }
 
-    fn same(&mut self, name: &str, got: &str, want: &str) {
+    fn expect_equal(&mut self, name: &str, got: &str, want: &str) {
         let result =
             if got == want { Ok(()) } else { Err(format!("\n    got  {got}\n    want {want}")) };
         self.case(name, result);
@@ -124,44 +127,48 @@ impl Exchange<'_> {
 
     /// Lets the origin, ours, the real server, and ours again open the directory in turn. Each
     /// continues from what the previous one has left.
-    fn pass_around(&mut self, scenario: &Scenario) -> Result<(), String> {
+    fn open_with_each_server(&mut self, scenario: &Scenario) -> Result<(), String> {
         let member = Member::new(self.work.join("data"));
         let record = self.work.join("record");
-        let ours = self.ours.to_path_buf();
-        let real = self.real.clone();
+        let quorate = self.quorate.to_path_buf();
+        let etcd = self.etcd.clone();
         // After a kill, a copy of the directory is opened to find out its contents, if possible not
         // by the server that opens the directory next.
         let steps = [
-            ("by its origin", &scenario.origin, &real, scenario.big),
-            ("by ours", &ours, &ours, 0),
-            ("by 3.7.5", &real, &real, 0),
-            ("by ours again", &ours, &real, 0),
+            ("by its origin", &scenario.origin, &etcd, scenario.large_values),
+            ("by ours", &quorate, &quorate, 0),
+            ("by 3.7.5", &etcd, &etcd, 0),
+            ("by ours again", &quorate, &etcd, 0),
         ];
         let mut before: Option<String> = None;
-        for (seed, (name, binary, judge, big)) in steps.into_iter().enumerate() {
+        for (seed, (name, binary, verifier, big)) in steps.into_iter().enumerate() {
             let server = Server::start(binary, &member, FLAGS)?;
             if let Some(before) = before.take() {
-                self.same(&format!("content opened {name}"), &self.fingerprint(&server)?, &before);
+                self.expect_equal(
+                    &format!("content opened {name}"),
+                    &self.fingerprint(&server)?,
+                    &before,
+                );
                 let verified = self.writer(&server, "verify", &record, &[]);
                 self.case(&format!("acknowledged writes read {name}"), verified.map(drop));
             }
             let seed = (seed + 1).to_string();
             let big = big.to_string();
             let options = ["-seed", &seed, "-big", &big];
-            let content = match scenario.end {
-                End::Stop => self.load_and_stop(server, &record, &options)?,
-                End::Kill => {
+            let content = match scenario.shutdown {
+                Shutdown::Stop => self.load_and_stop(server, &record, &options)?,
+                Shutdown::Kill => {
                     let may_lose = scenario.may_lose && *binary == scenario.origin;
-                    self.load_and_kill(server, &record, &options, (judge, may_lose))?
+                    self.load_and_kill(server, &record, &options, (verifier, may_lose))?
                 }
             };
             let checked = self.check_db(&member.dir);
             self.case(&format!("db left {name} passes bbolt's check"), checked.map(drop));
             before = Some(content);
         }
-        let server = Server::start(&real, &member, FLAGS)?;
+        let server = Server::start(&etcd, &member, FLAGS)?;
         let want = before.unwrap_or_default();
-        self.same("content opened by 3.7.5 at the end", &self.fingerprint(&server)?, &want);
+        self.expect_equal("content opened by 3.7.5 at the end", &self.fingerprint(&server)?, &want);
         let verified = self.writer(&server, "verify", &record, &[]);
         self.case("acknowledged writes read at the end", verified.map(drop));
         server.stop()
@@ -180,15 +187,15 @@ impl Exchange<'_> {
         Ok(content)
     }
 
-    /// Kills the server while the writer runs, and lets `judge` read a copy of the directory. If
-    /// the server may lose writes, those that `judge` does not find are not expected from others.
-    /// All must still read the same content.
+    /// Kills the server while the writer runs, and lets `verifier` read a copy of the directory. If
+    /// the server may lose writes, those that `verifier` does not find are not expected from
+    /// others. All must still read the same content.
     fn load_and_kill(
         &mut self,
         server: Server,
         record: &Path,
         options: &[&str],
-        (judge, may_lose): (&Path, bool),
+        (verifier, may_lose): (&Path, bool),
     ) -> Result<String, String> {
         let member = server.member.clone();
         let before = lines(record);
@@ -212,10 +219,10 @@ impl Exchange<'_> {
         })?;
         let copy = self.work.join("copy");
         copy_dir(&member.dir, &copy)?;
-        let server = Server::start(judge, &member.with_dir(copy.clone()), FLAGS)?;
+        let server = Server::start(verifier, &member.with_dir(copy.clone()), FLAGS)?;
         let content = self.fingerprint(&server)?;
-        if may_lose && let Err(why) = self.writer(&server, "verify", record, &[]) {
-            eprintln!("files: lost by its origin, as 3.7.5 finds: {why}");
+        if may_lose && let Err(reason) = self.writer(&server, "verify", record, &[]) {
+            eprintln!("files: lost by its origin, as 3.7.5 finds: {reason}");
             File::create(record).map_err(|e| format!("{}: {e}", record.display()))?;
         }
         server.kill();
@@ -226,16 +233,18 @@ impl Exchange<'_> {
     /// Makes a snapshot of each server, restores it with etcdutl, and opens it with the other
     /// server.
     fn snapshots(&mut self) -> Result<(), String> {
-        let ours = self.ours.to_path_buf();
-        let real = self.real.clone();
-        for (name, from, to) in [("ours to 3.7.5", &ours, &real), ("3.7.5 to ours", &real, &ours)] {
-            let folder = self.work.join(name.replace(' ', "-"));
-            let member = Member::new(folder.join("data"));
+        let quorate = self.quorate.to_path_buf();
+        let etcd = self.etcd.clone();
+        for (name, from, to) in
+            [("ours to 3.7.5", &quorate, &etcd), ("3.7.5 to ours", &etcd, &quorate)]
+        {
+            let dir = self.work.join(name.replace(' ', "-"));
+            let member = Member::new(dir.join("data"));
             let server = Server::start(from, &member, FLAGS)?;
-            let record = folder.join("record");
+            let record = dir.join("record");
             self.writer(&server, "load", &record, &["-ops", "1500"])?;
             self.compact(&server, 500)?;
-            let file = folder.join("snapshot.db");
+            let file = dir.join("snapshot.db");
             let mut save = self.tools.etcdctl(&server.endpoint());
             save.args(["snapshot", "save"]).arg(&file);
             finish(&mut save)?;
@@ -243,7 +252,7 @@ impl Exchange<'_> {
             server.stop()?;
             // The restored member is not a copy of the same member, because its IDs come from new
             // URLs.
-            let restored = Member::new(folder.join("restored"));
+            let restored = Member::new(dir.join("restored"));
             let peer = format!("http://127.0.0.1:{}", restored.peer_port);
             let mut restore = Command::new(self.tools.bin("etcdutl"));
             restore.args(["snapshot", "restore"]).arg(&file).arg("--data-dir").arg(&restored.dir);
@@ -253,7 +262,7 @@ impl Exchange<'_> {
             let outcome = finish(&mut restore);
             self.case(&format!("{name}: etcdutl restores the snapshot"), outcome.map(drop));
             let server = Server::start(to, &restored, FLAGS)?;
-            self.same(&format!("{name}: content"), &self.hash(&server)?, &before);
+            self.expect_equal(&format!("{name}: content"), &self.hash(&server)?, &before);
             let verified = self.writer(&server, "verify", &record, &[]);
             self.case(&format!("{name}: acknowledged writes"), verified.map(drop));
             server.stop()?;
@@ -262,10 +271,10 @@ impl Exchange<'_> {
     }
 
     /// Corrupts files. Ours must do what etcd does: start with the same content, or refuse.
-    fn damage(&mut self) -> Result<(), String> {
+    fn corruption(&mut self) -> Result<(), String> {
         let member = Member::new(self.work.join("data"));
         let flags = [FLAGS, &["--backend-batch-interval=1h"]].concat();
-        let server = Server::start(&self.real.clone(), &member, &flags)?;
+        let server = Server::start(&self.etcd.clone(), &member, &flags)?;
         self.writer(&server, "load", &self.work.join("record"), &["-ops", "1800"])?;
         // A crash can only tear entries that the database does not have yet. etcd commits a
         // deletion at once, but these puts wait for the interval.
@@ -277,41 +286,46 @@ impl Exchange<'_> {
         server.kill();
         let intact = member.with_dir(self.work.join("intact"));
         copy_dir(&member.dir, &intact.dir)?;
-        let intact = self.fingerprint(&Server::start(&self.real, &intact, FLAGS)?)?;
-        for (name, target, harm) in DAMAGES {
+        let intact = self.fingerprint(&Server::start(&self.etcd, &intact, FLAGS)?)?;
+        for (name, target, fault) in CORRUPTIONS {
             let mut results = Vec::new();
-            let mut harmed = PathBuf::new();
-            for binary in [self.real.clone(), self.ours.to_path_buf()] {
+            let mut corrupted_file = PathBuf::new();
+            for binary in [self.etcd.clone(), self.quorate.to_path_buf()] {
                 let copy = member.with_dir(self.work.join("copy"));
                 let _ = fs::remove_dir_all(&copy.dir);
                 let _ = fs::remove_file(copy.dir.with_extension("log"));
                 copy_dir(&member.dir, &copy.dir)?;
-                harmed = target.find(&copy.dir)?;
-                harm.apply(&harmed)?;
+                corrupted_file = target.find(&copy.dir)?;
+                fault.apply(&corrupted_file)?;
                 let limit = Duration::from_secs(8);
                 results.push(match Server::start_within(&binary, &copy, FLAGS, limit) {
                     Ok(server) => self.fingerprint(&server)?,
-                    Err(why) if why.contains("not healthy") => "hangs".to_owned(),
+                    Err(reason) if reason.contains("not healthy") => "hangs".to_owned(),
                     Err(_) => "refuses".to_owned(),
                 });
             }
-            eprintln!("files: {name}: etcd {}", abridged(&results[0]));
+            eprintln!("files: {name}: etcd {}", abbreviate(&results[0]));
             // This is one case, because what etcd does about some kinds of corruption depends on
             // how long the WAL is.
-            let named = results[1] != "refuses" || self.ours == self.real || {
+            let names_file = results[1] != "refuses" || self.quorate == self.etcd || {
                 let log = fs::read(self.work.join("copy.log")).unwrap_or_default();
-                let file = harmed.file_name().unwrap_or_default().to_string_lossy().into_owned();
+                let file =
+                    corrupted_file.file_name().unwrap_or_default().to_string_lossy().into_owned();
                 String::from_utf8_lossy(&log).contains(&file)
             };
-            let is_stricter = harm.is_missed_by_etcd() && self.ours != self.real;
-            if !named {
+            let is_stricter = fault.is_missed_by_etcd() && self.quorate != self.etcd;
+            if !names_file {
                 self.case(name, Err("the refusal does not name the file".to_owned()));
             } else if is_stricter && !results[0].starts_with("hash ") {
                 self.case(name, Err(format!("etcd {}, but is known to start", results[0])));
-            } else if harm.is_repaired_by_replay() && self.ours != self.real {
-                self.same(name, &results[1], &intact);
+            } else if fault.is_repaired_by_replay() && self.quorate != self.etcd {
+                self.expect_equal(name, &results[1], &intact);
             } else {
-                self.same(name, &results[1], if is_stricter { "refuses" } else { &results[0] });
+                self.expect_equal(
+                    name,
+                    &results[1],
+                    if is_stricter { "refuses" } else { &results[0] },
+                );
             }
         }
         Ok(())
@@ -325,7 +339,7 @@ impl Exchange<'_> {
             let mut lines: Vec<&str> = output.lines().collect();
             lines.sort_unstable();
             text.push_str("; ");
-            text.push_str(&abridged(&lines.join(" ")));
+            text.push_str(&abbreviate(&lines.join(" ")));
         }
         Ok(text)
     }
@@ -385,7 +399,7 @@ impl Exchange<'_> {
 }
 
 /// Replaces most of a long text by a hash, so that a difference shows, but the report stays short.
-fn abridged(text: &str) -> String {
+fn abbreviate(text: &str) -> String {
     use std::hash::{DefaultHasher, Hash, Hasher};
     if text.len() < 200 {
         return text.to_owned();

@@ -15,9 +15,9 @@ use harness::{Outcome, wait_for};
 use super::Setup;
 
 /// How long a response may take.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// A response that has not arrived within this time counts as missing.
-const NO_ANSWER: Duration = Duration::from_secs(2);
+const NO_RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The header fields that are compared.
 const FIELDS: [&str; 14] = [
@@ -61,27 +61,27 @@ struct Case {
     /// The number of lines of the body after which reading stops.
     lines: Option<usize>,
     /// Whether there must be no response.
-    is_silent: bool,
+    expects_no_response: bool,
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let path = tools.source.join("gateway.txt");
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     let sections = parse(&text)?;
     // Both servers have the same identity, so that IDs derived from it can be compared.
     let member = Member::new(work.join("data"));
     for (flags, cases) in &sections {
-        let expected = play(&tools.bin("etcd"), &member, flags, cases)?;
-        let actual = play(ours, &member, flags, cases)?;
+        let expected = run_cases(&tools.bin("etcd"), &member, flags, cases)?;
+        let actual = run_cases(quorate, &member, flags, cases)?;
         for (case, (want, got)) in cases.iter().zip(expected.iter().zip(&actual)) {
             let name = format!("gateway.txt:{}: {}", case.line, case.name);
-            let want = &usual_answer(want);
+            let want = &normalise_deadline_error(want);
             if want == got {
                 outcome.case(&name, Ok(()));
             } else {
-                let want = cut(want);
-                let got = cut(got);
+                let want = truncate(want);
+                let got = truncate(got);
                 let result = Err(format!("differs\n    etcd: {want}\n    ours: {got}"));
                 outcome.case(&name, result);
             }
@@ -92,18 +92,18 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 
 /// etcd's gateway and its server each have a timer for a request's deadline, and the text tells
 /// which was first. This returns the response for the gateway's timer, which ours must always give.
-fn usual_answer(of_etcd: &str) -> String {
-    of_etcd.replace(
+fn normalise_deadline_error(etcd_response: &str) -> String {
+    etcd_response.replace(
         r#"{"code":4,"message":"stream terminated by RST_STREAM with error code: CANCEL"}"#,
         r#"{"code":4,"message":"context deadline exceeded"}"#,
     )
 }
 
-fn cut(answer: &str) -> String {
-    answer.chars().take(1500).collect()
+fn truncate(response: &str) -> String {
+    response.chars().take(1500).collect()
 }
 
-fn play(
+fn run_cases(
     binary: &Path,
     member: &Member,
     flags: &[String],
@@ -113,14 +113,14 @@ fn play(
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let server = Server::launch(binary, member, &flags)?;
     wait_serving(&server)?;
-    let mut answers = Vec::with_capacity(cases.len());
+    let mut responses = Vec::with_capacity(cases.len());
     for case in cases {
-        let answer = ask(member.client_port, case)
+        let response = send_request(member.client_port, case)
             .map_err(|e| format!("gateway.txt:{}: {}: {e}", case.line, case.name))?;
-        answers.push(answer);
+        responses.push(response);
     }
     server.stop()?;
-    Ok(answers)
+    Ok(responses)
 }
 
 /// Waits until the server reports its version for the cluster and for the storage, which etcd sets
@@ -131,17 +131,17 @@ fn wait_serving(server: &Server) -> Result<(), String> {
     let case = Case { request: version, ..Case::default() };
     let port = server.member.client_port;
     let has_version = || {
-        let answer = ask(port, &case).ok()?;
-        answer.contains(r#""etcdcluster":"3.7.0","storage":"3.7.0""#).then_some(())
+        let response = send_request(port, &case).ok()?;
+        response.contains(r#""etcdcluster":"3.7.0","storage":"3.7.0""#).then_some(())
     };
     wait_for(Duration::from_secs(40), Duration::from_millis(20), has_version)
         .ok_or_else(|| format!("server does not serve: {}", server.log_tail()))
 }
 
 /// Sends the request, and returns the response without what varies.
-fn ask(port: u16, case: &Case) -> Result<String, String> {
+fn send_request(port: u16, case: &Case) -> Result<String, String> {
     let mut socket = TcpStream::connect(("127.0.0.1", port)).map_err(|e| e.to_string())?;
-    let timeout = if case.is_silent { NO_ANSWER } else { ANSWER_TIMEOUT };
+    let timeout = if case.expects_no_response { NO_RESPONSE_TIMEOUT } else { RESPONSE_TIMEOUT };
     socket.set_read_timeout(Some(timeout)).map_err(|e| e.to_string())?;
     // A server that rejects the request early may have closed the connection already.
     let _ = socket.write_all(&case.request);
@@ -157,7 +157,9 @@ fn ask(port: u16, case: &Case) -> Result<String, String> {
                     let _ = socket.write_all(std::mem::take(&mut frames));
                 }
             }
-            Err(_) if case.is_silent && bytes.is_empty() => return Ok("no answer".to_owned()),
+            Err(_) if case.expects_no_response && bytes.is_empty() => {
+                return Ok("no answer".to_owned());
+            }
             // A server that has not read the whole request may reset the connection after its
             // response.
             Err(error) if error.kind() == ErrorKind::ConnectionReset && !bytes.is_empty() => break,
@@ -169,13 +171,13 @@ fn ask(port: u16, case: &Case) -> Result<String, String> {
             break;
         }
     }
-    Ok(show(&bytes, case.lines))
+    Ok(format_response(&bytes, case.lines))
 }
 
 /// The status line, the header fields and the decoded body.
-fn split(answer: &[u8]) -> (String, Vec<(String, String)>, Vec<u8>) {
-    let end = answer.windows(4).position(|window| window == b"\r\n\r\n");
-    let (head, body) = answer.split_at(end.map_or(answer.len(), |end| end + 4));
+fn split(response: &[u8]) -> (String, Vec<(String, String)>, Vec<u8>) {
+    let end = response.windows(4).position(|window| window == b"\r\n\r\n");
+    let (head, body) = response.split_at(end.map_or(response.len(), |end| end + 4));
     let head = String::from_utf8_lossy(head).into_owned();
     let mut lines = head.lines();
     let status = lines.next().unwrap_or_default().to_owned();
@@ -238,8 +240,8 @@ fn frame(text: &[u8]) -> Vec<u8> {
     frame
 }
 
-fn show(answer: &[u8], lines: Option<usize>) -> String {
-    let (status, mut fields, body) = split(answer);
+fn format_response(response: &[u8], lines: Option<usize>) -> String {
+    let (status, mut fields, body) = split(response);
     // From which length on a response is sent in chunks is up to each server.
     let is_stream = body.starts_with(b"{\"result\"") || body.starts_with(b"{\"error\"");
     fields.retain(|(name, _)| {
@@ -336,7 +338,7 @@ fn case(line: usize, name: &str, block: &[&str]) -> Result<Case, String> {
         start = head;
     }
     if let Some(head) = start.strip_suffix(" %silent") {
-        case.is_silent = true;
+        case.expects_no_response = true;
         start = head;
     }
     let is_field = |line: &&&str| {
@@ -428,8 +430,8 @@ mod tests {
 
     #[test]
     fn an_answer_is_shown_without_what_varies() {
-        let answer = b"HTTP/1.1 200 OK\r\nDate: x\r\nTransfer-Encoding: chunked\r\n\r\n20\r\n{\"result\":{\"TTL\":\"5\", \"a\":\"b c\"}\r\n1\r\n}\r\n0\r\n\r\n";
-        let shown = show(answer, None);
+        let response = b"HTTP/1.1 200 OK\r\nDate: x\r\nTransfer-Encoding: chunked\r\n\r\n20\r\n{\"result\":{\"TTL\":\"5\", \"a\":\"b c\"}\r\n1\r\n}\r\n0\r\n\r\n";
+        let shown = format_response(response, None);
         assert_eq!(
             shown,
             "HTTP/1.1 200 OK\n      transfer-encoding: chunked\n      {\"result\":{\"TTL\":#,\"a\":\"b c\"}}"

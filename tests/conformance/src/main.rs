@@ -42,8 +42,8 @@ mod patroni;
 mod raftexample;
 mod routes;
 mod rust;
+mod scenario;
 mod spellings;
-mod story;
 mod traces;
 mod turns;
 mod ui;
@@ -65,9 +65,9 @@ struct Setup<'a> {
     tools: &'a Tools,
     part: &'static str,
     /// The server under test.
-    ours: &'a Path,
+    quorate: &'a Path,
     /// Whether the server was given. Then our other programs are in its directory.
-    is_given: bool,
+    has_explicit_binary: bool,
     /// A directory for this part, which is empty at first.
     work: &'a Path,
     /// Whether the run includes what takes long.
@@ -80,7 +80,7 @@ struct Setup<'a> {
 impl Setup<'_> {
     /// The path of another program of ours.
     fn our_tool(&self, name: &str) -> Result<PathBuf, String> {
-        our_tool(name, self.ours, self.is_given)
+        our_tool(name, self.quorate, self.has_explicit_binary)
     }
 }
 
@@ -159,7 +159,7 @@ fn main() -> ExitCode {
 /// If our server cannot be built.
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     match tools::prepare(&mut outcome.skipped) {
         Ok(mut tools) => {
             tools.only.clone_from(&options.only);
@@ -168,7 +168,7 @@ fn run(options: Options) -> Result<bool, String> {
         Err(_) => println!("no tools, no conformance run"),
     }
     outcome.print_skipped();
-    outcome.print_total("conformance", begun);
+    outcome.print_total("conformance", started_at);
     Ok(outcome.success())
 }
 
@@ -179,29 +179,29 @@ fn parts() -> impl Iterator<Item = (&'static str, Part)> {
 
 /// The parts to run, in their order: the named ones, and those of the named groups. Without a name,
 /// all groups are meant. A group has its long parts only with `all`.
-fn chosen(named: &[String], all: bool) -> Vec<Part> {
-    let is_named = |name: &str| named.iter().any(|it| it == name);
+fn selected_parts(named: &[String], all: bool) -> Vec<Part> {
+    let is_named = |name: &str| named.iter().any(|given_name| given_name == name);
     let only_named = [PLAIN_PATRONI, backup::LONG, ui::MILLION];
-    let mut chosen = Vec::new();
+    let mut selected_parts = Vec::new();
     for (group, (part, run)) in parts() {
-        let is_meant = (named.is_empty() || is_named(group)) && !only_named.contains(&part);
-        if is_named(part) || is_meant && (all || !LONG_PARTS.contains(&part)) {
-            chosen.push((part, run));
-        } else if is_meant {
+        let is_selected = (named.is_empty() || is_named(group)) && !only_named.contains(&part);
+        if is_named(part) || is_selected && (all || !LONG_PARTS.contains(&part)) {
+            selected_parts.push((part, run));
+        } else if is_selected {
             println!("conformance: without {part}; --all has this part, too");
         }
     }
-    chosen
+    selected_parts
 }
 
 fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(), String> {
-    let Options { ours, all, parts, random, commits, .. } = options;
-    let parts = chosen(&parts, all);
+    let Options { quorate, all, parts, random, commits, .. } = options;
+    let parts = selected_parts(&parts, all);
     if parts.is_empty() {
         return Ok(());
     }
-    let is_given = ours.is_some();
-    let ours = &our_binary(ours)?;
+    let has_explicit_binary = quorate.is_some();
+    let quorate = &our_binary(quorate)?;
     for (part, run) in parts {
         let work = tools.work.join(part);
         let _lock = harness::lock(&work)?;
@@ -209,17 +209,25 @@ fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(
         std::fs::create_dir_all(&work).map_err(|e| format!("{}: {e}", work.display()))?;
         let passed = outcome.passed;
         let failed = outcome.failed;
-        let begun = Instant::now();
-        let setup =
-            Setup { tools, part, ours, is_given, work: &work, all, random: &random, commits };
-        if let Err(why) = run(&setup, outcome) {
-            outcome.case(part, Err(why));
+        let started_at = Instant::now();
+        let setup = Setup {
+            tools,
+            part,
+            quorate,
+            has_explicit_binary,
+            work: &work,
+            all,
+            random: &random,
+            commits,
+        };
+        if let Err(reason) = run(&setup, outcome) {
+            outcome.case(part, Err(reason));
         }
         println!(
             "{part}: {} passed, {} failed in {:.0} s",
             outcome.passed - passed,
             outcome.failed - failed,
-            begun.elapsed().as_secs_f64()
+            started_at.elapsed().as_secs_f64()
         );
         if outcome.failed == failed {
             // The data directories of all parts would take more than 10 GB.
@@ -231,7 +239,7 @@ fn run_parts(tools: &Tools, options: Options, outcome: &mut Outcome) -> Result<(
 
 #[derive(Default)]
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     /// Only scenarios whose names begin with this run.
     only: String,
     /// Whether to include the long parts.
@@ -250,7 +258,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     let mut options = Options::default();
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("only") => options.only = args.value()?.string()?,
             Long("all") => options.all = true,
             Long("release") => options.random.releases.push(args.value()?.string()?),

@@ -1,19 +1,19 @@
 //! Part `metrics`: runs the same scenario with etcd and with ours, and compares how each metric
 //! changes.
 //!
-//! Help text and type of each metric must be etcd's, and each series must change in a chapter in
+//! Help text and type of each metric must be etcd's, and each series must change in a phase in
 //! which it changes in etcd. `conformance/metrics.txt` lists the exceptions, with reasons.
 
+mod scenario;
 mod scrape;
-mod story;
-mod watch;
+mod scraper;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use harness::{Outcome, run_both};
 
-use story::Told;
+use scenario::Observations;
 
 use super::Setup;
 use super::exceptions::{self, Exception, is_known};
@@ -22,82 +22,85 @@ use super::exceptions::{self, Exception, is_known};
 /// that neither server shows would go unnoticed.
 const ETCD_METRICS: usize = 109;
 
-/// The chapters in which each series changed.
+/// The phases in which each series changed.
 type Changes<'a> = BTreeMap<&'a str, BTreeSet<&'static str>>;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let exceptions = exceptions::read(tools, "metrics.txt")?;
     let etcd = tools.bin("etcd");
-    let tell = |server: &Path, name: &str| {
-        story::tell(server, &work.join(name)).map_err(|why| format!("{name}: {why}"))
+    let run_scenario = |server: &Path, name: &str| {
+        scenario::run(server, &work.join(name)).map_err(|reason| format!("{name}: {reason}"))
     };
-    let (theirs, ours) = run_both(|| tell(&etcd, "etcd"), || tell(ours, "ours"));
-    let theirs = theirs?;
-    let ours = ours?;
-    for (name, about) in &theirs.families {
-        let result = match ours.families.get(name) {
-            Some(own) if own == about => Ok(()),
+    let (reference, quorate) =
+        run_both(|| run_scenario(&etcd, "etcd"), || run_scenario(quorate, "ours"));
+    let reference = reference?;
+    let quorate = quorate?;
+    for (name, metadata) in &reference.families {
+        let result = match quorate.families.get(name) {
+            Some(actual) if actual == metadata => Ok(()),
             _ if is_known(&exceptions, name) => Ok(()),
-            own => Err(format!("etcd describes it as {about:?}, ours as {own:?}")),
+            actual => Err(format!("etcd describes it as {metadata:?}, ours as {actual:?}")),
         };
         outcome.case(&format!("metrics: description of {name}"), result);
     }
-    let theirs = changes(&theirs);
-    let ours = changes(&ours);
-    compare(&theirs, &ours, &exceptions, outcome);
+    let reference = changes(&reference);
+    let quorate = changes(&quorate);
+    compare(&reference, &quorate, &exceptions, outcome);
     for line in exceptions::unused(&exceptions) {
         println!("metrics: metrics.txt:{line}: no difference needed this exception");
     }
     Ok(())
 }
 
-fn changes(told: &Told) -> Changes<'_> {
+fn changes(observations: &Observations) -> Changes<'_> {
     let mut changes = Changes::new();
-    // A metric that never changes has an empty set of chapters.
-    for name in told.families.keys().filter(|name| is_etcds(name)) {
+    // A metric that never changes has an empty set of phases.
+    for name in observations.families.keys().filter(|name| is_etcd_metric(name)) {
         changes.insert(name, BTreeSet::new());
     }
-    for (chapter, series) in &told.chapters {
+    for (phase, series) in &observations.phases {
         for series in series {
-            changes.entry(series).or_default().insert(chapter);
+            changes.entry(series).or_default().insert(phase);
         }
     }
     changes
 }
 
-fn is_etcds(series: &str) -> bool {
+fn is_etcd_metric(series: &str) -> bool {
     let is_ours =
         series.starts_with("etcd_server_scrub_") || series == "etcd_log_dropped_lines_total";
     (series.starts_with("etcd_") && !is_ours) || series.starts_with("os_fd_")
 }
 
 fn is_compared(series: &str) -> bool {
-    is_etcds(series) || series.starts_with("grpc_server_") || series.starts_with("process_network_")
+    is_etcd_metric(series)
+        || series.starts_with("grpc_server_")
+        || series.starts_with("process_network_")
 }
 
 fn compare(
-    theirs: &Changes<'_>,
-    ours: &Changes<'_>,
+    reference: &Changes<'_>,
+    quorate: &Changes<'_>,
     exceptions: &[Exception],
     outcome: &mut Outcome,
 ) {
     let none = BTreeSet::new();
-    let all: BTreeSet<&str> = theirs.keys().chain(ours.keys()).copied().collect();
+    let all: BTreeSet<&str> = reference.keys().chain(quorate.keys()).copied().collect();
     println!("metrics: chapters in which a series changed, in etcd and in ours");
     let mut names = BTreeSet::new();
     for series in all.into_iter().filter(|series| is_compared(series)) {
-        let expected = theirs.get(series).unwrap_or(&none);
-        let actual = ours.get(series).unwrap_or(&none);
+        let expected = reference.get(series).unwrap_or(&none);
+        let actual = quorate.get(series).unwrap_or(&none);
         let name = series.split('{').next().unwrap_or(series);
-        let has_labels = name != series || !is_etcds(series);
-        if is_etcds(series) {
+        let has_labels = name != series || !is_etcd_metric(series);
+        if is_etcd_metric(series) {
             names.insert(name);
             println!("metrics: {:>3} {:>3} {series}", expected.len(), actual.len());
         }
         // If the series of a name have labels, the name itself is only here for its description.
         let is_name_only =
-            !has_labels && theirs.keys().any(|other| other.starts_with(&format!("{series}{{")));
+            !has_labels && reference.keys().any(|other| other.starts_with(&format!("{series}{{")));
         let result =
             if is_name_only || !expected.is_disjoint(actual) || is_known(exceptions, series) {
                 Ok(())
@@ -108,7 +111,7 @@ fn compare(
             };
         outcome.case(&format!("metrics: {series}"), result);
     }
-    names.extend(exceptions::names(exceptions).filter(|name| is_etcds(name)));
+    names.extend(exceptions::names(exceptions).filter(|name| is_etcd_metric(name)));
     let count = if names.len() == ETCD_METRICS {
         Ok(())
     } else {

@@ -1,47 +1,47 @@
 //! Part `migrate`: `etcdctl migrate` and `--max-cluster-version`, with clusters of etcd's own
 //! servers.
 //!
-//! [`journey`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes
+//! [`rolling`] goes from etcd 3.5 and 3.6 to ours and back, as docs/tasks/migration.md describes
 //! it. [`shadows`] gives the shadow changed data, TLS and users, and [`mistakes`] gives both
 //! commands clusters that they must leave as they are. [`releases`] has members whose release is
 //! not safe beside ours, and [`stopped`] moves such a cluster all at once. [`kubernetes`] moves
 //! from releases that are safe only for what Kubernetes does.
 
-mod journey;
+mod fixture;
 mod kubernetes;
 mod mistakes;
 mod releases;
+mod rolling;
 mod shadows;
 mod stopped;
-mod trial;
 
 use harness::{Outcome, run_parallel};
 
-use self::trial::Trial;
+use self::fixture::Fixture;
 use crate::Setup;
-use crate::story::{Kind, RELEASE_35, folder_of_34};
+use crate::scenario::{Kind, RELEASE_35, etcd34_dir};
 
-type Story = fn(&mut Trial<'_>) -> Result<(), String>;
+type Scenario = fn(&mut Fixture<'_>) -> Result<(), String>;
 
 /// The name, the server of the initial members, and the scenario.
-const STORIES: [(&str, Kind, Story); 21] = [
-    ("kubernetes 3.5.18", Kind::Pinned("3.5.18"), kubernetes::there_and_back),
-    ("kubernetes 3.5.21", Kind::Pinned("3.5.21"), kubernetes::there_and_back),
-    ("kubernetes 3.6.0", Kind::Pinned("3.6.0"), kubernetes::there_and_back),
-    ("kubernetes 3.6.4", Kind::Pinned("3.6.4"), kubernetes::there_and_back),
-    ("kubernetes 3.6.8", Kind::Pinned("3.6.8"), kubernetes::there_and_back),
-    ("kubernetes 3.7.0", Kind::Pinned("3.7.0"), kubernetes::there_and_back),
+const SCENARIOS: [(&str, Kind, Scenario); 21] = [
+    ("kubernetes 3.5.18", Kind::Pinned("3.5.18"), kubernetes::migrate_and_roll_back),
+    ("kubernetes 3.5.21", Kind::Pinned("3.5.21"), kubernetes::migrate_and_roll_back),
+    ("kubernetes 3.6.0", Kind::Pinned("3.6.0"), kubernetes::migrate_and_roll_back),
+    ("kubernetes 3.6.4", Kind::Pinned("3.6.4"), kubernetes::migrate_and_roll_back),
+    ("kubernetes 3.6.8", Kind::Pinned("3.6.8"), kubernetes::migrate_and_roll_back),
+    ("kubernetes 3.7.0", Kind::Pinned("3.7.0"), kubernetes::migrate_and_roll_back),
     ("stopped 3.4", Kind::Etcd34, stopped::run),
     ("stopped 3.5.16", Kind::Pinned("3.5.16"), stopped::run),
-    ("3.5 and back", Kind::Etcd35, journey::there_and_back),
-    ("3.5.1 and back", Kind::Etcd351, journey::there_and_back),
-    ("3.6 and back", Kind::Etcd36, journey::there_and_back),
-    ("closing", Kind::Etcd36, journey::close_the_way_back),
-    ("leader of 3.7", Kind::Etcd37, journey::hold_under_a_leader_of_etcd),
+    ("3.5 and back", Kind::Etcd35, rolling::migrate_and_roll_back),
+    ("3.5.1 and back", Kind::Etcd351, rolling::migrate_and_roll_back),
+    ("3.6 and back", Kind::Etcd36, rolling::migrate_and_roll_back),
+    ("closing", Kind::Etcd36, rolling::finalize_migration),
+    ("leader of 3.7", Kind::Etcd37, rolling::pin_version_under_etcd_leader),
     ("joined", Kind::Etcd36, releases::only_joined_members),
     ("unsafe release", Kind::Etcd351, releases::run),
     ("mistakes", Kind::Etcd35, mistakes::run),
-    ("difference", Kind::Etcd35, shadows::planted_difference),
+    ("difference", Kind::Etcd35, shadows::injected_difference),
     ("users of 3.5", Kind::Etcd35, shadows::tls_and_users),
     ("users of 3.5.1", Kind::Etcd351, shadows::tls_and_users),
     ("users of 3.7", Kind::Etcd37, shadows::tls_and_users),
@@ -54,24 +54,25 @@ const LONG: [&str; 2] = ["kubernetes 3.5.18", "kubernetes 3.6.0"];
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let etcdctl = setup.our_tool("etcdctl")?;
     let only = &setup.tools.only;
-    let mut stories = Vec::new();
-    for (number, story) in STORIES.into_iter().enumerate() {
-        let (name, kind, _) = story;
-        let is_meant = setup.all || !only.is_empty() || !LONG.contains(&name);
-        if is_meant && name.starts_with(only.as_str()) && prepare(setup, kind, outcome)? {
-            stories.push((number, story));
+    let mut scenarios = Vec::new();
+    for (index, scenario) in SCENARIOS.into_iter().enumerate() {
+        let (name, kind, _) = scenario;
+        let is_selected = setup.all || !only.is_empty() || !LONG.contains(&name);
+        if is_selected && name.starts_with(only.as_str()) && prepare(setup, kind, outcome)? {
+            scenarios.push((index, scenario));
         }
     }
-    let tell = |(number, (name, kind, story)): (usize, (&'static str, Kind, Story))| {
-        // The path is short, because the shadow has sockets in it.
-        let mut trial =
-            Trial::new(setup, &etcdctl, setup.work.join(number.to_string()), name, kind);
-        if let Err(why) = story(&mut trial) {
-            trial.case("the rest", Err(why));
-        }
-        trial.cases.results
-    };
-    for (case, result) in run_parallel(stories, 2, tell).into_iter().flatten() {
+    let run_scenario =
+        |(index, (name, kind, scenario)): (usize, (&'static str, Kind, Scenario))| {
+            // The path is short, because the shadow has sockets in it.
+            let mut fixture =
+                Fixture::new(setup, &etcdctl, setup.work.join(index.to_string()), name, kind);
+            if let Err(reason) = scenario(&mut fixture) {
+                fixture.case("the rest", Err(reason));
+            }
+            fixture.cases.results
+        };
+    for (case, result) in run_parallel(scenarios, 2, run_scenario).into_iter().flatten() {
         outcome.case(&case, result);
     }
     Ok(())
@@ -83,9 +84,11 @@ fn prepare(setup: &Setup<'_>, kind: Kind, outcome: &mut Outcome) -> Result<bool,
     match kind {
         Kind::Pinned(release) => setup.tools.release(release).map(|_| true),
         Kind::Etcd34 => {
-            let unpacked = stopped::unpack_34(&folder_of_34(setup));
+            let unpacked = stopped::unpack_34(&etcd34_dir(setup));
             let is_unpacked = unpacked.is_ok();
-            outcome.skipped.extend(unpacked.err().map(|why| format!("migrate: etcd 3.4: {why}")));
+            outcome
+                .skipped
+                .extend(unpacked.err().map(|reason| format!("migrate: etcd 3.4: {reason}")));
             Ok(is_unpacked)
         }
         // The tools report it if 3.5.1 is missing. A scenario upgrades it.

@@ -26,12 +26,12 @@ use harness::server::{Member, free_port};
 use harness::{Cluster, Outcome, Wait, process, run_parallel};
 
 use super::Setup;
-use super::story::{Cases, Kind, Writers, ensure};
+use super::scenario::{Cases, Kind, Writers, ensure};
 use altered::Check;
 
 /// The timeout of each command, and of everything that takes a while.
-const PATIENCE: Duration = Duration::from_secs(40);
-const WAIT: Wait = Wait::new(PATIENCE);
+const TIMEOUT: Duration = Duration::from_secs(40);
+const WAIT: Wait = Wait::new(TIMEOUT);
 /// The Raft logs are kept short, so that snapshots are sent.
 const FLAGS: [&str; 2] = ["--snapshot-count", "50"];
 /// A flag that 3.5 does not have.
@@ -39,141 +39,155 @@ const CATCH_UP: [&str; 2] = ["--snapshot-catchup-entries", "20"];
 
 /// What happens to a cluster.
 #[derive(Clone, Copy, Debug)]
-enum Story {
-    Together([Kind; 3]),
-    MoveAndReturn,
+enum Scenario {
+    MixedCluster([Kind; 3]),
+    MigrateAndRollBack,
     UpgradeAndDowngrade,
-    MoveFromOld,
-    Altered(Check),
+    MigrateFromOld,
+    Corruption(Check),
     Secure([Kind; 3]),
     Users([Kind; 3]),
-    MoveWithUsers,
+    MigrateWithUsers,
     Space(Kind),
-    Handover(Kind, handover::Way),
+    Handover(Kind, handover::Transfer),
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let tools = setup.tools;
     tools.last_release()?;
-    let mut stories = vec![
-        ("downgrade to 3.6", Story::UpgradeAndDowngrade),
-        ("rolling move", Story::MoveAndReturn),
-        ("two 3.7.5, one ours", Story::Together([Kind::Etcd37, Kind::Etcd37, Kind::Ours])),
-        ("one 3.7.5, two ours", Story::Together([Kind::Etcd37, Kind::Ours, Kind::Ours])),
-        ("altered data, periodic check", Story::Altered(Check::Periodic)),
-        ("altered data, check of compactions", Story::Altered(Check::Compaction)),
-        ("TLS, one 3.7.5, two ours", Story::Secure([Kind::Etcd37, Kind::Ours, Kind::Ours])),
-        ("users, one 3.7.5, two ours", Story::Users([Kind::Etcd37, Kind::Ours, Kind::Ours])),
-        ("users, rolling move", Story::MoveWithUsers),
-        ("space, one 3.7.5, two ours", Story::Space(Kind::Etcd37)),
+    let mut scenarios = vec![
+        ("downgrade to 3.6", Scenario::UpgradeAndDowngrade),
+        ("rolling move", Scenario::MigrateAndRollBack),
+        ("two 3.7.5, one ours", Scenario::MixedCluster([Kind::Etcd37, Kind::Etcd37, Kind::Ours])),
+        ("one 3.7.5, two ours", Scenario::MixedCluster([Kind::Etcd37, Kind::Ours, Kind::Ours])),
+        ("altered data, periodic check", Scenario::Corruption(Check::Periodic)),
+        ("altered data, check of compactions", Scenario::Corruption(Check::Compaction)),
+        ("TLS, one 3.7.5, two ours", Scenario::Secure([Kind::Etcd37, Kind::Ours, Kind::Ours])),
+        ("users, one 3.7.5, two ours", Scenario::Users([Kind::Etcd37, Kind::Ours, Kind::Ours])),
+        ("users, rolling move", Scenario::MigrateWithUsers),
+        ("space, one 3.7.5, two ours", Scenario::Space(Kind::Etcd37)),
     ];
     if tools.has_35() {
-        stories.extend([
-            ("rolling move from 3.5.1", Story::MoveFromOld),
-            ("space, one 3.5.1, two ours", Story::Space(Kind::Etcd351)),
-            ("two 3.5.1, one ours", Story::Together([Kind::Etcd351, Kind::Etcd351, Kind::Ours])),
-            ("one 3.5.1, two ours", Story::Together([Kind::Etcd351, Kind::Ours, Kind::Ours])),
+        scenarios.extend([
+            ("rolling move from 3.5.1", Scenario::MigrateFromOld),
+            ("space, one 3.5.1, two ours", Scenario::Space(Kind::Etcd351)),
+            (
+                "two 3.5.1, one ours",
+                Scenario::MixedCluster([Kind::Etcd351, Kind::Etcd351, Kind::Ours]),
+            ),
+            (
+                "one 3.5.1, two ours",
+                Scenario::MixedCluster([Kind::Etcd351, Kind::Ours, Kind::Ours]),
+            ),
         ]);
     }
-    tell(setup, stories, outcome);
+    run_scenarios(setup, scenarios, outcome);
     Ok(())
 }
 
 /// Runs the scenarios that `--only` allows.
-fn tell<N: AsRef<str> + Send>(
+fn run_scenarios<N: AsRef<str> + Send>(
     setup: &Setup<'_>,
-    mut stories: Vec<(N, Story)>,
+    mut scenarios: Vec<(N, Scenario)>,
     outcome: &mut Outcome,
 ) {
-    stories.retain(|(name, _)| name.as_ref().starts_with(&setup.tools.only));
-    let run_one = |(name, story): (N, Story)| {
+    scenarios.retain(|(name, _)| name.as_ref().starts_with(&setup.tools.only));
+    let run_one = |(name, scenario): (N, Scenario)| {
         let name = name.as_ref();
-        let folder = setup.work.join(name.replace([' ', ','], "-"));
-        let mut trial = Trial {
+        let dir = setup.work.join(name.replace([' ', ','], "-"));
+        let mut fixture = Fixture {
             setup,
-            cluster: Cluster::new(setup.ours, [], PATIENCE),
+            cluster: Cluster::new(setup.quorate, [], TIMEOUT),
             kinds: Vec::new(),
-            folder,
+            dir,
             peer_scheme: "http",
             user: None,
-            named: 0,
-            compacted: 0,
+            members_created: 0,
+            compact_revision: 0,
             cases: Cases::new(setup.part, name),
         };
-        trial.cluster.flags = FLAGS.map(str::to_owned).to_vec();
-        let told = match story {
-            Story::Together(kinds) => trial.live_together(kinds),
-            Story::MoveAndReturn => trial.move_and_return([Kind::Etcd37; 3]),
-            Story::UpgradeAndDowngrade => trial.upgrade_and_downgrade(),
-            Story::MoveFromOld => trial.move_from_old(),
-            Story::Altered(check) => {
-                trial.cluster.flags.extend(check.flags().map(str::to_owned));
-                trial.find_altered(check)
+        fixture.cluster.flags = FLAGS.map(str::to_owned).to_vec();
+        let scenario_result = match scenario {
+            Scenario::MixedCluster(kinds) => fixture.run_mixed_cluster(kinds),
+            Scenario::MigrateAndRollBack => fixture.migrate_and_roll_back([Kind::Etcd37; 3]),
+            Scenario::UpgradeAndDowngrade => fixture.upgrade_and_downgrade(),
+            Scenario::MigrateFromOld => fixture.migrate_from_old(),
+            Scenario::Corruption(check) => {
+                fixture.cluster.flags.extend(check.flags().map(str::to_owned));
+                fixture.detect_corruption(check)
             }
-            Story::Secure(kinds) => trial.live_secured(kinds),
-            Story::Users(kinds) => trial.live_with_users(kinds),
-            Story::MoveWithUsers => trial.move_with_users(),
-            Story::Space(kind) => trial.live_short_of_space(kind),
-            Story::Handover(kind, way) => trial.hand_over(kind, way).map_err(|why| why.to_string()),
+            Scenario::Secure(kinds) => fixture.run_with_peer_tls(kinds),
+            Scenario::Users(kinds) => fixture.run_with_users(kinds),
+            Scenario::MigrateWithUsers => fixture.migrate_with_users(),
+            Scenario::Space(kind) => fixture.run_out_of_space(kind),
+            Scenario::Handover(kind, transfer) => {
+                fixture.hand_over(kind, transfer).map_err(|reason| reason.to_string())
+            }
         };
-        if let Err(why) = told {
-            trial.cases.add("the rest", Err(why));
+        if let Err(reason) = scenario_result {
+            fixture.cases.add("the rest", Err(reason));
         }
-        let cases = trial.cases.results;
+        let cases = fixture.cases.results;
         if cases.iter().all(|(_, result)| result.is_ok()) {
-            let _ = fs::remove_dir_all(&trial.folder);
+            let _ = fs::remove_dir_all(&fixture.dir);
         }
         cases
     };
     // Two scenarios run at the same time, because most of a scenario is waiting for elections,
     // disks and processes.
-    for (case, result) in run_parallel(stories, 2, run_one).into_iter().flatten() {
+    for (case, result) in run_parallel(scenarios, 2, run_one).into_iter().flatten() {
         outcome.case(&case, result);
     }
 }
 
+/// The ID of a member, and that of the leader that it reports.
+struct MemberIds {
+    id: u64,
+    leader: u64,
+}
+
 /// The cluster of one scenario, and its cases.
-struct Trial<'a> {
+struct Fixture<'a> {
     setup: &'a Setup<'a>,
     cluster: Cluster,
     /// The kind of server that runs each member.
     kinds: Vec<Kind>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// `https` if the members use TLS with each other.
     peer_scheme: &'static str,
     /// The name and password for all commands, once authentication is on.
     user: Option<&'static str>,
     /// How many members there have been. Names of removed members are not used again.
-    named: usize,
+    members_created: usize,
     /// The revision of the last compaction under writes.
-    compacted: i64,
+    compact_revision: i64,
     cases: Cases,
 }
 
-impl Trial<'_> {
-    fn live_together(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        self.found(&kinds)?;
+impl Fixture<'_> {
+    fn run_mixed_cluster(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
+        self.bootstrap(&kinds)?;
         let etcd = 0;
-        let ours = 2;
-        let titles = [kinds[etcd].name(), kinds[ours].name()];
-        for (leader, title) in [etcd, ours].into_iter().zip(titles) {
-            self.lead(leader)?;
+        let quorate = 2;
+        let titles = [kinds[etcd].name(), kinds[quorate].name()];
+        for (leader, title) in [etcd, quorate].into_iter().zip(titles) {
+            self.transfer_leadership(leader)?;
             let result = self.write_and_read(&format!("led-by-{title}"));
             self.cases.add(&format!("{title} leads, each reads what each wrote"), result);
-            self.agree(&format!("{title} leads"))?;
+            self.check_hashes(&format!("{title} leads"))?;
         }
         // The new member is of the other kind than the member through which it is added.
-        self.come_and_go(etcd, Kind::Ours)?;
-        self.come_and_go(ours, kinds[etcd])?;
-        self.catch_up(etcd, ours)?;
-        self.catch_up(ours, etcd)?;
-        self.freeze_leader(etcd, ours)?;
-        self.lose_leader(etcd)?;
-        self.lose_leader(ours)
+        self.add_and_remove_member(etcd, Kind::Ours)?;
+        self.add_and_remove_member(quorate, kinds[etcd])?;
+        self.catch_up(etcd, quorate)?;
+        self.catch_up(quorate, etcd)?;
+        self.freeze_leader(etcd, quorate)?;
+        self.kill_leader(etcd)?;
+        self.kill_leader(quorate)
     }
 
     /// Starts all members at the same time, and checks that all list the same members.
-    fn found(&mut self, kinds: &[Kind]) -> Result<(), String> {
+    fn bootstrap(&mut self, kinds: &[Kind]) -> Result<(), String> {
         for kind in kinds {
             self.new_node(*kind);
         }
@@ -181,7 +195,7 @@ impl Trial<'_> {
         self.cluster.flags.push("--initial-cluster-state=existing".to_owned());
         let result = WAIT.until("one list of members", || {
             let lists: Result<Vec<String>, String> = (0..self.kinds.len())
-                .map(|number| self.etcdctl(number, &["member", "list", "--write-out=simple"]))
+                .map(|index| self.etcdctl(index, &["member", "list", "--write-out=simple"]))
                 .collect();
             let mut lists = lists?;
             for list in &mut lists {
@@ -199,19 +213,19 @@ impl Trial<'_> {
     }
 
     fn new_node(&mut self, kind: Kind) -> usize {
-        self.named += 1;
-        let name = format!("n{}", self.named);
-        let member = Member::named(&name, self.folder.join(&name));
-        let number = self.cluster.add(Member { peer_scheme: self.peer_scheme, ..member });
+        self.members_created += 1;
+        let name = format!("n{}", self.members_created);
+        let member = Member::named(&name, self.dir.join(&name));
+        let index = self.cluster.add(Member { peer_scheme: self.peer_scheme, ..member });
         self.kinds.push(kind);
-        self.set_kind(number, kind);
-        number
+        self.set_kind(index, kind);
+        index
     }
 
     /// Sets the server with which a member starts from now on.
-    fn set_kind(&mut self, number: usize, kind: Kind) {
-        self.kinds[number] = kind;
-        let node = &mut self.cluster.nodes[number];
+    fn set_kind(&mut self, index: usize, kind: Kind) {
+        self.kinds[index] = kind;
+        let node = &mut self.cluster.nodes[index];
         node.binary = kind.binary(self.setup);
         node.flags =
             if kind.version() == "3.5" { Vec::new() } else { CATCH_UP.map(str::to_owned).into() };
@@ -219,7 +233,7 @@ impl Trial<'_> {
 
     /// A client program that authenticates as the user. etcd's programs and the writer read the
     /// same variable.
-    fn program(&self, name: &str) -> Command {
+    fn client_command(&self, name: &str) -> Command {
         let mut command = Command::new(self.setup.tools.bin(name));
         command.envs(self.user.map(|user| ("ETCDCTL_USER", user)));
         command
@@ -227,13 +241,13 @@ impl Trial<'_> {
 
     /// `etcdctl` for one endpoint or several.
     fn command(&self, endpoints: &str) -> Command {
-        let mut command = self.program("etcdctl");
+        let mut command = self.client_command("etcdctl");
         command.env("ETCDCTL_ENDPOINTS", endpoints);
         command
     }
 
-    fn etcdctl(&self, through: usize, args: &[&str]) -> Result<String, String> {
-        finish(self.command(&self.cluster.endpoint(through)).args(args))
+    fn etcdctl(&self, via: usize, args: &[&str]) -> Result<String, String> {
+        finish(self.command(&self.cluster.endpoint(via)).args(args))
     }
 
     fn etcdctl_json(&self, args: &[&str]) -> Result<Vec<serde_json::Value>, String> {
@@ -243,17 +257,22 @@ impl Trial<'_> {
     }
 
     /// For each running member, its ID and that of its leader.
-    fn ids(&self) -> Result<Vec<(u64, u64)>, String> {
+    fn ids(&self) -> Result<Vec<MemberIds>, String> {
         let statuses = self.etcdctl_json(&["endpoint", "status"])?;
-        let number = |value: &serde_json::Value| value.as_u64().unwrap_or(0);
+        let as_id = |value: &serde_json::Value| value.as_u64().unwrap_or(0);
         let ids = statuses.iter().map(|status| &status["Status"]);
-        Ok(ids.map(|s| (number(&s["header"]["member_id"]), number(&s["leader"]))).collect())
+        Ok(ids
+            .map(|s| MemberIds {
+                id: as_id(&s["header"]["member_id"]),
+                leader: as_id(&s["leader"]),
+            })
+            .collect())
     }
 
-    fn id(&self, number: usize) -> Result<u64, String> {
-        let at =
-            self.cluster.running().iter().position(|other| *other == number).ok_or("it is down")?;
-        Ok(self.ids()?.get(at).ok_or("no status")?.0)
+    fn id(&self, index: usize) -> Result<u64, String> {
+        let position =
+            self.cluster.running().iter().position(|other| *other == index).ok_or("it is down")?;
+        Ok(self.ids()?.get(position).ok_or("no status")?.id)
     }
 
     /// The highest revision that any member reports.
@@ -264,11 +283,11 @@ impl Trial<'_> {
     }
 
     /// Makes a member the leader of all running members.
-    fn lead(&mut self, number: usize) -> Result<(), String> {
-        let what = format!("leadership of {}", self.kinds[number].name());
+    fn transfer_leadership(&mut self, index: usize) -> Result<(), String> {
+        let what = format!("leadership of {}", self.kinds[index].name());
         WAIT.until(&what, || {
-            let id = self.id(number)?;
-            if self.ids()?.iter().all(|(_, leader)| *leader == id) {
+            let id = self.id(index)?;
+            if self.ids()?.iter().all(|member| member.leader == id) {
                 return Ok(());
             }
             let mut command = self.command(&self.cluster.endpoints());
@@ -294,17 +313,17 @@ impl Trial<'_> {
 
     /// Adds a case: all running members have the same hash at one revision, even if there are
     /// writes meanwhile.
-    fn agree(&mut self, name: &str) -> Result<(), String> {
-        let result = self.same_hash();
+    fn check_hashes(&mut self, name: &str) -> Result<(), String> {
+        let result = self.expect_same_hash();
         self.cases.add(&format!("{name}: HashKV is equal"), result);
         Ok(())
     }
 
-    fn same_hash(&self) -> Result<(), String> {
+    fn expect_same_hash(&self) -> Result<(), String> {
         let revision = self.revision()?;
         // A linearizable read waits until the member has this revision.
-        for number in self.cluster.running() {
-            WAIT.until("read", || self.etcdctl(number, &["get", "k"]))?;
+        for index in self.cluster.running() {
+            WAIT.until("read", || self.etcdctl(index, &["get", "k"]))?;
         }
         let hashes = self.etcdctl_json(&["endpoint", "hashkv", &format!("--rev={revision}")])?;
         let hash = |value: &serde_json::Value| value["HashKV"]["hash"].as_u64();
@@ -316,171 +335,171 @@ impl Trial<'_> {
     }
 
     /// Adds a learner, promotes it, changes its URL and removes it, all through one member.
-    fn come_and_go(&mut self, through: usize, kind: Kind) -> Result<(), String> {
-        let title = format!("{} through {}", kind.name(), self.kinds[through].name());
-        let number = self.new_node(kind);
-        let name = self.cluster.member(number).name.clone();
-        let peers = format!("--peer-urls={}", self.cluster.member(number).peer_url());
+    fn add_and_remove_member(&mut self, via: usize, kind: Kind) -> Result<(), String> {
+        let title = format!("{} through {}", kind.name(), self.kinds[via].name());
+        let index = self.new_node(kind);
+        let name = self.cluster.member(index).name.clone();
+        let peers = format!("--peer-urls={}", self.cluster.member(index).peer_url());
         WAIT.until("addition", || {
-            self.etcdctl(through, &["member", "add", &name, "--learner", &peers])
+            self.etcdctl(via, &["member", "add", &name, "--learner", &peers])
         })?;
-        self.cluster.start(number, &[])?;
-        let id = format!("{:x}", self.id(number)?);
+        self.cluster.start(index, &[])?;
+        let id = format!("{:x}", self.id(index)?);
         self.cases.add(&format!("{title}: a learner is added and serves"), Ok(()));
-        WAIT.until("promotion", || self.etcdctl(through, &["member", "promote", &id]))?;
+        WAIT.until("promotion", || self.etcdctl(via, &["member", "promote", &id]))?;
         let result = self.write_and_read("promoted");
         self.cases.add(&format!("{title}: it is promoted, writes and reads"), result);
 
-        self.cluster.nodes[number].member.peer_port = free_port();
-        let peers = format!("--peer-urls={}", self.cluster.member(number).peer_url());
-        WAIT.until("update", || self.etcdctl(through, &["member", "update", &id, &peers]))?;
-        self.cluster.restart(number, &[])?;
+        self.cluster.nodes[index].member.peer_port = free_port();
+        let peers = format!("--peer-urls={}", self.cluster.member(index).peer_url());
+        WAIT.until("update", || self.etcdctl(via, &["member", "update", &id, &peers]))?;
+        self.cluster.restart(index, &[])?;
         let result = self.write_and_read("moved");
         self.cases.add(&format!("{title}: it is updated and found at its other URL"), result);
-        self.agree(&format!("{title}: updated"))?;
+        self.check_hashes(&format!("{title}: updated"))?;
 
-        WAIT.until("removal", || self.etcdctl(through, &["member", "remove", &id]))?;
-        let code = self.cluster.take(number)?.wait(PATIENCE);
+        WAIT.until("removal", || self.etcdctl(via, &["member", "remove", &id]))?;
+        let code = self.cluster.take(index)?.wait(TIMEOUT);
         self.cluster.nodes.pop();
         self.kinds.pop();
         let result = match code {
             Ok(0) => self.write_and_read("removed"),
             Ok(code) => Err(format!("it ended with {code}")),
-            Err(why) => Err(why),
+            Err(reason) => Err(reason),
         };
         self.cases.add(&format!("{title}: it is removed and ends"), result);
         Ok(())
     }
 
     /// Checks that a member that was down for too long gets a snapshot from the leader.
-    fn catch_up(&mut self, leader: usize, behind: usize) -> Result<(), String> {
-        let kinds = [self.kinds[leader], self.kinds[behind]];
+    fn catch_up(&mut self, leader: usize, lagging: usize) -> Result<(), String> {
+        let kinds = [self.kinds[leader], self.kinds[lagging]];
         let title = format!("snapshot from {} to {}", kinds[0].name(), kinds[1].name());
-        self.lead(leader)?;
-        self.cluster.take(behind)?.kill();
-        let record = self.folder.join(format!("record-{leader}-{behind}"));
+        self.transfer_leadership(leader)?;
+        self.cluster.take(lagging)?.kill();
+        let record = self.dir.join(format!("record-{leader}-{lagging}"));
         let record = record.display().to_string();
-        let mut load = self.program("writer");
+        let mut load = self.client_command("writer");
         load.args(["load", "-endpoint", &self.cluster.endpoint(leader), "-record", &record]);
         // After so many writes the leader no longer has the entries. 3.5 keeps 5,000 when it makes
         // a snapshot.
-        let many = if kinds[0] == Kind::Etcd351 { "5200" } else { "300" };
-        finish(load.args(["-ops", many, "-workers", "64"]))?;
-        self.cluster.start(behind, &[])?;
-        let result = self.verify(behind, &record);
+        let write_count = if kinds[0] == Kind::Etcd351 { "5200" } else { "300" };
+        finish(load.args(["-ops", write_count, "-workers", "64"]))?;
+        self.cluster.start(lagging, &[])?;
+        let result = self.verify(lagging, &record);
         self.cases.add(&format!("{title}: what was written meanwhile is there"), result);
-        let result = self.cluster.server(behind)?.wait_for_log("applied snapshot");
+        let result = self.cluster.server(lagging)?.wait_for_log("applied snapshot");
         self.cases.add(&format!("{title}: it was sent"), result);
-        self.agree(&title)
+        self.check_hashes(&title)
     }
 
     /// Checks that a member has every acknowledged write.
-    fn verify(&self, number: usize, record: &str) -> Result<(), String> {
-        WAIT.until("read", || self.etcdctl(number, &["get", "k"]))?;
-        let mut verify = self.program("writer");
-        verify.args(["verify", "-endpoint", &self.cluster.endpoint(number), "-record", record]);
+    fn verify(&self, index: usize, record: &str) -> Result<(), String> {
+        WAIT.until("read", || self.etcdctl(index, &["get", "k"]))?;
+        let mut verify = self.client_command("writer");
+        verify.args(["verify", "-endpoint", &self.cluster.endpoint(index), "-record", record]);
         finish(&mut verify).map(drop)
     }
 
     /// Freezes the leader while one of our followers passes a write to it. The write must succeed,
     /// and must not be applied again when the leader wakes up and finds it.
-    fn freeze_leader(&mut self, leader: usize, through: usize) -> Result<(), String> {
+    fn freeze_leader(&mut self, leader: usize, via: usize) -> Result<(), String> {
         let title = format!("leader of {} frozen", self.kinds[leader].name());
-        self.lead(leader)?;
+        self.transfer_leadership(leader)?;
         let server = self.cluster.server(leader)?;
         server.signal(Signal::STOP)?;
-        let written = self.etcdctl(through, &["put", "frozen", "v", "--command-timeout=10s"]);
+        let written = self.etcdctl(via, &["put", "frozen", "v", "--command-timeout=10s"]);
         server.signal(Signal::CONT)?;
         self.cases.add(&format!("{title}: a write through ours succeeds"), written.map(drop));
         WAIT.until("write", || self.etcdctl(leader, &["put", "k", "v"]))?;
         let fields = self.etcdctl(leader, &["get", "frozen", "--write-out=fields"])?;
         let result = ensure(fields.contains("\"Version\" : 1\n"), || fields);
         self.cases.add(&format!("{title}: the write is applied once"), result);
-        self.agree(&title)
+        self.check_hashes(&title)
     }
 
     /// Kills the leader: the others must go on, and it must come back.
-    fn lose_leader(&mut self, number: usize) -> Result<(), String> {
-        let title = format!("leader of {} killed", self.kinds[number].name());
-        self.lead(number)?;
-        self.cluster.take(number)?.kill();
-        let through = self.cluster.running();
-        let result = through.iter().try_for_each(|through| {
-            WAIT.until("write", || self.etcdctl(*through, &["put", "k", "v"])).map(drop)
+    fn kill_leader(&mut self, index: usize) -> Result<(), String> {
+        let title = format!("leader of {} killed", self.kinds[index].name());
+        self.transfer_leadership(index)?;
+        self.cluster.take(index)?.kill();
+        let via = self.cluster.running();
+        let result = via.iter().try_for_each(|via| {
+            WAIT.until("write", || self.etcdctl(*via, &["put", "k", "v"])).map(drop)
         });
         self.cases.add(&format!("{title}: the others go on"), result);
-        self.cluster.start(number, &[])?;
+        self.cluster.start(index, &[])?;
         let result = self.write_and_read("back");
         self.cases.add(&format!("{title}: it comes back"), result);
-        self.agree(&title)
+        self.check_hashes(&title)
     }
 
     /// Migrates a cluster to ours and back, one member at a time, while writers run. It compacts
     /// after each step.
-    fn move_and_return(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        self.found(&kinds)?;
-        self.go_and_return(kinds)
+    fn migrate_and_roll_back(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
+        self.bootstrap(&kinds)?;
+        self.migrate_members_and_roll_back(kinds)
     }
 
-    fn go_and_return(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        let record = self.folder.join("record");
+    fn migrate_members_and_roll_back(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
+        let record = self.dir.join("record");
         let writers = self.start_writers(&record)?;
         self.compact_under_writes(0, &writers)?;
-        for number in 0..kinds.len() {
-            self.becomes(number, Kind::Ours, &writers)?;
-            self.compact_under_writes(number, &writers)?;
+        for index in 0..kinds.len() {
+            self.restart_as(index, Kind::Ours, &writers)?;
+            self.compact_under_writes(index, &writers)?;
         }
         self.each_leads(Kind::Ours)?;
-        for (number, kind) in kinds.into_iter().enumerate() {
-            self.becomes(number, kind, &writers)?;
-            self.compact_under_writes(number, &writers)?;
+        for (index, kind) in kinds.into_iter().enumerate() {
+            self.restart_as(index, kind, &writers)?;
+            self.compact_under_writes(index, &writers)?;
         }
-        self.finish_move(writers, &record)
+        self.finish_migration(writers, &record)
     }
 
     /// Adds a case: a member compacts while writers run. A compacted write can no longer be read
     /// back, so this member must first have those that the compaction covers, and the others the
     /// same hash.
-    fn compact_under_writes(&mut self, number: usize, writers: &Writers) -> Result<(), String> {
+    fn compact_under_writes(&mut self, index: usize, writers: &Writers) -> Result<(), String> {
         writers.wait_for_more()?;
         let revision = self.revision()?;
         writers.wait_for_more()?;
-        let covered = self.folder.join("covered");
-        writers.copy_record(self.compacted + 1..=revision, &covered)?;
-        self.verify(number, &covered.display().to_string())?;
-        self.same_hash()?;
-        self.compacted = revision;
+        let covered = self.dir.join("covered");
+        writers.copy_record(self.compact_revision + 1..=revision, &covered)?;
+        self.verify(index, &covered.display().to_string())?;
+        self.expect_same_hash()?;
+        self.compact_revision = revision;
         let compact = ["compaction", "--physical", &revision.to_string(), "--command-timeout=30s"];
-        let result = self.etcdctl(number, &compact).and_then(|_| writers.wait_for_more());
-        let name = &self.cluster.member(number).name;
-        let title = format!("{name}, {}, compacts: writes go on", self.kinds[number].name());
+        let result = self.etcdctl(index, &compact).and_then(|_| writers.wait_for_more());
+        let name = &self.cluster.member(index).name;
+        let title = format!("{name}, {}, compacts: writes go on", self.kinds[index].name());
         self.cases.add(&title, result);
         Ok(())
     }
 
     /// Restarts a member on its directory with another kind of server.
-    fn becomes(&mut self, number: usize, kind: Kind, writers: &Writers) -> Result<(), String> {
-        let before = self.kinds[number];
-        let name = &self.cluster.member(number).name;
+    fn restart_as(&mut self, index: usize, kind: Kind, writers: &Writers) -> Result<(), String> {
+        let before = self.kinds[index];
+        let name = &self.cluster.member(index).name;
         let title = format!("{name}, {}, becomes {}", before.name(), kind.name());
         let is_old = [before, kind].contains(&Kind::Etcd351);
         writers.wait_for_more()?;
-        let server = self.cluster.take(number)?;
+        let server = self.cluster.take(index)?;
         // Most members are stopped and one is killed, which 3.5.1 itself does not always survive.
-        if number == 1 && !is_old {
+        if index == 1 && !is_old {
             server.kill();
         } else {
             server.stop()?;
         }
-        if is_old && let Some(version) = self.storage_version(number)? {
+        if is_old && let Some(version) = self.storage_version(index)? {
             let version = String::from_utf8_lossy(&version).into_owned();
             return Err(format!("{title}: the database is of version {version}"));
         }
-        self.set_kind(number, kind);
-        self.cluster.start(number, &[])?;
+        self.set_kind(index, kind);
+        self.cluster.start(index, &[])?;
         let result = writers.wait_for_more();
         self.cases.add(&format!("{title}: writes go on"), result);
-        self.agree(&title)
+        self.check_hashes(&title)
     }
 
     /// Adds a case: all members come to this cluster and storage version.
@@ -491,7 +510,7 @@ impl Trial<'_> {
 
     fn each_leads(&mut self, kind: Kind) -> Result<(), String> {
         for leader in 0..self.kinds.len() {
-            self.lead(leader)?;
+            self.transfer_leadership(leader)?;
         }
         let result = self.write_and_read("moved");
         let title = format!("all are {}", kind.name());
@@ -499,26 +518,26 @@ impl Trial<'_> {
         Ok(())
     }
 
-    fn finish_move(&mut self, writers: Writers, record: &Path) -> Result<(), String> {
+    fn finish_migration(&mut self, writers: Writers, record: &Path) -> Result<(), String> {
         self.each_leads(self.kinds[0])?;
         drop(writers);
         let record = record.display().to_string();
-        for number in self.cluster.running() {
-            let result = self.verify(number, &record);
-            let name = format!("{} has every acknowledged write", self.cluster.member(number).name);
+        for index in self.cluster.running() {
+            let result = self.verify(index, &record);
+            let name = format!("{} has every acknowledged write", self.cluster.member(index).name);
             self.cases.add(&name, result);
         }
-        self.agree("at the end")
+        self.check_hashes("at the end")
     }
 
     /// Starts to write through all members.
     fn start_writers(&self, record: &Path) -> Result<Writers, String> {
-        let mut load = self.program("writer");
+        let mut load = self.client_command("writer");
         load.args(["load", "-endpoint", &self.cluster.endpoints(), "-for", "10m", "-workers", "4"]);
         Writers::start(&mut load, record, 100, WAIT)
     }
 }
 
 fn finish(command: &mut Command) -> Result<String, String> {
-    process::succeed(command, PATIENCE)
+    process::succeed(command, TIMEOUT)
 }

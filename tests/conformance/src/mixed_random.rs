@@ -32,7 +32,7 @@ impl Default for Options {
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, part, ours, work, all, random, .. } = *setup;
+    let Setup { tools, part, quorate, work, all, random, .. } = *setup;
     let mut releases: Vec<&str> = random.releases.iter().map(String::as_str).collect();
     if releases.is_empty() {
         releases.extend(if all { &RELEASES[..] } else { &SAMPLE });
@@ -41,7 +41,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         let is_path = release.contains('/');
         let etcd = if is_path { PathBuf::from(release) } else { tools.release(release)? };
         let mut command = Command::new(tools.bin("mixedrandom"));
-        command.arg("-server").arg(ours).arg("-etcd").arg(etcd);
+        command.arg("-server").arg(quorate).arg("-etcd").arg(etcd);
         command.arg("-work").arg(work.join(number.to_string()));
         command.arg(format!("-seed={}", random.seed)).arg(format!("-requests={}", random.requests));
         command.arg(format!("-kinds={}", random.kinds));

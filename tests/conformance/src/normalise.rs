@@ -56,17 +56,17 @@ impl Class {
     }
 }
 
-/// Replaces what varies in `text`. `known` has values of this run (IDs, paths) with the names that
-/// replace them.
-pub(super) fn normalise(text: &str, known: &[(String, String)]) -> String {
+/// Replaces what varies in `text`. `substitutions` has values of this run (IDs, paths) with the
+/// names that replace them.
+pub(super) fn normalise(text: &str, substitutions: &[(String, String)]) -> String {
     let mut text = text.to_owned();
-    for (value, name) in known {
+    for (value, name) in substitutions {
         text = text.replace(value, name);
     }
     // The stack trace of a Go program that has failed.
     while let Some((head, tail)) = text.split_once(",\"stacktrace\":\"") {
-        let behind = tail.split_once('"').map_or("", |(_, behind)| behind);
-        text = format!("{head}{behind}");
+        let suffix = tail.split_once('"').map_or("", |(_, suffix)| suffix);
+        text = format!("{head}{suffix}");
     }
     let mut out = String::with_capacity(text.len());
     let mut rest = text.as_str();
@@ -81,13 +81,13 @@ pub(super) fn normalise(text: &str, known: &[(String, String)]) -> String {
             rest = &rest[c.len_utf8()..];
         }
     }
-    sizes(&out)
+    normalise_sizes(&out)
 }
 
 /// Replaces sizes such as `25 kB`, and percentages, by `~`. The widths of columns and boxes depend
 /// on them, so repeated spaces and box lines are reduced to one. The time at the start of a console
 /// log line is replaced, too.
-fn sizes(text: &str) -> String {
+fn normalise_sizes(text: &str) -> String {
     let mut out = String::with_capacity(text.len());
     for mut line in text.split_inclusive('\n') {
         if let Some((time, rest)) = line.split_once("Z\t")
@@ -112,19 +112,21 @@ fn sizes(text: &str) -> String {
             continue;
         }
         let words: Vec<&str> = line.split(' ').filter(|word| !word.is_empty()).collect();
-        let mut kept: Vec<String> = Vec::new();
+        let mut tokens: Vec<String> = Vec::new();
         for word in words {
             let unit = word.trim_end_matches([',', '\n']);
-            if matches!(unit, "B" | "kB" | "MB" | "GB") && kept.last().is_some_and(|w| number(w)) {
-                kept.pop();
-                kept.push(format!("~{}", &word[unit.len()..]));
-            } else if unit.strip_suffix('%').is_some_and(number) {
-                kept.push(format!("~{}", &word[unit.len()..]));
+            if matches!(unit, "B" | "kB" | "MB" | "GB")
+                && tokens.last().is_some_and(|w| is_number(w))
+            {
+                tokens.pop();
+                tokens.push(format!("~{}", &word[unit.len()..]));
+            } else if unit.strip_suffix('%').is_some_and(is_number) {
+                tokens.push(format!("~{}", &word[unit.len()..]));
             } else {
-                kept.push(word.to_owned());
+                tokens.push(word.to_owned());
             }
         }
-        let mut line = kept.join(" ");
+        let mut line = tokens.join(" ");
         while line.contains("──") {
             line = line.replace("──", "─");
         }
@@ -133,7 +135,7 @@ fn sizes(text: &str) -> String {
     out
 }
 
-fn number(word: &str) -> bool {
+fn is_number(word: &str) -> bool {
     !word.is_empty() && word.chars().all(|c| c.is_ascii_digit() || c == '.')
 }
 
@@ -143,7 +145,7 @@ mod tests {
 
     #[test]
     fn what_varies_is_replaced_and_the_rest_stays() {
-        let known = [("694d7".to_owned(), "$L".to_owned())];
+        let substitutions = [("694d7".to_owned(), "$L".to_owned())];
         let cases = [
             ("lease 694d7 granted with TTL(5s)", "lease $L granted with TTL(5s)"),
             ("is healthy: took = 1.25ms\nnext", "is healthy: took = ~\nnext"),
@@ -156,7 +158,7 @@ mod tests {
             ("2026-11-21T11:30:51Z\tinfo\t{0xc0ffee}", "~Z\tinfo\t{0x~}"),
         ];
         for (text, expected) in cases {
-            assert_eq!(normalise(text, &known), expected);
+            assert_eq!(normalise(text, &substitutions), expected);
         }
     }
 }

@@ -22,12 +22,12 @@ use harness::server::Member;
 use harness::tools::Tools;
 use harness::{Cluster, Outcome, Wait};
 
-use self::node::{Node, Place};
+use self::node::{Environment, Node};
 use super::{Setup, zoo};
 
 /// The timeout for every wait.
-const LIMIT: Duration = Duration::from_secs(150);
-const WAIT: Wait = Wait::new(LIMIT);
+const TIMEOUT: Duration = Duration::from_secs(150);
+const WAIT: Wait = Wait::new(TIMEOUT);
 /// The least time for which the leader is watched while a member is down.
 const WATCHED_SECONDS: u64 = 5;
 /// The directory in which Debian's packages install each version.
@@ -40,11 +40,11 @@ const PATRONI: [&str; 2] = ["patroni", "a long one"];
 const ROOT: &str = "root:root";
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, part, ours, work, .. } = *setup;
-    let place = match prepare(tools, work) {
-        Ok(place) => place,
-        Err(why) => {
-            outcome.skipped.push(format!("patroni: {why}"));
+    let Setup { tools, part, quorate, work, .. } = *setup;
+    let environment = match prepare(tools, work) {
+        Ok(environment) => environment,
+        Err(reason) => {
+            outcome.skipped.push(format!("patroni: {reason}"));
             return Ok(());
         }
     };
@@ -52,24 +52,24 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         "patroni" => Some(Certificates::make(&work.join("certificates"))?),
         _ => None,
     };
-    let mut story = Story::begin(tools, ours, place, certificates)?;
+    let mut scenario = Scenario::start(tools, quorate, environment, certificates)?;
     let steps: [(&str, Step<'_>); 8] = [
-        ("a leader and a replica", Story::found),
-        ("a member is killed, the leader is held", Story::lose_follower),
-        ("the members' leader is killed, the leader is held", Story::lose_leader),
-        ("the last member is killed, the leader is held", Story::lose_last),
-        ("the leader hands over", Story::switch_over),
-        ("the leader is killed, the other takes over with all data", Story::fail_over),
-        ("the killed node comes back as a replica", Story::rejoin),
-        ("the nodes stop", Story::stop),
+        ("a leader and a replica", Scenario::bootstrap),
+        ("a member is killed, the leader is held", Scenario::kill_follower),
+        ("the members' leader is killed, the leader is held", Scenario::kill_leader),
+        ("the last member is killed, the leader is held", Scenario::kill_last_member),
+        ("the leader hands over", Scenario::switch_over),
+        ("the leader is killed, the other takes over with all data", Scenario::fail_over),
+        ("the killed node comes back as a replica", Scenario::rejoin),
+        ("the nodes stop", Scenario::stop),
     ];
     for (name, step) in steps {
-        let begun = Instant::now();
-        let result = step(&mut story);
+        let started_at = Instant::now();
+        let result = step(&mut scenario);
         let failed = result.is_err();
-        let result = result.map_err(|why| format!("{why}\n{}", story.logs()));
+        let result = result.map_err(|reason| format!("{reason}\n{}", scenario.logs()));
         outcome.case(&format!("{part}, {name}"), result);
-        println!("{part}: {name}: {:.1} s", begun.elapsed().as_secs_f64());
+        println!("{part}: {name}: {:.1} s", started_at.elapsed().as_secs_f64());
         if failed {
             break;
         }
@@ -81,11 +81,11 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 ///
 /// # Errors
 /// What is missing on this machine.
-fn prepare(tools: &Tools, work: &Path) -> Result<Place, String> {
+fn prepare(tools: &Tools, work: &Path) -> Result<Environment, String> {
     let postgresql = find_postgresql()?;
     let cache = harness::root().join("target/conformance/patroni");
     let modules = zoo::python_modules(tools.source.join("patroni"), cache)?;
-    Place::new(postgresql, modules, work)
+    Environment::new(postgresql, modules, work)
 }
 
 /// The directory of the newest PostgreSQL's programs.
@@ -97,10 +97,10 @@ fn find_postgresql() -> Result<PathBuf, String> {
 }
 
 /// A step of the scenario. Each continues from the state that the previous one has left.
-type Step<'a> = fn(&mut Story<'a>) -> Result<(), String>;
+type Step<'a> = fn(&mut Scenario<'a>) -> Result<(), String>;
 
 /// Three members, one of which may be down, and two nodes.
-struct Story<'a> {
+struct Scenario<'a> {
     tools: &'a Tools,
     /// If there are certificates, members use TLS and have users.
     certificates: Option<Certificates>,
@@ -108,36 +108,38 @@ struct Story<'a> {
     /// The members that have been killed.
     killed: BTreeSet<usize>,
     nodes: Vec<Node>,
-    place: Place,
+    environment: Environment,
     /// The number of rows that were written, and must be kept.
     rows: usize,
 }
 
-impl<'a> Story<'a> {
-    fn begin(
+impl<'a> Scenario<'a> {
+    fn start(
         tools: &'a Tools,
         binary: &Path,
-        place: Place,
+        environment: Environment,
         certificates: Option<Certificates>,
     ) -> Result<Self, String> {
         let member = |name: &str| {
-            let member = Member::named(name, place.work.join(name));
+            let member = Member::named(name, environment.work.join(name));
             if certificates.is_some() { member.secured() } else { member }
         };
         let members = ["m1", "m2", "m3"].map(member);
         let endpoints = members.each_ref().map(Member::endpoint);
         let flags = certificates.as_ref().map(Certificates::open_server_flags).unwrap_or_default();
         let mut cluster = Cluster::found(binary, members, &flags)?;
-        cluster.limit = LIMIT;
+        cluster.limit = TIMEOUT;
         let killed = BTreeSet::new();
         let nodes = Vec::new();
-        let mut story = Self { tools, certificates, cluster, killed, nodes, place, rows: 0 };
-        story.make_users()?;
+        let mut scenario =
+            Self { tools, certificates, cluster, killed, nodes, environment, rows: 0 };
+        scenario.make_users()?;
         for name in ["p1", "p2"] {
-            let node = Node::new(name, &endpoints, &story.place, story.certificates.as_ref())?;
-            story.nodes.push(node);
+            let node =
+                Node::new(name, &endpoints, &scenario.environment, scenario.certificates.as_ref())?;
+            scenario.nodes.push(node);
         }
-        Ok(story)
+        Ok(scenario)
     }
 
     /// Makes a user for Patroni, who may read and write the keys of its service, and nothing else.
@@ -157,59 +159,59 @@ impl<'a> Story<'a> {
             &["auth", "enable"],
         ];
         // While authentication is off, credentials are ignored, so all steps can use root's.
-        steps.into_iter().try_for_each(|words| self.etcdctl(words).map(drop))
+        steps.into_iter().try_for_each(|args| self.etcdctl(args).map(drop))
     }
 
     /// The first node bootstraps the PostgreSQL cluster, and the second copies it.
-    fn found(&mut self) -> Result<(), String> {
-        self.nodes[0].start(&self.place)?;
-        self.nodes[0].becomes("/primary")?;
-        self.nodes[1].start(&self.place)?;
-        self.nodes[1].becomes("/replica")?;
-        self.nodes[0].query(&self.place, "CREATE TABLE kept (number int PRIMARY KEY)")?;
+    fn bootstrap(&mut self) -> Result<(), String> {
+        self.nodes[0].start(&self.environment)?;
+        self.nodes[0].wait_for_role("/primary")?;
+        self.nodes[1].start(&self.environment)?;
+        self.nodes[1].wait_for_role("/replica")?;
+        self.nodes[0].query(&self.environment, "CREATE TABLE kept (number int PRIMARY KEY)")?;
         self.write(0)
     }
 
-    fn lose_follower(&mut self) -> Result<(), String> {
+    fn kill_follower(&mut self) -> Result<(), String> {
         let leader = self.cluster.leader()?;
-        self.hold_without((leader + 1) % self.cluster.nodes.len())
+        self.expect_leader_survives((leader + 1) % self.cluster.nodes.len())
     }
 
-    fn lose_leader(&mut self) -> Result<(), String> {
+    fn kill_leader(&mut self) -> Result<(), String> {
         let leader = self.cluster.leader()?;
-        self.hold_without(leader)
+        self.expect_leader_survives(leader)
     }
 
     /// Kills the member that has not been killed yet. After this step, each node has lost the
     /// member that it was using.
-    fn lose_last(&mut self) -> Result<(), String> {
+    fn kill_last_member(&mut self) -> Result<(), String> {
         let last = (0..self.cluster.nodes.len()).find(|member| !self.killed.contains(member));
-        last.map_or(Ok(()), |last| self.hold_without(last))
+        last.map_or(Ok(()), |last| self.expect_leader_survives(last))
     }
 
     /// Kills a member. The key of PostgreSQL's leader must be renewed, and the leader must go on.
     /// Then the member comes back.
-    fn hold_without(&mut self, member: usize) -> Result<(), String> {
+    fn expect_leader_survives(&mut self, member: usize) -> Result<(), String> {
         let primary = self.primary()?;
         let key = self.leader_key()?;
         let started = self.nodes[primary].started()?;
-        let before = self.seconds_left(&key.lease)?;
-        let begun = Instant::now();
+        let before = self.remaining_ttl(&key.lease)?;
+        let started_at = Instant::now();
         self.cluster.take(member)?.kill();
         self.killed.insert(member);
         // Without keep-alives, the time left and the time passed would have a constant sum. The
         // election of a new leader among the members extends the lease once, by the duration of the
         // election.
         WAIT.until("renewals of the lease", || {
-            let passed = begun.elapsed().as_secs();
-            let left = self.seconds_left(&key.lease).unwrap_or_default();
-            passed >= WATCHED_SECONDS && left + passed >= before + WATCHED_SECONDS
+            let elapsed = started_at.elapsed().as_secs();
+            let ttl = self.remaining_ttl(&key.lease).unwrap_or_default();
+            elapsed >= WATCHED_SECONDS && ttl + elapsed >= before + WATCHED_SECONDS
         })?;
         self.write(primary)?;
         self.cluster.start(member, &[])?;
-        same("the leader's key", &self.leader_key()?, &key)?;
-        same("the leader", &self.primary()?, &primary)?;
-        same("the start of its PostgreSQL", &self.nodes[primary].started()?, &started)
+        expect_equal("the leader's key", &self.leader_key()?, &key)?;
+        expect_equal("the leader", &self.primary()?, &primary)?;
+        expect_equal("the start of its PostgreSQL", &self.nodes[primary].started()?, &started)
     }
 
     fn switch_over(&mut self) -> Result<(), String> {
@@ -220,8 +222,8 @@ impl<'a> Story<'a> {
             self.nodes[old].name, self.nodes[new].name
         );
         self.nodes[old].post("/switchover", &body)?;
-        self.led_by(new)?;
-        self.nodes[old].becomes("/replica")?;
+        self.wait_for_leader(new)?;
+        self.nodes[old].wait_for_role("/replica")?;
         self.write(new)
     }
 
@@ -230,17 +232,17 @@ impl<'a> Story<'a> {
     fn fail_over(&mut self) -> Result<(), String> {
         let old = self.primary()?;
         self.nodes[old].kill()?;
-        let begun = Instant::now();
-        self.led_by(1 - old)?;
-        println!("patroni: the other node led after {:.1} s", begun.elapsed().as_secs_f64());
-        self.write_alone(1 - old)
+        let started_at = Instant::now();
+        self.wait_for_leader(1 - old)?;
+        println!("patroni: the other node led after {:.1} s", started_at.elapsed().as_secs_f64());
+        self.write_to_primary(1 - old)
     }
 
     fn rejoin(&mut self) -> Result<(), String> {
-        let back = 1 - self.primary()?;
-        self.nodes[back].start(&self.place)?;
-        self.nodes[back].becomes("/replica")?;
-        self.has_all(back)
+        let old_primary = 1 - self.primary()?;
+        self.nodes[old_primary].start(&self.environment)?;
+        self.nodes[old_primary].wait_for_role("/replica")?;
+        self.wait_for_rows(old_primary)
     }
 
     fn stop(&mut self) -> Result<(), String> {
@@ -248,31 +250,31 @@ impl<'a> Story<'a> {
     }
 
     /// Waits until a node leads, is named in the leader's key, and has all rows.
-    fn led_by(&mut self, node: usize) -> Result<(), String> {
-        self.nodes[node].becomes("/primary")?;
-        same("the leader's key", &self.leader_key()?.value, &self.nodes[node].name)?;
-        self.has_all(node)
+    fn wait_for_leader(&mut self, node: usize) -> Result<(), String> {
+        self.nodes[node].wait_for_role("/primary")?;
+        expect_equal("the leader's key", &self.leader_key()?.value, &self.nodes[node].name)?;
+        self.wait_for_rows(node)
     }
 
     /// Writes a row through the leader, and waits until the replica has it.
     fn write(&mut self, primary: usize) -> Result<(), String> {
-        self.write_alone(primary)?;
-        self.has_all(1 - primary)
+        self.write_to_primary(primary)?;
+        self.wait_for_rows(1 - primary)
     }
 
-    fn write_alone(&mut self, primary: usize) -> Result<(), String> {
+    fn write_to_primary(&mut self, primary: usize) -> Result<(), String> {
         let insert = format!("INSERT INTO kept VALUES ({}) ON CONFLICT DO NOTHING", self.rows);
         // A new leader can write only after it has left recovery.
-        WAIT.until("a write", || self.nodes[primary].query(&self.place, &insert).is_ok())?;
+        WAIT.until("a write", || self.nodes[primary].query(&self.environment, &insert).is_ok())?;
         self.rows += 1;
         Ok(())
     }
 
-    fn has_all(&self, node: usize) -> Result<(), String> {
+    fn wait_for_rows(&self, node: usize) -> Result<(), String> {
         let count = self.rows.to_string();
         WAIT.until("the rows that were written", || {
-            let answer = self.nodes[node].query(&self.place, "SELECT count(*) FROM kept");
-            answer.is_ok_and(|answer| answer.trim() == count)
+            let response = self.nodes[node].query(&self.environment, "SELECT count(*) FROM kept");
+            response.is_ok_and(|response| response.trim() == count)
         })
     }
 
@@ -280,27 +282,28 @@ impl<'a> Story<'a> {
     fn primary(&self) -> Result<usize, String> {
         let mut leaders = Vec::new();
         WAIT.until("one leader", || {
-            leaders = (0..self.nodes.len()).filter(|&i| self.nodes[i].is("/primary")).collect();
+            leaders =
+                (0..self.nodes.len()).filter(|&i| self.nodes[i].has_role("/primary")).collect();
             leaders.len() == 1
         })?;
         Ok(leaders[0])
     }
 
     /// Runs an etcdctl command with the first member that answers, and returns the output.
-    fn etcdctl(&self, words: &[&str]) -> Result<String, String> {
-        let mut why = "no member".to_owned();
+    fn etcdctl(&self, args: &[&str]) -> Result<String, String> {
+        let mut reason = "no member".to_owned();
         for server in self.cluster.servers() {
             let mut command = self.tools.etcdctl(&server.endpoint());
             if let Some(certificates) = &self.certificates {
                 command.envs(certificates.etcdctl("root")).env("ETCDCTL_USER", ROOT);
             }
-            let output = process::run(command.args(words), b"", Duration::from_secs(10));
+            let output = process::run(command.args(args), b"", Duration::from_secs(10));
             match output.and_then(|output| output.success("etcdctl")) {
                 Ok(text) => return Ok(text),
-                Err(error) => why = error,
+                Err(error) => reason = error,
             }
         }
-        Err(why)
+        Err(reason)
     }
 
     fn leader_key(&self) -> Result<LeaderKey, String> {
@@ -316,10 +319,10 @@ impl<'a> Story<'a> {
     }
 
     /// The remaining time of a lease, in seconds.
-    fn seconds_left(&self, lease: &str) -> Result<u64, String> {
+    fn remaining_ttl(&self, lease: &str) -> Result<u64, String> {
         let text = self.etcdctl(&["lease", "timetolive", lease])?;
-        let left = text.split("remaining(").nth(1).and_then(|rest| rest.split('s').next());
-        left.and_then(|left| left.parse().ok()).ok_or(format!("no time left: {text}"))
+        let ttl = text.split("remaining(").nth(1).and_then(|rest| rest.split('s').next());
+        ttl.and_then(|ttl| ttl.parse().ok()).ok_or(format!("no time left: {text}"))
     }
 
     fn logs(&self) -> String {
@@ -336,11 +339,15 @@ struct LeaderKey {
     value: String,
 }
 
-fn same<T: PartialEq + std::fmt::Debug>(what: &str, got: &T, want: &T) -> Result<(), String> {
+fn expect_equal<T: PartialEq + std::fmt::Debug>(
+    what: &str,
+    got: &T,
+    want: &T,
+) -> Result<(), String> {
     if got == want { Ok(()) } else { Err(format!("{what}: {got:?} instead of {want:?}")) }
 }
 
 /// Runs a command that takes little time, and returns its output.
-fn quick(command: &mut Command, what: &str) -> Result<String, String> {
+fn run_command(command: &mut Command, what: &str) -> Result<String, String> {
     process::run(command, b"", Duration::from_secs(60))?.success(what)
 }

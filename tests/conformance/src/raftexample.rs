@@ -14,9 +14,9 @@ use harness::{Outcome, wait_for};
 
 use super::Setup;
 
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 /// The number of puts that are sent without waiting for responses.
-const AT_A_TIME: usize = 1000;
+const PIPELINED_PUTS: usize = 1000;
 
 /// The program that a member runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,95 +27,101 @@ enum Kind {
 use Kind::{Go, Ours};
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let programs =
-        Programs { go: setup.tools.raftexample()?, ours: setup.our_tool("raftexample")? };
+    let binaries =
+        Binaries { go: setup.tools.raftexample()?, quorate: setup.our_tool("raftexample")? };
     let work = setup.work;
     for kinds in [[Go, Go, Ours], [Go, Ours, Ours]] {
-        let cluster = Cluster::new(&programs, work.join(format!("{kinds:?}")))?;
-        outcome.case(&format!("raftexample: {kinds:?} in turn down"), cluster.each_down(kinds));
+        let cluster = Cluster::new(&binaries, work.join(format!("{kinds:?}")))?;
+        outcome.case(&format!("raftexample: {kinds:?} in turn down"), cluster.restart_each(kinds));
     }
-    for (kinds, late) in [([Go, Ours, Go], 1), ([Ours, Go, Ours], 1)] {
-        let cluster = Cluster::new(&programs, work.join(format!("late-{kinds:?}")))?;
-        let name = format!("raftexample: {kinds:?}, a snapshot for {:?}", kinds[late]);
-        outcome.case(&name, cluster.late(kinds, late));
+    for (kinds, lagging) in [([Go, Ours, Go], 1), ([Ours, Go, Ours], 1)] {
+        let cluster = Cluster::new(&binaries, work.join(format!("late-{kinds:?}")))?;
+        let name = format!("raftexample: {kinds:?}, a snapshot for {:?}", kinds[lagging]);
+        outcome.case(&name, cluster.catch_up_by_snapshot(kinds, lagging));
     }
-    let cluster = Cluster::new(&programs, work.join("files"))?;
+    let cluster = Cluster::new(&binaries, work.join("files"))?;
     outcome.case("raftexample: from Go to ours and back", cluster.swap());
     Ok(())
 }
 
-struct Programs {
+struct Binaries {
     go: PathBuf,
-    ours: PathBuf,
+    quorate: PathBuf,
 }
 
 struct Cluster<'a> {
-    programs: &'a Programs,
+    binaries: &'a Binaries,
     dir: PathBuf,
-    /// For each member, the port for peers and the port for clients.
-    ports: [(u16, u16); 3],
+    ports: [Ports; 3],
+}
+
+/// The ports of one member.
+#[derive(Clone, Copy)]
+struct Ports {
+    peer: u16,
+    client: u16,
 }
 
 impl<'a> Cluster<'a> {
-    fn new(programs: &'a Programs, dir: PathBuf) -> Result<Self, String> {
+    fn new(binaries: &'a Binaries, dir: PathBuf) -> Result<Self, String> {
         fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-        let ports = std::array::from_fn(|_| (free_port(), free_port()));
-        Ok(Self { programs, dir, ports })
+        let ports = std::array::from_fn(|_| Ports { peer: free_port(), client: free_port() });
+        Ok(Self { binaries, dir, ports })
     }
 
-    fn start(&self, at: usize, kind: Kind) -> Result<Member, String> {
-        let program = if kind == Go { &self.programs.go } else { &self.programs.ours };
-        let urls = self.ports.map(|(peer, _)| format!("http://127.0.0.1:{peer}"));
-        let log = self.dir.join(format!("{}.log", at + 1));
+    fn start(&self, index: usize, kind: Kind) -> Result<Member, String> {
+        let binary = if kind == Go { &self.binaries.go } else { &self.binaries.quorate };
+        let urls = self.ports.map(|Ports { peer, .. }| format!("http://127.0.0.1:{peer}"));
+        let log = self.dir.join(format!("{}.log", index + 1));
         let file = File::options().create(true).append(true).open(&log);
         let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
-        let child = Command::new(program)
-            .args(["--id", &(at + 1).to_string(), "--cluster", &urls.join(",")])
-            .args(["--port", &self.ports[at].1.to_string()])
+        let child = Command::new(binary)
+            .args(["--id", &(index + 1).to_string(), "--cluster", &urls.join(",")])
+            .args(["--port", &self.ports[index].client.to_string()])
             .current_dir(&self.dir)
             .stdin(Stdio::null())
             .stdout(file.try_clone().map_err(|e| e.to_string())?)
             .stderr(file)
             .spawn()
-            .map_err(|e| format!("cannot run {}: {e}", program.display()))?;
-        Ok(Member { _child: KillOnDrop(child), port: self.ports[at].1, log })
+            .map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
+        Ok(Member { _child: KillOnDrop(child), port: self.ports[index].client, log })
     }
 
     fn start_all(&self, kinds: [Kind; 3]) -> Result<Vec<Member>, String> {
         let members: Result<Vec<_>, String> =
-            kinds.iter().enumerate().map(|(at, kind)| self.start(at, *kind)).collect();
+            kinds.iter().enumerate().map(|(index, kind)| self.start(index, *kind)).collect();
         let members = members?;
-        settle(&members.iter().collect::<Vec<_>>(), "start")?;
+        wait_for_replication(&members.iter().collect::<Vec<_>>(), "start")?;
         Ok(members)
     }
 
     /// Stops each member in turn. The others must go on, and the member must catch up after its
     /// restart.
-    fn each_down(&self, kinds: [Kind; 3]) -> Result<(), String> {
+    fn restart_each(&self, kinds: [Kind; 3]) -> Result<(), String> {
         let mut members = self.start_all(kinds)?;
-        for (at, kind) in kinds.into_iter().enumerate() {
-            members.remove(at);
-            settle(&members.iter().collect::<Vec<_>>(), &format!("without-{at}"))?;
-            members[0].put("/seen", &format!("without {at}"))?;
-            members.insert(at, self.start(at, kind)?);
-            members[at].wait_for("/seen", &format!("without {at}"))?;
+        for (index, kind) in kinds.into_iter().enumerate() {
+            members.remove(index);
+            wait_for_replication(&members.iter().collect::<Vec<_>>(), &format!("without-{index}"))?;
+            members[0].put("/seen", &format!("without {index}"))?;
+            members.insert(index, self.start(index, kind)?);
+            members[index].wait_for("/seen", &format!("without {index}"))?;
             for from in 0..3 {
                 let order: Vec<_> = (0..3).map(|n| &members[(from + n) % 3]).collect();
-                settle(&order, &format!("with-{at}-{from}"))?;
+                wait_for_replication(&order, &format!("with-{index}-{from}"))?;
             }
         }
         Ok(())
     }
 
     /// Stops a member until it needs a snapshot to catch up.
-    fn late(&self, kinds: [Kind; 3], late: usize) -> Result<(), String> {
+    fn catch_up_by_snapshot(&self, kinds: [Kind; 3], lagging: usize) -> Result<(), String> {
         let mut members = self.start_all(kinds)?;
-        members.remove(late);
-        settle(&members.iter().collect::<Vec<_>>(), "two")?;
+        members.remove(lagging);
+        wait_for_replication(&members.iter().collect::<Vec<_>>(), "two")?;
         // After the second snapshot, the leader no longer has the entries that the member needs.
         for round in 0.. {
-            members[0].fill(round * AT_A_TIME..(round + 1) * AT_A_TIME)?;
-            settle(&members.iter().collect::<Vec<_>>(), &format!("round-{round}"))?;
+            members[0].fill(round * PIPELINED_PUTS..(round + 1) * PIPELINED_PUTS)?;
+            wait_for_replication(&members.iter().collect::<Vec<_>>(), &format!("round-{round}"))?;
             let log = fs::read_to_string(&members[0].log).map_err(|e| e.to_string())?;
             if log.matches("compacted log at index").count() >= 2 {
                 break;
@@ -127,15 +133,15 @@ impl<'a> Cluster<'a> {
         for member in &members {
             member.wait_for(key, value)?;
         }
-        let back = self.start(late, kinds[late])?;
-        back.wait_for(key, value)?;
-        let snapshots = self.dir.join(format!("raftexample-{}-snap", late + 1));
+        let restarted = self.start(lagging, kinds[lagging])?;
+        restarted.wait_for(key, value)?;
+        let snapshots = self.dir.join(format!("raftexample-{}-snap", lagging + 1));
         let count = fs::read_dir(&snapshots).map_err(|e| e.to_string())?.count();
         if count == 0 {
             return Err("it has found all that without a snapshot".to_owned());
         }
-        members.insert(late, back);
-        settle(&members.iter().rev().collect::<Vec<_>>(), "three")
+        members.insert(lagging, restarted);
+        wait_for_replication(&members.iter().rev().collect::<Vec<_>>(), "three")
     }
 
     /// Replaces the members of a cluster of Go's one by one by ours, and then again by Go's, each
@@ -145,11 +151,14 @@ impl<'a> Cluster<'a> {
         members[0].put("/go", "first")?;
         members[2].wait_for("/go", "first")?;
         for kind in [Ours, Go] {
-            for at in 0..3 {
-                members.remove(at);
-                members.insert(at, self.start(at, kind)?);
-                members[at].wait_for("/go", "first")?;
-                settle(&members.iter().collect::<Vec<_>>(), &format!("{kind:?}-{at}"))?;
+            for index in 0..3 {
+                members.remove(index);
+                members.insert(index, self.start(index, kind)?);
+                members[index].wait_for("/go", "first")?;
+                wait_for_replication(
+                    &members.iter().collect::<Vec<_>>(),
+                    &format!("{kind:?}-{index}"),
+                )?;
             }
         }
         Ok(())
@@ -166,33 +175,33 @@ struct Member {
 impl Member {
     fn send(&self, requests: &str) -> std::io::Result<String> {
         let mut socket = TcpStream::connect(("127.0.0.1", self.port))?;
-        socket.set_read_timeout(Some(LIMIT))?;
+        socket.set_read_timeout(Some(TIMEOUT))?;
         let mut writer = socket.try_clone()?;
         thread::scope(|scope| {
             scope.spawn(move || writer.write_all(requests.as_bytes()));
-            let mut answers = String::new();
-            socket.read_to_string(&mut answers).map(|_| answers)
+            let mut responses = String::new();
+            socket.read_to_string(&mut responses).map(|_| responses)
         })
     }
 
     fn put(&self, key: &str, value: &str) -> Result<(), String> {
-        let answer = self
+        let response = self
             .until(&format!("PUT {key}"), || self.send(&request("PUT", key, value, true)).ok())?;
-        if answer.contains(" 204 ") { Ok(()) } else { Err(format!("PUT {key}: {answer}")) }
+        if response.contains(" 204 ") { Ok(()) } else { Err(format!("PUT {key}: {response}")) }
     }
 
     fn has(&self, key: &str, value: &str) -> bool {
-        let answer = self.send(&request("GET", key, "", true)).unwrap_or_default();
-        let body = answer.split_once("\r\n\r\n").map(|(_, body)| body);
-        answer.contains(" 200 ") && body == Some(value)
+        let response = self.send(&request("GET", key, "", true)).unwrap_or_default();
+        let body = response.split_once("\r\n\r\n").map(|(_, body)| body);
+        response.contains(" 200 ") && body == Some(value)
     }
 
     fn wait_for(&self, key: &str, value: &str) -> Result<(), String> {
         self.until(&format!("{key} is {value}"), || self.has(key, value).then_some(()))
     }
 
-    fn until<T>(&self, what: &str, ask: impl FnMut() -> Option<T>) -> Result<T, String> {
-        wait_for(LIMIT, Duration::from_millis(5), ask).ok_or_else(|| {
+    fn until<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> Result<T, String> {
+        wait_for(TIMEOUT, Duration::from_millis(5), poll).ok_or_else(|| {
             let log = fs::read_to_string(&self.log).unwrap_or_default();
             format!("{what}: not in time; {}", last_lines(&log, 3))
         })
@@ -204,8 +213,8 @@ impl Member {
         let put = |n| request("PUT", &format!("/many-{n}"), &format!("value {n}"), false);
         let mut requests: String = numbers.map(put).collect();
         requests += &request("GET", "/none", "", true);
-        let answers = self.send(&requests).map_err(|e| e.to_string())?;
-        match answers.matches(" 204 ").count() {
+        let responses = self.send(&requests).map_err(|e| e.to_string())?;
+        match responses.matches(" 204 ").count() {
             done if done == count => Ok(()),
             done => Err(format!("{done} of {count} puts were taken")),
         }
@@ -222,7 +231,7 @@ fn request(method: &str, target: &str, body: &str, is_last: bool) -> String {
 
 /// Waits until a write through the first member reaches all. A proposal that is sent to a leader
 /// that has exited is lost without an error, so the write is retried with another key.
-fn settle(members: &[&Member], name: &str) -> Result<(), String> {
+fn wait_for_replication(members: &[&Member], name: &str) -> Result<(), String> {
     let mut tries = 0..;
     members[0].until(&format!("{name}: all work together"), || {
         let key = format!("/settled-{name}-{}", tries.next()?);

@@ -15,13 +15,13 @@ use harness::{Outcome, process};
 use super::Setup;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, part, ours, work, .. } = *setup;
+    let Setup { tools, part, quorate, work, .. } = *setup;
     let certificates = Certificates::make(&work.join("certificates"))?;
     let table = tools.source.join("routes.txt");
     let text = fs::read_to_string(&table).map_err(|e| format!("{}: {e}", table.display()))?;
     outcome.case("routes: each of our routes has a row", check_rows(&text));
     let mut command = Command::new(tools.bin("routes"));
-    command.arg("-etcd").arg(tools.bin("etcd")).arg("-ours").arg(ours);
+    command.arg("-etcd").arg(tools.bin("etcd")).arg("-ours").arg(quorate);
     command.arg("-table").arg(table);
     command.arg("-certs").arg(certificates.folder()).arg("-work").arg(work);
     outcome.lines(part, &process::run(&mut command, b"", Duration::from_secs(600))?);
@@ -30,9 +30,9 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 
 /// Checks that the table lists everything that our routers can serve.
 fn check_rows(table: &str) -> Result<(), String> {
-    let client = ClientPage::ALL.iter().map(|page| ("client", page.path()));
-    let peer = PeerPage::ALL.iter().map(|page| ("peer", page.path()));
-    let proxy = ProxyPage::ALL.iter().map(|page| ("proxy", page.path()));
+    let client = ClientPage::ALL.iter().map(|endpoint| ("client", endpoint.path()));
+    let peer = PeerPage::ALL.iter().map(|endpoint| ("peer", endpoint.path()));
+    let proxy = ProxyPage::ALL.iter().map(|endpoint| ("proxy", endpoint.path()));
     let gateway = ROUTES.iter().map(|route| ("gateway", route.path));
     // The service for gRPC's interoperability tests is only in a special build. A row checks that
     // the server lacks it.
@@ -70,8 +70,11 @@ mod tests {
             "peer /debug/busy | ours",
             "client /debug/busy | neither",
         ] {
-            let why = check_rows(&TABLE.replace("client /debug/busy | ours", wrong));
-            assert!(why.is_err_and(|why| why.ends_with(r#"["client /debug/busy"]"#)), "{wrong}");
+            let reason = check_rows(&TABLE.replace("client /debug/busy | ours", wrong));
+            assert!(
+                reason.is_err_and(|reason| reason.ends_with(r#"["client /debug/busy"]"#)),
+                "{wrong}"
+            );
         }
     }
 }

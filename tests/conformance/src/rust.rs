@@ -18,24 +18,24 @@ use harness::tools::Tools;
 use super::Setup;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let protoc = build(tools, "protoc", "protoc", None)?;
     let client = build(tools, "rust", "rustclient", Some(&protoc))?;
-    for (name, server) in [("real", tools.bin("etcd")), ("ours", ours.to_path_buf())] {
+    for (name, server) in [("real", tools.bin("etcd")), ("ours", quorate.to_path_buf())] {
         let port = two_free_ports().to_string();
         let mut command = Command::new(&client);
         command.arg(server).arg(work.join(name)).arg(port);
         let output = process::run(&mut command, b"", Duration::from_secs(300))?;
         outcome.lines(&format!("rust, {name}"), &output);
     }
-    own_tests(setup, &protoc, outcome)
+    upstream_tests(setup, &protoc, outcome)
 }
 
 /// Runs the crate's own tests with both servers.
-fn own_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
-    let alone = tools.alone()?;
-    if !alone.has_network {
+fn upstream_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<(), String> {
+    let Setup { tools, quorate, work, .. } = *setup;
+    let netns = tools.alone()?;
+    if !netns.has_network {
         outcome
             .skipped
             .push("rust, the crate's tests: they need a network of their own".to_owned());
@@ -43,18 +43,18 @@ fn own_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<
     }
     let tests = build_tests(tools, protoc)?;
     let run = |server: &Path, name: &str| {
-        let mut command = alone.command();
+        let mut command = netns.command();
         command.arg(tools.source.join("rust/suite.sh"));
         command.arg(server).arg(tools.bin("etcdctl")).arg(work.join(name)).args(&tests);
         let output = process::run(&mut command, b"", Duration::from_secs(300))?;
         output.success(&format!("etcd-client's tests, {name}"))
     };
-    let theirs = run(&tools.bin("etcd"), "tests-real")?;
-    let mine = run(ours, "tests-ours")?;
-    let theirs = verdicts(&theirs);
-    let mine = verdicts(&mine);
-    for (test, _) in theirs.iter().filter(|(_, passed)| **passed) {
-        let result = match mine.get(test) {
+    let reference = run(&tools.bin("etcd"), "tests-real")?;
+    let actual = run(quorate, "tests-ours")?;
+    let reference = parse_results(&reference);
+    let actual = parse_results(&actual);
+    for (test, _) in reference.iter().filter(|(_, passed)| **passed) {
+        let result = match actual.get(test) {
             Some(true) => Ok(()),
             _ => Err("passes with etcd".to_owned()),
         };
@@ -64,8 +64,8 @@ fn own_tests(setup: &Setup<'_>, protoc: &Path, outcome: &mut Outcome) -> Result<
 }
 
 /// The tests in a report of Rust's test harness, and whether they passed.
-fn verdicts(report: &str) -> BTreeMap<&str, bool> {
-    let mut found = BTreeMap::new();
+fn parse_results(report: &str) -> BTreeMap<&str, bool> {
+    let mut results = BTreeMap::new();
     // The output of a test may come between its name and its result.
     let mut test = None;
     for line in report.lines() {
@@ -77,10 +77,10 @@ fn verdicts(report: &str) -> BTreeMap<&str, bool> {
         if (passed || line.ends_with("FAILED"))
             && let Some(test) = test.take()
         {
-            found.insert(test, passed);
+            results.insert(test, passed);
         }
     }
-    found
+    results
 }
 
 /// Builds the tests in the crate's source, which cargo has fetched.
@@ -111,32 +111,27 @@ fn build_tests(tools: &Tools, protoc: &Path) -> Result<Vec<PathBuf>, String> {
 }
 
 /// Builds the package in this directory, and returns the path of its program.
-fn build(
-    tools: &Tools,
-    folder: &str,
-    program: &str,
-    protoc: Option<&Path>,
-) -> Result<PathBuf, String> {
+fn build(tools: &Tools, dir: &str, binary: &str, protoc: Option<&Path>) -> Result<PathBuf, String> {
     let target = harness::root().join("target/conformance/rust");
     // Several checkouts may share the target directory, and cargo cannot tell their sources apart.
     for task in ["clean", "build"] {
         let mut cargo = harness::cargo();
-        cargo.current_dir(tools.source.join(folder)).env("CARGO_TARGET_DIR", &target);
-        cargo.args([task, "--quiet", "--locked", "--package", program]);
+        cargo.current_dir(tools.source.join(dir)).env("CARGO_TARGET_DIR", &target);
+        cargo.args([task, "--quiet", "--locked", "--package", binary]);
         cargo.envs(protoc.map(|protoc| ("PROTOC", protoc)));
         process::run(&mut cargo, b"", Duration::from_secs(900))?.success("cargo")?;
     }
-    Ok(target.join("debug").join(program))
+    Ok(target.join("debug").join(binary))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::verdicts;
+    use super::parse_results;
 
     #[test]
     fn test_output_is_not_mistaken_for_a_verdict() {
         let report = "test a ... ok\ntest b ... a line\nok\ntest c ... FAILED\ntest d - should panic ... ok\ntest result: FAILED. 3 passed\n";
         let expected = [("a", true), ("b", true), ("c", false), ("d", true)];
-        assert_eq!(verdicts(report).into_iter().collect::<Vec<_>>(), expected);
+        assert_eq!(parse_results(report).into_iter().collect::<Vec<_>>(), expected);
     }
 }

@@ -2,9 +2,9 @@
 //! invalid protobuf encodings. The decoders of etcd 3.5, 3.6 and 3.7 must read from each entry what
 //! we apply, and that must be what the client has asked for.
 
-mod readings;
+mod decoded;
+mod encoder;
 mod session;
-mod speller;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -21,8 +21,8 @@ use serde_json::Value;
 use tokio::runtime::Builder;
 
 use super::Setup;
+use encoder::{Encoding, Variant};
 use session::Session;
-use speller::{Spelling, Way};
 
 /// The last one is the reference, whose decoder defines what a client's bytes mean.
 const RELEASES: [&str; 3] = ["3.5.37", "3.6.18", "3.7.5"];
@@ -91,21 +91,21 @@ const METHODS: [(Rpc, Proposal); 34] = [
 ];
 
 /// A request, and what has become of it.
-struct Trial {
+struct Sample {
     rpc: Rpc,
-    spelling: Spelling,
+    encoding: Encoding,
     /// The text of the member's error.
     error: Option<String>,
-    /// What each release reads from the request.
-    readings: Vec<Value>,
+    /// What each release decodes from the request.
+    decoded: Vec<Value>,
     /// What entered the Raft log during the call. This includes what the member proposes by itself.
     entries: Vec<Entry>,
 }
 
 struct Entry {
     data: Bytes,
-    /// What each release reads from the entry.
-    readings: Vec<Value>,
+    /// What each release decodes from the entry.
+    decoded: Vec<Value>,
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
@@ -113,18 +113,22 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         RELEASES.iter().map(|release| setup.tools.with_release("decoder", release)).collect();
     let decoders = decoders?;
     let seed = setup.random.seed;
-    let mut trials = generate(&mut Rng::with_seed(seed));
-    exchange(setup, &mut trials)?;
+    let mut samples = generate(&mut Rng::with_seed(seed));
+    send_all(setup, &mut samples)?;
     for decoder in &decoders {
-        decode(decoder, &mut trials)?;
+        decode(decoder, &mut samples)?;
     }
     for (rpc, proposal) in METHODS {
-        let own: Vec<&Trial> = trials.iter().filter(|trial| trial.rpc == rpc).collect();
-        outcome.case(&format!("spellings of {rpc:?}, seed {seed}"), check_method(&own, proposal));
+        let method_samples: Vec<&Sample> =
+            samples.iter().filter(|sample| sample.rpc == rpc).collect();
+        outcome.case(
+            &format!("spellings of {rpc:?}, seed {seed}"),
+            check_method(&method_samples, proposal),
+        );
     }
-    outcome.case("spellings: each way is tried", check_ways(&trials));
-    outcome.case("spellings: each operation is in the log", check_operations(&trials));
-    report(&trials);
+    outcome.case("spellings: each way is tried", check_variants(&samples));
+    outcome.case("spellings: each operation is in the log", check_operations(&samples));
+    report(&samples);
     Ok(())
 }
 
@@ -132,133 +136,141 @@ fn input(rpc: Rpc) -> &'static Message {
     schema::ROUTES.iter().find(|route| route.rpc == rpc).expect("each method has a route").input
 }
 
-/// Each way is used alone in the even rounds, and with other valid ways in the odd ones.
-fn generate(rng: &mut Rng) -> Vec<Trial> {
-    let mut trials = Vec::new();
+/// Each variant is used alone in the even rounds, and with other valid variants in the odd ones.
+fn generate(rng: &mut Rng) -> Vec<Sample> {
+    let mut samples = Vec::new();
     for (rpc, _) in METHODS {
         let rounds = match rpc {
             Rpc::KvTxn => 60,
             Rpc::KvPut | Rpc::KvDeleteRange | Rpc::MaintenanceDowngrade => 12,
             _ => 4,
         };
-        for way in Way::VALID.into_iter().chain(Way::INVALID) {
-            trials.extend((0..rounds).map_while(|round| {
-                let is_mixed_in = |_: &Way| round % 2 == 1 && rng.bool();
-                let others: Vec<Way> = Way::VALID.into_iter().filter(is_mixed_in).collect();
-                let spelling = speller::spell(rng, input(rpc), way, &others)?;
-                Some(Trial { rpc, spelling, error: None, readings: vec![], entries: vec![] })
+        for variant in Variant::VALID.into_iter().chain(Variant::INVALID) {
+            samples.extend((0..rounds).map_while(|round| {
+                let is_mixed_in = |_: &Variant| round % 2 == 1 && rng.bool();
+                let others: Vec<Variant> = Variant::VALID.into_iter().filter(is_mixed_in).collect();
+                let encoding = encoder::encode_random(rng, input(rpc), variant, &others)?;
+                Some(Sample { rpc, encoding, error: None, decoded: vec![], entries: vec![] })
             }));
         }
     }
-    trials
+    samples
 }
 
 /// Sends all requests to a new member, which must survive them, and records its errors and entries.
-fn exchange(setup: &Setup<'_>, trials: &mut [Trial]) -> Result<(), String> {
+fn send_all(setup: &Setup<'_>, samples: &mut [Sample]) -> Result<(), String> {
     let member = Member::new(setup.work.join("member"));
-    let server = Server::start(setup.ours, &member, &["--unsafe-no-fsync", "--bcrypt-cost=4"])?;
+    let server = Server::start(setup.quorate, &member, &["--unsafe-no-fsync", "--bcrypt-cost=4"])?;
     // While the cluster's version is unknown or old, the member changes some requests on purpose.
     server.wait_version(&format!("{}.0", api::API_VERSION))?;
-    let logins = trials.iter().take_while(|trial| trial.rpc == Rpc::Authenticate).count();
+    let authenticate_count =
+        samples.iter().take_while(|sample| sample.rpc == Rpc::Authenticate).count();
     let runtime = Builder::new_current_thread().enable_all().build().map_err(|e| e.to_string())?;
     let sent: Result<(), String> = runtime.block_on(async {
         let mut session = Session::open(member.endpoint()).await?;
         session.enable_auth().await?;
         session = Session::open(member.endpoint()).await?;
         session.separate().await?;
-        for (number, trial) in trials.iter_mut().enumerate() {
-            if number == logins {
+        for (number, sample) in samples.iter_mut().enumerate() {
+            if number == authenticate_count {
                 session.disable_auth().await?;
                 session = Session::open(member.endpoint()).await?;
                 session.separate().await?;
             }
-            trial.error = session.send(trial.rpc, &trial.spelling.bytes).await?;
+            sample.error = session.send(sample.rpc, &sample.encoding.bytes).await?;
         }
         Ok(())
     });
     drop(runtime);
-    sent.map_err(|why| format!("{why}\n{}", server.log_tail()))?;
+    sent.map_err(|reason| format!("{reason}\n{}", server.log_tail()))?;
     server.stop()?;
 
     let mut groups = session::read_groups(&member.dir)?;
-    if groups.len() != trials.len() + 2 {
-        return Err(format!("{} separators in the log for {} calls", groups.len(), trials.len()));
+    if groups.len() != samples.len() + 2 {
+        return Err(format!("{} separators in the log for {} calls", groups.len(), samples.len()));
     }
     // These two groups have turned authentication off and on.
-    groups.remove(logins + 1);
+    groups.remove(authenticate_count + 1);
     groups.remove(0);
-    for (trial, group) in trials.iter_mut().zip(groups) {
-        trial.entries = group.into_iter().map(|data| Entry { data, readings: vec![] }).collect();
+    for (sample, group) in samples.iter_mut().zip(groups) {
+        sample.entries = group.into_iter().map(|data| Entry { data, decoded: vec![] }).collect();
     }
     Ok(())
 }
 
 /// Records what one release reads from all requests and entries.
-fn decode(decoder: &Path, trials: &mut [Trial]) -> Result<(), String> {
+fn decode(decoder: &Path, samples: &mut [Sample]) -> Result<(), String> {
     let mut messages = Vec::new();
-    let mut places = Vec::new();
-    for Trial { rpc, spelling, readings, entries, .. } in trials {
-        messages.push((rpc.method().input, spelling.bytes.as_slice()));
-        places.push(readings);
-        for Entry { data, readings } in entries {
+    let mut slots = Vec::new();
+    for Sample { rpc, encoding, decoded, entries, .. } in samples {
+        messages.push((rpc.method().input, encoding.bytes.as_slice()));
+        slots.push(decoded);
+        for Entry { data, decoded } in entries {
             messages.push((INTERNAL_RAFT_REQUEST.name, &data[..]));
-            places.push(readings);
+            slots.push(decoded);
         }
     }
-    for (place, reading) in places.into_iter().zip(readings::of_etcd(decoder, &messages)?) {
-        place.push(reading);
+    for (slot, value) in slots.into_iter().zip(decoded::by_etcd(decoder, &messages)?) {
+        slot.push(value);
     }
     Ok(())
 }
 
-impl Trial {
+impl Sample {
     fn is_undecodable_for_us(&self) -> bool {
         self.error.as_ref().is_some_and(|text| text.starts_with(UNDECODABLE))
     }
 
     /// What the reference reads from the request; `None` if it rejects the bytes.
-    fn meaning(&self) -> Option<&Value> {
-        self.readings.last().filter(|reading| !reading.is_string())
+    fn reference_value(&self) -> Option<&Value> {
+        self.decoded.last().filter(|value| !value.is_string())
     }
 
     /// The reference skips a known field with another wire type, and the older releases reject it.
     /// We may do either.
     fn may_have_other_wire_type(&self) -> bool {
-        let mut uses = self.spelling.uses.iter();
-        uses.any(|(way, _)| matches!(way, Way::OtherWireType | Way::ChangedByte))
+        let mut uses = self.encoding.uses.iter();
+        uses.any(|(variant, _)| matches!(variant, Variant::OtherWireType | Variant::ChangedByte))
     }
 
     fn check(&self, proposal: Proposal) -> Result<(), String> {
         let mut applied = Vec::new();
-        for Entry { data, readings } in &self.entries {
+        for Entry { data, decoded } in &self.entries {
             let entry = HEXLOWER.encode(data);
-            let ours = readings::of_ours(data).map_err(|why| format!("entry {entry}: {why}"))?;
-            if let Some((release, read)) = RELEASES.iter().zip(readings).find(|it| *it.1 != ours) {
-                return Err(format!("entry {entry}: we apply {ours}, {release} reads {read}"));
+            let quorate =
+                decoded::by_quorate(data).map_err(|reason| format!("entry {entry}: {reason}"))?;
+            if let Some((release, read)) =
+                RELEASES.iter().zip(decoded).find(|pair| *pair.1 != quorate)
+            {
+                return Err(format!("entry {entry}: we apply {quorate}, {release} reads {read}"));
             }
-            applied.push(ours);
+            applied.push(quorate);
         }
-        let refusals = self.readings.iter().filter(|reading| reading.is_string()).count();
-        match (self.is_undecodable_for_us(), refusals) {
+        let rejections = self.decoded.iter().filter(|value| value.is_string()).count();
+        match (self.is_undecodable_for_us(), rejections) {
             (true, 0) => return Err("all releases decode it, but we do not".to_owned()),
-            (true, _) if self.meaning().is_some() && !self.may_have_other_wire_type() => {
+            (true, _) if self.reference_value().is_some() && !self.may_have_other_wire_type() => {
                 return Err("the reference decodes it, but we do not".to_owned());
             }
-            (false, _) if self.meaning().is_none() => {
+            (false, _) if self.reference_value().is_none() => {
                 return Err("we decode it, but the reference does not".to_owned());
             }
             _ => {}
         }
         let Proposal::Same(op) = proposal else { return Ok(()) };
         let number = op(&[]).number().to_string();
-        let own: Vec<&Value> = applied.iter().filter_map(|entry| entry.get(&number)).collect();
-        match (&own[..], self.meaning()) {
+        let operations: Vec<&Value> =
+            applied.iter().filter_map(|entry| entry.get(&number)).collect();
+        match (&operations[..], self.reference_value()) {
             ([], _) if self.error.is_some() => Ok(()),
-            ([], Some(asked)) if self.rpc == Rpc::KvTxn && only_reads(asked) => Ok(()),
-            ([applied], Some(asked)) if !self.is_undecodable_for_us() => {
-                compare(self.rpc, asked.clone(), (*applied).clone())
+            ([], Some(requested)) if self.rpc == Rpc::KvTxn && only_reads(requested) => Ok(()),
+            ([applied], Some(requested)) if !self.is_undecodable_for_us() => {
+                compare(self.rpc, requested.clone(), (*applied).clone())
             }
-            (_, meaning) => Err(format!("{} entries; the reference reads {meaning:?}", own.len())),
+            (_, reference_value) => Err(format!(
+                "{} entries; the reference reads {reference_value:?}",
+                operations.len()
+            )),
         }
     }
 }
@@ -270,37 +282,41 @@ fn only_reads(txn: &Value) -> bool {
 }
 
 /// Compares a request with its operation, except for unknown fields and what the member fills in.
-fn compare(rpc: Rpc, mut asked: Value, mut applied: Value) -> Result<(), String> {
-    readings::drop_unknown(&mut asked);
+fn compare(rpc: Rpc, mut requested: Value, mut applied: Value) -> Result<(), String> {
+    decoded::drop_unknown(&mut requested);
     let filled_in: &[&str] = match rpc {
         // The ID.
-        Rpc::LeaseGrant if asked.get("2").is_none() => &["2"],
+        Rpc::LeaseGrant if requested.get("2").is_none() => &["2"],
         // The password, and the hash or token that replaces it.
         Rpc::AuthUserAdd => &["2", "4"],
         Rpc::AuthUserChangePassword | Rpc::Authenticate => &["2", "3"],
         _ => &[],
     };
-    for fields in [&mut asked, &mut applied].into_iter().filter_map(Value::as_object_mut) {
+    for fields in [&mut requested, &mut applied].into_iter().filter_map(Value::as_object_mut) {
         fields.retain(|number, _| !filled_in.contains(&number.as_str()));
     }
-    if asked == applied { Ok(()) } else { Err(format!("it means {asked}, we apply {applied}")) }
+    if requested == applied {
+        Ok(())
+    } else {
+        Err(format!("it means {requested}, we apply {applied}"))
+    }
 }
 
-/// Checks the trials of one method, and reports the shortest that fails.
-fn check_method(trials: &[&Trial], proposal: Proposal) -> Result<(), String> {
+/// Checks the samples of one method, and reports the shortest that fails.
+fn check_method(samples: &[&Sample], proposal: Proposal) -> Result<(), String> {
     let failure =
-        |trial: &&Trial| Some((trial.spelling.bytes.clone(), trial.check(proposal).err()?));
-    let failures: Vec<(Vec<u8>, String)> = trials.iter().filter_map(failure).collect();
-    if let Some((bytes, why)) = failures.iter().min_by_key(|(bytes, _)| bytes.len()) {
+        |sample: &&Sample| Some((sample.encoding.bytes.clone(), sample.check(proposal).err()?));
+    let failures: Vec<(Vec<u8>, String)> = samples.iter().filter_map(failure).collect();
+    if let Some((bytes, reason)) = failures.iter().min_by_key(|(bytes, _)| bytes.len()) {
         let failed = failures.len();
-        let all = trials.len();
+        let all = samples.len();
         let bytes = HEXLOWER.encode(bytes);
-        return Err(format!("{failed} of {all} fail, such as {bytes}: {why}"));
+        return Err(format!("{failed} of {all} fail, such as {bytes}: {reason}"));
     }
-    if !trials.iter().any(|trial| trial.is_undecodable_for_us()) {
+    if !samples.iter().any(|sample| sample.is_undecodable_for_us()) {
         return Err("no request was refused as undecodable".to_owned());
     }
-    let is_logged = trials.iter().any(|trial| !trial.entries.is_empty());
+    let is_logged = samples.iter().any(|sample| !sample.entries.is_empty());
     if !is_logged && !matches!(proposal, Proposal::Members) {
         return Err("no request has reached the log".to_owned());
     }
@@ -308,50 +324,55 @@ fn check_method(trials: &[&Trial], proposal: Proposal) -> Result<(), String> {
 }
 
 /// Each valid encoding variant must have reached the Raft log, and each invalid one must have been
-/// refused. Each must also have been in a nested transaction, where there are no strings.
-fn check_ways(trials: &[Trial]) -> Result<(), String> {
+/// rejected. Each must also have been in a nested transaction, where there are no strings.
+fn check_variants(samples: &[Sample]) -> Result<(), String> {
     const IN_NESTED_TXN: usize = 3;
     let mut deepest = BTreeMap::new();
-    for trial in trials {
-        for (way, depth) in &trial.spelling.uses {
-            let is_valid = Way::VALID.contains(way);
-            let is_shown =
-                if is_valid { !trial.entries.is_empty() } else { trial.is_undecodable_for_us() };
-            if is_shown {
-                let deepest = deepest.entry(*way).or_insert(0);
+    for sample in samples {
+        for (variant, depth) in &sample.encoding.uses {
+            let is_valid = Variant::VALID.contains(variant);
+            let is_covered =
+                if is_valid { !sample.entries.is_empty() } else { sample.is_undecodable_for_us() };
+            if is_covered {
+                let deepest = deepest.entry(*variant).or_insert(0);
                 *deepest = *depth.max(deepest);
             }
         }
     }
-    let is_missing = |way: &Way| {
-        deepest.get(way).is_none_or(|depth| *depth < IN_NESTED_TXN && *way != Way::InvalidUtf8)
+    let is_missing = |variant: &Variant| {
+        deepest
+            .get(variant)
+            .is_none_or(|depth| *depth < IN_NESTED_TXN && *variant != Variant::InvalidUtf8)
     };
-    let missing: Vec<Way> = Way::VALID.into_iter().chain(Way::INVALID).filter(is_missing).collect();
+    let missing: Vec<Variant> =
+        Variant::VALID.into_iter().chain(Variant::INVALID).filter(is_missing).collect();
     if missing.is_empty() { Ok(()) } else { Err(format!("not tried: {missing:?}")) }
 }
 
 /// Fails if the schema has an operation that no method in [`METHODS`] has brought into the log.
-fn check_operations(trials: &[Trial]) -> Result<(), String> {
-    let entries = trials.iter().flat_map(|trial| &trial.entries);
-    let fields = entries.filter_map(|entry| entry.readings.last()?.as_object());
-    let mut seen: BTreeSet<u32> =
+fn check_operations(samples: &[Sample]) -> Result<(), String> {
+    let entries = samples.iter().flat_map(|sample| &sample.entries);
+    let fields = entries.filter_map(|entry| entry.decoded.last()?.as_object());
+    let mut logged: BTreeSet<u32> =
         fields.flat_map(|fields| fields.keys()).filter_map(|number| number.parse().ok()).collect();
-    seen.extend(NOT_FROM_CLIENTS.map(OpRef::number));
-    let is_missing = |number| OpRef::new(number, &[]).is_some() && !seen.contains(&number);
+    logged.extend(NOT_FROM_CLIENTS.map(OpRef::number));
+    let is_missing = |number| OpRef::new(number, &[]).is_some() && !logged.contains(&number);
     let missing = INTERNAL_RAFT_REQUEST.fields.iter().filter(|field| is_missing(field.number));
     let missing: Vec<&str> = missing.map(|field| field.name).collect();
     if missing.is_empty() { Ok(()) } else { Err(format!("missing: {missing:?}")) }
 }
 
 /// Prints the totals, with the requests that the releases treat differently among themselves.
-fn report(trials: &[Trial]) {
-    let count = |is_counted: fn(&Trial) -> bool| trials.iter().filter(|it| is_counted(it)).count();
+fn report(samples: &[Sample]) {
+    let count = |is_counted: fn(&Sample) -> bool| {
+        samples.iter().filter(|sample| is_counted(sample)).count()
+    };
     println!(
         "spellings: {} requests, {} in the log, {} undecodable; the reference decodes {} of those, and refuses {} others",
-        trials.len(),
-        count(|trial| !trial.entries.is_empty()),
-        count(Trial::is_undecodable_for_us),
-        count(|trial| trial.is_undecodable_for_us() && trial.meaning().is_some()),
-        count(|trial| !trial.is_undecodable_for_us() && trial.meaning().is_none()),
+        samples.len(),
+        count(|sample| !sample.entries.is_empty()),
+        count(Sample::is_undecodable_for_us),
+        count(|sample| sample.is_undecodable_for_us() && sample.reference_value().is_some()),
+        count(|sample| !sample.is_undecodable_for_us() && sample.reference_value().is_none()),
     );
 }

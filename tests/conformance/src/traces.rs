@@ -14,12 +14,12 @@ use super::Setup;
 use collector::{Collector, accepted};
 
 type Result<T = ()> = std::result::Result<T, String>;
-type Case = (&'static str, fn(&Stage<'_>) -> Result);
+type Case = (&'static str, fn(&Fixture<'_>) -> Result);
 
 const CASES: [Case; 7] = [
-    ("spans are those of etcd", like_etcd),
-    ("a throttle is kept", |stage| retried(stage, [("8:2s", 2), ("14:3s", 3)])),
-    ("temporary errors are retried", |stage| retried(stage, [("11", 1), ("15", 2)])),
+    ("spans are those of etcd", matches_etcd),
+    ("a throttle is kept", |fixture| retried(fixture, [("8:2s", 2), ("14:3s", 3)])),
+    ("temporary errors are retried", |fixture| retried(fixture, [("11", 1), ("15", 2)])),
     ("other errors drop the batch", dropped),
     ("the collector restarts", restarted),
     ("a Unix socket", unix_socket),
@@ -46,8 +46,8 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
     let etcd = &setup.tools.bin("etcd");
     // The cases mostly wait for pauses between attempts.
     let results = run_parallel(CASES.iter().enumerate(), CASES.len(), |(number, (name, case))| {
-        let folder = setup.work.join(number.to_string());
-        (name, case(&Stage { collector, etcd, ours: setup.ours, folder }))
+        let dir = setup.work.join(number.to_string());
+        (name, case(&Fixture { collector, etcd, quorate: setup.quorate, dir }))
     });
     for (name, result) in results {
         outcome.case(&format!("traces: {name}"), result);
@@ -56,17 +56,17 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result {
 }
 
 /// The programs of a case, and its directory.
-struct Stage<'a> {
+struct Fixture<'a> {
     collector: &'a Path,
     etcd: &'a Path,
-    ours: &'a Path,
-    folder: PathBuf,
+    quorate: &'a Path,
+    dir: PathBuf,
 }
 
-impl Stage<'_> {
-    fn collector(&self, name: &str, address: &str, refusals: &[&str]) -> Result<Collector> {
-        fs::create_dir_all(&self.folder).map_err(|e| e.to_string())?;
-        Collector::start(self.collector, address, refusals, self.folder.join(name))
+impl Fixture<'_> {
+    fn collector(&self, name: &str, address: &str, rejections: &[&str]) -> Result<Collector> {
+        fs::create_dir_all(&self.dir).map_err(|e| e.to_string())?;
+        Collector::start(self.collector, address, rejections, self.dir.join(name))
     }
 
     /// Starts a member that records only the traces of clients.
@@ -77,12 +77,15 @@ impl Stage<'_> {
             "--distributed-tracing-address",
             collector,
         ];
-        Server::start(binary, &Member::new(self.folder.join(name)), &flags)
+        Server::start(binary, &Member::new(self.dir.join(name)), &flags)
     }
 
     /// Starts a collector, and a member of ours that uses it.
-    fn pair(&self, address: &str, refusals: &[&str]) -> Result<(Collector, Server)> {
-        Ok((self.collector("spans", address, refusals)?, self.member(self.ours, "ours", address)?))
+    fn pair(&self, address: &str, rejections: &[&str]) -> Result<(Collector, Server)> {
+        Ok((
+            self.collector("spans", address, rejections)?,
+            self.member(self.quorate, "ours", address)?,
+        ))
     }
 }
 
@@ -110,28 +113,31 @@ fn status(server: &Server, trace: &str) -> Result {
     if response.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(response) }
 }
 
-fn like_etcd(stage: &Stage<'_>) -> Result {
+fn matches_etcd(fixture: &Fixture<'_>) -> Result {
     let record = |binary: &Path, name: &str| -> Result<Vec<Vec<String>>> {
         let address = free_address();
-        let collector = stage.collector(&format!("{name}.spans"), &address, &[])?;
-        let server = stage.member(binary, name, &address)?;
+        let collector = fixture.collector(&format!("{name}.spans"), &address, &[])?;
+        let server = fixture.member(binary, name, &address)?;
         for (number, request) in (1..).zip(REQUESTS) {
             call(&server, &trace(number), request)?;
         }
         let describe = |trace: String| {
             let batches = collector.wait_for_calls(&trace, 1)?;
-            let spans: Vec<_> = accepted(&batches).filter(|it| it["trace"] == *trace).collect();
+            let spans: Vec<_> =
+                accepted(&batches).filter(|candidate| candidate["trace"] == *trace).collect();
             let mut lines: Vec<_> = spans.iter().map(|span| describe(span, &spans)).collect();
             lines.sort();
             Ok(lines)
         };
         (1..=REQUESTS.len()).map(trace).map(describe).collect()
     };
-    let theirs = record(stage.etcd, "etcd")?;
-    let ours = record(stage.ours, "ours")?;
-    let differences: Vec<String> = (theirs.iter().zip(&ours))
-        .filter(|(theirs, ours)| theirs != ours)
-        .map(|(theirs, ours)| format!("\netcd: {}\nours: {}", theirs.join("\n"), ours.join("\n")))
+    let reference = record(fixture.etcd, "etcd")?;
+    let quorate = record(fixture.quorate, "ours")?;
+    let differences: Vec<String> = (reference.iter().zip(&quorate))
+        .filter(|(reference, quorate)| reference != quorate)
+        .map(|(reference, quorate)| {
+            format!("\netcd: {}\nours: {}", reference.join("\n"), quorate.join("\n"))
+        })
         .collect();
     if differences.is_empty() { Ok(()) } else { Err(differences.concat()) }
 }
@@ -151,8 +157,9 @@ fn describe(span: &Value, trace: &[&Value]) -> String {
 }
 
 /// The same batch must come again after each rejection, and no sooner than the given seconds.
-fn retried(stage: &Stage<'_>, refusals: [(&str, u64); 2]) -> Result {
-    let (collector, server) = stage.pair(&free_address(), &refusals.map(|(refusal, _)| refusal))?;
+fn retried(fixture: &Fixture<'_>, rejections: [(&str, u64); 2]) -> Result {
+    let (collector, server) =
+        fixture.pair(&free_address(), &rejections.map(|(rejection, _)| rejection))?;
     status(&server, &trace(1))?;
     collector.wait_for_batches(1)?;
     // The member serves during the pause, and keeps the new span for later.
@@ -161,12 +168,12 @@ fn retried(stage: &Stage<'_>, refusals: [(&str, u64); 2]) -> Result {
     if batches.len() != 4 {
         return Err(format!("{} requests instead of three attempts and one more", batches.len()));
     }
-    for (pair, (refusal, seconds)) in batches.windows(2).zip(refusals) {
-        let pause = pair[1].at.saturating_sub(pair[0].at);
+    for (pair, (rejection, seconds)) in batches.windows(2).zip(rejections) {
+        let backoff = pair[1].at.saturating_sub(pair[0].at);
         if pair[0].spans != pair[1].spans {
-            return Err(format!("another batch came after the refusal {refusal}"));
-        } else if pause < Duration::from_secs(seconds) {
-            return Err(format!("the batch came again {pause:?} after the refusal {refusal}"));
+            return Err(format!("another batch came after the refusal {rejection}"));
+        } else if backoff < Duration::from_secs(seconds) {
+            return Err(format!("the batch came again {backoff:?} after the refusal {rejection}"));
         }
     }
     server.wait_for_log("refused for the test")?;
@@ -174,14 +181,15 @@ fn retried(stage: &Stage<'_>, refusals: [(&str, u64); 2]) -> Result {
 }
 
 /// `INVALID_ARGUMENT` is final, and so is `RESOURCE_EXHAUSTED` without a `RetryInfo`.
-fn dropped(stage: &Stage<'_>) -> Result {
-    let (collector, server) = stage.pair(&free_address(), &["3", "8"])?;
+fn dropped(fixture: &Fixture<'_>) -> Result {
+    let (collector, server) = fixture.pair(&free_address(), &["3", "8"])?;
     for number in 1..=3 {
         status(&server, &trace(number))?;
         collector.wait_for_batches(number)?;
     }
     let batches = collector.wait_for_calls(&trace(3), 1)?;
-    let traces: Vec<_> = batches.iter().flat_map(|it| &it.spans).map(|it| &it["trace"]).collect();
+    let traces: Vec<_> =
+        batches.iter().flat_map(|batch| &batch.spans).map(|span| &span["trace"]).collect();
     if json!(traces) == json!([1, 2, 3].map(trace)) {
         return Ok(());
     }
@@ -189,22 +197,23 @@ fn dropped(stage: &Stage<'_>) -> Result {
 }
 
 /// The member finds the collector by its name, and again when the connection is lost.
-fn restarted(stage: &Stage<'_>) -> Result {
+fn restarted(fixture: &Fixture<'_>) -> Result {
     let address = free_address();
-    let server = stage.member(stage.ours, "ours", &address.replace("127.0.0.1", "localhost"))?;
+    let server =
+        fixture.member(fixture.quorate, "ours", &address.replace("127.0.0.1", "localhost"))?;
     for number in 1..=2 {
-        let collector = stage.collector(&format!("spans{number}"), &address, &[])?;
+        let collector = fixture.collector(&format!("spans{number}"), &address, &[])?;
         status(&server, &trace(number))?;
         collector.wait_for_calls(&trace(number), 1)?;
     }
     Ok(())
 }
 
-fn unix_socket(stage: &Stage<'_>) -> Result {
+fn unix_socket(fixture: &Fixture<'_>) -> Result {
     // A path below the directory of the case could be too long for a socket.
     let path = std::env::temp_dir().join(format!("collector-{}.sock", std::process::id()));
     let arrives = || {
-        let (collector, server) = stage.pair(&format!("unix://{}", path.display()), &[])?;
+        let (collector, server) = fixture.pair(&format!("unix://{}", path.display()), &[])?;
         status(&server, &trace(1))?;
         collector.wait_for_calls(&trace(1), 1).map(drop)
     };
@@ -215,10 +224,10 @@ fn unix_socket(stage: &Stage<'_>) -> Result {
 
 /// Keys that are not UTF-8 grow in a span. The batches must pass the receiver's flow control and
 /// its limit for messages.
-fn largest(stage: &Stage<'_>) -> Result {
+fn largest(fixture: &Fixture<'_>) -> Result {
     const CALLS: usize = 600;
     // The rejection lets the spans accumulate into full batches.
-    let (collector, server) = stage.pair(&free_address(), &["14:2s"])?;
+    let (collector, server) = fixture.pair(&free_address(), &["14:2s"])?;
     let key = "////".repeat(400);
     let body = json!({ "key": key, "range_end": key, "serializable": true }).to_string();
     for _ in 0..CALLS {

@@ -16,34 +16,34 @@ use super::{Setup, zoo};
 
 /// This part runs only if it is named, because it is a measurement and needs a quiet machine.
 pub(super) const MILLION: &str = "ui-million";
-const LIMIT: Duration = Duration::from_secs(1200);
+const TIMEOUT: Duration = Duration::from_secs(1200);
 /// Two ports for the member that all cases share, and six for a case's own cluster.
 const PORTS: usize = 8;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, part, ours, work, .. } = *setup;
+    let Setup { tools, part, quorate, work, .. } = *setup;
     let source = tools.source.join("ui");
     let modules = match prepare(&source) {
         Ok(modules) => modules,
-        Err(why) => {
-            outcome.skipped.push(format!("{part}: {why}"));
+        Err(reason) => {
+            outcome.skipped.push(format!("{part}: {reason}"));
             return Ok(());
         }
     };
-    let real = tools.bin("etcd");
+    let etcd = tools.bin("etcd");
     let etcdctl = setup.our_tool("etcdctl")?;
     let script = |script: &str, server: &Path, name: &str| -> Result<Output, String> {
         let ports: Vec<String> = (0..PORTS).map(|_| free_port().to_string()).collect();
         Certificates::make(&work.join(name).join("certificates"))?;
         let mut node = Command::new("node");
         node.env("NODE_PATH", &modules).arg(source.join(script)).arg(server).arg(&etcdctl);
-        process::run(node.arg(work.join(name)).arg(ports.join(",")).arg(&tools.only), b"", LIMIT)
+        process::run(node.arg(work.join(name)).arg(ports.join(",")).arg(&tools.only), b"", TIMEOUT)
     };
     if part != MILLION {
-        let theirs = || script("check.js", &real, "real");
-        return zoo::judge_both(part, theirs, || script("check.js", ours, "ours"), outcome);
+        let reference = || script("check.js", &etcd, "real");
+        return zoo::check_both(part, reference, || script("check.js", quorate, "ours"), outcome);
     }
-    for (server, name) in [(real.as_path(), "real"), (ours, "ours")] {
+    for (server, name) in [(etcd.as_path(), "real"), (quorate, "ours")] {
         let report = script("million.js", server, name)?.success("million.js");
         let printed = report.map(|report| println!("{part}, {name}:\n{report}"));
         outcome.case(&format!("{part}, {name}"), printed);

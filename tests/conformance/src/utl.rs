@@ -18,27 +18,27 @@ use harness::server::{Member, Server};
 use harness::{Cluster, Outcome};
 
 use super::Setup;
-use super::story::restore_as;
+use super::scenario::restore_as;
 
-const LIMIT: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 /// Defines the command of `utl.txt`.
 const UTL: &str = r#"utl() { "$TOOL" "$@"; }"#;
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let official = tools.bin("etcdutl");
     let our_tool = setup.our_tool("etcdutl")?;
     let lines = script(setup, "utl.txt")?;
     tools.inspection_tools()?;
-    let current = [("3.7.5", tools.bin("etcd")), ("ours", ours.to_owned())];
+    let current = [("3.7.5", tools.bin("etcd")), ("ours", quorate.to_owned())];
     let old = tools.has_35().then(|| ("3.5.1", tools.bin35("etcd")));
     for (name, server) in current.iter().chain(&old) {
         let files = work.join(name);
         write_files(setup, server, &files)?;
-        let answers = play(&official, UTL, &files, &lines)?
+        let outputs = run_script(&official, UTL, &files, &lines)?
             .into_iter()
-            .zip(play(&our_tool, UTL, &files, &lines)?);
-        for (line, (want, got)) in lines.iter().zip(answers) {
+            .zip(run_script(&our_tool, UTL, &files, &lines)?);
+        for (line, (want, got)) in lines.iter().zip(outputs) {
             outcome.case(&format!("files of {name}: {line}"), compare(&want, &got));
         }
         for (reader, server) in &current {
@@ -94,7 +94,7 @@ fn writer(setup: &Setup<'_>, verb: &str, server: &Server, files: &Path) -> Comma
 
 /// Runs the lines in a shell, in a new copy of the files. `functions` defines their commands, and
 /// can use `$TOOL`.
-fn play(
+fn run_script(
     tool: &Path,
     functions: &str,
     files: &Path,
@@ -106,7 +106,7 @@ fn play(
     let run = |line: &String| {
         let mut shell = Command::new("sh");
         shell.current_dir(&copy).env("TOOL", tool).arg("-c");
-        process::run(shell.arg(format!("{functions}\n{line}")), b"", LIMIT)
+        process::run(shell.arg(format!("{functions}\n{line}")), b"", TIMEOUT)
     };
     lines.iter().map(run).collect()
 }
@@ -142,9 +142,9 @@ fn serve_restored(
     server: &Path,
     files: &Path,
 ) -> Result<(), String> {
-    let folder = setup.work.join("restored");
-    let _ = fs::remove_dir_all(&folder);
-    let members = ["a", "b", "c"].map(|name| Member::named(name, folder.join(name)));
+    let dir = setup.work.join("restored");
+    let _ = fs::remove_dir_all(&dir);
+    let members = ["a", "b", "c"].map(|name| Member::named(name, dir.join(name)));
     for member in &members {
         let mut restore = Command::new(tool);
         restore.args(["snapshot", "restore"]).arg(files.join("backup.db"));
@@ -158,5 +158,5 @@ fn serve_restored(
 }
 
 fn finish(command: &mut Command) -> Result<String, String> {
-    process::succeed(command, LIMIT)
+    process::succeed(command, TIMEOUT)
 }

@@ -21,12 +21,12 @@ use harness::{Outcome, run_both};
 
 use super::Setup;
 
-const INSTALL_LIMIT: Duration = Duration::from_secs(600);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(600);
 const INSTALL_ATTEMPTS: usize = 3;
-const CHECK_LIMIT: Duration = Duration::from_secs(300);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The directories of one check.
-struct Place {
+struct Dirs {
     /// The check's sources.
     source: PathBuf,
     /// What is installed and compiled for the check. It is kept between runs.
@@ -39,35 +39,35 @@ struct Place {
 struct Language {
     name: &'static str,
     /// The directory of the sources, and of what is installed. Checks may share it.
-    folder: &'static str,
+    dir: &'static str,
     /// Commands that print a version, which must work on this machine.
-    needs: &'static [&'static [&'static str]],
+    version_commands: &'static [&'static [&'static str]],
     /// The file in `source` that names the libraries.
     list: &'static str,
     /// Installs the libraries into the cache directory, which is empty.
-    install: fn(&Place) -> Result<(), String>,
+    install: fn(&Dirs) -> Result<(), String>,
     /// Compiles the check, in each run.
-    compile: fn(&Place) -> Result<(), String>,
+    compile: fn(&Dirs) -> Result<(), String>,
     /// The command that runs one of the scripts, or of the compiled programs.
-    program: fn(&Place, &str) -> Command,
+    command: fn(&Dirs, &str) -> Command,
     /// The check of a server, which it starts itself, and that of a server with TLS and users.
     checks: [&'static str; 2],
     /// The last argument of both: a description of etcd's API, if they need one.
-    api: fn(&Place) -> Option<PathBuf>,
+    api: fn(&Dirs) -> Option<PathBuf>,
 }
 
 impl Language {
-    /// The check of a server. `folder` is for its data, and `port` the first of two.
-    fn check(&self, place: &Place, server: &Path, folder: &Path, port: u16) -> Command {
-        let mut check = (self.program)(place, self.checks[0]);
-        check.arg(server).arg(folder).arg(port.to_string()).args((self.api)(place));
+    /// The check of a server. `dir` is for its data, and `port` the first of two.
+    fn check(&self, dirs: &Dirs, server: &Path, dir: &Path, port: u16) -> Command {
+        let mut check = (self.command)(dirs, self.checks[0]);
+        check.arg(server).arg(dir).arg(port.to_string()).args((self.api)(dirs));
         check
     }
 
     /// The check of a running server with TLS and users.
-    fn secure(&self, place: &Place, port: u16, certificates: &Path) -> Command {
-        let mut check = (self.program)(place, self.checks[1]);
-        check.arg(port.to_string()).arg(certificates).args((self.api)(place));
+    fn secure(&self, dirs: &Dirs, port: u16, certificates: &Path) -> Command {
+        let mut check = (self.command)(dirs, self.checks[1]);
+        check.arg(port.to_string()).arg(certificates).args((self.api)(dirs));
         check
     }
 }
@@ -77,24 +77,24 @@ const PIP: &[&[&str]] = &[&["python3", "-m", "pip", "--version"]];
 const LANGUAGES: [Language; 4] = [
     Language {
         name: "python",
-        folder: "python",
-        needs: PIP,
+        dir: "python",
+        version_commands: PIP,
         list: "requirements.txt",
         install: install_python,
         compile: compile_python,
-        program: python_script,
+        command: python_script,
         checks: ["check.py", "secure.py"],
-        api: |place| Some(place.cache.join("stubs")),
+        api: |dirs| Some(dirs.cache.join("stubs")),
     },
     Language {
         name: "python-etcd3",
-        folder: "python",
-        needs: PIP,
+        dir: "python",
+        version_commands: PIP,
         list: "requirements.txt",
         install: install_python,
         compile: |_| Ok(()),
-        program: |place, script| {
-            let mut python = python_script(place, script);
+        command: |dirs, script| {
+            let mut python = python_script(dirs, script);
             // The messages of this client were generated for a protobuf older than version 4.
             python.env("PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION", "python");
             python
@@ -104,54 +104,54 @@ const LANGUAGES: [Language; 4] = [
     },
     Language {
         name: "node",
-        folder: "node",
-        needs: &[&["node", "--version"], &["npm", "--version"]],
+        dir: "node",
+        version_commands: &[&["node", "--version"], &["npm", "--version"]],
         list: "package-lock.json",
         install: install_node,
         compile: |_| Ok(()),
-        program: node,
+        command: node,
         checks: ["check.js", "secure.js"],
-        api: |place| Some(place.proto.clone()),
+        api: |dirs| Some(dirs.proto.clone()),
     },
     Language {
         name: "java",
-        folder: "java",
-        needs: &[&["java", "-version"], &["javac", "-version"], &["mvn", "-version"]],
+        dir: "java",
+        version_commands: &[&["java", "-version"], &["javac", "-version"], &["mvn", "-version"]],
         list: "pom.xml",
         install: install_java,
         compile: compile_java,
-        program: java,
+        command: java,
         checks: ["Check", "Secure"],
         api: |_| None,
     },
 ];
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let root = harness::root();
-    let servers = [&tools.bin("etcd"), ours];
+    let servers = [&tools.bin("etcd"), quorate];
     let pair = secure::Pair::start(tools, servers, &work.join("secure"));
     for language in &LANGUAGES {
-        let place = Place {
-            source: tools.source.join("zoo").join(language.folder),
-            cache: root.join("target/conformance/zoo").join(language.folder),
+        let dirs = Dirs {
+            source: tools.source.join("zoo").join(language.dir),
+            cache: root.join("target/conformance/zoo").join(language.dir),
             proto: root.join("crates/api/proto"),
         };
-        if let Err(why) = prepare(language, &place) {
-            outcome.skipped.push(format!("zoo, {}: {why}", language.name));
+        if let Err(reason) = prepare(language, &dirs) {
+            outcome.skipped.push(format!("zoo, {}: {reason}", language.name));
             continue;
         }
-        if let Err(why) = (language.compile)(&place) {
-            outcome.case(&format!("zoo, {}", language.name), Err(why));
+        if let Err(reason) = (language.compile)(&dirs) {
+            outcome.case(&format!("zoo, {}", language.name), Err(reason));
             continue;
         }
         if "plain".starts_with(&tools.only) {
-            compare(language, &place, servers, work, outcome)?;
+            compare(language, &dirs, servers, work, outcome)?;
         }
         if "tls".starts_with(&tools.only)
             && let Ok(pair) = &pair
         {
-            pair.judge(language, &place, outcome)?;
+            pair.check(language, &dirs, outcome)?;
         }
     }
     outcome.case("zoo, servers that speak TLS and know users", pair.map(drop));
@@ -166,7 +166,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 pub(super) fn python_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf, String> {
     let modules = cache.join("lib");
     let [python, ..] = &LANGUAGES;
-    prepare(python, &Place { source, cache, proto: PathBuf::new() })?;
+    prepare(python, &Dirs { source, cache, proto: PathBuf::new() })?;
     Ok(modules)
 }
 
@@ -178,7 +178,7 @@ pub(super) fn python_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf,
 pub(super) fn node_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf, String> {
     let modules = cache.join("node_modules");
     let [_, _, node, _] = &LANGUAGES;
-    prepare(node, &Place { source, cache, proto: PathBuf::new() })?;
+    prepare(node, &Dirs { source, cache, proto: PathBuf::new() })?;
     Ok(modules)
 }
 
@@ -186,37 +186,37 @@ pub(super) fn node_modules(source: PathBuf, cache: PathBuf) -> Result<PathBuf, S
 ///
 /// # Errors
 /// What is missing on this machine.
-fn prepare(language: &Language, place: &Place) -> Result<(), String> {
+fn prepare(language: &Language, dirs: &Dirs) -> Result<(), String> {
     let mut stamp = String::new();
-    for words in language.needs {
-        let mut command = Command::new(words[0]);
-        let output = process::run(command.args(&words[1..]), b"", Duration::from_secs(60))?;
+    for args in language.version_commands {
+        let mut command = Command::new(args[0]);
+        let output = process::run(command.args(&args[1..]), b"", Duration::from_secs(60))?;
         stamp.push_str(&String::from_utf8_lossy(&output.stderr));
-        stamp.push_str(&output.success(&words.join(" "))?);
+        stamp.push_str(&output.success(&args.join(" "))?);
     }
-    let list = place.source.join(language.list);
+    let list = dirs.source.join(language.list);
     stamp.push_str(&fs::read_to_string(&list).map_err(|e| format!("{}: {e}", list.display()))?);
-    let stamp_path = place.cache.join("stamp");
+    let stamp_path = dirs.cache.join("stamp");
     if fs::read_to_string(&stamp_path).is_ok_and(|last| last == stamp) {
         return Ok(());
     }
-    let begun = Instant::now();
+    let started_at = Instant::now();
     eprintln!("conformance: install what {} lists", list.display());
-    install(language, place)?;
-    eprintln!("conformance: installed in {:.1} s", begun.elapsed().as_secs_f64());
+    install(language, dirs)?;
+    eprintln!("conformance: installed in {:.1} s", started_at.elapsed().as_secs_f64());
     fs::write(&stamp_path, stamp).map_err(|e| format!("{}: {e}", stamp_path.display()))
 }
 
 /// Installs the libraries into an empty directory. Tries again if that fails, since a registry may
 /// not answer.
-fn install(language: &Language, place: &Place) -> Result<(), String> {
+fn install(language: &Language, dirs: &Dirs) -> Result<(), String> {
     let mut attempts = 1..=INSTALL_ATTEMPTS;
     loop {
         let last = attempts.next() == Some(INSTALL_ATTEMPTS);
-        let _ = fs::remove_dir_all(&place.cache);
-        fs::create_dir_all(&place.cache).map_err(|e| format!("{}: {e}", place.cache.display()))?;
-        match (language.install)(place) {
-            Err(why) if !last => eprintln!("conformance: once more: {why}"),
+        let _ = fs::remove_dir_all(&dirs.cache);
+        fs::create_dir_all(&dirs.cache).map_err(|e| format!("{}: {e}", dirs.cache.display()))?;
+        match (language.install)(dirs) {
+            Err(reason) if !last => eprintln!("conformance: once more: {reason}"),
             result => return result,
         }
     }
@@ -225,48 +225,48 @@ fn install(language: &Language, place: &Place) -> Result<(), String> {
 /// Runs the check with the real server and with ours, in the order of `servers`.
 fn compare(
     language: &Language,
-    place: &Place,
+    dirs: &Dirs,
     servers: [&Path; 2],
     work: &Path,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
-    let folder = work.join(language.name);
+    let dir = work.join(language.name);
     let check = |server: &Path, name: &str, port| {
-        let mut command = language.check(place, server, &folder.join(name), port);
-        process::run(&mut command, b"", CHECK_LIMIT)
+        let mut command = language.check(dirs, server, &dir.join(name), port);
+        process::run(&mut command, b"", CHECK_TIMEOUT)
     };
-    let real_ports = two_free_ports();
-    let our_ports = two_free_ports();
+    let etcd_ports = two_free_ports();
+    let quorate_ports = two_free_ports();
     let title = format!("zoo, {}", language.name);
-    let theirs = || check(servers[0], "real", real_ports);
-    judge_both(&title, theirs, || check(servers[1], "ours", our_ports), outcome)
+    let reference = || check(servers[0], "real", etcd_ports);
+    check_both(&title, reference, || check(servers[1], "ours", quorate_ports), outcome)
 }
 
 /// Runs the same check with the real server and with ours, both at the same time, since it waits a
 /// lot. Both must run the same cases.
-pub(super) fn judge_both(
+pub(super) fn check_both(
     title: &str,
-    check_theirs: impl FnOnce() -> Result<Output, String> + Send,
-    check_ours: impl FnOnce() -> Result<Output, String>,
+    check_etcd: impl FnOnce() -> Result<Output, String> + Send,
+    check_quorate: impl FnOnce() -> Result<Output, String>,
     outcome: &mut Outcome,
 ) -> Result<(), String> {
-    let (theirs, ours) = run_both(check_theirs, check_ours);
-    let theirs = theirs?;
-    let ours = ours?;
-    outcome.lines(&format!("{title}, real server"), &theirs);
-    outcome.lines(&format!("{title}, ours"), &ours);
-    if let Err(why) = same_cases(&theirs, &ours) {
-        outcome.case(title, Err(why));
+    let (reference, quorate) = run_both(check_etcd, check_quorate);
+    let reference = reference?;
+    let quorate = quorate?;
+    outcome.lines(&format!("{title}, real server"), &reference);
+    outcome.lines(&format!("{title}, ours"), &quorate);
+    if let Err(reason) = same_cases(&reference, &quorate) {
+        outcome.case(title, Err(reason));
     }
     Ok(())
 }
 
-fn same_cases(theirs: &Output, mine: &Output) -> Result<(), String> {
-    let theirs = theirs.text();
-    let mine = mine.text();
-    let theirs = cases(&theirs);
-    let mine = cases(&mine);
-    let difference: Vec<_> = theirs.symmetric_difference(&mine).copied().collect();
+fn same_cases(reference: &Output, actual: &Output) -> Result<(), String> {
+    let reference = reference.text();
+    let actual = actual.text();
+    let reference = cases(&reference);
+    let actual = cases(&actual);
+    let difference: Vec<_> = reference.symmetric_difference(&actual).copied().collect();
     if !difference.is_empty() {
         return Err(format!("ran against one server alone: {}", difference.join(", ")));
     }
@@ -284,64 +284,63 @@ fn cases(report: &str) -> BTreeSet<&str> {
 
 /// Runs one step of an installation.
 fn step(command: &mut Command, what: &str) -> Result<(), String> {
-    process::run(command, b"", INSTALL_LIMIT)?.success(what).map(drop)
+    process::run(command, b"", INSTALL_TIMEOUT)?.success(what).map(drop)
 }
 
-fn install_python(place: &Place) -> Result<(), String> {
+fn install_python(dirs: &Dirs) -> Result<(), String> {
     let mut pip = Command::new("python3");
     pip.args(["-m", "pip", "install", "--quiet", "--no-deps", "--disable-pip-version-check"]);
-    pip.arg("--target").arg(place.cache.join("lib"));
-    step(pip.arg("-r").arg(place.source.join("requirements.txt")), "pip install")
+    pip.arg("--target").arg(dirs.cache.join("lib"));
+    step(pip.arg("-r").arg(dirs.source.join("requirements.txt")), "pip install")
 }
 
-fn python(place: &Place) -> Command {
+fn python(dirs: &Dirs) -> Command {
     let mut python = Command::new("python3");
-    python.env("PYTHONPATH", place.cache.join("lib")).env("PYTHONDONTWRITEBYTECODE", "1");
+    python.env("PYTHONPATH", dirs.cache.join("lib")).env("PYTHONDONTWRITEBYTECODE", "1");
     python
 }
 
-fn compile_python(place: &Place) -> Result<(), String> {
-    let stubs = place.cache.join("stubs");
+fn compile_python(dirs: &Dirs) -> Result<(), String> {
+    let stubs = dirs.cache.join("stubs");
     fs::create_dir_all(&stubs).map_err(|e| format!("{}: {e}", stubs.display()))?;
-    let files =
-        fs::read_dir(&place.proto).map_err(|e| format!("{}: {e}", place.proto.display()))?;
-    let mut protoc = python(place);
-    protoc.args(["-m", "grpc_tools.protoc", "-I"]).arg(&place.proto);
+    let files = fs::read_dir(&dirs.proto).map_err(|e| format!("{}: {e}", dirs.proto.display()))?;
+    let mut protoc = python(dirs);
+    protoc.args(["-m", "grpc_tools.protoc", "-I"]).arg(&dirs.proto);
     protoc.arg("--python_out").arg(&stubs).arg("--grpc_python_out").arg(&stubs);
     let paths = files.filter_map(Result::ok).map(|file| file.path());
     protoc
         .args(paths.filter(|path| path.extension().is_some_and(|extension| extension == "proto")));
-    protoc.arg(place.proto.join("google/api/annotations.proto"));
+    protoc.arg(dirs.proto.join("google/api/annotations.proto"));
     step(&mut protoc, "protoc")
 }
 
-fn python_script(place: &Place, script: &str) -> Command {
-    let mut python = python(place);
-    python.arg(place.source.join(script));
+fn python_script(dirs: &Dirs, script: &str) -> Command {
+    let mut python = python(dirs);
+    python.arg(dirs.source.join(script));
     python
 }
 
-fn install_node(place: &Place) -> Result<(), String> {
+fn install_node(dirs: &Dirs) -> Result<(), String> {
     for file in ["package.json", "package-lock.json"] {
-        let from = place.source.join(file);
-        let to = place.cache.join(file);
+        let from = dirs.source.join(file);
+        let to = dirs.cache.join(file);
         fs::copy(&from, to).map_err(|e| format!("{}: {e}", from.display()))?;
     }
     let mut npm = Command::new("npm");
-    npm.current_dir(&place.cache).args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]);
+    npm.current_dir(&dirs.cache).args(["ci", "--ignore-scripts", "--no-audit", "--no-fund"]);
     step(&mut npm, "npm ci")
 }
 
-fn node(place: &Place, script: &str) -> Command {
+fn node(dirs: &Dirs, script: &str) -> Command {
     let mut node = Command::new("node");
-    node.env("NODE_PATH", place.cache.join("node_modules")).arg(place.source.join(script));
+    node.env("NODE_PATH", dirs.cache.join("node_modules")).arg(dirs.source.join(script));
     node
 }
 
-fn install_java(place: &Place) -> Result<(), String> {
+fn install_java(dirs: &Dirs) -> Result<(), String> {
     let mut maven = Command::new("mvn");
-    maven.args(["--batch-mode", "--quiet", "--file"]).arg(place.source.join("pom.xml"));
-    maven.arg("dependency:copy-dependencies").arg(output_directory(&place.cache.join("lib")));
+    maven.args(["--batch-mode", "--quiet", "--file"]).arg(dirs.source.join("pom.xml"));
+    maven.arg("dependency:copy-dependencies").arg(output_directory(&dirs.cache.join("lib")));
     step(&mut maven, "mvn dependency:copy-dependencies")
 }
 
@@ -349,21 +348,21 @@ fn output_directory(path: &Path) -> String {
     format!("-DoutputDirectory={}", path.display())
 }
 
-fn compile_java(place: &Place) -> Result<(), String> {
+fn compile_java(dirs: &Dirs) -> Result<(), String> {
     let mut javac = Command::new("javac");
     // The libraries name optional classes and archives that are not installed.
     javac.args(["-Xlint:all,-classfile,-path", "-Werror"]);
-    javac.arg("-d").arg(place.cache.join("classes")).arg("-cp").arg(place.cache.join("lib/*"));
+    javac.arg("-d").arg(dirs.cache.join("classes")).arg("-cp").arg(dirs.cache.join("lib/*"));
     javac.args(
         ["Server.java", "Jetcd.java", "Check.java", "Secure.java"]
-            .map(|file| place.source.join(file)),
+            .map(|file| dirs.source.join(file)),
     );
     step(&mut javac, "javac")
 }
 
-fn java(place: &Place, class: &str) -> Command {
-    let classes = place.cache.join("classes");
-    let libraries = place.cache.join("lib/*");
+fn java(dirs: &Dirs, class: &str) -> Command {
+    let classes = dirs.cache.join("classes");
+    let libraries = dirs.cache.join("lib/*");
     let mut java = Command::new("java");
     java.arg("-cp").arg(format!("{}:{}", classes.display(), libraries.display())).arg(class);
     java
@@ -376,10 +375,10 @@ mod tests {
     #[test]
     fn both_servers_must_have_seen_the_same_cases() {
         let output = |text: &str| Output { stdout: text.as_bytes().to_vec(), ..Output::default() };
-        let real = output("ok put get\nok lock\n2 passed, 0 failed\n");
-        assert_eq!(same_cases(&real, &output("FAIL put get: no\nok lock\n")), Ok(()));
+        let etcd = output("ok put get\nok lock\n2 passed, 0 failed\n");
+        assert_eq!(same_cases(&etcd, &output("FAIL put get: no\nok lock\n")), Ok(()));
         let short = output("ok put get\n1 passed, 0 failed\n");
-        let why = "ran against one server alone: lock";
-        assert_eq!(same_cases(&real, &short), Err(why.to_owned()));
+        let reason = "ran against one server alone: lock";
+        assert_eq!(same_cases(&etcd, &short), Err(reason.to_owned()));
     }
 }

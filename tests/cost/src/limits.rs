@@ -40,7 +40,7 @@ pub(crate) struct Limits {
 impl Limits {
     /// Adds a case for each count. Instructions are compared only if the same compiler has made
     /// them.
-    pub(crate) fn judge(&self, measured: &Self, outcome: &mut Outcome) {
+    pub(crate) fn check(&self, measured: &Self, outcome: &mut Outcome) {
         let has_same_compiler = self.compiler == measured.compiler;
         if !has_same_compiler {
             let recorded = &self.compiler;
@@ -113,21 +113,22 @@ impl FromStr for Limits {
     fn from_str(text: &str) -> Result<Self, String> {
         let mut limits = Self { compiler: String::new(), costs: Vec::new(), counts: Vec::new() };
         for (number, line) in (1..).zip(text.lines()) {
-            let wrong = || format!("limits.txt:{number}: expected a name and one or two numbers");
+            let parse_error =
+                || format!("limits.txt:{number}: expected a name and one or two numbers");
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [] => {}
                 [first, ..] if first.starts_with('#') => {}
                 ["compiler", release, machine] => limits.compiler = format!("{release} {machine}"),
                 [name, count] => limits.counts.push(Count {
                     name: name.to_owned(),
-                    count: count.parse().map_err(|_| wrong())?,
+                    count: count.parse().map_err(|_| parse_error())?,
                 }),
                 [name, instructions, allocations] => limits.costs.push(Cost {
                     name: name.to_owned(),
-                    instructions: instructions.parse().map_err(|_| wrong())?,
-                    allocations: allocations.parse().map_err(|_| wrong())?,
+                    instructions: instructions.parse().map_err(|_| parse_error())?,
+                    allocations: allocations.parse().map_err(|_| parse_error())?,
                 }),
-                _ => return Err(wrong()),
+                _ => return Err(parse_error()),
             }
         }
         Ok(limits)
@@ -143,7 +144,7 @@ mod tests {
             "compiler 1 x\nput/log 1000 2.00\nput/calls 20".parse().expect("limits");
         assert_eq!(limits.to_string().parse().as_ref(), Ok(&limits));
         let mut outcome = Outcome::default();
-        limits.judge(&measured.parse().expect("counts"), &mut outcome);
+        limits.check(&measured.parse().expect("counts"), &mut outcome);
         assert_eq!(outcome.skipped.is_empty(), measured.starts_with("compiler 1 x"));
         outcome.failed == 0
     }

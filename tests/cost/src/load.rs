@@ -13,7 +13,7 @@ use crate::stage::{Runner, Stage, counted, uncounted};
 pub(crate) const REQUESTS: usize = 2000;
 /// The keys that exist before a load begins.
 const KEYS: usize = 2000;
-const FOLDER: &str = "/registry/pods/default/";
+const PREFIX: &str = "/registry/pods/default/";
 
 /// Requests of one kind.
 pub(crate) struct Load {
@@ -28,7 +28,7 @@ pub(crate) struct Load {
 }
 
 const PUT: Request = Request::Put { value: &[b'v'; 256] };
-const ALL: &[Stage] = &[Stage::FrontDoor, Stage::Consensus, Stage::Log, Stage::Apply];
+const ALL: &[Stage] = &[Stage::ClientIo, Stage::Consensus, Stage::Log, Stage::Apply];
 
 pub(crate) const LOADS: [Load; 5] = [
     Load { name: "put-1", request: PUT, clients: 1, quotas: 0, stages: ALL },
@@ -39,14 +39,14 @@ pub(crate) const LOADS: [Load; 5] = [
         request: Request::Range { serializable: false },
         clients: 1,
         quotas: 0,
-        stages: &[Stage::FrontDoor, Stage::Consensus],
+        stages: &[Stage::ClientIo, Stage::Consensus],
     },
     Load {
         name: "serializable-range-100",
         request: Request::Range { serializable: true },
         clients: 100,
         quotas: 0,
-        stages: &[Stage::FrontDoor],
+        stages: &[Stage::ClientIo],
     },
 ];
 
@@ -59,7 +59,7 @@ impl Load {
 
     /// Quotas with all three limits, none of which is reached.
     fn rules(&self) -> Rules {
-        let rule = |number| format!("{FOLDER}{number:08} bytes=1GB keys=1000 written=1GB/1h");
+        let rule = |number| format!("{PREFIX}{number:08} bytes=1GB keys=1000 written=1GB/1h");
         Rules::parse(&(0..self.quotas).map(rule).collect::<Vec<_>>()).expect("valid rules")
     }
 
@@ -93,16 +93,16 @@ impl Client {
         runner: Runner,
     ) -> io::Result<()> {
         /// Far more than a request needs.
-        const TURNS_MAX: usize = 1000;
+        const MAX_ITERATIONS: usize = 1000;
         for _ in 0..count {
             self.sent += 1;
             // The factor is a prime, so the keys come in a mixed order.
-            let key = format!("{FOLDER}{:09}", self.sent * 7919 % KEYS);
+            let key = format!("{PREFIX}{:09}", self.sent * 7919 % KEYS);
             self.connection.queue(request, key.into())?;
         }
-        for _ in 0..TURNS_MAX {
+        for _ in 0..MAX_ITERATIONS {
             self.connection.flush()?;
-            member.turn(runner).await;
+            member.run_iteration(runner).await;
             self.receive_available()?;
             if self.connection.is_idle() {
                 return Ok(());

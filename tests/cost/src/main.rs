@@ -74,20 +74,20 @@ fn run(task: Task) -> Result<bool, String> {
             Ok(true)
         }
         Task::Check => {
-            let begun = Instant::now();
+            let started_at = Instant::now();
             let mut outcome = Outcome::default();
             let limits: Limits = fs::read_to_string(&path).map_err(failed)?.parse()?;
             let measured = measure()?;
-            limits.judge(&measured, &mut outcome);
-            outcome.case("1,000 quotas add at most 7 % to a put", judge_quotas(&measured));
+            limits.check(&measured, &mut outcome);
+            outcome.case("1,000 quotas add at most 7 % to a put", check_quota_overhead(&measured));
             outcome.print_skipped();
-            outcome.print_total("cost", begun);
+            outcome.print_total("cost", started_at);
             Ok(outcome.success())
         }
     }
 }
 
-fn judge_quotas(measured: &Limits) -> Result<(), String> {
+fn check_quota_overhead(measured: &Limits) -> Result<(), String> {
     let total = |load: &str| -> f64 {
         let stages = measured.costs.iter().filter(|cost| cost.name.starts_with(load));
         stages.map(|cost| cost.instructions).sum()

@@ -27,18 +27,18 @@ use wal::snap::Snapshotter;
 
 use crate::stage::{Runner, Stage, uncounted};
 
-const MEMORY: &str = "a disk in memory does not fail";
-/// How far the clock of apply advances in a turn. It decides how many rows a commit has.
-const TURN: Duration = Duration::from_millis(1);
+const MEM_DISK_IS_INFALLIBLE: &str = "a disk in memory does not fail";
+/// How far the clock of apply advances in an iteration. It decides how many rows a commit has.
+const TIME_STEP: Duration = Duration::from_millis(1);
 
 pub(crate) struct Member {
-    front_door: Pin<Box<dyn Future<Output = ()>>>,
+    client_io: Pin<Box<dyn Future<Output = ()>>>,
     inbox: Arc<Inbox>,
     requests: Receiver<Event>,
     machine: Machine,
 }
 
-/// The stages behind the front door, and the queues between them.
+/// The stages after client I/O, and the queues between them.
 struct Machine {
     id: u64,
     replica: Replica,
@@ -91,16 +91,16 @@ impl Member {
         inbox.push(ReactorMessage::Socket(Socket::Unix(socket), permit, Port::Client));
         let reactor =
             Reactor::new(link, RequestIds::new(machine.id, 0, Duration::ZERO), Arc::clone(&inbox));
-        Self { front_door: Box::pin(reactor.serve()), inbox, requests, machine }
+        Self { client_io: Box::pin(reactor.serve()), inbox, requests, machine }
     }
 
-    /// Runs one turn of the front door, and then the other stages until they have nothing to do.
-    pub(crate) async fn turn(&mut self, runner: Runner) {
+    /// Runs one iteration of client I/O, and then the other stages until they have nothing to do.
+    pub(crate) async fn run_iteration(&mut self, runner: Runner) {
         // The runtime notices here that the socket is readable.
         tokio::task::yield_now().await;
         poll_fn(|cx| {
-            runner(Stage::FrontDoor, &mut || {
-                assert!(self.front_door.as_mut().poll(cx).is_pending(), "the front door runs");
+            runner(Stage::ClientIo, &mut || {
+                assert!(self.client_io.as_mut().poll(cx).is_pending(), "the front door runs");
             });
             Poll::Ready(())
         })
@@ -116,15 +116,16 @@ impl Machine {
     fn new(prefix_quotas: Rules) -> Self {
         let disk = MemDisk::new();
         let initial = InitialCluster::parse("m=http://m:2380").expect("a URL");
-        let founders = Cluster::bootstrap(&initial, "cost").expect("a member");
-        let member = founders.members().next().expect("a member");
+        let initial_members = Cluster::bootstrap(&initial, "cost").expect("a member");
+        let member = initial_members.members().next().expect("a member");
         let id = member.id;
-        let cluster_id = founders.id();
+        let cluster_id = initial_members.id();
         let boot = Boot::New(vec![raft::Peer { id, context: member.to_json().into() }]);
 
         let metadata = wal::Metadata { node_id: id, cluster_id };
         let options = wal::Options { segment_bytes: 4 << 20, ..wal::Options::default() };
-        let log = Wal::create(disk.clone(), Path::new("/wal"), &metadata, options).expect(MEMORY);
+        let log = Wal::create(disk.clone(), Path::new("/wal"), &metadata, options)
+            .expect(MEM_DISK_IS_INFALLIBLE);
         let log = LogWriter { log, snapshotter: Snapshotter::new(disk.clone(), Path::new("/")) };
 
         let options = backend::Options {
@@ -133,8 +134,8 @@ impl Machine {
             ..backend::Options::default()
         };
         let (mut backend, mut committer) =
-            Backend::open(disk, Path::new("/db"), options).expect(MEMORY);
-        committer.seal(&mut backend, |_| ()).expect(MEMORY);
+            Backend::open(disk, Path::new("/db"), options).expect(MEM_DISK_IS_INFALLIBLE);
+        committer.seal(&mut backend, |_| ()).expect(MEM_DISK_IS_INFALLIBLE);
         let mut cluster = Cluster::from_members(cluster_id, []);
         cluster.set_ids(id, cluster_id);
         let first_request_id = RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id();
@@ -143,8 +144,8 @@ impl Machine {
             apply::Options { member_id: id, settings, first_request_id, ..Default::default() };
         let voters = raft::ConfState::default();
         let now = Duration::ZERO;
-        let (mut applier, _) =
-            Applier::restore(backend, options, cluster, voters, 0, now).expect(MEMORY);
+        let (mut applier, _) = Applier::restore(backend, options, cluster, voters, 0, now)
+            .expect(MEM_DISK_IS_INFALLIBLE);
         while applier.reader().quotas().is_some_and(|report| report.is_counting) {
             applier.tick(now, &mut Output::default());
         }
@@ -173,9 +174,9 @@ impl Machine {
     }
 
     fn run(&mut self, inbox: &Inbox, runner: Runner) {
-        self.now += TURN;
+        self.now += TIME_STEP;
         loop {
-            runner(Stage::Consensus, &mut || self.decide(inbox));
+            runner(Stage::Consensus, &mut || self.step_consensus(inbox));
             if !self.writes.is_empty() {
                 runner(Stage::Log, &mut || self.write());
             }
@@ -188,7 +189,7 @@ impl Machine {
         }
     }
 
-    fn decide(&mut self, inbox: &Inbox) {
+    fn step_consensus(&mut self, inbox: &Inbox) {
         for event in self.events.drain(..) {
             self.replica.handle(event, &mut self.effects);
         }
@@ -211,7 +212,7 @@ impl Machine {
 
     fn write(&mut self) {
         for persist in self.writes.drain(..) {
-            let responses = self.log.append(persist).expect(MEMORY);
+            let responses = self.log.append(persist).expect(MEM_DISK_IS_INFALLIBLE);
             if !responses.is_empty() {
                 self.events.push(Event::Persisted(responses));
             }
@@ -227,13 +228,13 @@ impl Machine {
             applier.tick(*now, output);
         }
         while let Some(batch) = output.commit.take() {
-            let done = self.committer.commit(batch).expect(MEMORY);
+            let done = self.committer.commit(batch).expect(MEM_DISK_IS_INFALLIBLE);
             applier.handle(Input::Committed(done), *now, output);
         }
         output.events.clear();
         inbox.push(ReactorMessage::Replies(std::mem::take(&mut output.replies)));
         let conf_changes = std::mem::take(&mut output.conf_changes);
-        let index = applier.applied_index();
-        self.events.push(Event::Applied { index, conf_changes, snapshot: None });
+        let deadline = applier.applied_index();
+        self.events.push(Event::Applied { index: deadline, conf_changes, snapshot: None });
     }
 }

@@ -23,67 +23,67 @@ type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const ROUNDS: usize = 5;
 const REQUESTS: u32 = 200;
-const PAUSE: Duration = Duration::from_millis(5);
+const REQUEST_INTERVAL: Duration = Duration::from_millis(5);
 /// An idle member is watched for this long, after as much time in which it finishes its start.
 const IDLE_TIME: Duration = Duration::from_secs(8);
-const START_LIMIT: Duration = Duration::from_secs(60);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
 const LOADS: [(&str, Request); 2] = [
     ("replicated-put", Request::Put { value: &[b'v'; 256] }),
     ("replicated-range", Request::Range { serializable: false }),
 ];
 
 /// Three members, and a connection to one that follows.
-struct Trial {
+struct Fixture {
     cluster: Cluster,
     client: Client<TcpStream>,
 }
 
 /// Counts all loads with the server `binary`.
 pub(crate) fn measure(binary: &Path) -> Result<Vec<Count>> {
-    let folder = tempfile::tempdir()?;
+    let dir = tempfile::tempdir()?;
     let mut counts = Vec::new();
     let mut add = |load: &str, what: &str, count: f64| {
         counts.push(Count { name: format!("{load}/{what}"), count })
     };
 
-    let mut trial = Trial::start(binary, &folder.path().join("plain"))?;
+    let mut fixture = Fixture::start(binary, &dir.path().join("plain"))?;
     for (load, request) in LOADS {
-        let [wake_ups] = trial.per_request(request, |cluster| Ok([wake_ups(cluster)?]))?;
+        let [wake_ups] = fixture.per_request(request, |cluster| Ok([wake_ups(cluster)?]))?;
         add(load, "wake-ups", wake_ups);
     }
-    add("idle-3", "wake-ups", idle_wake_ups(&trial.cluster)?);
-    drop(trial);
+    add("idle-3", "wake-ups", idle_wake_ups(&fixture.cluster)?);
+    drop(fixture);
 
-    let member = Member::named("a", folder.path().join("alone"));
-    let mut alone = Cluster::new(binary, [member], START_LIMIT);
-    alone.start_all()?;
-    add("idle-1", "wake-ups", idle_wake_ups(&alone)?);
-    drop(alone);
+    let member = Member::named("a", dir.path().join("alone"));
+    let mut single_member = Cluster::new(binary, [member], START_TIMEOUT);
+    single_member.start_all()?;
+    add("idle-1", "wake-ups", idle_wake_ups(&single_member)?);
+    drop(single_member);
 
     // Tracing stops a thread at each call, which would count as a wake-up.
-    let mut trial = Trial::start(&traced(binary, folder.path())?, &folder.path().join("traced"))?;
+    let mut fixture = Fixture::start(&traced(binary, dir.path())?, &dir.path().join("traced"))?;
     for (load, request) in LOADS {
         let [calls, messages] =
-            trial.per_request(request, |cluster| calls(cluster, folder.path()))?;
+            fixture.per_request(request, |cluster| calls(cluster, dir.path()))?;
         add(load, "system-calls", calls);
         add(load, "peer-messages", messages);
     }
     Ok(counts)
 }
 
-impl Trial {
-    fn start(binary: &Path, folder: &Path) -> Result<Self> {
-        let members = ["a", "b", "c"].map(|name| Member::named(name, folder.join(name)));
-        let mut cluster = Cluster::new(binary, members, START_LIMIT);
+impl Fixture {
+    fn start(binary: &Path, dir: &Path) -> Result<Self> {
+        let members = ["a", "b", "c"].map(|name| Member::named(name, dir.join(name)));
+        let mut cluster = Cluster::new(binary, members, START_TIMEOUT);
         cluster.flags.push("--unsafe-no-fsync".to_owned());
         cluster.start_all().map_err(|err| format!("{err}\nIs strace installed?"))?;
         let first_follower = usize::from(cluster.leader()? == 0);
         let socket = TcpStream::connect(cluster.endpoint(first_follower))?;
         socket.set_nodelay(true)?;
         socket.set_read_timeout(Some(Duration::from_secs(30)))?;
-        let mut trial = Self { cluster, client: Client::new(socket, "cost") };
-        trial.send(LOADS[0].1)?;
-        Ok(trial)
+        let mut fixture = Self { cluster, client: Client::new(socket, "cost") };
+        fixture.send(LOADS[0].1)?;
+        Ok(fixture)
     }
 
     fn send(&mut self, request: Request) -> Result<()> {
@@ -103,9 +103,9 @@ impl Trial {
     ) -> Result<[f64; N]> {
         let rounds = (0..ROUNDS).map(|_| self.round(request, &counters));
         let mut rounds = rounds.collect::<Result<Vec<_>>>()?;
-        Ok(std::array::from_fn(|at| {
-            rounds.sort_by(|a, b| a[at].total_cmp(&b[at]));
-            rounds[ROUNDS / 2][at]
+        Ok(std::array::from_fn(|index| {
+            rounds.sort_by(|a, b| a[index].total_cmp(&b[index]));
+            rounds[ROUNDS / 2][index]
         }))
     }
 
@@ -115,19 +115,20 @@ impl Trial {
         counters: impl Fn(&Cluster) -> Result<[u64; N]>,
     ) -> Result<[f64; N]> {
         let before = counters(&self.cluster)?;
-        let begun = Instant::now();
+        let started_at = Instant::now();
         for _ in 0..REQUESTS {
             self.send(request)?;
-            thread::sleep(PAUSE);
+            thread::sleep(REQUEST_INTERVAL);
         }
-        let took = begun.elapsed();
+        let elapsed = started_at.elapsed();
         let loaded = counters(&self.cluster)?;
-        thread::sleep(took);
+        thread::sleep(elapsed);
         let idle = counters(&self.cluster)?;
-        let added = |at: usize| {
-            (loaded[at] as f64 - before[at] as f64) - (idle[at] as f64 - loaded[at] as f64)
+        let added = |index: usize| {
+            (loaded[index] as f64 - before[index] as f64)
+                - (idle[index] as f64 - loaded[index] as f64)
         };
-        Ok(std::array::from_fn(|at| added(at) / f64::from(REQUESTS)))
+        Ok(std::array::from_fn(|index| added(index) / f64::from(REQUESTS)))
     }
 }
 
@@ -154,10 +155,10 @@ fn wake_ups(cluster: &Cluster) -> Result<u64> {
 }
 
 /// Writes a script that runs the server under strace. The process keeps its id, and its calls go to
-/// `PID.calls` in `folder`.
-fn traced(binary: &Path, folder: &Path) -> Result<PathBuf> {
-    std::os::unix::fs::symlink(binary, folder.join("server"))?;
-    let path = folder.join("traced.sh");
+/// `PID.calls` in `dir`.
+fn traced(binary: &Path, dir: &Path) -> Result<PathBuf> {
+    std::os::unix::fs::symlink(binary, dir.join("server"))?;
+    let path = dir.join("traced.sh");
     let script = r#"#!/bin/sh
 exec strace -D -f -qq -yy -s 0 -o "${0%/*}/$$.calls" "${0%/*}/server" "$@"
 "#;
@@ -167,16 +168,16 @@ exec strace -D -f -qq -yy -s 0 -o "${0%/*}/$$.calls" "${0%/*}/server" "$@"
 }
 
 /// The system calls of all members so far, and those of them that write to a peer.
-fn calls(cluster: &Cluster, folder: &Path) -> Result<[u64; 2]> {
+fn calls(cluster: &Cluster, dir: &Path) -> Result<[u64; 2]> {
     let mut sums = [0; 2];
     for server in cluster.servers() {
         // A member sends raft's messages on connections that its peers have opened to its port.
-        let own_port = format!(":{}->", server.member.peer_port);
-        let text = fs::read_to_string(folder.join(format!("{}.calls", server.pid())))?;
+        let local_port = format!(":{}->", server.member.peer_port);
+        let text = fs::read_to_string(dir.join(format!("{}.calls", server.pid())))?;
         for call in text.lines().filter(|line| !line.contains(" resumed>")) {
             sums[0] += 1;
             sums[1] += u64::from(
-                call.contains(&own_port) && (call.contains(" write") || call.contains(" send")),
+                call.contains(&local_port) && (call.contains(" write") || call.contains(" send")),
             );
         }
     }

@@ -6,7 +6,7 @@ use std::hint::black_box;
 /// The work of one thread of a real member.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Stage {
-    FrontDoor,
+    ClientIo,
     Consensus,
     Log,
     /// Includes the commit to the database file.
@@ -19,7 +19,7 @@ pub(crate) type Runner = fn(Stage, &mut dyn FnMut());
 impl Stage {
     pub(crate) fn name(self) -> &'static str {
         match self {
-            Self::FrontDoor => "front-door",
+            Self::ClientIo => "front-door",
             Self::Consensus => "consensus",
             Self::Log => "log",
             Self::Apply => "apply",
@@ -29,7 +29,7 @@ impl Stage {
     /// The name of the function inside which the stage is counted.
     pub(crate) fn function(self) -> &'static str {
         match self {
-            Self::FrontDoor => "cost::stage::front_door",
+            Self::ClientIo => "cost::stage::front_door",
             Self::Consensus => "cost::stage::consensus",
             Self::Log => "cost::stage::log",
             Self::Apply => "cost::stage::apply",
@@ -45,7 +45,7 @@ pub(crate) fn uncounted(_: Stage, work: &mut dyn FnMut()) {
 /// The [`Runner`] for the load.
 pub(crate) fn counted(stage: Stage, work: &mut dyn FnMut()) {
     match stage {
-        Stage::FrontDoor => front_door(work),
+        Stage::ClientIo => front_door(work),
         Stage::Consensus => consensus(work),
         Stage::Log => log(work),
         Stage::Apply => apply(work),

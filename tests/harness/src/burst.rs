@@ -10,7 +10,7 @@ use grpc::{Field, Kind, Next};
 
 const RESPONSE_BYTES_MAX: usize = 4096;
 
-/// What the client asks for.
+/// The kind of request that the client sends.
 #[derive(Clone, Copy, Debug)]
 pub enum Request {
     Put { value: &'static [u8] },
@@ -40,7 +40,8 @@ impl<S: Read + Write> Client<S> {
             Field::indexed("te", b"trailers"),
         ];
         let call = self.connection.start(path, &metadata, Kind::Unary, RESPONSE_BYTES_MAX);
-        let call = call.map_err(|why| io::Error::other(format!("cannot begin a call: {why:?}")))?;
+        let call =
+            call.map_err(|reason| io::Error::other(format!("cannot begin a call: {reason:?}")))?;
         match request {
             Request::Put { value } => {
                 let put = pb::PutRequest { key, value: value.into(), ..Default::default() };

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::Wait;
-use crate::server::{Member, START_LIMIT, Server, http_get, initial_cluster};
+use crate::server::{Member, START_TIMEOUT, Server, http_get, initial_cluster};
 
 /// A member, what its next start uses, and its process.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Node {
     pub server: Option<Server>,
 }
 
-/// Members that are numbered from 0. Those that run are killed when this is dropped.
+/// Members that are indexed from 0. Those that run are killed when this is dropped.
 #[derive(Debug)]
 pub struct Cluster {
     /// Each member that starts gets all of these in its `--initial-cluster`.
@@ -41,19 +41,19 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a cluster, and waits until all members are healthy.
+    /// Bootstraps a cluster, and waits until all members are healthy.
     pub fn found(
         binary: &Path,
         members: impl IntoIterator<Item = Member>,
         flags: &[String],
     ) -> Result<Self, String> {
-        let mut cluster = Self::new(binary, members, START_LIMIT);
+        let mut cluster = Self::new(binary, members, START_TIMEOUT);
         cluster.flags = flags.to_vec();
         cluster.start_all()?;
         Ok(cluster)
     }
 
-    /// Adds a member that does not run yet, and returns its number. The running members are not
+    /// Adds a member that does not run yet, and returns its index. The running members are not
     /// told about it.
     pub fn add(&mut self, member: Member) -> usize {
         let binary = self.binary.clone();
@@ -63,20 +63,20 @@ impl Cluster {
 
     /// Starts a member without waiting, since it may never become healthy. `extra` overrides all
     /// other flags.
-    pub fn launch(&mut self, number: usize, extra: &[&str]) -> Result<&mut Server, String> {
-        self.launch_with(number, extra, &[])
+    pub fn launch(&mut self, index: usize, extra: &[&str]) -> Result<&mut Server, String> {
+        self.launch_with(index, extra, &[])
     }
 
     /// Like [`Cluster::launch`], with additional environment variables.
     pub fn launch_with(
         &mut self,
-        number: usize,
+        index: usize,
         extra: &[&str],
         variables: &[(&str, &str)],
     ) -> Result<&mut Server, String> {
-        self.kill(number);
+        self.kill(index);
         let list = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let node = &mut self.nodes[number];
+        let node = &mut self.nodes[index];
         let mut flags = vec!["--initial-cluster", &list];
         flags.extend(self.flags.iter().chain(&node.flags).map(String::as_str));
         flags.extend(extra);
@@ -85,58 +85,58 @@ impl Cluster {
     }
 
     /// Starts a member, and waits until it is healthy.
-    pub fn start(&mut self, number: usize, extra: &[&str]) -> Result<(), String> {
-        self.launch(number, extra)?;
-        self.wait_healthy(number)
+    pub fn start(&mut self, index: usize, extra: &[&str]) -> Result<(), String> {
+        self.launch(index, extra)?;
+        self.wait_healthy(index)
     }
 
     /// Starts all members before it waits for any, since none is healthy without a quorum.
     pub fn start_all(&mut self) -> Result<(), String> {
-        for number in 0..self.nodes.len() {
-            self.launch(number, &[])?;
+        for index in 0..self.nodes.len() {
+            self.launch(index, &[])?;
         }
         self.wait_all_healthy()
     }
 
-    pub fn wait_healthy(&mut self, number: usize) -> Result<(), String> {
-        let Node { member, server, .. } = &mut self.nodes[number];
+    pub fn wait_healthy(&mut self, index: usize) -> Result<(), String> {
+        let Node { member, server, .. } = &mut self.nodes[index];
         let healthy = server.as_mut().ok_or_else(|| down(member))?.wait_healthy(self.limit);
-        healthy.map_err(|why| format!("{}: {why}", member.name))
+        healthy.map_err(|reason| format!("{}: {reason}", member.name))
     }
 
     /// Waits until all running members are healthy.
     pub fn wait_all_healthy(&mut self) -> Result<(), String> {
-        self.running().into_iter().try_for_each(|number| self.wait_healthy(number))
+        self.running().into_iter().try_for_each(|index| self.wait_healthy(index))
     }
 
     /// Takes a running member's process out, for a caller that ends it in its own way.
-    pub fn take(&mut self, number: usize) -> Result<Server, String> {
-        let node = &mut self.nodes[number];
+    pub fn take(&mut self, index: usize) -> Result<Server, String> {
+        let node = &mut self.nodes[index];
         node.server.take().ok_or_else(|| down(&node.member))
     }
 
     /// Stops a running member as [`Server::stop`] does.
-    pub fn stop(&mut self, number: usize) -> Result<(), String> {
-        self.take(number)?.stop()
+    pub fn stop(&mut self, index: usize) -> Result<(), String> {
+        self.take(index)?.stop()
     }
 
     /// Kills a member with SIGKILL, if it runs.
-    pub fn kill(&mut self, number: usize) {
-        self.nodes[number].server = None;
+    pub fn kill(&mut self, index: usize) {
+        self.nodes[index].server = None;
     }
 
     /// Stops a running member, starts it again, and waits until it is healthy.
-    pub fn restart(&mut self, number: usize, extra: &[&str]) -> Result<(), String> {
-        self.stop(number)?;
-        self.start(number, extra)
+    pub fn restart(&mut self, index: usize, extra: &[&str]) -> Result<(), String> {
+        self.stop(index)?;
+        self.start(index, extra)
     }
 
-    pub fn member(&self, number: usize) -> &Member {
-        &self.nodes[number].member
+    pub fn member(&self, index: usize) -> &Member {
+        &self.nodes[index].member
     }
 
-    pub fn server(&self, number: usize) -> Result<&Server, String> {
-        self.nodes[number].server.as_ref().ok_or_else(|| down(self.member(number)))
+    pub fn server(&self, index: usize) -> Result<&Server, String> {
+        self.nodes[index].server.as_ref().ok_or_else(|| down(self.member(index)))
     }
 
     /// The processes of the running members.
@@ -144,14 +144,14 @@ impl Cluster {
         self.nodes.iter().filter_map(|node| node.server.as_ref())
     }
 
-    /// The numbers of the running members.
+    /// The indexes of the running members.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|number| self.nodes[*number].server.is_some()).collect()
+        (0..self.nodes.len()).filter(|index| self.nodes[*index].server.is_some()).collect()
     }
 
     /// The address of a member for clients.
-    pub fn endpoint(&self, number: usize) -> String {
-        self.member(number).endpoint()
+    pub fn endpoint(&self, index: usize) -> String {
+        self.member(index).endpoint()
     }
 
     /// The addresses of the running members, with commas between them.
@@ -159,11 +159,11 @@ impl Cluster {
         self.servers().map(Server::endpoint).collect::<Vec<_>>().join(",")
     }
 
-    /// Waits until exactly one member's metrics say that it leads, and returns its number.
+    /// Waits until exactly one member's metrics say that it leads, and returns its index.
     pub fn leader(&self) -> Result<usize, String> {
-        let leads = |number: &usize| {
-            http_get(self.member(*number).health_port, "/metrics")
-                .is_ok_and(|page| page.contains("\netcd_server_is_leader 1"))
+        let leads = |index: &usize| {
+            http_get(self.member(*index).health_port, "/metrics")
+                .is_ok_and(|metrics| metrics.contains("\netcd_server_is_leader 1"))
         };
         Wait::new(self.limit).until("one leader", || {
             match self.running().into_iter().filter(leads).collect::<Vec<_>>()[..] {

@@ -25,6 +25,7 @@ const WINDOW_BYTES: u32 = 4 << 20;
 /// The address of a server, and how to connect to it.
 #[derive(Clone)]
 pub struct Address {
+    /// The server's `host:port`.
     pub place: String,
     /// The TLS settings; `None` for plain text.
     pub tls: Option<TlsConnector>,
@@ -39,8 +40,8 @@ impl std::fmt::Debug for Address {
 }
 
 impl From<String> for Address {
-    fn from(place: String) -> Self {
-        Self { place, tls: None, login: None }
+    fn from(address: String) -> Self {
+        Self { place: address, tls: None, login: None }
     }
 }
 
@@ -79,17 +80,18 @@ impl Channel {
         };
         let mut channel = Self { connection, driver, token: None };
         if let Some([name, password]) = address.login {
-            channel.login(name, password).await?;
+            channel.authenticate(name, password).await?;
         }
         Ok(channel)
     }
 
-    async fn login(&mut self, name: &str, password: &str) -> Result<(), Failure> {
+    async fn authenticate(&mut self, name: &str, password: &str) -> Result<(), Failure> {
         let request = AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
         match self.unary("/etcdserverpb.Auth/Authenticate", &request).await {
             Ok(AuthenticateResponse { token, .. }) => self.token = Some(token),
             // Without authentication, no token is needed.
-            Err(Failure::Status(_, why)) if why.contains("authentication is not enabled") => {}
+            Err(Failure::Status(_, reason)) if reason.contains("authentication is not enabled") => {
+            }
             Err(failure) => return Err(failure),
         }
         Ok(())
@@ -117,7 +119,7 @@ impl Channel {
     }
 }
 
-/// A [`Call`] whose requests and answers each have one type.
+/// A [`Call`] whose requests and responses each have one type.
 #[derive(Debug)]
 pub struct Stream<Q, A> {
     call: Call,

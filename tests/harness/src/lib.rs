@@ -52,8 +52,8 @@ pub fn main<Options>(
     match run_parsed(usage, parse(lexopt::Parser::from_env()), run) {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             ExitCode::FAILURE
         }
     }
@@ -82,9 +82,9 @@ mod tests {
 
     #[test]
     fn help_succeeds_without_a_run_and_other_unknown_options_fail() {
-        let answer = |arg: Arg<'_>| run_parsed("usage", Err(arg.unexpected()), |()| Ok(false));
-        assert_eq!(answer(Long("help")), Ok(true));
-        assert_eq!(answer(Short('h')), Ok(true));
-        assert_eq!(answer(Long("halp")), Err("invalid option '--halp'\nusage".to_owned()));
+        let response = |arg: Arg<'_>| run_parsed("usage", Err(arg.unexpected()), |()| Ok(false));
+        assert_eq!(response(Long("help")), Ok(true));
+        assert_eq!(response(Short('h')), Ok(true));
+        assert_eq!(response(Long("halp")), Err("invalid option '--halp'\nusage".to_owned()));
     }
 }

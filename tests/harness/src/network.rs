@@ -69,21 +69,22 @@ struct Links {
 #[derive(Debug)]
 pub struct Network {
     links: watch::Sender<Links>,
-    callers: Arc<Mutex<Vec<u32>>>,
-    /// For each member, the advertised port and its own.
+    member_pids: Arc<Mutex<Vec<u32>>>,
+    /// For each member, the advertised port and the listen port.
     ports: Vec<(u16, u16)>,
     proxies: Vec<Option<JoinHandle<()>>>,
     seed: u64,
 }
 
 impl Network {
-    /// A network without faults. `ports` are the advertised port and its own port for each member.
+    /// A network without faults. `ports` are the advertised port and the listen port for each
+    /// member.
     pub fn new(ports: Vec<(u16, u16)>, seed: u64) -> Self {
         let count = ports.len();
         let links = vec![vec![Link::default(); count]; count];
         Self {
             links: watch::Sender::new(Links { links, resets: 0, is_uniform: false }),
-            callers: Arc::new(Mutex::new(vec![0; count])),
+            member_pids: Arc::new(Mutex::new(vec![0; count])),
             ports,
             proxies: (0..count).map(|_| None).collect(),
             seed,
@@ -95,19 +96,22 @@ impl Network {
     pub fn before(cluster: &mut Cluster, seed: u64) -> Self {
         let mut ports = Vec::new();
         for Node { member, flags, .. } in &mut cluster.nodes {
-            let own = free_port();
-            flags.push(format!("--listen-peer-urls={}://127.0.0.1:{own}", member.peer_scheme));
-            ports.push((member.peer_port, own));
+            let listen_port = free_port();
+            flags.push(format!(
+                "--listen-peer-urls={}://127.0.0.1:{listen_port}",
+                member.peer_scheme
+            ));
+            ports.push((member.peer_port, listen_port));
         }
         Self::new(ports, seed)
     }
 
-    /// Opens the port of a member. [`Network::is_process`] must then tell its process.
+    /// Opens the port of a member. [`Network::is_process`] must then be called with its process ID.
     pub async fn open(&mut self, member: usize) -> Result<(), String> {
         if self.proxies[member].is_some() {
             return Ok(());
         }
-        let (advertised, own) = self.ports[member];
+        let (advertised, listen_port) = self.ports[member];
         // A proxy that was just ended may still hold the port.
         let listener = loop {
             match listen(advertised) {
@@ -121,8 +125,8 @@ impl Network {
         self.seed += 1;
         let proxy = Proxy {
             member,
-            own,
-            callers: Arc::clone(&self.callers),
+            listen_port,
+            member_pids: Arc::clone(&self.member_pids),
             links: self.links.subscribe(),
             rng: Rng::with_seed(self.seed),
         };
@@ -140,8 +144,8 @@ impl Network {
 
     /// Records the process of a member, so that its connections can be recognised.
     pub fn is_process(&self, member: usize, pid: u32) {
-        if let Ok(mut callers) = self.callers.lock() {
-            callers[member] = pid;
+        if let Ok(mut member_pids) = self.member_pids.lock() {
+            member_pids[member] = pid;
         }
     }
 
@@ -223,8 +227,8 @@ fn listen(port: u16) -> io::Result<TcpListener> {
 
 struct Proxy {
     member: usize,
-    own: u16,
-    callers: Arc<Mutex<Vec<u32>>>,
+    listen_port: u16,
+    member_pids: Arc<Mutex<Vec<u32>>>,
     links: watch::Receiver<Links>,
     rng: Rng,
 }
@@ -232,27 +236,27 @@ struct Proxy {
 impl Proxy {
     async fn accept(mut self, listener: TcpListener) {
         while let Ok((socket, address)) = listener.accept().await {
-            let pids = self.callers.lock().map(|pids| pids.clone()).unwrap_or_default();
+            let pids = self.member_pids.lock().map(|pids| pids.clone()).unwrap_or_default();
             let connection = Connection {
                 member: self.member,
-                own: self.own,
+                listen_port: self.listen_port,
                 links: self.links.clone(),
                 rng: self.rng.fork(),
             };
-            tokio::spawn(connection.carry(socket, address.port(), pids));
+            tokio::spawn(connection.relay(socket, address.port(), pids));
         }
     }
 }
 
 struct Connection {
     member: usize,
-    own: u16,
+    listen_port: u16,
     links: watch::Receiver<Links>,
     rng: Rng,
 }
 
 impl Connection {
-    async fn carry(mut self, socket: TcpStream, from: u16, pids: Vec<u32>) {
+    async fn relay(mut self, socket: TcpStream, from: u16, pids: Vec<u32>) {
         let Ok(to) = socket.local_addr().map(|address| address.port()) else { return };
         let resets = self.links.borrow().resets;
         let is_uniform = self.links.borrow().is_uniform;
@@ -261,23 +265,31 @@ impl Connection {
             (self.member + 1) % pids.len()
         } else {
             // Reading the kernel's tables takes time, which must not delay other connections.
-            let found = tokio::task::spawn_blocking(move || caller(from, to, &pids));
+            let lookup = tokio::task::spawn_blocking(move || caller(from, to, &pids));
             // If the caller has ended, the connection needs no response.
-            let Ok(Some(caller)) = found.await else { return };
+            let Ok(Some(caller)) = lookup.await else { return };
             caller
         };
         let mut pump =
             |from, to| Pump { from, to, resets, links: self.links.clone(), rng: self.rng.fork() };
-        let there = pump(caller, self.member);
-        let back = pump(self.member, caller);
-        let handshake = Duration::from_millis(there.link().delay_ms.0 + back.link().delay_ms.0);
+        let outbound = pump(caller, self.member);
+        let inbound = pump(self.member, caller);
+        let handshake =
+            Duration::from_millis(outbound.link().delay_ms.0 + inbound.link().delay_ms.0);
         wait_until(Instant::now() + handshake).await;
-        let Ok(onward) = TcpStream::connect(("127.0.0.1", self.own)).await else { return };
+        let Ok(upstream) = TcpStream::connect(("127.0.0.1", self.listen_port)).await else {
+            return;
+        };
         let _ = socket.set_nodelay(true);
-        let _ = onward.set_nodelay(true);
-        let near = socket.into_split();
-        let far = onward.into_split();
-        let both = async { tokio::try_join!(there.run(near.0, far.1), back.run(far.0, near.1)) };
+        let _ = upstream.set_nodelay(true);
+        let (client_read, client_write) = socket.into_split();
+        let (upstream_read, upstream_write) = upstream.into_split();
+        let both = async {
+            tokio::try_join!(
+                outbound.run(client_read, upstream_write),
+                inbound.run(upstream_read, client_write)
+            )
+        };
         tokio::select! {
             _ = both => {}
             _ = self.links.wait_for(|links| links.resets != resets) => {}
@@ -322,15 +334,15 @@ impl Pump {
             if chance(&mut self.rng, link.reset) {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
-            let (least, most) = link.delay_ms;
-            let mut delay = self.rng.u64(least..=most);
+            let (min, max) = link.delay_ms;
+            let mut delay = self.rng.u64(min..=max);
             if chance(&mut self.rng, link.lost) {
                 delay += self.rng.u64(200..=1000);
             }
             let due = read_at + Duration::from_millis(delay);
             wait_until(due).await;
             if link.bytes_per_10_ms == 0 {
-                self.passable().await?;
+                self.wait_until_connected().await?;
                 to.write_all(&chunk).await?;
                 continue;
             }
@@ -338,22 +350,22 @@ impl Pump {
                 let share = piece.len() as f64 / link.bytes_per_10_ms as f64;
                 busy_until = busy_until.max(due) + Duration::from_millis(10).mul_f64(share);
                 wait_until(busy_until).await;
-                self.passable().await?;
+                self.wait_until_connected().await?;
                 to.write_all(piece).await?;
             }
         }
-        self.passable().await?;
+        self.wait_until_connected().await?;
         to.shutdown().await
     }
 
     /// Waits until the link is not cut. If the connections are reset meanwhile, the data held back
     /// is lost.
-    async fn passable(&mut self) -> io::Result<()> {
+    async fn wait_until_connected(&mut self) -> io::Result<()> {
         let from = self.from;
         let to = self.to;
         let resets = self.resets;
-        let is_over = |links: &Links| links.resets != resets || !links.links[from][to].is_cut;
-        match self.links.wait_for(is_over).await {
+        let is_ready = |links: &Links| links.resets != resets || !links.links[from][to].is_cut;
+        match self.links.wait_for(is_ready).await {
             Ok(links) if links.resets == resets => Ok(()),
             Ok(_) => Err(io::ErrorKind::ConnectionReset.into()),
             Err(_) => Err(io::ErrorKind::NotConnected.into()),
@@ -383,19 +395,19 @@ async fn read(mut from: OwnedReadHalf, to: mpsc::Sender<(Instant, Bytes)>) -> io
 /// The member that has opened the connection between two ports of the loopback address. It is the
 /// one whose process has the socket.
 fn caller(from: u16, to: u16, pids: &[u32]) -> Option<usize> {
-    let inode = ask_for_inode(from, to).or_else(|| inode(from, to))?;
-    let wanted = format!("socket:[{inode}]");
+    let inode = query_inode(from, to).or_else(|| inode(from, to))?;
+    let expected = format!("socket:[{inode}]");
     pids.iter().position(|pid| {
         let Ok(entries) = fs::read_dir(format!("/proc/{pid}/fd")) else { return false };
         let mut links = entries.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
-        links.any(|link| link.to_str() == Some(&wanted))
+        links.any(|link| link.to_str() == Some(&expected))
     })
 }
 
 /// The inode of the caller's end of a connection, if the kernel has `sock_diag`. That avoids
 /// reading the kernel's whole table for each connection.
 #[expect(clippy::host_endian_bytes, reason = "the kernel of this host reads and writes them")]
-fn ask_for_inode(from: u16, to: u16) -> Option<String> {
+fn query_inode(from: u16, to: u16) -> Option<String> {
     const SOCK_DIAG_BY_FAMILY: u16 = 20;
     const NLM_F_REQUEST: u16 = 1;
     const REQUEST_BYTES: u32 = 72;
@@ -424,10 +436,10 @@ fn ask_for_inode(from: u16, to: u16) -> Option<String> {
         socket_with(AddressFamily::NETLINK, SocketType::DGRAM, SocketFlags::CLOEXEC, protocol);
     let mut socket = fs::File::from(socket.ok()?);
     io::Write::write_all(&mut socket, &request.concat()).ok()?;
-    let mut answer = [0; 512];
-    let length = io::Read::read(&mut socket, &mut answer).ok()?;
-    let inode = *answer[..length].get(INODE_AT..)?.first_chunk::<4>()?;
-    let is_found = answer[TYPE_AT..].starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
+    let mut response = [0; 512];
+    let length = io::Read::read(&mut socket, &mut response).ok()?;
+    let inode = *response[..length].get(INODE_AT..)?.first_chunk::<4>()?;
+    let is_found = response[TYPE_AT..].starts_with(&SOCK_DIAG_BY_FAMILY.to_ne_bytes());
     is_found.then(|| u32::from_ne_bytes(inode).to_string())
 }
 

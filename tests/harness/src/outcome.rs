@@ -28,9 +28,9 @@ impl Outcome {
     pub fn case(&mut self, name: &str, result: Result<(), String>) {
         match result {
             Ok(()) => self.passed += 1,
-            Err(why) => {
+            Err(reason) => {
                 self.failed += 1;
-                println!("FAIL {name}: {why}");
+                println!("FAIL {name}: {reason}");
             }
         }
     }
@@ -63,12 +63,12 @@ impl Outcome {
     }
 
     /// Prints the totals: `NAME: N passed, N failed in N s`.
-    pub fn print_total(&self, name: &str, begun: Instant) {
+    pub fn print_total(&self, name: &str, started_at: Instant) {
         println!(
             "{name}: {} passed, {} failed in {:.0} s",
             self.passed,
             self.failed,
-            begun.elapsed().as_secs_f64()
+            started_at.elapsed().as_secs_f64()
         );
     }
 

@@ -12,7 +12,7 @@
 type Result<T = ()> = std::result::Result<T, String>;
 
 const FENCE: &str = "```";
-const ANYTHING: &str = "...";
+const WILDCARD: &str = "...";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
@@ -50,34 +50,35 @@ impl Page {
         let path = format!("docs/{name}");
         let text = std::fs::read_to_string(crate::root().join(&path));
         let blocks = parse(&text.map_err(|error| format!("{path}: {error}"))?);
-        Ok(Self { blocks: blocks.map_err(|why| format!("{path}:{why}"))?, path })
+        Ok(Self { blocks: blocks.map_err(|reason| format!("{path}:{reason}"))?, path })
     }
 
     /// Passes each block of commands below a heading, and below its subsections, to `run`, and
-    /// returns what they print. `changes` are texts to replace, where the page tells its reader to.
+    /// returns what they print. `substitutions` are texts to replace, where the page tells its
+    /// reader to.
     ///
     /// # Errors
     /// There is no such block, one fails, or it does not print what the page shows.
     pub fn follow(
         &mut self,
         heading: &str,
-        changes: &[(&str, &str)],
+        substitutions: &[(&str, &str)],
         mut run: impl FnMut(&str) -> Result<String>,
     ) -> Result<String> {
-        let mut printed = String::new();
-        for index in self.below(heading, Kind::Commands)? {
+        let mut actual = String::new();
+        for index in self.blocks_under(heading, Kind::Commands)? {
             let block = &mut self.blocks[index];
-            let place = format!("{}:{}", self.path, block.line);
+            let location = format!("{}:{}", self.path, block.line);
             let change = |text: String, (from, to): &(&str, &str)| text.replace(from, to);
-            let commands = changes.iter().fold(block.text.clone(), change);
-            let output = run(&commands).map_err(|why| format!("{place}: {why}"))?;
+            let commands = substitutions.iter().fold(block.text.clone(), change);
+            let output = run(&commands).map_err(|reason| format!("{location}: {reason}"))?;
             if let Some(line) = missing_line(&block.output, &output) {
-                return Err(format!("{place}: the page shows {line:?}, but got:\n{output}"));
+                return Err(format!("{location}: the page shows {line:?}, but got:\n{output}"));
             }
-            printed += &output;
+            actual += &output;
             block.has_run = true;
         }
-        Ok(printed)
+        Ok(actual)
     }
 
     /// Counts the commands below a heading as run, because another test runs them.
@@ -85,7 +86,7 @@ impl Page {
     /// # Errors
     /// The page has no commands below this heading.
     pub fn leave_out(&mut self, heading: &str) -> Result {
-        for index in self.below(heading, Kind::Commands)? {
+        for index in self.blocks_under(heading, Kind::Commands)? {
             self.blocks[index].has_run = true;
         }
         Ok(())
@@ -96,7 +97,7 @@ impl Page {
     /// # Errors
     /// The page has no block of YAML below this heading.
     pub fn yaml(&self, heading: &str) -> Result<&str> {
-        Ok(&self.blocks[self.below(heading, Kind::Yaml)?[0]].text)
+        Ok(&self.blocks[self.blocks_under(heading, Kind::Yaml)?[0]].text)
     }
 
     /// Checks that each block of commands has run.
@@ -104,8 +105,9 @@ impl Page {
     /// # Errors
     /// The error lists the lines of the blocks that have not run.
     pub fn has_finished(&self) -> Result {
-        let left = self.blocks.iter().filter(|it| it.kind == Kind::Commands && !it.has_run);
-        let lines: Vec<usize> = left.map(|block| block.line).collect();
+        let pending =
+            self.blocks.iter().filter(|block| block.kind == Kind::Commands && !block.has_run);
+        let lines: Vec<usize> = pending.map(|block| block.line).collect();
         if lines.is_empty() {
             return Ok(());
         }
@@ -115,14 +117,16 @@ impl Page {
     }
 
     /// Returns the index of at least one block.
-    fn below(&self, heading: &str, kind: Kind) -> Result<Vec<usize>> {
-        let is_wanted = |it: &Block| it.kind == kind && it.headings.iter().any(|it| it == heading);
-        let found: Vec<_> =
-            (0..self.blocks.len()).filter(|at| is_wanted(&self.blocks[*at])).collect();
-        if found.is_empty() {
+    fn blocks_under(&self, heading: &str, kind: Kind) -> Result<Vec<usize>> {
+        let is_match = |block: &Block| {
+            block.kind == kind && block.headings.iter().any(|title| title == heading)
+        };
+        let indexes: Vec<_> =
+            (0..self.blocks.len()).filter(|index| is_match(&self.blocks[*index])).collect();
+        if indexes.is_empty() {
             return Err(format!("{} has no {kind:?} below {heading:?}", self.path));
         }
-        Ok(found)
+        Ok(indexes)
     }
 }
 
@@ -162,7 +166,7 @@ fn parse(page: &str) -> Result<Vec<Block>> {
             has_run: false,
         };
         match (language, blocks.last_mut()) {
-            ("sh", _) if gives_reason(previous) => blocks.push(block(Kind::NotRun, text)),
+            ("sh", _) if has_skip_reason(previous) => blocks.push(block(Kind::NotRun, text)),
             ("sh", _) => blocks.push(block(Kind::Commands, text)),
             ("yaml", _) => blocks.push(block(Kind::Yaml, text)),
             ("text", Some(last)) if previous == "sh" => last.output = text,
@@ -183,20 +187,20 @@ fn heading(line: &str) -> Option<(usize, &str)> {
     (!marks.is_empty() && marks.chars().all(|c| c == '#')).then_some((marks.len(), title))
 }
 
-fn gives_reason(line: &str) -> bool {
+fn has_skip_reason(line: &str) -> bool {
     let reason = line.strip_prefix("<!-- not run:").and_then(|rest| rest.strip_suffix("-->"));
     reason.is_some_and(|reason| !reason.trim().is_empty())
 }
 
-/// The first line of `shown` that `printed` lacks at its place.
-fn missing_line<'a>(shown: &'a str, printed: &str) -> Option<&'a str> {
-    let mut printed = printed.lines();
-    let mut shown = shown.lines().filter(|line| *line != ANYTHING);
-    shown.find(|pattern| !printed.any(|line| matches(pattern, line)))
+/// The first line of `expected` that `actual` lacks at its place.
+fn missing_line<'a>(expected: &'a str, actual: &str) -> Option<&'a str> {
+    let mut actual = actual.lines();
+    let mut expected = expected.lines().filter(|line| *line != WILDCARD);
+    expected.find(|pattern| !actual.any(|line| matches(pattern, line)))
 }
 
 fn matches(pattern: &str, line: &str) -> bool {
-    let Some((start, pattern)) = pattern.split_once(ANYTHING) else { return pattern == line };
+    let Some((start, pattern)) = pattern.split_once(WILDCARD) else { return pattern == line };
     let Some(rest) = line.strip_prefix(start) else { return false };
     (0..=rest.len()).filter_map(|at| rest.get(at..)).any(|end| matches(pattern, end))
 }
@@ -239,10 +243,10 @@ mod tests {
 
     #[test]
     fn output_must_have_the_shown_lines_in_order() {
-        let printed = "OK\nlease 7 revoked\nblue\n";
-        assert_eq!(missing_line("OK\n...\nlease ... revoked\n", printed), None);
-        assert_eq!(missing_line("blue\nOK\n", printed), Some("OK"));
-        assert_eq!(missing_line("lease ... granted\n", printed), Some("lease ... granted"));
-        assert_eq!(missing_line("blu\n", printed), Some("blu"));
+        let actual = "OK\nlease 7 revoked\nblue\n";
+        assert_eq!(missing_line("OK\n...\nlease ... revoked\n", actual), None);
+        assert_eq!(missing_line("blue\nOK\n", actual), Some("OK"));
+        assert_eq!(missing_line("lease ... granted\n", actual), Some("lease ... granted"));
+        assert_eq!(missing_line("blu\n", actual), Some("blu"));
     }
 }

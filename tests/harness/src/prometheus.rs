@@ -18,17 +18,17 @@ impl Programs {
     /// Finds the binaries on the path, or unpacks Debian's packages below `target`. An installation
     /// would start a service.
     pub fn find() -> Result<Self, String> {
-        let folder = crate::root().join("target/conformance/prometheus");
-        let _lock = crate::lock(&folder)?;
+        let dir = crate::root().join("target/conformance/prometheus");
+        let _lock = crate::lock(&dir)?;
         let find = |name: &str| {
             let path = std::env::var_os("PATH").unwrap_or_default();
-            let folders = std::env::split_paths(&path).chain([folder.join("usr/bin")]);
-            folders.map(|folder| folder.join(name)).find(|file| file.is_file())
+            let dirs = std::env::split_paths(&path).chain([dir.join("usr/bin")]);
+            dirs.map(|dir| dir.join(name)).find(|file| file.is_file())
         };
         // Until Debian 12, the package `prometheus` has both binaries.
         let get = |name: &str| {
             if find(name).is_none() {
-                unpack(name, &folder)?;
+                unpack(name, &dir)?;
             }
             find(name).ok_or_else(|| format!("the package {name} has no program of that name"))
         };
@@ -36,24 +36,24 @@ impl Programs {
     }
 }
 
-/// Unpacks a Debian package into `folder`. With lists of its own, apt needs no privileges.
-fn unpack(package: &str, folder: &Path) -> Result<(), String> {
-    const LIMIT: Duration = Duration::from_secs(600);
-    eprintln!("conformance: unpacking {package} in {}", folder.display());
-    let downloads = folder.join("apt");
+/// Unpacks a Debian package into `dir`. With lists of its own, apt needs no privileges.
+fn unpack(package: &str, dir: &Path) -> Result<(), String> {
+    const TIMEOUT: Duration = Duration::from_secs(600);
+    eprintln!("conformance: unpacking {package} in {}", dir.display());
+    let downloads = dir.join("apt");
     let _ = fs::remove_dir_all(&downloads);
     fs::create_dir_all(downloads.join("lists/partial")).map_err(|e| e.to_string())?;
-    for words in [&["update"][..], &["download", package]] {
+    for args in [&["update"][..], &["download", package]] {
         let mut apt = Command::new("apt-get");
         apt.current_dir(&downloads).arg(format!("-oDir::Cache={}", downloads.display()));
         apt.arg(format!("-oDir::State::Lists={}/lists", downloads.display()));
-        process::succeed(apt.args(words), LIMIT)?;
+        process::succeed(apt.args(args), TIMEOUT)?;
     }
     for file in fs::read_dir(&downloads).map_err(|e| e.to_string())?.flatten() {
         if file.path().extension().is_some_and(|extension| extension == "deb") {
             process::succeed(
-                Command::new("dpkg-deb").arg("-x").arg(file.path()).arg(folder),
-                LIMIT,
+                Command::new("dpkg-deb").arg("-x").arg(file.path()).arg(dir),
+                TIMEOUT,
             )?;
         }
     }

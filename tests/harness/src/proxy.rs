@@ -6,7 +6,7 @@ use std::process::Command;
 
 use crate::Wait;
 use crate::process::KillOnDrop;
-use crate::server::{Member, START_LIMIT, free_port, http_get};
+use crate::server::{Member, START_TIMEOUT, free_port, http_get};
 
 /// A running proxy in front of one member. It is killed when it is dropped.
 #[derive(Debug)]
@@ -28,8 +28,8 @@ impl GrpcProxy {
         command.args(["--listen-addr", &endpoint, "--advertise-client-url", &endpoint]);
         let process = KillOnDrop::spawn(command.stderr(file))?;
         let what = format!("the proxy of {} to become healthy", binary.display());
-        let is_healthy = || http_get(port, "/health").is_ok_and(|page| page.contains("\"true\""));
-        Wait::new(START_LIMIT).until(&what, is_healthy)?;
+        let is_healthy = || http_get(port, "/health").is_ok_and(|body| body.contains("\"true\""));
+        Wait::new(START_TIMEOUT).until(&what, is_healthy)?;
         Ok(Self { process, endpoint })
     }
 

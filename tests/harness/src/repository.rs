@@ -30,8 +30,8 @@ pub fn cargo() -> Command {
 ///
 /// # Errors
 /// If the given server is not there, or the build fails.
-pub fn our_binary(given: Option<PathBuf>) -> Result<PathBuf, String> {
-    if let Some(path) = given {
+pub fn our_binary(explicit: Option<PathBuf>) -> Result<PathBuf, String> {
+    if let Some(path) = explicit {
         return path.canonicalize().map_err(|e| format!("--ours {}: {e}", path.display()));
     }
     build("etcd")
@@ -41,8 +41,8 @@ pub fn our_binary(given: Option<PathBuf>) -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// If the build fails.
-pub fn our_tool(name: &str, server: &Path, given: bool) -> Result<PathBuf, String> {
-    if given { Ok(server.with_file_name(name)) } else { build(name) }
+pub fn our_tool(name: &str, server: &Path, explicit: bool) -> Result<PathBuf, String> {
+    if explicit { Ok(server.with_file_name(name)) } else { build(name) }
 }
 
 /// Makes a release build of a binary, and returns its path.
@@ -50,13 +50,13 @@ fn build(name: &str) -> Result<PathBuf, String> {
     cargo_build(&["--release"], "release", name)
 }
 
-/// Builds a binary, and returns its path. `folder` is the part of the target directory where cargo
+/// Builds a binary, and returns its path. `dir` is the part of the target directory where cargo
 /// puts it.
 ///
 /// # Errors
 /// If the build fails.
-pub fn cargo_build(options: &[&str], folder: &str, name: &str) -> Result<PathBuf, String> {
-    build_into(&target_dir(), options, folder, name)
+pub fn cargo_build(options: &[&str], dir: &str, name: &str) -> Result<PathBuf, String> {
+    build_into(&target_dir(), options, dir, name)
 }
 
 /// Like [`cargo_build`], for the server with a feature. It shares the compiled crates of the other
@@ -64,17 +64,12 @@ pub fn cargo_build(options: &[&str], folder: &str, name: &str) -> Result<PathBuf
 ///
 /// # Errors
 /// If the build fails.
-pub fn server_with(feature: &str, options: &[&str], folder: &str) -> Result<PathBuf, String> {
+pub fn server_with(feature: &str, options: &[&str], dir: &str) -> Result<PathBuf, String> {
     let options = [options, &["--features", feature]].concat();
-    build_into(&target_dir().join(feature), &options, folder, "etcd")
+    build_into(&target_dir().join(feature), &options, dir, "etcd")
 }
 
-fn build_into(
-    target: &Path,
-    options: &[&str],
-    folder: &str,
-    name: &str,
-) -> Result<PathBuf, String> {
+fn build_into(target: &Path, options: &[&str], dir: &str, name: &str) -> Result<PathBuf, String> {
     eprintln!("conformance: cargo build {} --bin {name}", options.join(" "));
     let mut cargo = cargo();
     cargo.current_dir(root()).arg("build").args(options).args(["--bin", name]);
@@ -83,7 +78,7 @@ fn build_into(
         cargo.env("CARGO_BUILD_BUILD_DIR", target_dir());
     }
     process::run(&mut cargo, b"", Duration::from_secs(3600))?.success("cargo build")?;
-    Ok(target.join(folder).join(name))
+    Ok(target.join(dir).join(name))
 }
 
 /// Waits until no other test binary uses a file or directory. The caller has it until the result is

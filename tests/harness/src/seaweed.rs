@@ -13,8 +13,8 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 const KEY_ID: &str = "conformance";
 const SECRET: &str = "conformance-secret";
-const LIMIT: Duration = Duration::from_secs(180);
-const INSTALL_LIMIT: Duration = Duration::from_secs(900);
+const TIMEOUT: Duration = Duration::from_secs(180);
+const INSTALL_TIMEOUT: Duration = Duration::from_secs(900);
 
 /// A server, which ends when this is dropped.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ impl Seaweed {
             let _ = server.put("probe", &[], "");
             server.put("probe/object", &[], "content").ok()
         };
-        wait_for(LIMIT, Duration::from_millis(200), stores).ok_or_else(|| {
+        wait_for(TIMEOUT, Duration::from_millis(200), stores).ok_or_else(|| {
             format!("SeaweedFS does not start; see {}", dir.join("log").display())
         })?;
         Ok(server)
@@ -88,7 +88,7 @@ impl Seaweed {
         {
             curl.args(["-H", header]);
         }
-        Ok(process::succeed(curl.arg(format!("{}/{path}", self.url)), LIMIT).map(drop)?)
+        Ok(process::succeed(curl.arg(format!("{}/{path}", self.url)), TIMEOUT).map(drop)?)
     }
 
     /// The environment with which etcdutl uses this server.
@@ -106,15 +106,15 @@ pub fn program() -> Result<PathBuf> {
     let prefix = crate::root().join("target/conformance/seaweedfs");
     let _lock = crate::lock(&prefix)?;
     let installed = prefix.join("bin/weed");
-    if let Some(program) = on_path("weed").or(installed.exists().then(|| installed.clone())) {
-        return Ok(program);
+    if let Some(binary) = on_path("weed").or(installed.exists().then(|| installed.clone())) {
+        return Ok(binary);
     }
     let installer = on_path("micromamba")
         .ok_or("this part needs SeaweedFS. Put its program `weed` on PATH, or `micromamba`, which installs it")?;
     eprintln!("installing SeaweedFS in {}", prefix.display());
     let mut install = Command::new(installer);
     install.args(["create", "-y", "-p"]).arg(&prefix).args(["-c", "conda-forge", "seaweedfs=4.18"]);
-    process::succeed(&mut install, INSTALL_LIMIT)?;
+    process::succeed(&mut install, INSTALL_TIMEOUT)?;
     Ok(installed)
 }
 

@@ -15,22 +15,30 @@ use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
 use crate::wait_for;
 
 /// How long a server may take to become healthy, unless its caller sets another timeout.
-pub(crate) const START_LIMIT: Duration = Duration::from_secs(40);
+pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(40);
 /// How long a line may take to appear in a log.
-const LOG_LIMIT: Duration = Duration::from_secs(40);
+const LOG_TIMEOUT: Duration = Duration::from_secs(40);
 /// The number of ports in the block of a process.
 const BLOCK_PORTS: u16 = 300;
 
-/// The first port of a block that no other process of this harness uses, and a socket that holds
-/// the block until this process exits. It is a UDP socket, so it conflicts with no server.
-static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
+/// A range of ports that no other process of this harness uses.
+struct PortBlock {
+    first_port: u16,
+    /// Reserves the block until this process exits. It is a UDP socket, so it conflicts with no
+    /// server.
+    _socket: UdpSocket,
+}
+
+static BLOCK: LazyLock<PortBlock> = LazyLock::new(|| {
     const FIRST: u16 = 20_000;
     const BLOCKS: u16 = 40;
     // The search begins at different blocks, so that a process seldom gets the ports of one that
     // has just ended.
     let start = (std::process::id() % u32::from(BLOCKS)) as u16;
     let mut firsts = (start..start + BLOCKS).map(|block| FIRST + block % BLOCKS * BLOCK_PORTS);
-    let take = |first: u16| Some((first, UdpSocket::bind(("127.0.0.1", first)).ok()?));
+    let take = |first: u16| {
+        Some(PortBlock { first_port: first, _socket: UdpSocket::bind(("127.0.0.1", first)).ok()? })
+    };
     firsts.find_map(take).expect("fewer than 40 test programs run at the same time")
 });
 
@@ -41,7 +49,7 @@ static BLOCK: LazyLock<(u16, UdpSocket)> = LazyLock::new(|| {
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
     loop {
-        let port = BLOCK.0 + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS;
+        let port = BLOCK.first_port + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS;
         if TcpListener::bind(("127.0.0.1", port)).is_ok() {
             return port;
         }
@@ -151,7 +159,7 @@ pub struct Server {
     /// Where this process begins in the log, which is kept over restarts.
     log_from: usize,
     pub member: Member,
-    begun: Instant,
+    started_at: Instant,
     /// The time from the start of the process until it was healthy.
     pub started_in: Duration,
 }
@@ -159,17 +167,17 @@ pub struct Server {
 impl Server {
     /// Starts `binary`, and waits until it is healthy.
     pub fn start(binary: &Path, member: &Member, extra: &[&str]) -> Result<Self, String> {
-        Self::start_within(binary, member, extra, START_LIMIT)
+        Self::start_within(binary, member, extra, START_TIMEOUT)
     }
 
     pub fn start_within(
         binary: &Path,
         member: &Member,
         extra: &[&str],
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, String> {
         let mut server = Self::launch(binary, member, extra)?;
-        server.wait_healthy(limit)?;
+        server.wait_healthy(timeout)?;
         Ok(server)
     }
 
@@ -192,7 +200,7 @@ impl Server {
         let file = File::options().create(true).append(true).open(&log);
         let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
         let log_from = file.metadata().map_or(0, |metadata| metadata.len() as usize);
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut command = Command::new(binary);
         command
             .args(member.args())
@@ -203,35 +211,35 @@ impl Server {
             .stderr(file);
         let child = KillOnDrop::spawn(&mut command)?;
         let member = member.clone();
-        Ok(Self { child, log, log_from, member, begun, started_in: Duration::ZERO })
+        Ok(Self { child, log, log_from, member, started_at, started_in: Duration::ZERO })
     }
 
-    /// Waits until the server is healthy, for at most `limit` after its start.
-    pub fn wait_healthy(&mut self, limit: Duration) -> Result<(), String> {
-        while self.begun.elapsed() < limit {
+    /// Waits until the server is healthy, for at most `timeout` after its start.
+    pub fn wait_healthy(&mut self, timeout: Duration) -> Result<(), String> {
+        while self.started_at.elapsed() < timeout {
             if let Some(status) = self.child.0.try_wait().map_err(|e| e.to_string())? {
                 return Err(format!("server ended with {status}: {}", self.log_tail()));
             }
             if http_get(self.member.health_port, "/health").is_ok_and(|b| b.contains("\"true\"")) {
-                self.started_in = self.begun.elapsed();
+                self.started_in = self.started_at.elapsed();
                 return Ok(());
             }
             thread::sleep(Duration::from_millis(3));
         }
-        Err(format!("server not healthy after {limit:?}: {}", self.log_tail()))
+        Err(format!("server not healthy after {timeout:?}: {}", self.log_tail()))
     }
 
     /// Waits until `/version` reports `version` for the cluster and for the storage. A healthy
     /// server may not have set them yet: etcd changes the storage's version some time after the
     /// cluster's is known.
     pub fn wait_version(&self, version: &str) -> Result<(), String> {
-        let wanted = format!("\"etcdcluster\":\"{version}\",\"storage\":\"{version}\"");
+        let expected = format!("\"etcdcluster\":\"{version}\",\"storage\":\"{version}\"");
         let mut last = String::new();
-        let is_wanted = || {
+        let has_version = || {
             last = http_get(self.member.client_port, "/version").unwrap_or_default();
-            last.contains(&wanted).then_some(())
+            last.contains(&expected).then_some(())
         };
-        wait_for(Duration::from_secs(40), Duration::from_millis(3), is_wanted)
+        wait_for(Duration::from_secs(40), Duration::from_millis(3), has_version)
             .ok_or_else(|| format!("the server has not come to version {version}: {last}"))
     }
 
@@ -242,8 +250,8 @@ impl Server {
     /// Waits until the log contains a string. A line may appear later than the response that it
     /// belongs to.
     pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
-        let look = || self.log().contains(text).then_some(());
-        wait_for(LOG_LIMIT, Duration::from_millis(20), look)
+        let poll = || self.log().contains(text).then_some(());
+        wait_for(LOG_TIMEOUT, Duration::from_millis(20), poll)
             .ok_or_else(|| format!("the log lacks {text:?}: {}", self.log_tail()))
     }
 
@@ -276,12 +284,12 @@ impl Server {
         }
     }
 
-    /// Waits for at most `limit` until the process exits, and returns the exit code as seen by a
+    /// Waits for at most `timeout` until the process exits, and returns the exit code as seen by a
     /// shell.
-    pub fn wait(&mut self, limit: Duration) -> Result<i32, String> {
-        match wait_within(&mut self.child.0, limit, Duration::from_millis(5))? {
+    pub fn wait(&mut self, timeout: Duration) -> Result<i32, String> {
+        match wait_within(&mut self.child.0, timeout, Duration::from_millis(5))? {
             Some(code) => Ok(code),
-            None => Err(format!("the server still runs after {limit:?}: {}", self.log_tail())),
+            None => Err(format!("the server still runs after {timeout:?}: {}", self.log_tail())),
         }
     }
 
@@ -298,14 +306,14 @@ pub fn http_get(port: u16, path: &str) -> std::io::Result<String> {
 
 /// Returns the response body of an HTTP endpoint if the status is 200. HTTP/1.0 avoids chunked
 /// encoding.
-pub fn http_page(port: u16, path: &str, limit: Duration) -> std::io::Result<String> {
+pub fn http_page(port: u16, path: &str, timeout: Duration) -> std::io::Result<String> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
-    let mut stream = TcpStream::connect_timeout(&address, limit)?;
-    stream.set_read_timeout(Some(limit))?;
+    let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+    stream.set_read_timeout(Some(timeout))?;
     write!(stream, "GET {path} HTTP/1.0\r\nHost: {address}\r\n\r\n")?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer)?;
-    match answer.split_once("\r\n\r\n") {
+    let mut response = String::new();
+    stream.read_to_string(&mut response)?;
+    match response.split_once("\r\n\r\n") {
         Some((head, body)) if head.contains(" 200 ") => Ok(body.to_owned()),
         _ => Err(std::io::Error::other(format!("no page {path}"))),
     }
@@ -319,12 +327,12 @@ pub fn http_post(port: u16, path: &str, json: &str) -> std::io::Result<String> {
 }
 
 /// Sends a request. `rest` is the end of its headers, and its body.
-pub fn http(port: u16, request: &str, rest: &str, limit: Duration) -> std::io::Result<String> {
+pub fn http(port: u16, request: &str, rest: &str, timeout: Duration) -> std::io::Result<String> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_millis(500))?;
-    stream.set_read_timeout(Some(limit))?;
+    stream.set_read_timeout(Some(timeout))?;
     write!(stream, "{request} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n{rest}")?;
-    let mut answer = Vec::new();
-    stream.read_to_end(&mut answer)?;
-    Ok(String::from_utf8_lossy(&answer).into_owned())
+    let mut response = Vec::new();
+    stream.read_to_end(&mut response)?;
+    Ok(String::from_utf8_lossy(&response).into_owned())
 }

@@ -11,7 +11,7 @@ use harness::process::{self, KillOnDrop};
 use harness::server::free_port;
 
 /// The timeout for the start of the API server, and for each response.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(180);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(180);
 pub(crate) const TOKEN: &str = "conformance";
 /// The certificate with which the API server connects to etcd.
 const CLIENT: &str = "alice";
@@ -32,10 +32,10 @@ pub(crate) struct Response {
 }
 
 impl ApiServer {
-    /// Starts `program` on the members at these URLs, and waits until it is ready. Each API server
+    /// Starts `binary` on the members at these URLs, and waits until it is ready. Each API server
     /// needs its own directory `work`. The `extra` flags override the others.
     pub(crate) fn start(
-        program: &Path,
+        binary: &Path,
         certificates: &Certificates,
         endpoints: &[String],
         extra: &[&str],
@@ -45,7 +45,7 @@ impl ApiServer {
         let port = free_port();
         let log = work.join("kube-apiserver.log");
         let file = File::create(&log).map_err(|e| format!("{}: {e}", log.display()))?;
-        let child = Command::new(program)
+        let child = Command::new(binary)
             .args(flags(certificates, &endpoints.join(","), port, work)?)
             .args(extra)
             .stdin(Stdio::null())
@@ -59,12 +59,12 @@ impl ApiServer {
             authority: certificates.crt("ca"),
             log,
         };
-        server.wait_ready().map_err(|why| format!("{why}\n{}", server.log_tail()))?;
+        server.wait_ready().map_err(|reason| format!("{reason}\n{}", server.log_tail()))?;
         Ok(server)
     }
 
     fn wait_ready(&mut self) -> Result<(), String> {
-        Wait::new(PATIENCE).every(Duration::from_millis(500)).until("a ready API server", || {
+        Wait::new(TIMEOUT).every(Duration::from_millis(500)).until("a ready API server", || {
             if let Some(status) = self.child.0.try_wait().map_err(|e| e.to_string())? {
                 return Ok(Err(format!("kube-apiserver ended with {status}")));
             }
@@ -84,7 +84,7 @@ impl ApiServer {
         if !json.is_empty() {
             curl.args(["--header", "Content-Type: application/json", "--data-binary", "@-"]);
         }
-        let text = process::run(&mut curl, json.as_bytes(), PATIENCE)?.success("curl")?;
+        let text = process::run(&mut curl, json.as_bytes(), TIMEOUT)?.success("curl")?;
         let (body, status) = text.rsplit_once('\n').unwrap_or(("", &text));
         let status = status.parse().map_err(|_| format!("curl has printed no status: {text}"))?;
         Ok(Response { status, body: body.to_owned() })

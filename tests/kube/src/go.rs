@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use harness::process;
 
-const LIMIT: Duration = Duration::from_secs(4 * 3600);
+const TIMEOUT: Duration = Duration::from_secs(4 * 3600);
 
 /// Builds a package, and returns the binary.
 pub(crate) fn build(name: &str, package: &str) -> Result<PathBuf, String> {
@@ -23,17 +23,17 @@ pub(crate) fn build_tests(name: &str, package: &str) -> Result<PathBuf, String> 
     go(&["test", "-c", "-vet=off"], name, package)
 }
 
-fn go(words: &[&str], name: &str, package: &str) -> Result<PathBuf, String> {
-    let folder = harness::root().join("target/conformance/kube");
-    fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    let what = format!("go {} {package}", words.join(" "));
+fn go(args: &[&str], name: &str, package: &str) -> Result<PathBuf, String> {
+    let dir = harness::root().join("target/conformance/kube");
+    fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    let what = format!("go {} {package}", args.join(" "));
     eprintln!("kube: {what}; the first time takes many minutes");
     let mut go = Command::new("go");
     go.current_dir(harness::root().join("conformance/kube"));
     // An older Go then fetches the release that the module names.
     go.env("GOTOOLCHAIN", "auto");
     // Linking is quicker without the data for debuggers.
-    go.args(words).arg("-ldflags=-w").arg("-o").arg(folder.join(name)).arg(package);
-    process::run(&mut go, b"", LIMIT)?.success(&what)?;
-    Ok(folder.join(name))
+    go.args(args).arg("-ldflags=-w").arg("-o").arg(dir.join(name)).arg(package);
+    process::run(&mut go, b"", TIMEOUT)?.success(&what)?;
+    Ok(dir.join(name))
 }

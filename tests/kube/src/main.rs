@@ -29,14 +29,14 @@ const USAGE: &str = "usage: cargo xtask kube [--ours PATH] [--count N] [--only S
 const STORAGE: &str = "storage";
 
 /// A scenario gets a directory of its own.
-type Story = fn(&Setup, &Path) -> Result<(), String>;
+type Scenario = fn(&Setup, &Path) -> Result<(), String>;
 
 #[rustfmt::skip]
-const STORIES: &[(&str, Story)] = &[
+const SCENARIOS: &[(&str, Scenario)] = &[
     ("reads", reads::run),
-    ("move", standby::move_ours),
+    ("move", standby::move_quorate),
     ("move-etcd", standby::move_etcd),
-    ("takeover", standby::takeover_ours),
+    ("takeover", standby::takeover_quorate),
     ("takeover-etcd", standby::takeover_etcd),
     ("standby-latency", standby::latency::run),
     ("tenants", space::tenants),
@@ -45,7 +45,7 @@ const STORIES: &[(&str, Story)] = &[
 ];
 
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     count: usize,
     only: Option<String>,
 }
@@ -53,7 +53,7 @@ struct Options {
 /// What all scenarios use.
 struct Setup {
     /// The server under test.
-    ours: PathBuf,
+    quorate: PathBuf,
     etcdctl: PathBuf,
     apiserver: PathBuf,
     certificates: Certificates,
@@ -69,50 +69,50 @@ fn main() -> ExitCode {
 ///
 /// # Errors
 /// If a binary cannot be built.
-fn run(Options { ours, count, only }: Options) -> Result<bool, String> {
+fn run(Options { quorate, count, only }: Options) -> Result<bool, String> {
     let work = harness::root().join("target/conformance/work/kube");
     let _ = fs::remove_dir_all(&work);
-    let is_given = ours.is_some();
-    let ours = our_binary(ours)?;
-    let is_wanted = |name: &str| only.as_ref().is_none_or(|only| only == name);
+    let has_explicit_binary = quorate.is_some();
+    let quorate = our_binary(quorate)?;
+    let is_selected = |name: &str| only.as_ref().is_none_or(|only| only == name);
     let mut outcome = Outcome::default();
-    let begun = Instant::now();
-    if is_wanted(STORAGE) {
-        storage::run(&ours, &work.join(STORAGE), &mut outcome)?;
+    let started_at = Instant::now();
+    if is_selected(STORAGE) {
+        storage::run(&quorate, &work.join(STORAGE), &mut outcome)?;
     }
-    if STORIES.iter().any(|(name, _)| is_wanted(name)) {
+    if SCENARIOS.iter().any(|(name, _)| is_selected(name)) {
         let setup = Setup {
-            etcdctl: our_tool("etcdctl", &ours, is_given)?,
-            ours,
+            etcdctl: our_tool("etcdctl", &quorate, has_explicit_binary)?,
+            quorate,
             apiserver: go::build("kube-apiserver", "k8s.io/kubernetes/cmd/kube-apiserver")?,
             certificates: Certificates::make(&work.join("certificates"))?,
             count,
         };
-        for (name, story) in STORIES {
-            if is_wanted(name) {
-                outcome.case(&format!("kube: {name}"), story(&setup, &work.join(name)));
+        for (name, scenario) in SCENARIOS {
+            if is_selected(name) {
+                outcome.case(&format!("kube: {name}"), scenario(&setup, &work.join(name)));
             }
         }
     }
-    outcome.print_total("kube", begun);
+    outcome.print_total("kube", started_at);
     Ok(outcome.success())
 }
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
-    let mut options = Options { ours: None, count: 2000, only: None };
+    let mut options = Options { quorate: None, count: 2000, only: None };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("count") => options.count = args.value()?.parse()?,
-            Long("only") => options.only = Some(args.value()?.parse_with(story_name)?),
+            Long("only") => options.only = Some(args.value()?.parse_with(scenario_name)?),
             _ => return Err(arg.unexpected()),
         }
     }
     Ok(options)
 }
 
-fn story_name(text: &str) -> Result<String, String> {
-    let names: Vec<&str> = STORIES.iter().map(|(name, _)| *name).chain([STORAGE]).collect();
+fn scenario_name(text: &str) -> Result<String, String> {
+    let names: Vec<&str> = SCENARIOS.iter().map(|(name, _)| *name).chain([STORAGE]).collect();
     match names.contains(&text) {
         true => Ok(text.to_owned()),
         false => Err(format!("the stories are {}", names.join(", "))),

@@ -2,7 +2,7 @@
 //! that cache.
 //!
 //! If either fails, the API server silently falls back to plain ranges. So only the metrics show
-//! which way it has taken.
+//! which path it has taken.
 
 use std::path::Path;
 
@@ -10,8 +10,8 @@ use harness::server::http_page;
 use harness::{Cluster, Wait};
 
 use crate::Setup;
-use crate::apiserver::{ApiServer, PATIENCE};
-use crate::rig::{MAP_BYTES, MAPS, found, map, start, success};
+use crate::apiserver::{ApiServer, TIMEOUT};
+use crate::rig::{CONFIG_MAPS, MAP_BYTES, bootstrap, map, start, success};
 
 const SECRETS: &str = "/api/v1/namespaces/default/secrets";
 /// So many large maps need several messages of a stream.
@@ -19,10 +19,10 @@ const MAP_COUNT: usize = 40;
 const GETS: usize = 20;
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
-    let cluster = found(setup, work, &[])?;
+    let cluster = bootstrap(setup, work, &[])?;
     let writer = start(setup, &cluster, &[], &work.join("writer"))?;
     for number in 0..MAP_COUNT {
-        success(writer.request("POST", MAPS, &map(number, 0, MAP_BYTES))?)?;
+        success(writer.request("POST", CONFIG_MAPS, &map(number, 0, MAP_BYTES))?)?;
     }
     let reader = start(setup, &cluster, &[], &work.join("reader"))?;
     expect_streamed_cache(&cluster, &reader)?;
@@ -30,19 +30,20 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
 }
 
 fn expect_streamed_cache(cluster: &Cluster, reader: &ApiServer) -> Result<(), String> {
-    let list = || success(reader.request("GET", &format!("{MAPS}?resourceVersion=0"), "")?);
-    let cached = Wait::new(PATIENCE).until("the cache", list)?.matches("round 0.").count();
+    let list =
+        || success(reader.request("GET", &format!("{CONFIG_MAPS}?resourceVersion=0"), "")?);
+    let cached = Wait::new(TIMEOUT).until("the cache", list)?.matches("round 0.").count();
     if cached != MAP_COUNT {
         return Err(format!("the cache has {cached} of {MAP_COUNT} maps"));
     }
-    let asked = count_for_maps(reader, "etcd_requests_total", &[("operation", "listStream")])?;
+    let requested = count_for_maps(reader, "etcd_requests_total", &[("operation", "listStream")])?;
     let served = count_streams(cluster, "OK")?;
     // This is the only response after which the API server falls back.
-    let refused = count_streams(cluster, "Unimplemented")?;
+    let rejected = count_streams(cluster, "Unimplemented")?;
     let counts = format!(
-        "calls of RangeStream: {served} served, {refused} refused, {asked} for the second API server's maps"
+        "calls of RangeStream: {served} served, {rejected} refused, {requested} for the second API server's maps"
     );
-    if asked == 0 || served == 0 || refused > 0 {
+    if requested == 0 || served == 0 || rejected > 0 {
         return Err(counts);
     }
     println!("kube: {counts}");
@@ -57,7 +58,7 @@ fn expect_cached_gets(writer: &ApiServer, reader: &ApiServer) -> Result<(), Stri
         count_for_maps(reader, "apiserver_watch_cache_consistent_read_total", &labels)
     };
     let before = count_cached()?;
-    let path = format!("{MAPS}/m0");
+    let path = format!("{CONFIG_MAPS}/m0");
     for round in 1..=GETS {
         success(writer.request("PUT", &path, &map(0, round, 1))?)?;
         let secret = format!(r#"{{"metadata":{{"name":"s{round}"}}}}"#);
@@ -83,8 +84,9 @@ fn count_streams(cluster: &Cluster, code: &str) -> Result<usize, String> {
     let labels = [("grpc_method", "RangeStream"), ("grpc_code", code)];
     let mut total = 0;
     for server in cluster.servers() {
-        let page = http_page(server.member.health_port, "/metrics", PATIENCE);
-        total += sum(&page.map_err(|e| e.to_string())?, "grpc_server_handled_total", &labels);
+        let metrics_text = http_page(server.member.health_port, "/metrics", TIMEOUT);
+        total +=
+            sum(&metrics_text.map_err(|e| e.to_string())?, "grpc_server_handled_total", &labels);
     }
     Ok(total)
 }
@@ -95,17 +97,17 @@ fn count_for_maps(
     name: &str,
     labels: &[(&str, &str)],
 ) -> Result<usize, String> {
-    let page = success(server.request("GET", "/metrics", "")?)?;
+    let metrics_text = success(server.request("GET", "/metrics", "")?)?;
     let mut labels = labels.to_vec();
     labels.push(("resource", "configmaps"));
-    Ok(sum(&page, name, &labels))
+    Ok(sum(&metrics_text, name, &labels))
 }
 
 /// Adds up the series of a counter that have all these labels.
-fn sum(page: &str, name: &str, labels: &[(&str, &str)]) -> usize {
-    let wanted = metrics::text::samples(page).filter(|(series, _)| {
+fn sum(metrics_text: &str, name: &str, labels: &[(&str, &str)]) -> usize {
+    let matching = metrics::text::samples(metrics_text).filter(|(series, _)| {
         series.name() == name
             && labels.iter().all(|&(label, text)| series.label(label) == Some(text))
     });
-    wanted.map(|(_, value)| value as usize).sum()
+    matching.map(|(_, value)| value as usize).sum()
 }

@@ -13,7 +13,7 @@ use crate::apiserver::{ApiServer, TOKEN};
 use crate::{Setup, go};
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
-    let program = go::build("objects", "./cmd/objects")?;
+    let binary = go::build("objects", "./cmd/objects")?;
     let certificates = &setup.certificates;
     let member = |name: &str| {
         let member = Member::named(name, work.join(name)).secured();
@@ -21,21 +21,21 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
     };
     let members = ["n1", "n2", "n3"].map(member);
     let endpoints = members.each_ref().map(Member::client_url);
-    let mut cluster = Cluster::found(&setup.ours, members, &kubeadm(certificates))?;
+    let mut cluster = Cluster::found(&setup.quorate, members, &kubeadm(certificates))?;
     let apiserver = ApiServer::start(&setup.apiserver, certificates, &endpoints, &[], work)?;
-    objects(&program, &apiserver, certificates, &mut cluster, setup.count)
-        .map_err(|why| format!("{why}\n{}", apiserver.log_tail()))
+    objects(&binary, &apiserver, certificates, &mut cluster, setup.count)
+        .map_err(|reason| format!("{reason}\n{}", apiserver.log_tail()))
 }
 
 /// Runs the binary that uses the API server, and restarts a member each time it reports progress.
 fn objects(
-    program: &Path,
+    binary: &Path,
     apiserver: &ApiServer,
     certificates: &Certificates,
     cluster: &mut Cluster,
     count: usize,
 ) -> Result<(), String> {
-    let mut child = Command::new(program)
+    let mut child = Command::new(binary)
         .args(["-server", &apiserver.url, "-token", TOKEN, "-count", &count.to_string()])
         .arg("-ca")
         .arg(certificates.crt("ca"))
@@ -49,8 +49,8 @@ fn objects(
     for line in BufReader::new(stdout).lines() {
         last = line.map_err(|e| e.to_string())?;
         println!("kube: {last}");
-        let has_come_on = last.starts_with("created") || last.starts_with("updated");
-        if has_come_on && next < cluster.nodes.len() {
+        let has_progressed = last.starts_with("created") || last.starts_with("updated");
+        if has_progressed && next < cluster.nodes.len() {
             cluster.restart(next, &["--initial-cluster-state=existing"])?;
             println!("kube: {} was restarted", cluster.member(next).name);
             next += 1;

@@ -6,16 +6,16 @@ use harness::server::Member;
 use harness::{Cluster, Wait};
 
 use crate::Setup;
-use crate::apiserver::{ApiServer, PATIENCE, Response};
+use crate::apiserver::{ApiServer, Response, TIMEOUT};
 
-pub(crate) const MAPS: &str = "/api/v1/namespaces/default/configmaps";
+pub(crate) const CONFIG_MAPS: &str = "/api/v1/namespaces/default/configmaps";
 /// The size of a large ConfigMap.
 pub(crate) const MAP_BYTES: usize = 200_000;
 
 /// Starts three members.
-pub(crate) fn found(setup: &Setup, work: &Path, flags: &[String]) -> Result<Cluster, String> {
+pub(crate) fn bootstrap(setup: &Setup, work: &Path, flags: &[String]) -> Result<Cluster, String> {
     let members = ["n1", "n2", "n3"].map(|name| Member::named(name, work.join(name)));
-    Cluster::found(&setup.ours, members, flags)
+    Cluster::found(&setup.quorate, members, flags)
 }
 
 /// Starts an API server on all members, and waits until it accepts objects.
@@ -28,7 +28,7 @@ pub(crate) fn start(
     let urls: Vec<_> = cluster.servers().map(|server| server.member.client_url()).collect();
     let server = ApiServer::start(&setup.apiserver, &setup.certificates, &urls, flags, work)?;
     let namespace = || success(server.request("GET", "/api/v1/namespaces/default", "")?);
-    Wait::new(PATIENCE).until("the default namespace", namespace)?;
+    Wait::new(TIMEOUT).until("the default namespace", namespace)?;
     Ok(server)
 }
 

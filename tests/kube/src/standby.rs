@@ -11,39 +11,39 @@ use std::thread;
 
 use harness::{Wait, tools};
 
-use self::sites::{FIRST, SECOND, Sites};
+use self::sites::{PRIMARY, SECONDARY, Sites};
 use self::watcher::{OBJECTS, Watcher};
 use crate::Setup;
-use crate::apiserver::{ApiServer, PATIENCE};
+use crate::apiserver::{ApiServer, TIMEOUT};
 
 /// The number of objects that each part of a scenario creates.
 const BATCH: usize = 20;
 
-pub(crate) fn move_ours(setup: &Setup, work: &Path) -> Result<(), String> {
-    Story::begin(setup, &setup.ours, work)?.relocate()
+pub(crate) fn move_quorate(setup: &Setup, work: &Path) -> Result<(), String> {
+    Scenario::start(setup, &setup.quorate, work)?.switch_over()
 }
 
 pub(crate) fn move_etcd(setup: &Setup, work: &Path) -> Result<(), String> {
-    Story::begin(setup, &etcd()?, work)?.relocate()
+    Scenario::start(setup, &etcd()?, work)?.switch_over()
 }
 
-pub(crate) fn takeover_ours(setup: &Setup, work: &Path) -> Result<(), String> {
-    Story::begin(setup, &setup.ours, work)?.take_over()
+pub(crate) fn takeover_quorate(setup: &Setup, work: &Path) -> Result<(), String> {
+    Scenario::start(setup, &setup.quorate, work)?.take_over()
 }
 
 pub(crate) fn takeover_etcd(setup: &Setup, work: &Path) -> Result<(), String> {
-    Story::begin(setup, &etcd()?, work)?.take_over()
+    Scenario::start(setup, &etcd()?, work)?.take_over()
 }
 
 fn etcd() -> Result<PathBuf, String> {
-    let program = tools::folders()?.bin("etcd");
-    if !program.exists() {
+    let binary = tools::folders()?.bin("etcd");
+    if !binary.exists() {
         tools::prepare(&mut Vec::new())?;
     }
-    Ok(program)
+    Ok(binary)
 }
 
-struct Story {
+struct Scenario {
     sites: Sites,
     /// It has the endpoints of both sites, and is never restarted.
     apiserver: ApiServer,
@@ -52,22 +52,22 @@ struct Story {
     expected: BTreeSet<String>,
 }
 
-impl Story {
-    fn begin(setup: &Setup, voter: &Path, work: &Path) -> Result<Self, String> {
-        let mut sites = Sites::found(setup, voter, work)?;
+impl Scenario {
+    fn start(setup: &Setup, voter: &Path, work: &Path) -> Result<Self, String> {
+        let mut sites = Sites::bootstrap(setup, voter, work)?;
         sites.add_standbys(&[])?;
-        let endpoints = sites.urls(FIRST.start..SECOND.end);
+        let endpoints = sites.urls(PRIMARY.start..SECONDARY.end);
         let apiserver =
             ApiServer::start(&setup.apiserver, &setup.certificates, &endpoints, &[], work)?;
         let watcher = Watcher::list(&apiserver)?;
-        let mut story = Self { sites, apiserver, watcher, expected: BTreeSet::new() };
-        story.create_and_watch("before")?;
-        Ok(story)
+        let mut scenario = Self { sites, apiserver, watcher, expected: BTreeSet::new() };
+        scenario.create_and_watch("before")?;
+        Ok(scenario)
     }
 
-    fn relocate(mut self) -> Result<(), String> {
+    fn switch_over(mut self) -> Result<(), String> {
         thread::scope(|scope| {
-            let moving = scope.spawn(|| self.sites.etcdctl(SECOND, "standby move --yes"));
+            let moving = scope.spawn(|| self.sites.etcdctl(SECONDARY, "standby move --yes"));
             while !moving.is_finished() {
                 let name = format!("during-{}", self.expected.len());
                 create(&self.apiserver, &name)?;
@@ -75,7 +75,7 @@ impl Story {
             }
             moving.join().expect("the thread only runs a program").map(|text| print!("{text}"))
         })?;
-        FIRST.for_each(|number| self.sites.kill(number));
+        PRIMARY.for_each(|number| self.sites.kill(number));
         self.create_and_watch("after")?;
         match self.watcher.relists {
             0 => self.check_end(),
@@ -85,39 +85,40 @@ impl Story {
 
     fn take_over(mut self) -> Result<(), String> {
         self.lose_writes()?;
-        let text = self.sites.etcdctl(SECOND, "standby takeover --yes")?;
+        let text = self.sites.etcdctl(SECONDARY, "standby takeover --yes")?;
         print!("{text}");
         self.create_and_watch("after")?;
         self.check_end()?;
 
         // The API server must not reach the old members when they return.
         drop(self.apiserver);
-        self.sites.start(FIRST)?;
+        self.sites.start(PRIMARY)?;
         let (_, command) = text.trim().rsplit_once(" etcdctl ").ok_or("no advice")?;
-        let lost = self.sites.etcdctl(FIRST, command)?;
-        let kept =
-            self.sites.etcdctl(SECOND, "get --prefix --keys-only /registry/configmaps/default/")?;
+        let lost = self.sites.etcdctl(PRIMARY, command)?;
+        let retained = self
+            .sites
+            .etcdctl(SECONDARY, "get --prefix --keys-only /registry/configmaps/default/")?;
         let counts = |text: &str| {
-            ["lost", "after"].map(|it| text.matches(&format!("/default/{it}-")).count())
+            ["lost", "after"].map(|prefix| text.matches(&format!("/default/{prefix}-")).count())
         };
-        match [counts(&lost), counts(&kept)] {
+        match [counts(&lost), counts(&retained)] {
             [[BATCH, 0], [0, BATCH]] => Ok(()),
-            _ => Err(format!("the old members report:\n{lost}\nThe new cluster has:\n{kept}")),
+            _ => Err(format!("the old members report:\n{lost}\nThe new cluster has:\n{retained}")),
         }
     }
 
     /// Ends the primary site after changes that the watcher has seen, and the standbys have not.
     fn lose_writes(&mut self) -> Result<(), String> {
-        let kept = self.expected.clone();
-        SECOND.into_iter().try_for_each(|number| self.sites.stop_when_current(number))?;
+        let replicated = self.expected.clone();
+        SECONDARY.into_iter().try_for_each(|number| self.sites.stop_when_current(number))?;
         change(&self.apiserver, "DELETE", &format!("{OBJECTS}/before-0"), "", [200, 404])?;
         self.expected.remove("before-0");
         self.create_and_watch("lost")?;
-        FIRST.for_each(|number| self.sites.kill(number));
-        self.expected = kept;
-        SECOND.into_iter().try_for_each(|number| self.sites.launch(number))?;
-        let status = || self.sites.etcdctl(SECOND, "endpoint status");
-        Wait::new(PATIENCE).until("the standbys", status).map(drop)
+        PRIMARY.for_each(|number| self.sites.kill(number));
+        self.expected = replicated;
+        SECONDARY.into_iter().try_for_each(|number| self.sites.launch(number))?;
+        let status = || self.sites.etcdctl(SECONDARY, "endpoint status");
+        Wait::new(TIMEOUT).until("the standbys", status).map(drop)
     }
 
     /// Creates objects, and waits until the watcher has exactly the expected ones.
@@ -127,14 +128,14 @@ impl Story {
             create(&self.apiserver, &name)?;
             self.expected.insert(name);
         }
-        Wait::new(PATIENCE).until("the watcher", || {
+        Wait::new(TIMEOUT).until("the watcher", || {
             self.watcher.follow(&self.apiserver)?;
             self.watcher.compare(&self.expected)
         })
     }
 
     fn check_end(&self) -> Result<(), String> {
-        Wait::new(PATIENCE)
+        Wait::new(TIMEOUT)
             .until("a list", || Watcher::list(&self.apiserver))?
             .compare(&self.expected)?;
         let Watcher { relists, .. } = self.watcher;
@@ -165,7 +166,7 @@ fn change(
     json: &str,
     statuses: [u16; 2],
 ) -> Result<(), String> {
-    Wait::new(PATIENCE).until(path, || {
+    Wait::new(TIMEOUT).until(path, || {
         let response = apiserver.request(method, path, json)?;
         if statuses.contains(&response.status) { Ok(()) } else { Err(response.body) }
     })

@@ -12,19 +12,19 @@ use harness::{Outcome, process};
 use crate::go;
 
 /// At this timeout the tests print what each of them is waiting for, and end.
-const LIMIT: Duration = Duration::from_secs(20 * 60);
+const TIMEOUT: Duration = Duration::from_secs(20 * 60);
 
 /// Counts each test, with all its subtests, as a case.
 ///
 /// # Errors
 /// If the tests cannot be built or started.
-pub(crate) fn run(ours: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
-    let program = go::build_tests("storage.test", "k8s.io/apiserver/pkg/storage/etcd3")?;
+pub(crate) fn run(quorate: &Path, work: &Path, outcome: &mut Outcome) -> Result<(), String> {
+    let binary = go::build_tests("storage.test", "k8s.io/apiserver/pkg/storage/etcd3")?;
     fs::create_dir_all(work).map_err(|e| format!("{}: {e}", work.display()))?;
-    let mut tests = Command::new(program);
-    tests.current_dir(work).env("TMPDIR", work).arg("-member").arg(ours);
-    tests.args(["-test.v", &format!("-test.timeout={}s", LIMIT.as_secs())]);
-    let output = process::run(&mut tests, b"", 2 * LIMIT)?;
+    let mut tests = Command::new(binary);
+    tests.current_dir(work).env("TMPDIR", work).arg("-member").arg(quorate);
+    tests.args(["-test.v", &format!("-test.timeout={}s", TIMEOUT.as_secs())]);
+    let output = process::run(&mut tests, b"", 2 * TIMEOUT)?;
     let text = output.text();
     let log = work.join("tests.log");
     let all = [output.stdout, output.stderr].concat();

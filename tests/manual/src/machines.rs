@@ -1,7 +1,8 @@
 //! A workstation and three machines, with the addresses that the manual uses. `machines.sh` makes
 //! them.
 //!
-//! Commands run as they are written. What differs from real machines is in the folder `stand-ins`.
+//! Commands run as they are written. What differs from real machines is in the directory
+//! `stand-ins`.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};
@@ -16,8 +17,8 @@ pub(crate) const WORKSTATION: &str = "workstation";
 pub(crate) const MEMBERS: [&str; 3] = ["m1", "m2", "m3"];
 const NETWORK: [&str; 4] = ["m1=10.0.0.1", "m2=10.0.0.2", "m3=10.0.0.3", "workstation=10.0.0.9"];
 /// The longest wait for anything.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
-pub(crate) const PAUSE: Duration = Duration::from_millis(300);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(300);
 /// The variable that tells this program that it runs in its own namespaces.
 const ISOLATED: &str = "MANUAL_IS_ISOLATED";
 
@@ -28,7 +29,7 @@ fn unshare() -> Command {
 }
 
 pub(crate) fn can_isolate() -> Result {
-    process::succeed(unshare().arg("true"), PATIENCE).map(drop)
+    process::succeed(unshare().arg("true"), TIMEOUT).map(drop)
 }
 
 pub(crate) fn is_isolated() -> bool {
@@ -38,10 +39,10 @@ pub(crate) fn is_isolated() -> bool {
 /// Runs this program again in namespaces of its own, so that all its processes, mounts and links
 /// end with it.
 pub(crate) fn run_isolated(args: &[&Path]) -> Result<bool> {
-    let program = std::env::current_exe().map_err(|e| e.to_string())?;
+    let binary = std::env::current_exe().map_err(|e| e.to_string())?;
     // The shell stays as the first process, and reaps the daemons that end.
     let mut command = unshare();
-    command.args(["bash", "-c", r#""$@"; exit"#, "bash"]).arg(program).args(args);
+    command.args(["bash", "-c", r#""$@"; exit"#, "bash"]).arg(binary).args(args);
     let status = command.env(ISOLATED, "1").status().map_err(|e| format!("unshare: {e}"))?;
     Ok(status.success())
 }
@@ -49,23 +50,23 @@ pub(crate) fn run_isolated(args: &[&Path]) -> Result<bool> {
 #[derive(Debug)]
 pub(crate) struct Machines {
     /// The programs that each machine has in `/usr/bin`.
-    programs: Vec<PathBuf>,
+    binaries: Vec<PathBuf>,
 }
 
 impl Machines {
-    pub(crate) fn create(programs: &[PathBuf]) -> Result<Self> {
+    pub(crate) fn create(binaries: &[PathBuf]) -> Result<Self> {
         manage("connect", NETWORK)?;
-        let machines = Self { programs: programs.to_vec() };
+        let machines = Self { binaries: binaries.to_vec() };
         for name in MEMBERS.into_iter().chain([WORKSTATION]) {
-            machines.exchange(name)?;
+            machines.recreate(name)?;
         }
         Ok(machines)
     }
 
     /// Puts a new machine in the place of one, at the same address.
-    pub(crate) fn exchange(&self, name: &str) -> Result {
-        let programs = self.programs.iter().map(PathBuf::as_path);
-        manage("create", [Path::new(name)].into_iter().chain(programs)).map(drop)
+    pub(crate) fn recreate(&self, name: &str) -> Result {
+        let binaries = self.binaries.iter().map(PathBuf::as_path);
+        manage("create", [Path::new(name)].into_iter().chain(binaries)).map(drop)
     }
 
     /// Does what `apt install` of our package does.
@@ -74,7 +75,7 @@ impl Machines {
     }
 
     /// Copies a further program to a machine.
-    pub(crate) fn add_program(&self, name: &str, source: &Path, target: &str) -> Result {
+    pub(crate) fn add_binary(&self, name: &str, source: &Path, target: &str) -> Result {
         manage("put", [name.as_ref(), "755".as_ref(), source, target.as_ref()]).map(drop)
     }
 
@@ -86,8 +87,8 @@ impl Machines {
     /// Runs commands in a new shell, which ends at the first failure. Returns what they print,
     /// errors included.
     pub(crate) fn run(&self, name: &str, commands: &str) -> Result<String> {
-        let output = manage("run", [name, &PATIENCE.as_secs().to_string(), commands]);
-        output.map_err(|why| format!("on {name}:\n{}\n{why}", commands.trim()))
+        let output = manage("run", [name, &TIMEOUT.as_secs().to_string(), commands]);
+        output.map_err(|reason| format!("on {name}:\n{}\n{reason}", commands.trim()))
     }
 
     /// Runs commands on the workstation, with the settings of `etcdctl`.
@@ -95,15 +96,15 @@ impl Machines {
         self.run(WORKSTATION, &format!(". ./admin.env\n{commands}"))
     }
 
-    /// Like [`Self::admin`], and the output must contain `wanted`. The exit code does not count.
-    pub(crate) fn expect(&self, commands: &str, wanted: &str) -> Result {
-        contains(&self.admin(&format!("({commands}) || true"))?, wanted)
-            .map_err(|why| format!("{commands}: {why}"))
+    /// Like [`Self::admin`], and the output must contain `expected`. The exit code does not count.
+    pub(crate) fn expect(&self, commands: &str, expected: &str) -> Result {
+        contains(&self.admin(&format!("({commands}) || true"))?, expected)
+            .map_err(|reason| format!("{commands}: {reason}"))
     }
 
     /// Repeats [`Self::admin`] until it succeeds.
     pub(crate) fn eventually(&self, commands: &str) -> Result<String> {
-        wait_for(PATIENCE, PAUSE, || self.admin(commands).ok())
+        wait_for(TIMEOUT, POLL_INTERVAL, || self.admin(commands).ok())
             .map_or_else(|| self.admin(commands), Ok)
     }
 
@@ -118,14 +119,14 @@ impl Machines {
     }
 }
 
-pub(crate) fn contains(output: &str, wanted: &str) -> Result {
-    if output.contains(wanted) { Ok(()) } else { Err(format!("no {wanted:?} in:\n{output}")) }
+pub(crate) fn contains(output: &str, expected: &str) -> Result {
+    if output.contains(expected) { Ok(()) } else { Err(format!("no {expected:?} in:\n{output}")) }
 }
 
 fn manage(verb: &str, args: impl IntoIterator<Item = impl AsRef<OsStr>>) -> Result<String> {
     let mut command = Command::new("bash");
     command.arg(harness::root().join("tests/manual/machines.sh")).arg(verb).args(args);
-    let output = process::run(&mut command, b"", 2 * PATIENCE)?;
+    let output = process::run(&mut command, b"", 2 * TIMEOUT)?;
     if output.code == 0 {
         return Ok(output.text());
     }

@@ -1,18 +1,18 @@
 //! `cargo xtask manual`: runs the commands of the manual, taken from its pages.
 //!
-//! A [`reader::Reader`] follows the pages on a workstation and three [`machines`]. The chapters of
-//! the [`story`] cause each runbook's problem before, and check the cluster afterwards, while
+//! A [`reader::Reader`] follows the pages on a workstation and three [`machines`]. The steps of
+//! the [`scenario`] cause each runbook's problem before, and check the cluster afterwards, while
 //! Prometheus watches with the manual's rules. [`harness::page`] says how a page marks its blocks.
 //! A shell block that is neither run nor marked fails the run.
 //!
-//! This needs root, for the namespaces, and the programs in [`NEEDED`].
+//! This needs root, for the namespaces, and the programs in [`REQUIRED_BINARIES`].
 
 #![expect(clippy::print_stdout, reason = "reports for people to read")]
 
 mod machines;
 mod prometheus;
 mod reader;
-mod story;
+mod scenario;
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -52,7 +52,7 @@ const PAGES: [&[&str]; 8] = [
     &["tasks/migration.md", "tasks/back-to-etcd.md"],
 ];
 /// What the machines need of this one, besides the base system of Debian.
-const NEEDED: [&str; 5] =
+const REQUIRED_BINARIES: [&str; 5] =
     ["/usr/sbin/adduser", "/usr/bin/curl", "/sbin/ip", "/usr/bin/jq", "/usr/bin/openssl"];
 
 fn main() -> ExitCode {
@@ -61,24 +61,24 @@ fn main() -> ExitCode {
 
 /// Returns the path of the server, if one is given.
 fn parse(mut args: lexopt::Parser) -> std::result::Result<Option<PathBuf>, lexopt::Error> {
-    let mut ours = None;
+    let mut quorate = None;
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => ours = Some(args.value()?.into()),
+            Long("ours") => quorate = Some(args.value()?.into()),
             _ => return Err(arg.unexpected()),
         }
     }
-    Ok(ours)
+    Ok(quorate)
 }
 
-fn run(ours: Option<PathBuf>) -> Result<bool> {
-    let is_given = ours.is_some();
-    let etcd = our_binary(ours)?;
-    let etcdctl = our_tool("etcdctl", &etcd, is_given)?;
-    let etcdutl = our_tool("etcdutl", &etcd, is_given)?;
+fn run(quorate: Option<PathBuf>) -> Result<bool> {
+    let has_explicit_binary = quorate.is_some();
+    let etcd = our_binary(quorate)?;
+    let etcdctl = our_tool("etcdctl", &etcd, has_explicit_binary)?;
+    let etcdutl = our_tool("etcdutl", &etcd, has_explicit_binary)?;
     let mut outcome = Outcome::default();
     match prepare() {
-        Err(why) => outcome.skipped.push(format!("the manual: {why}")),
+        Err(reason) => outcome.skipped.push(format!("the manual: {reason}")),
         Ok(_) if !machines::is_isolated() => {
             // The namespaces have no network, so Go must have the modules before.
             etcd_35()?;
@@ -96,28 +96,31 @@ fn run(ours: Option<PathBuf>) -> Result<bool> {
 
 /// Finds or downloads Prometheus. The error says what this machine lacks.
 fn prepare() -> Result<Programs> {
-    if let Some(missing) = NEEDED.iter().find(|file| !Path::new(file).exists()) {
+    if let Some(missing) = REQUIRED_BINARIES.iter().find(|file| !Path::new(file).exists()) {
         return Err(format!("there is no {missing}"));
     }
-    machines::can_isolate().map_err(|why| format!("namespaces need root: {why}"))?;
+    machines::can_isolate().map_err(|reason| format!("namespaces need root: {reason}"))?;
     Programs::find()
 }
 
-/// Builds the release of etcd from which the cluster moves, and returns its path.
+/// Builds the release of etcd from which the cluster migrates, and returns its path.
 fn etcd_35() -> Result<PathBuf> {
     harness::tools::folders()?.release("3.5.37")
 }
 
-/// Tells the story. Each chapter continues from the one before, so the first failure ends it.
-fn follow_pages(programs: &[PathBuf], outcome: &mut Outcome) -> Result {
-    let machines = Machines::create(programs)?;
+/// Runs the scenario. Each step continues from the one before, so the first failure ends it.
+fn follow_pages(binaries: &[PathBuf], outcome: &mut Outcome) -> Result {
+    let machines = Machines::create(binaries)?;
     let mut reader = Reader::open(&PAGES.concat(), &machines)?;
-    for (name, chapter) in story::CHAPTERS {
-        let begun = Instant::now();
-        let result = reader.open_shell().and_then(|()| chapter(&mut reader, &machines));
-        println!("{:5.1} s {name}", begun.elapsed().as_secs_f64());
+    for (name, step) in scenario::STEPS {
+        let started_at = Instant::now();
+        let result = reader.open_shell().and_then(|()| step(&mut reader, &machines));
+        println!("{:5.1} s {name}", started_at.elapsed().as_secs_f64());
         let has_failed = result.is_err();
-        outcome.case(name, result.map_err(|why| format!("{why}\n{}", machines.last_log_lines())));
+        outcome.case(
+            name,
+            result.map_err(|reason| format!("{reason}\n{}", machines.last_log_lines())),
+        );
         if has_failed {
             return Ok(());
         }

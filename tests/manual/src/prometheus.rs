@@ -6,7 +6,7 @@ use std::process::Command;
 
 use harness::process;
 
-use crate::machines::{Machines, PATIENCE};
+use crate::machines::{Machines, TIMEOUT};
 use crate::{Result, read};
 
 const RULES: &str = "contrib/monitoring/alerts.yml";
@@ -14,7 +14,7 @@ const RULE_TESTS: &str = "tests/manual/alerts_test.yml";
 const API: &str = "http://127.0.0.1:9090/api/v1";
 /// The manual's cluster has no standby. `crates/etcd/tests/member/standby/` finds the rules'
 /// metrics of this kind in one that has.
-const OF_STANDBYS: [&str; 2] = ["etcd_server_standby_", "etcd_server_learner_data_differs"];
+const STANDBY_METRICS: [&str; 2] = ["etcd_server_standby_", "etcd_server_learner_data_differs"];
 /// What Grafana would put in the place of the dashboard's variables.
 const VARIABLES: [(&str, &str); 3] =
     [("$job", "etcd"), ("$backup", "etcd-backup"), ("$__rate_interval", "1h")];
@@ -23,7 +23,7 @@ const VARIABLES: [(&str, &str); 3] =
 pub(crate) fn test_rules(promtool: &Path) -> Result {
     for args in [["check", "rules", RULES], ["test", "rules", RULE_TESTS]] {
         let mut command = Command::new(promtool);
-        let output = process::run(command.current_dir(harness::root()).args(args), b"", PATIENCE)?;
+        let output = process::run(command.current_dir(harness::root()).args(args), b"", TIMEOUT)?;
         if output.code != 0 {
             return Err(output.text() + &String::from_utf8_lossy(&output.stderr));
         }
@@ -49,17 +49,19 @@ pub(crate) fn start(machines: &Machines, configuration: &str) -> Result {
         cat > prometheus.yml <<'END'\nglobal: {{scrape_interval: 2s, evaluation_interval: 2s}}\n{configuration}END
         setsid --fork prometheus --config.file prometheus.yml --storage.tsdb.path series --web.listen-address 127.0.0.1:9090 > prometheus.log 2>&1"
     ))?;
-    machines.eventually(&finds("count(up == 1) == 4")).map(drop)
+    machines.eventually(&query_command("count(up == 1) == 4")).map(drop)
 }
 
 /// Waits until an alert's condition holds. It need not have held long enough to fire.
 pub(crate) fn await_alert(machines: &Machines, alert: &str) -> Result {
-    machines.eventually(&finds(&format!("ALERTS{{alertname=\"{alert}\"}}"))).map(drop)
+    machines.eventually(&query_command(&format!("ALERTS{{alertname=\"{alert}\"}}"))).map(drop)
 }
 
 /// Waits until the condition of no alert holds whose name matches this regular expression.
 pub(crate) fn await_no_alert(machines: &Machines, alerts: &str) -> Result {
-    machines.eventually(&finds(&format!("absent(ALERTS{{alertname=~\"{alerts}\"}})"))).map(drop)
+    machines
+        .eventually(&query_command(&format!("absent(ALERTS{{alertname=~\"{alerts}\"}})")))
+        .map(drop)
 }
 
 /// Checks that each selector of the rules, the dashboard and the page has matched a real series,
@@ -77,18 +79,18 @@ pub(crate) fn check_queries(machines: &Machines) -> Result {
 
     let mut queries = BTreeSet::from_iter(panels.lines().map(str::to_owned));
     for selector in selectors(&rules).union(&selectors(&panels)) {
-        if !OF_STANDBYS.iter().any(|prefix| selector.starts_with(prefix)) {
+        if !STANDBY_METRICS.iter().any(|prefix| selector.starts_with(prefix)) {
             queries.insert(format!("count_over_time({selector}[1h])"));
         }
     }
     for span in page.split('`').filter(|span| is_metric(span)) {
         queries.insert(format!("{span} or {span}_bucket"));
     }
-    queries.iter().try_for_each(|query| machines.eventually(&finds(query)).map(drop))
+    queries.iter().try_for_each(|query| machines.eventually(&query_command(query)).map(drop))
 }
 
 /// A command that succeeds if the query has a result.
-fn finds(query: &str) -> String {
+fn query_command(query: &str) -> String {
     format!(
         "curl -sS --fail-with-body {API}/query --data-urlencode 'query={query}' | grep -F '\"value\"'"
     )
@@ -99,13 +101,14 @@ fn is_name(c: char) -> bool {
 }
 
 fn is_metric(word: &str) -> bool {
-    let has_prefix = ["etcd_", "grpc_server_", "process_"].iter().any(|it| word.starts_with(it));
+    let has_prefix =
+        ["etcd_", "grpc_server_", "process_"].iter().any(|prefix| word.starts_with(prefix));
     word == "up" || (has_prefix && word.chars().all(is_name))
 }
 
 /// The names of the metrics in these queries, each with its matchers.
 fn selectors(queries: &str) -> BTreeSet<&str> {
-    let mut found = BTreeSet::new();
+    let mut matched = BTreeSet::new();
     let mut rest = queries;
     while let Some(start) = rest.find(is_name) {
         rest = &rest[start..];
@@ -113,11 +116,11 @@ fn selectors(queries: &str) -> BTreeSet<&str> {
         let matchers = after.strip_prefix('{').and_then(|_| after.find('}'));
         let (selector, after) = rest.split_at(word.len() + matchers.map_or(0, |end| end + 1));
         if is_metric(word) {
-            found.insert(selector);
+            matched.insert(selector);
         }
         rest = after;
     }
-    found
+    matched
 }
 
 #[cfg(test)]

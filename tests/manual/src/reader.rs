@@ -9,14 +9,14 @@ use harness::page::Page;
 use harness::wait_for;
 
 use crate::Result;
-use crate::machines::{Machines, PATIENCE, PAUSE, WORKSTATION};
+use crate::machines::{Machines, POLL_INTERVAL, TIMEOUT, WORKSTATION};
 
 /// Each block runs in a new process. These lines carry the workstation's exported and lowercase
 /// variables, and its functions, to the next.
 const RESUME_SHELL: &str = ". ~/.shell";
 const SAVE_SHELL: &str = "{ export -p; declare -f; compgen -v | { grep '^[a-z]' || true; } | while read -r V; do declare -p $V; done; } > ~/.shell";
 /// The one error after which replace-member.md tells the reader to repeat a command.
-const TOO_EARLY: &str = "etcdserver: unhealthy cluster";
+const RETRYABLE_ERROR: &str = "etcdserver: unhealthy cluster";
 
 #[derive(Debug)]
 pub(crate) struct Reader<'a> {
@@ -36,8 +36,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Types commands into the workstation's shell.
-    pub(crate) fn type_in(&self, commands: &str) -> Result<String> {
-        type_in(self.machines, commands)
+    pub(crate) fn run_in_shell(&self, commands: &str) -> Result<String> {
+        run_in_shell(self.machines, commands)
     }
 
     /// Runs the commands below a heading, with those of its subsections, and returns what they
@@ -52,10 +52,10 @@ impl<'a> Reader<'a> {
         &mut self,
         page: &'static str,
         heading: &str,
-        changes: &[(&str, &str)],
+        substitutions: &[(&str, &str)],
     ) -> Result<String> {
         let page = self.pages.get_mut(page).ok_or(format!("{page} is not open"))?;
-        page.follow(heading, changes, |commands| run(self.machines, commands))
+        page.follow(heading, substitutions, |commands| run(self.machines, commands))
     }
 
     /// Counts the commands below a heading as run.
@@ -70,11 +70,11 @@ impl<'a> Reader<'a> {
 
     /// Fails if a block of commands has not run.
     pub(crate) fn has_finished(&self, page: &'static str) -> Result {
-        self.pages[page].has_finished().map_err(|why| format!("{page}: {why}"))
+        self.pages[page].has_finished().map_err(|reason| format!("{page}: {reason}"))
     }
 }
 
-fn type_in(machines: &Machines, commands: &str) -> Result<String> {
+fn run_in_shell(machines: &Machines, commands: &str) -> Result<String> {
     machines.run(WORKSTATION, &format!("{RESUME_SHELL}\n{commands}\n{SAVE_SHELL}"))
 }
 
@@ -82,9 +82,9 @@ fn run(machines: &Machines, commands: &str) -> Result<String> {
     if let Some(names) = commands.lines().next().and_then(|line| line.strip_prefix("# on ")) {
         return names.split(", ").map(|name| machines.run(name, commands)).collect();
     }
-    let attempt = || match type_in(machines, commands) {
-        Err(why) if why.contains(TOO_EARLY) => None,
+    let attempt = || match run_in_shell(machines, commands) {
+        Err(reason) if reason.contains(RETRYABLE_ERROR) => None,
         result => Some(result),
     };
-    wait_for(PATIENCE, PAUSE, attempt).unwrap_or_else(|| Err(TOO_EARLY.to_owned()))
+    wait_for(TIMEOUT, POLL_INTERVAL, attempt).unwrap_or_else(|| Err(RETRYABLE_ERROR.to_owned()))
 }

@@ -12,7 +12,7 @@
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
-mod known;
+mod expectations;
 mod package;
 mod report;
 
@@ -36,7 +36,7 @@ const USAGE: &str = "usage: cargo xtask suite [--ours PATH] [--etcdctl official|
 const WORKERS: usize = 4;
 
 struct Options {
-    ours: Option<PathBuf>,
+    quorate: Option<PathBuf>,
     /// The etcdctl to test with; `None` for both.
     tools: Option<Tool>,
     /// The path of our etcdctl, if it is not the release build.
@@ -57,27 +57,27 @@ fn main() -> ExitCode {
 /// If the tests or the server can't be built.
 fn run(options: Options) -> Result<bool, String> {
     let mut outcome = Outcome::default();
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let needs_programs = options.packages != [INTEGRATION];
     let tools =
         if needs_programs { tools::prepare(&mut outcome.skipped)? } else { tools::folders()? };
-    let ours = our_binary(options.ours.clone())?;
+    let quorate = our_binary(options.quorate.clone())?;
     let packages: Result<Vec<Package>, String> = options
         .packages
         .iter()
-        .map(|name| Package::prepare(&tools, name, &options, &ours))
+        .map(|name| Package::prepare(&tools, name, &options, &quorate))
         .collect();
     let packages = packages?;
-    let alone = tools.alone()?;
-    let workers = if alone.has_network { options.workers } else { 1 };
-    if !alone.has_network {
+    let netns = tools.alone()?;
+    let workers = if netns.has_network { options.workers } else { 1 };
+    if !netns.has_network {
         println!("suite: no network of one's own on this machine, so one test after the other");
     }
     let mut jobs = Vec::new();
-    for (number, package) in packages.iter().enumerate() {
-        jobs.extend(package.jobs(&options.only)?.into_iter().map(|job| (number, job)));
+    for (index, package) in packages.iter().enumerate() {
+        jobs.extend(package.jobs(&options.only)?.into_iter().map(|job| (index, job)));
     }
-    if !alone.has_network
+    if !netns.has_network
         && let Some((_, job)) = jobs.iter().find(|(_, job)| job.needs_route())
     {
         outcome.skipped.push(format!("{}: it needs a network namespace", job.test));
@@ -85,30 +85,31 @@ fn run(options: Options) -> Result<bool, String> {
     }
     // Long tests begin first, whichever package they belong to.
     jobs.sort_by_key(|(_, job)| !job.is_long);
-    let run = |(number, job): (usize, Job)| {
-        let report = packages[number].run_one(&job, &alone);
-        ((number, job), report)
+    let run = |(index, job): (usize, Job)| {
+        let report = packages[index].run_one(&job, &netns);
+        ((index, job), report)
     };
-    let (timed, jobs): (Vec<_>, Vec<_>) =
-        jobs.into_iter().partition(|(number, job)| packages[*number].known.runs_alone(&job.test));
+    let (timed, jobs): (Vec<_>, Vec<_>) = jobs
+        .into_iter()
+        .partition(|(index, job)| packages[*index].expectations.runs_alone(&job.test));
     let mut reports: BTreeMap<(usize, Job), Report> =
         run_parallel(jobs, workers, run).into_iter().collect();
     reports.extend(timed.into_iter().map(run));
-    for ((number, job), report) in &mut reports {
-        packages[*number].repeat_if_failed(job, report, &alone);
+    for ((index, job), report) in &mut reports {
+        packages[*index].retry_if_failed(job, report, &netns);
     }
-    for (number, package) in packages.iter().enumerate() {
+    for (index, package) in packages.iter().enumerate() {
         let reports: Vec<(&Job, &Report)> = reports
             .iter()
-            .filter(|(key, _)| key.0 == number)
+            .filter(|(key, _)| key.0 == index)
             .map(|(key, report)| (&key.1, report))
             .collect();
         let passed = outcome.passed;
         let failed = outcome.failed;
-        package.judge(&reports, options.only.is_empty(), &mut outcome);
-        let count = |wanted: Verdict| {
+        package.check(&reports, options.only.is_empty(), &mut outcome);
+        let count = |expected: Verdict| {
             let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
-            leaves.filter(|(_, found)| **found == wanted).count()
+            leaves.filter(|(_, actual)| **actual == expected).count()
         };
         println!(
             "suite: {} passed, {} failed (subtests without subtests of {}; {} more are listed with a reason, {} are skipped \
@@ -118,7 +119,7 @@ fn run(options: Options) -> Result<bool, String> {
             package.name,
             package.listed(&reports),
             count(Verdict::Skip),
-            begun.elapsed().as_secs_f64()
+            started_at.elapsed().as_secs_f64()
         );
     }
     outcome.print_skipped();
@@ -127,7 +128,7 @@ fn run(options: Options) -> Result<bool, String> {
 
 fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     let mut options = Options {
-        ours: None,
+        quorate: None,
         tools: None,
         etcdctl: None,
         workers: WORKERS,
@@ -137,7 +138,7 @@ fn parse(mut args: lexopt::Parser) -> Result<Options, lexopt::Error> {
     };
     while let Some(arg) = args.next()? {
         match arg {
-            Long("ours") => options.ours = Some(args.value()?.into()),
+            Long("ours") => options.quorate = Some(args.value()?.into()),
             Long("etcdctl") => {
                 let etcdctl = args.value()?;
                 let is_official = etcdctl == "official";

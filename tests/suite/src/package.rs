@@ -18,11 +18,11 @@ use harness::tools::{Alone, Tools};
 use harness::{Outcome, our_tool};
 
 use super::Options;
-use super::known::Known;
+use super::expectations::Expectations;
 use super::report::Report;
 
 /// The timeout of a process, which runs one test with all its subtests.
-const LIMIT: Duration = Duration::from_secs(600);
+const TIMEOUT: Duration = Duration::from_secs(600);
 /// This test finds the address of its host by connecting a UDP socket to a public address, so it
 /// runs only in a network namespace. No other test gets a default route, because a server derives
 /// its default advertised URLs from it.
@@ -104,7 +104,7 @@ impl Job {
 
 pub(super) struct Package {
     pub(super) name: String,
-    pub(super) known: Known,
+    pub(super) expectations: Expectations,
     binaries: Vec<Binary>,
     work: PathBuf,
 }
@@ -115,39 +115,39 @@ impl Package {
         tools: &Tools,
         name: &str,
         options: &Options,
-        ours: &Path,
+        quorate: &Path,
     ) -> Result<Self, String> {
         let list = tools.source.join("suite").join(format!("{name}.txt"));
-        let known = Known::read(options.list.as_ref().unwrap_or(&list))?;
+        let expectations = Expectations::read(options.list.as_ref().unwrap_or(&list))?;
         let work = tools.work.join("suite").join(name);
         let _ = fs::remove_dir_all(&work);
         if name == INTEGRATION {
-            let binaries = build_integration(tools, ours)?;
-            return Ok(Self { name: name.to_owned(), known, binaries, work });
+            let binaries = build_integration(tools, quorate)?;
+            return Ok(Self { name: name.to_owned(), expectations, binaries, work });
         }
-        let with = options.tools.map_or(vec![Tool::Official, Tool::Ours], |tool| vec![tool]);
+        let tool_sets = options.tools.map_or(vec![Tool::Official, Tool::Ours], |tool| vec![tool]);
         let built = tools.suite(name)?;
         let error = |e: std::io::Error| format!("{}: {e}", work.display());
-        for tool in &with {
+        for tool in &tool_sets {
             let (etcdctl, etcdutl) = match tool {
                 Tool::Official => (tools.bin("etcdctl"), tools.bin("etcdutl")),
                 Tool::Ours => (
-                    our_etcdctl(options, ours)?,
-                    our_tool("etcdutl", ours, options.ours.is_some())?,
+                    our_etcdctl(options, quorate)?,
+                    our_tool("etcdutl", quorate, options.quorate.is_some())?,
                 ),
             };
             let bin = work.join(tool.name());
             fs::create_dir_all(&bin).map_err(error)?;
-            symlink(ours, bin.join("etcd")).map_err(error)?;
+            symlink(quorate, bin.join("etcd")).map_err(error)?;
             symlink(&built.last_release, bin.join("etcd-last-release")).map_err(error)?;
             symlink(etcdctl, bin.join("etcdctl")).map_err(error)?;
             symlink(etcdutl, bin.join("etcdutl")).map_err(error)?;
         }
         symlink(built.module.join("fixtures"), work.join("fixtures")).map_err(error)?;
         link_sample(tools, &work.with_file_name(SAMPLE))?;
-        let setups = with.into_iter().map(Setup::EndToEnd).collect();
+        let setups = tool_sets.into_iter().map(Setup::EndToEnd).collect();
         let binaries = vec![Binary { path: built.tests, setups }];
-        Ok(Self { name: name.to_owned(), known, binaries, work })
+        Ok(Self { name: name.to_owned(), expectations, binaries, work })
     }
 
     /// The tests to run: those in `only`, or all if that is empty.
@@ -160,10 +160,10 @@ impl Package {
     }
 
     fn jobs_of(&self, binary: &Binary, only: &[String]) -> Result<Vec<Job>, String> {
-        let folder = self.folder("list")?;
+        let dir = self.create_dir("list")?;
         let mut list = Command::new(&binary.path);
-        list.current_dir(&folder).args(["-test.list", "."]);
-        let text = process::run(&mut list, b"", LIMIT)?.success("-test.list")?;
+        list.current_dir(&dir).args(["-test.list", "."]);
+        let text = process::run(&mut list, b"", TIMEOUT)?.success("-test.list")?;
         let names: BTreeSet<&str> = text.lines().filter(|line| is_test(line)).collect();
         let test = |pattern: &str| pattern.split('/').next().unwrap_or_default().to_owned();
         let job = |setup: &Setup, test: &str, is_long| Job {
@@ -181,84 +181,86 @@ impl Package {
         }
         let mut long = BTreeSet::new();
         let setups = |has_all: bool| if has_all { &binary.setups[..] } else { &binary.setups[..1] };
-        for (pattern, has_all_tools) in self.known.long() {
+        for (pattern, has_all_tools) in self.expectations.long() {
             long.insert(test(pattern));
             jobs.extend(setups(has_all_tools).iter().map(|setup| job(setup, pattern, true)));
         }
-        for name in names.iter().filter(|name| !long.contains(**name) && !self.known.skips(name)) {
-            let setups = setups(!self.known.runs_alone(name));
+        for name in
+            names.iter().filter(|name| !long.contains(**name) && !self.expectations.skips(name))
+        {
+            let setups = setups(!self.expectations.runs_alone(name));
             jobs.extend(setups.iter().map(|setup| job(setup, name, false)));
         }
         Ok(jobs)
     }
 
     /// Makes a working directory, from which the fixtures are at `../fixtures`.
-    fn folder(&self, name: &str) -> Result<PathBuf, String> {
-        let folder = self.work.join(name);
-        fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-        Ok(folder)
+    fn create_dir(&self, name: &str) -> Result<PathBuf, String> {
+        let dir = self.work.join(name);
+        fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+        Ok(dir)
     }
 
-    pub(super) fn run_one(&self, job: &Job, alone: &Alone) -> Report {
-        let begun = Instant::now();
-        let result = self.try_one(job, alone);
-        let report = result.unwrap_or_else(|why| Report::lost(&job.test, &why));
-        let unexpected = report.unexpected(&self.known).count();
-        let verdict = if unexpected == 0 { "ok" } else { "FAIL" };
-        let seconds = begun.elapsed().as_secs_f64();
-        eprintln!("suite: {seconds:5.1} s {verdict} {}, {}", job.test, job.setup);
+    pub(super) fn run_one(&self, job: &Job, netns: &Alone) -> Report {
+        let started_at = Instant::now();
+        let result = self.try_one(job, netns);
+        let report = result.unwrap_or_else(|reason| Report::failed_to_run(&job.test, &reason));
+        let unexpected = report.unexpected(&self.expectations).count();
+        let status = if unexpected == 0 { "ok" } else { "FAIL" };
+        let seconds = started_at.elapsed().as_secs_f64();
+        eprintln!("suite: {seconds:5.1} s {status} {}, {}", job.test, job.setup);
         report
     }
 
     /// Runs a test again if it has failed, and replaces its report. Most tests have deadlines of a
     /// few seconds, which they can miss beside other tests. CI's summary repeats the line with
     /// `!!`.
-    pub(super) fn repeat_if_failed(&self, job: &Job, report: &mut Report, alone: &Alone) {
-        if report.unexpected(&self.known).next().is_none() {
+    pub(super) fn retry_if_failed(&self, job: &Job, report: &mut Report, netns: &Alone) {
+        if report.unexpected(&self.expectations).next().is_none() {
             return;
         }
-        let output = report.keep_as_first().map_or_else(
+        let output = report.preserve_first_log().map_or_else(
             || "its first run has left no output".to_owned(),
             |log| format!("its first output is in {}", log.display()),
         );
         println!("!! repeated: {}, {}, has failed; {output}", job.test, job.setup);
-        println!("    {}", report.why());
-        *report = self.run_one(job, alone);
+        println!("    {}", report.failure_summary());
+        *report = self.run_one(job, netns);
     }
 
-    fn try_one(&self, job: &Job, alone: &Alone) -> Result<Report, String> {
+    fn try_one(&self, job: &Job, netns: &Alone) -> Result<Report, String> {
         let name = job.test.as_str();
         let is_special = |letter: char| !letter.is_ascii_alphanumeric();
-        let folder = self.folder(&format!("{}-{name}", job.setup).replace(is_special, "-"))?;
-        let temporary = temporary()?;
+        let dir = self.create_dir(&format!("{}-{name}", job.setup).replace(is_special, "-"))?;
+        let temp_dir_path = temp_dir_path()?;
         let exact = name.split('/').map(|part| format!("^{}$", part.replace('*', ".*")));
         let exact: Vec<String> = exact.collect();
-        let mut command = alone.command();
+        let mut command = netns.command();
         command.args(job.needs_route().then_some("-route"));
         command.arg(&job.binary);
         match &job.setup {
             Setup::EndToEnd(tool) => {
-                command.current_dir(&folder).arg("-bin-dir").arg(self.work.join(tool.name()))
+                command.current_dir(&dir).arg("-bin-dir").arg(self.work.join(tool.name()))
             }
             Setup::Integration { sources, server, .. } => {
                 command.current_dir(sources).env("MEMBER_BINARY", server)
             }
         };
         command.args(["-test.v=test2json", "-test.run", &exact.join("/")]);
-        command.arg(format!("-test.timeout={}s", LIMIT.as_secs()));
-        command.env("TMPDIR", &temporary);
-        let output = process::run(&mut command, b"", LIMIT + Duration::from_secs(30));
-        let _ = fs::remove_dir_all(&temporary);
+        command.arg(format!("-test.timeout={}s", TIMEOUT.as_secs()));
+        command.env("TMPDIR", &temp_dir_path);
+        let output = process::run(&mut command, b"", TIMEOUT + Duration::from_secs(30));
+        let _ = fs::remove_dir_all(&temp_dir_path);
         let output = output?;
-        let log = folder.with_extension("log");
+        let log = dir.with_extension("log");
         let text = [output.stdout, output.stderr].concat();
         fs::write(&log, &text).map_err(|e| format!("{}: {e}", log.display()))?;
-        let _ = fs::remove_dir_all(&folder);
+        let _ = fs::remove_dir_all(&dir);
         Ok(Report::read(name, &String::from_utf8_lossy(&text), output.code, log))
     }
 
     /// Compares the reports with the list. `is_complete` is false if only named tests ran.
-    pub(super) fn judge(
+    pub(super) fn check(
         &self,
         reports: &[(&Job, &Report)],
         is_complete: bool,
@@ -266,26 +268,27 @@ impl Package {
     ) {
         for (job, report) in reports {
             let name = |test: &str| format!("{test}, {}", job.setup);
-            let mut unexpected: BTreeMap<&str, String> = report.unexpected(&self.known).collect();
+            let mut unexpected: BTreeMap<&str, String> =
+                report.unexpected(&self.expectations).collect();
             for (leaf, verdict) in &report.leaves {
                 match unexpected.remove(leaf.as_str()) {
-                    Some(why) => outcome.case(&name(leaf), Err(why)),
+                    Some(reason) => outcome.case(&name(leaf), Err(reason)),
                     None if *verdict == Verdict::Pass => outcome.case(&name(leaf), Ok(())),
                     None => {}
                 }
             }
-            for (test, why) in unexpected {
-                outcome.case(&name(test), Err(why));
+            for (test, reason) in unexpected {
+                outcome.case(&name(test), Err(reason));
             }
         }
         if !is_complete {
             return;
         }
         let leaves = || reports.iter().flat_map(|(_, report)| report.leaves.keys());
-        for line in self.known.failing() {
+        for line in self.expectations.failing() {
             if !leaves().any(|leaf| line.matches(leaf)) {
-                let why = format!("no such test ran: take it off {}.txt", self.name);
-                outcome.case(&line.pattern, Err(why));
+                let reason = format!("no such test ran: take it off {}.txt", self.name);
+                outcome.case(&line.pattern, Err(reason));
             }
         }
     }
@@ -293,7 +296,11 @@ impl Package {
     /// The number of tests that failed as listed.
     pub(super) fn listed(&self, reports: &[(&Job, &Report)]) -> usize {
         let leaves = reports.iter().flat_map(|(_, report)| &report.leaves);
-        leaves.filter(|(leaf, found)| **found == Verdict::Fail && self.known.has(leaf)).count()
+        leaves
+            .filter(|(leaf, actual)| {
+                **actual == Verdict::Fail && self.expectations.expects_failure(leaf)
+            })
+            .count()
     }
 }
 
@@ -319,7 +326,7 @@ fn link_sample(tools: &Tools, link: &Path) -> Result<(), String> {
     let mut list = Command::new("go");
     list.current_dir(tools.source.join("benchmark"));
     list.args(["list", "-m", "-f", "{{.Dir}}", "go.etcd.io/etcd/v3"]);
-    let module = process::succeed(&mut list, LIMIT)?;
+    let module = process::succeed(&mut list, TIMEOUT)?;
     let _ = fs::remove_file(link);
     symlink(Path::new(module.trim()).join(SAMPLE), link)
         .map_err(|e| format!("{}: {e}", link.display()))
@@ -327,18 +334,18 @@ fn link_sample(tools: &Tools, link: &Path) -> Result<(), String> {
 
 /// Our etcdctl: the one that was named, the one in the directory of a given server, or the release
 /// build.
-fn our_etcdctl(options: &Options, ours: &Path) -> Result<PathBuf, String> {
+fn our_etcdctl(options: &Options, quorate: &Path) -> Result<PathBuf, String> {
     match &options.etcdctl {
         Some(path) => path.canonicalize().map_err(|e| format!("--etcdctl {}: {e}", path.display())),
-        None => our_tool("etcdctl", ours, options.ours.is_some()),
+        None => our_tool("etcdctl", quorate, options.quorate.is_some()),
     }
 }
 
 /// Makes a directory with a short path, because the tests put sockets into it.
-fn temporary() -> Result<PathBuf, String> {
+fn temp_dir_path() -> Result<PathBuf, String> {
     static NEXT: AtomicUsize = AtomicUsize::new(0);
-    let number = NEXT.fetch_add(1, Ordering::Relaxed);
-    let folder = std::env::temp_dir().join(format!("suite-{}-{number}", std::process::id()));
-    fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-    Ok(folder)
+    let index = NEXT.fetch_add(1, Ordering::Relaxed);
+    let dir = std::env::temp_dir().join(format!("suite-{}-{index}", std::process::id()));
+    fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+    Ok(dir)
 }

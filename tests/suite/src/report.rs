@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 
 use harness::go_test::{Verdict, parse_result};
 
-use super::known::Known;
+use super::expectations::Expectations;
 
 /// The mark of lines that the testing package itself writes, with `-test.v=test2json`.
 const MARK: char = '\u{16}';
 
-/// The test framework's complaint about its own goroutines that still wait for a process that it
+/// The test framework's warning about its own goroutines that still wait for a process that it
 /// has stopped. With further tests in the same process, they would have ended in time.
-const LEFTOVERS: &str = "\u{16}PASS\nUnexpected goroutines running after all test(s).";
+const GOROUTINE_LEAK: &str = "\u{16}PASS\nUnexpected goroutines running after all test(s).";
 
 /// The result of one test with its subtests.
 #[derive(Debug)]
@@ -28,12 +28,12 @@ pub(super) struct Report {
 
 impl Report {
     pub(super) fn read(name: &str, text: &str, code: i32, log: PathBuf) -> Self {
-        let mut begun = BTreeSet::new();
+        let mut started = BTreeSet::new();
         let mut ended = BTreeMap::new();
         for line in text.lines() {
             let Some((_, line)) = line.split_once(MARK) else { continue };
             if let Some(test) = line.strip_prefix("=== RUN") {
-                begun.insert(test.trim());
+                started.insert(test.trim());
             } else if let Some((verdict, test, _)) = parse_result(line) {
                 ended.insert(test, verdict);
             }
@@ -41,11 +41,11 @@ impl Report {
         let is_leaf = |test: &&&str| {
             let prefix = format!("{test}/");
             // The tests are in order, but others may come between a test and its subtests.
-            !begun.iter().any(|other| other.starts_with(&prefix))
+            !started.iter().any(|other| other.starts_with(&prefix))
         };
         // A test does not end if another one panics or the time is over.
         let verdict = |test: &str| ended.get(test).copied().unwrap_or(Verdict::Fail);
-        let leaves = begun.iter().filter(is_leaf).map(|test| (test.to_string(), verdict(test)));
+        let leaves = started.iter().filter(is_leaf).map(|test| (test.to_string(), verdict(test)));
         Self {
             name: name.to_owned(),
             leaves: leaves.collect(),
@@ -56,13 +56,13 @@ impl Report {
     }
 
     /// The report for a process that could not be run.
-    pub(super) fn lost(name: &str, why: &str) -> Self {
+    pub(super) fn failed_to_run(name: &str, reason: &str) -> Self {
         let leaves = BTreeMap::from([(name.to_owned(), Verdict::Fail)]);
-        Self { name: name.to_owned(), leaves, code: -1, text: why.to_owned(), log: None }
+        Self { name: name.to_owned(), leaves, code: -1, text: reason.to_owned(), log: None }
     }
 
     /// Renames the log, so that a repetition does not overwrite it, and returns its new path.
-    pub(super) fn keep_as_first(&mut self) -> Option<&Path> {
+    pub(super) fn preserve_first_log(&mut self) -> Option<&Path> {
         let log = self.log.take()?;
         let first = log.with_extension("first.log");
         self.log = fs::rename(log, &first).ok().map(|()| first);
@@ -72,30 +72,30 @@ impl Report {
     /// The tests whose results differ from the list, and why.
     pub(super) fn unexpected<'a>(
         &'a self,
-        known: &'a Known,
+        expectations: &'a Expectations,
     ) -> impl Iterator<Item = (&'a str, String)> {
         let leaves = self.leaves.iter().filter_map(|(leaf, verdict)| {
-            let why = match (verdict, known.has(leaf)) {
-                (Verdict::Fail, false) => self.why(),
+            let reason = match (verdict, expectations.expects_failure(leaf)) {
+                (Verdict::Fail, false) => self.failure_summary(),
                 (Verdict::Pass, true) => "passes now: take it off the list".to_owned(),
                 _ => return None,
             };
-            Some((leaf.as_str(), why))
+            Some((leaf.as_str(), reason))
         });
         // A test may fail after all its subtests have passed, and the process after all tests.
         let is_explained = self.code == 0
-            || self.text.contains(LEFTOVERS)
+            || self.text.contains(GOROUTINE_LEAK)
             || self.leaves.values().any(|verdict| *verdict == Verdict::Fail);
-        let rest = (!is_explained).then(|| (self.name.as_str(), self.why()));
+        let rest = (!is_explained).then(|| (self.name.as_str(), self.failure_summary()));
         leaves.chain(rest)
     }
 
     /// The most informative lines of the output, and the path of the whole log.
-    pub(super) fn why(&self) -> String {
-        const TELLING: [&str; 6] =
+    pub(super) fn failure_summary(&self) -> String {
+        const KEYWORDS: [&str; 6] =
             ["Error:  ", "panic: ", "Error Trace:", "could not ", "timed out", "Messages:"];
-        let is_telling = |line: &&str| TELLING.iter().any(|word| line.contains(word));
-        let mut lines: Vec<&str> = self.text.lines().filter(is_telling).take(8).collect();
+        let has_keyword = |line: &&str| KEYWORDS.iter().any(|word| line.contains(word));
+        let mut lines: Vec<&str> = self.text.lines().filter(has_keyword).take(8).collect();
         if lines.is_empty() {
             lines = self.text.lines().rev().take(4).collect();
             lines.reverse();
@@ -112,7 +112,7 @@ mod tests {
     use std::collections::BTreeMap;
     use std::path::PathBuf;
 
-    use super::{Known, Report, Verdict};
+    use super::{Expectations, Report, Verdict};
 
     #[test]
     fn leaves_are_counted_and_what_never_ended_has_failed() {
@@ -128,8 +128,8 @@ mod tests {
         let expected: BTreeMap<_, _> =
             expected.into_iter().map(|(name, verdict)| (name.to_owned(), verdict)).collect();
         assert_eq!(report.leaves, expected);
-        let known = Known::default();
-        let unexpected: Vec<_> = report.unexpected(&known).map(|(name, _)| name).collect();
+        let expectations = Expectations::default();
+        let unexpected: Vec<_> = report.unexpected(&expectations).map(|(name, _)| name).collect();
         assert_eq!(unexpected, ["TestA/e"]);
     }
 
@@ -137,11 +137,11 @@ mod tests {
     fn a_process_that_fails_after_its_subtests_has_failed() {
         let text = "\u{16}=== RUN   TestA\n\u{16}--- PASS: TestA (0.00s)\nToo many goroutines";
         let report = Report::read("TestA", text, 1, PathBuf::from("log"));
-        let known = Known::default();
-        assert_eq!(report.unexpected(&known).count(), 1);
+        let expectations = Expectations::default();
+        assert_eq!(report.unexpected(&expectations).count(), 1);
         let text = "\u{16}=== RUN   TestA\n\u{16}--- PASS: TestA (0.00s)\n\u{16}=== NAME  \n\u{16}PASS\n\
                     Unexpected goroutines running after all test(s).\n1 instances of:";
         let report = Report::read("TestA", text, 1, PathBuf::from("log"));
-        assert_eq!(report.unexpected(&known).count(), 0);
+        assert_eq!(report.unexpected(&expectations).count(), 0);
     }
 }

@@ -86,9 +86,9 @@ impl Authority {
 pub struct PemFolder(PathBuf);
 
 impl PemFolder {
-    pub fn create(folder: &Path) -> io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        Ok(Self(folder.to_owned()))
+    pub fn create(dir: &Path) -> io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        Ok(Self(dir.to_owned()))
     }
 
     pub fn path(&self) -> &Path {

@@ -60,7 +60,7 @@ pub trait Member: Send + Sized + 'static {
     /// All that is needed to start one member.
     type Launch: Send + 'static;
 
-    /// `initial` are the members that it is told about. `state` is `new` or `existing`, as for
+    /// `initial` are the members in its `--initial-cluster`. `state` is `new` or `existing`, as for
     /// `--initial-cluster-state`.
     fn launch(
         settings: &Self::Settings,
@@ -78,7 +78,7 @@ pub trait Member: Send + Sized + 'static {
 
 /// Members on an address and in a directory of their own.
 pub struct Cluster<M: Member> {
-    /// By their numbers; `None` for one that does not run. They are dropped before their address
+    /// By index; `None` for one that does not run. They are dropped before their address
     /// and directory.
     members: Vec<Option<M>>,
     settings: <M::Settings as ToOwned>::Owned,
@@ -106,66 +106,67 @@ impl<M: Member> Cluster<M> {
             scratch: Scratch::new(name),
         };
         cluster
-            .start_together(0..size, |cluster, number| adjust(cluster.launch(number, size, "new")));
+            .start_together(0..size, |cluster, index| adjust(cluster.launch(index, size, "new")));
         cluster
     }
 
     /// Starts members at the same time, since none serves without a quorum.
     pub fn start_together(
         &mut self,
-        numbers: impl IntoIterator<Item = usize>,
+        indexes: impl IntoIterator<Item = usize>,
         launch: impl Fn(&Self, usize) -> M::Launch,
     ) {
-        let start = |number| {
-            let launch = launch(self, number);
-            (number, thread::spawn(move || M::start(launch)))
+        let start = |index| {
+            let launch = launch(self, index);
+            (index, thread::spawn(move || M::start(launch)))
         };
-        let starting: Vec<_> = numbers.into_iter().map(start).collect();
-        for (number, thread) in starting {
-            self.insert(number, thread.join().expect("the member serves"));
+        let starting: Vec<_> = indexes.into_iter().map(start).collect();
+        for (index, thread) in starting {
+            self.insert(index, thread.join().expect("the member serves"));
         }
     }
 
-    /// What starts a member that is told about the first `size` members. See [`Member::launch`].
-    pub fn launch(&self, number: usize, size: usize, state: &str) -> M::Launch {
-        let initial: Vec<Place> = (0..size).map(|number| self.place(number)).collect();
-        M::launch(self.settings.borrow(), self.place(number), &initial, state)
+    /// What starts a member whose `--initial-cluster` lists the first `size` members. See
+    /// [`Member::launch`].
+    pub fn launch(&self, index: usize, size: usize, state: &str) -> M::Launch {
+        let initial: Vec<Place> = (0..size).map(|index| self.place(index)).collect();
+        M::launch(self.settings.borrow(), self.place(index), &initial, state)
     }
 
     /// Starts a member of a cluster that exists and has `size` members: one that has stopped, or
     /// one that was added.
-    pub fn run(&mut self, number: usize, size: usize) {
-        self.insert(number, M::start(self.launch(number, size, "existing")));
+    pub fn run(&mut self, index: usize, size: usize) {
+        self.insert(index, M::start(self.launch(index, size, "existing")));
     }
 
     /// Starts an initial member again, as it was started first.
-    pub fn restart(&mut self, number: usize) {
-        self.insert(number, M::start(self.launch(number, self.size(), "new")));
+    pub fn restart(&mut self, index: usize) {
+        self.insert(index, M::start(self.launch(index, self.size(), "new")));
     }
 
-    pub fn stop(&mut self, number: usize) {
-        self.take(number).stop();
+    pub fn stop(&mut self, index: usize) {
+        self.take(index).stop();
     }
 
     /// Takes a running member out, for a test that ends it in its own way.
-    pub fn take(&mut self, number: usize) -> M {
-        self.members[number].take().expect("it runs")
+    pub fn take(&mut self, index: usize) -> M {
+        self.members[index].take().expect("it runs")
     }
 
     /// Puts in a member that the test has started itself.
-    pub fn insert(&mut self, number: usize, member: M) {
-        if number >= self.members.len() {
-            self.members.resize_with(number + 1, || None);
+    pub fn insert(&mut self, index: usize, member: M) {
+        if index >= self.members.len() {
+            self.members.resize_with(index + 1, || None);
         }
-        self.members[number] = Some(member);
+        self.members[index] = Some(member);
     }
 
-    pub fn server(&self, number: usize) -> &M {
-        self.members[number].as_ref().expect("it runs")
+    pub fn server(&self, index: usize) -> &M {
+        self.members[index].as_ref().expect("it runs")
     }
 
-    pub fn server_mut(&mut self, number: usize) -> &mut M {
-        self.members[number].as_mut().expect("it runs")
+    pub fn server_mut(&mut self, index: usize) -> &mut M {
+        self.members[index].as_mut().expect("it runs")
     }
 
     /// The number of members, whether they run or not.
@@ -173,35 +174,35 @@ impl<M: Member> Cluster<M> {
         self.members.len()
     }
 
-    /// The numbers of the members that run.
+    /// The indexes of the members that run.
     pub fn running(&self) -> Vec<usize> {
-        (0..self.size()).filter(|number| self.members[*number].is_some()).collect()
+        (0..self.size()).filter(|index| self.members[*index].is_some()).collect()
     }
 
-    /// The place of any member, also of one that has never run.
-    pub fn place(&self, number: usize) -> Place {
-        Place { number, host: self.host.clone(), scratch: self.scratch.clone() }
+    /// The name, directory and addresses of any member, also of one that has never run.
+    pub fn place(&self, index: usize) -> Place {
+        Place { number: index, host: self.host.clone(), scratch: self.scratch.clone() }
     }
 
-    pub fn data(&self, number: usize) -> PathBuf {
-        self.place(number).data()
+    pub fn data(&self, index: usize) -> PathBuf {
+        self.place(index).data()
     }
 
-    pub fn peer_url(&self, number: usize) -> String {
-        self.place(number).peer_url()
+    pub fn peer_url(&self, index: usize) -> String {
+        self.place(index).peer_url()
     }
 
-    pub fn address(&self, number: usize) -> String {
-        self.place(number).address()
+    pub fn address(&self, index: usize) -> String {
+        self.place(index).address()
     }
 
-    pub fn endpoint(&self, number: usize) -> String {
-        self.place(number).endpoint()
+    pub fn endpoint(&self, index: usize) -> String {
+        self.place(index).endpoint()
     }
 
     /// The client URLs of all members, running or not.
     pub fn endpoints(&self) -> Vec<String> {
-        (0..self.size()).map(|number| self.endpoint(number)).collect()
+        (0..self.size()).map(|index| self.endpoint(index)).collect()
     }
 }
 

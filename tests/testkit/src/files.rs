@@ -14,11 +14,11 @@ fn profile_dir() -> PathBuf {
     test.ancestors().nth(2).expect("a folder of cargo").to_owned()
 }
 
-/// The path of a binary of the crate under test. Older versions of cargo tell it only to the
+/// The path of a binary of the crate under test. Older versions of cargo pass it only to the
 /// compiler.
 pub fn program(name: &str) -> PathBuf {
-    let told = env::var_os(format!("CARGO_BIN_EXE_{name}"));
-    told.map_or_else(|| profile_dir().join(name), PathBuf::from)
+    let from_cargo = env::var_os(format!("CARGO_BIN_EXE_{name}"));
+    from_cargo.map_or_else(|| profile_dir().join(name), PathBuf::from)
 }
 
 /// The directory that cargo keeps for the files of tests, `target/tmp`.
@@ -99,13 +99,13 @@ fn copy_file(from: &Path, to: &Path) {
         let position = rustix::fs::seek(&source, rustix::fs::SeekFrom::Data(offset));
         let Ok(start) = position else { return };
         offset = start;
-        let wanted = (len - offset).min(BLOCK as u64) as usize;
-        std::os::unix::fs::FileExt::read_exact_at(&source, &mut block[..wanted], offset)
+        let chunk_len = (len - offset).min(BLOCK as u64) as usize;
+        std::os::unix::fs::FileExt::read_exact_at(&source, &mut block[..chunk_len], offset)
             .expect("read");
-        if block[..wanted] != zeros[..wanted] {
-            std::os::unix::fs::FileExt::write_all_at(&target, &block[..wanted], offset)
+        if block[..chunk_len] != zeros[..chunk_len] {
+            std::os::unix::fs::FileExt::write_all_at(&target, &block[..chunk_len], offset)
                 .expect("write");
         }
-        offset += wanted as u64;
+        offset += chunk_len as u64;
     }
 }

@@ -29,12 +29,12 @@ pub enum Failure {
 }
 
 impl Failure {
-    pub fn broken(why: impl fmt::Display) -> Self {
-        Self::Broken(why.to_string())
+    pub fn broken(reason: impl fmt::Display) -> Self {
+        Self::Broken(reason.to_string())
     }
 
-    fn invalid(why: impl fmt::Display) -> Self {
-        Self::Invalid(why.to_string())
+    fn invalid(reason: impl fmt::Display) -> Self {
+        Self::Invalid(reason.to_string())
     }
 }
 
@@ -174,9 +174,9 @@ impl Call {
 
     /// Reads the only message of a response, which counts only if the call then succeeds.
     pub async fn answer<A: Message + Default>(&mut self) -> Result<A, Failure> {
-        let answer = self.next().await?;
+        let response = self.next().await?;
         match self.next_encoded().await {
-            Err(Failure::Status(0, _)) => Ok(answer),
+            Err(Failure::Status(0, _)) => Ok(response),
             Err(failure) => Err(failure),
             Ok(_) => Err(Failure::invalid("two answers")),
         }

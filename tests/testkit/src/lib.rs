@@ -44,6 +44,6 @@ pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for}
 pub fn must<T>(result: Result<T, String>) -> T {
     match result {
         Ok(value) => value,
-        Err(why) => panic!("{why}"),
+        Err(reason) => panic!("{reason}"),
     }
 }

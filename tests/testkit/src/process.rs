@@ -40,14 +40,14 @@ pub fn signal_id(id: u32, signal: Signal) -> io::Result<()> {
     Ok(kill_process(pid.ok_or(io::ErrorKind::InvalidInput)?, signal)?)
 }
 
-/// Waits until a child has exited, and returns its exit code as a shell shows it. After `limit` the
-/// result is `None`.
+/// Waits until a child has exited, and returns its exit code as a shell shows it. After `timeout`
+/// the result is `None`.
 pub fn wait_within(
     child: &mut Child,
-    limit: Duration,
-    pause: Duration,
+    timeout: Duration,
+    interval: Duration,
 ) -> Result<Option<i32>, String> {
-    let ended = wait_for(limit, pause, || child.try_wait().transpose());
+    let ended = wait_for(timeout, interval, || child.try_wait().transpose());
     Ok(ended.transpose().map_err(|e| e.to_string())?.map(exit_code))
 }
 
@@ -108,13 +108,13 @@ impl Process {
     /// happens within [`PATIENCE`], the error contains the log.
     pub fn wait_for_line(
         &mut self,
-        is_wanted: impl Fn(&str) -> bool,
+        is_match: impl Fn(&str) -> bool,
     ) -> Result<Option<&str>, String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match self.unread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(line) => {
-                    let is_found = is_wanted(&line);
+                    let is_found = is_match(&line);
                     self.read.push(line);
                     if is_found {
                         return Ok(self.read.last().map(String::as_str));

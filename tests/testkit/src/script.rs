@@ -5,9 +5,9 @@ use std::fs;
 use std::path::Path;
 
 /// Runs all scripts in the directory `tests/scripts` of the crate in `crate_dir`, of which there
-/// are at least `least`, and compares the output. `UPDATE=1` rewrites the scripts instead. `start`
-/// returns the function that runs a line of a new script and returns its output.
-pub fn run_all<F: FnMut(&str) -> String>(crate_dir: &str, least: usize, start: impl Fn() -> F) {
+/// are at least `min_count`, and compares the output. `UPDATE=1` rewrites the scripts instead.
+/// `start` returns the function that runs a line of a new script and returns its output.
+pub fn run_all<F: FnMut(&str) -> String>(crate_dir: &str, min_count: usize, start: impl Fn() -> F) {
     let dir = Path::new(crate_dir).join("tests/scripts");
     let mut count = 0;
     for file in fs::read_dir(dir).expect("scripts") {
@@ -21,7 +21,7 @@ pub fn run_all<F: FnMut(&str) -> String>(crate_dir: &str, least: usize, start: i
         }
         count += 1;
     }
-    assert!(count >= least, "scripts are missing");
+    assert!(count >= min_count, "scripts are missing");
 }
 
 /// Returns the script with the actual output of its commands.

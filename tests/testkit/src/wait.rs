@@ -6,64 +6,67 @@ use std::time::{Duration, Instant};
 /// The default timeout. A longer wait means a hang, however busy the machine is.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// The polling interval.
-pub(crate) const PAUSE: Duration = Duration::from_millis(10);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Calls `look` until it returns something.
+/// Calls `poll` until it returns something.
 #[track_caller]
-pub fn eventually<T>(what: &str, look: impl FnMut() -> Option<T>) -> T {
-    eventually_within(PATIENCE, what, look)
+pub fn eventually<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    eventually_within(PATIENCE, what, poll)
 }
 
 /// Like [`eventually`], for a condition that a timeout of the product would also bring about after
-/// `limit`.
+/// `timeout`.
 #[track_caller]
-pub fn eventually_within<T>(limit: Duration, what: &str, look: impl FnMut() -> Option<T>) -> T {
-    let Some(found) = wait_for(limit, PAUSE, look) else { panic!("waited in vain: {what}") };
-    found
+pub fn eventually_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Option<T>) -> T {
+    let Some(value) = wait_for(timeout, POLL_INTERVAL, poll) else {
+        panic!("waited in vain: {what}")
+    };
+    value
 }
 
-/// Calls `look`, with pauses, until it returns something. After `limit` the result is `None`.
+/// Calls `poll`, with pauses, until it returns something. After `timeout` the result is `None`.
 pub fn wait_for<T>(
-    limit: Duration,
-    pause: Duration,
-    mut look: impl FnMut() -> Option<T>,
+    timeout: Duration,
+    interval: Duration,
+    mut poll: impl FnMut() -> Option<T>,
 ) -> Option<T> {
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     loop {
-        let found = look();
-        if found.is_some() || Instant::now() > deadline {
-            return found;
+        let result = poll();
+        if result.is_some() || Instant::now() > deadline {
+            return result;
         }
-        thread::sleep(pause);
+        thread::sleep(interval);
     }
 }
 
 /// A timeout and a polling interval.
 #[derive(Clone, Copy, Debug)]
 pub struct Wait {
-    limit: Duration,
-    pause: Duration,
+    timeout: Duration,
+    interval: Duration,
 }
 
 impl Wait {
-    pub const fn new(limit: Duration) -> Self {
-        Self { limit, pause: Duration::from_millis(50) }
+    pub const fn new(timeout: Duration) -> Self {
+        Self { timeout, interval: Duration::from_millis(50) }
     }
 
-    pub const fn every(self, pause: Duration) -> Self {
-        Self { pause, ..self }
+    pub const fn every(self, interval: Duration) -> Self {
+        Self { interval, ..self }
     }
 
-    /// Calls `look` until it succeeds. On timeout, the error contains the last reason.
+    /// Calls `poll` until it succeeds. On timeout, the error contains the last reason.
     pub fn until<A: Attempt>(
         self,
         what: &str,
-        mut look: impl FnMut() -> A,
+        mut poll: impl FnMut() -> A,
     ) -> Result<A::Found, String> {
         let mut last = String::new();
-        let found =
-            wait_for(self.limit, self.pause, || look().result().map_err(|why| last = why).ok());
-        found.ok_or_else(|| self.failure(what, &last))
+        let result = wait_for(self.timeout, self.interval, || {
+            poll().result().map_err(|reason| last = reason).ok()
+        });
+        result.ok_or_else(|| self.failure(what, &last))
     }
 
     /// Like [`Wait::until`], without blocking the thread.
@@ -71,22 +74,22 @@ impl Wait {
     pub async fn until_async<A: Attempt>(
         self,
         what: &str,
-        mut look: impl AsyncFnMut() -> A,
+        mut poll: impl AsyncFnMut() -> A,
     ) -> Result<A::Found, String> {
-        let deadline = Instant::now() + self.limit;
+        let deadline = Instant::now() + self.timeout;
         loop {
-            match look().await.result() {
-                Ok(found) => return Ok(found),
-                Err(why) if Instant::now() > deadline => return Err(self.failure(what, &why)),
+            match poll().await.result() {
+                Ok(value) => return Ok(value),
+                Err(reason) if Instant::now() > deadline => return Err(self.failure(what, &reason)),
                 Err(_) => {}
             }
-            tokio::time::sleep(self.pause).await;
+            tokio::time::sleep(self.interval).await;
         }
     }
 
-    fn failure(self, what: &str, why: &str) -> String {
-        let colon = if why.is_empty() { "" } else { ": " };
-        format!("waited {:?} in vain for {what}{colon}{why}", self.limit)
+    fn failure(self, what: &str, reason: &str) -> String {
+        let colon = if reason.is_empty() { "" } else { ": " };
+        format!("waited {:?} in vain for {what}{colon}{reason}", self.timeout)
     }
 }
 

@@ -1,11 +1,12 @@
-//! The chart makes valid objects of the values that no other story runs, and starts as a subchart.
+//! The chart makes valid objects of the values that no other scenario runs, and starts as a
+//! subchart.
 
 use std::fs;
 
 use harness::page::Page;
 
 use super::define_resources;
-use crate::clients::Access;
+use crate::clients::ClientConfig;
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
 
@@ -14,22 +15,22 @@ use crate::{Options, Result, ensure, expect_text, values};
 const DRY_RUN: &str = "kubectl create --dry-run=server --warnings-as-errors --filename=-";
 const SUBCHART: &str = "As a subchart";
 
-pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
+pub(super) fn run(ns: &Namespace, page: &mut Page, _: &Options) -> Result {
     let render = |flags: &str| {
         format!("helm template demo charts/quorate --set=image.repository={IMAGE} {flags}")
     };
-    it.step("the values of the page, and the others");
-    define_resources(it)?;
+    ns.step("the values of the page, and the others");
+    define_resources(ns)?;
     for heading in ["Install", "TLS", "Users", "Backups"] {
-        fs::write(it.folder.join("page.yaml"), page.yaml(heading)?)?;
-        it.shell(&format!("{} | {DRY_RUN}", render("--values=page.yaml")))?;
+        fs::write(ns.dir.join("page.yaml"), page.yaml(heading)?)?;
+        ns.shell(&format!("{} | {DRY_RUN}", render("--values=page.yaml")))?;
     }
     let rest = render(&values::file("rest"));
-    it.shell(&format!("{rest} | {DRY_RUN}"))?;
+    ns.shell(&format!("{rest} | {DRY_RUN}"))?;
 
-    it.step("a restore from S3");
+    ns.step("a restore from S3");
     let restore = "--is-upgrade --show-only=templates/restore.yaml --set=restore.at=1234567890,restore.identitySecret=a,restore.timeline=2,restore.bumpRevision=1000000000";
-    let job = it.shell(&format!("{rest} {restore} | {DRY_RUN} --output=yaml"))?;
+    let job = ns.shell(&format!("{rest} {restore} | {DRY_RUN} --output=yaml"))?;
     for part in [
         "s3://bucket/prefix",
         "--at=1234567890",
@@ -44,20 +45,23 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, _: &Options) -> Result {
         !job.contains("flush-interval"),
         "the job has a flag that only the backup process takes",
     )?;
-    start_as_subchart(it, page)
+    start_as_subchart(ns, page)
 }
 
-fn start_as_subchart(it: &Namespace, page: &Page) -> Result {
-    it.step("a subchart");
-    it.shell("mkdir -p parent/charts && cp -r charts/quorate parent/charts")?;
+fn start_as_subchart(ns: &Namespace, page: &Page) -> Result {
+    ns.step("a subchart");
+    ns.shell("mkdir -p parent/charts && cp -r charts/quorate parent/charts")?;
     let dependencies = page.yaml(SUBCHART)?;
     let chart = format!("apiVersion: v2\nname: parent\nversion: 1.0.0\n{dependencies}");
-    fs::write(it.folder.join("parent/Chart.yaml"), chart)?;
-    fs::write(it.folder.join("page.yaml"), page.yaml("Its values")?)?;
+    fs::write(ns.dir.join("parent/Chart.yaml"), chart)?;
+    fs::write(ns.dir.join("page.yaml"), page.yaml("Its values")?)?;
     let install = format!("helm install demo parent {} --values=page.yaml", values::file("parent"));
-    expect_text(&it.refused(&format!("{install} --set=etcd.other=1"))?, "add it to parentKeys")?;
-    it.shell(&install)?;
-    it.wait_for_rollout()?;
-    it.shell("kubectl exec demo-etcd-0 -- etcdctl put /app/a b")?;
-    Access::plain("demo-etcd", it).expect_cluster(1)
+    expect_text(
+        &ns.expect_failure(&format!("{install} --set=etcd.other=1"))?,
+        "add it to parentKeys",
+    )?;
+    ns.shell(&install)?;
+    ns.wait_for_rollout()?;
+    ns.shell("kubectl exec demo-etcd-0 -- etcdctl put /app/a b")?;
+    ClientConfig::plaintext("demo-etcd", ns).expect_cluster(1)
 }

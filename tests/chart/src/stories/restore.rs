@@ -1,11 +1,11 @@
-//! The steps of docs/tasks/restore-helm.md, for the stories that follow them.
+//! The steps of docs/tasks/restore-helm.md, for the scenarios that follow them.
 
 use std::collections::BTreeSet;
 
 use harness::page::Page;
 
 use super::BACKUP;
-use crate::clients::Access;
+use crate::clients::ClientConfig;
 use crate::namespace::Namespace;
 use crate::{Result, ensure};
 
@@ -18,9 +18,9 @@ pub(super) const START_FIRST: &str = "3. Start pod 0, and check the data";
 pub(super) const START_OTHERS: &str = "4. Start the other members";
 
 /// Waits until a backup has these keys. `get` is the beginning of the command that reads it.
-pub(super) fn wait_for_backup(it: &Namespace, keys: &BTreeSet<String>, get: &str) -> Result {
-    it.wait("the backup of all keys", || {
-        let stored = it.shell(&format!("{get} /app/ --prefix --keys-only --at=latest"));
+pub(super) fn wait_for_backup(ns: &Namespace, keys: &BTreeSet<String>, get: &str) -> Result {
+    ns.wait("the backup of all keys", || {
+        let stored = ns.shell(&format!("{get} /app/ --prefix --keys-only --at=latest"));
         Ok(stored.is_ok_and(|stored| keys.iter().all(|key| stored.contains(&format!("{key:?}")))))
     })
 }
@@ -28,26 +28,30 @@ pub(super) fn wait_for_backup(it: &Namespace, keys: &BTreeSet<String>, get: &str
 /// Restores three members with these values of `restore`, and checks that each has the keys.
 /// Returns the id of the new cluster.
 pub(super) fn members(
-    it: &Namespace,
+    ns: &Namespace,
     page: &mut Page,
     values: &str,
-    access: &Access,
+    access: &ClientConfig,
     keys: &BTreeSet<String>,
 ) -> Result<u64> {
-    it.follow(page, STOP, &[])?;
-    it.follow(page, RUN_JOB, &[(LATEST, values)])?;
-    ensure(it.follow(page, START_OTHERS, &[]).is_err(), "step 4 runs without step 3")?;
-    it.follow(page, START_FIRST, &[])?;
+    ns.run_doc_section(page, STOP, &[])?;
+    ns.run_doc_section(page, RUN_JOB, &[(LATEST, values)])?;
+    ensure(ns.run_doc_section(page, START_OTHERS, &[]).is_err(), "step 4 runs without step 3")?;
+    ns.run_doc_section(page, START_FIRST, &[])?;
     access.expect_cluster(1)?;
-    it.follow(page, START_OTHERS, &[])?;
+    ns.run_doc_section(page, START_OTHERS, &[])?;
     access.expect_cluster(3)?;
     ensure(access.keys(2)?.is_superset(keys), "the restored cluster lacks keys")?;
-    Ok(access.ask(0, async |it| it.member_list().await)?.header.unwrap_or_default().cluster_id)
+    Ok(access
+        .call(0, async |client| client.member_list().await)?
+        .header
+        .unwrap_or_default()
+        .cluster_id)
 }
 
 /// Lets the backup accept the cluster that its log names, and waits until it runs.
-pub(super) fn backup(it: &Namespace, page: &mut Page, cluster: u64) -> Result {
-    it.wait_for_log(&format!("deployment/{BACKUP}"), &format!("--accept-cluster-id {cluster:x}"))?;
-    it.follow(page, "5. Accept the new cluster", &[("=ID", &format!("={cluster:x}"))])?;
-    it.shell(&format!("kubectl rollout status deployment/{BACKUP}")).map(drop)
+pub(super) fn backup(ns: &Namespace, page: &mut Page, cluster: u64) -> Result {
+    ns.wait_for_log(&format!("deployment/{BACKUP}"), &format!("--accept-cluster-id {cluster:x}"))?;
+    ns.run_doc_section(page, "5. Accept the new cluster", &[("=ID", &format!("={cluster:x}"))])?;
+    ns.shell(&format!("kubectl rollout status deployment/{BACKUP}")).map(drop)
 }

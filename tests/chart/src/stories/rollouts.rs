@@ -9,15 +9,15 @@ use crate::{Options, Result, ensure};
 
 const ROUNDS: usize = 5;
 
-pub(super) fn tell(it: &Namespace, _: &mut Page, _: &Options) -> Result {
-    let (access, writer) = install(it, 3)?;
+pub(super) fn run(ns: &Namespace, _: &mut Page, _: &Options) -> Result {
+    let (access, writer) = install(ns, 3)?;
     let members = access.voters()?;
     for round in 1..=ROUNDS {
-        it.step(&format!("rollout {round}"));
-        let before = it.containers()?;
-        it.shell(&format!("kubectl rollout restart statefulset/{NAME}"))?;
-        writer.expect_no_outage(it, 3)?;
-        ensure(it.containers()?.iter().all(|(pod, id)| before[pod] != *id), "a pod has stayed")?;
+        ns.step(&format!("rollout {round}"));
+        let before = ns.containers()?;
+        ns.shell(&format!("kubectl rollout restart statefulset/{NAME}"))?;
+        writer.expect_no_outage(ns, 3)?;
+        ensure(ns.containers()?.iter().all(|(pod, id)| before[pod] != *id), "a pod has stayed")?;
     }
     ensure(access.voters()? == members, "a restart has changed the members")
 }

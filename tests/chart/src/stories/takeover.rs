@@ -9,13 +9,13 @@ use harness::page::Page;
 use harness::tools::LAST_RELEASE;
 use serde_json::json;
 
-use crate::clients::{Access, Writer};
+use crate::clients::{ClientConfig, Writer};
 use crate::namespace::{IMAGE, Namespace};
 use crate::{Options, Result, ensure, expect_text, values};
 
 /// The etcd of version 12 of Bitnami's chart. It is safe beside quorate only without
 /// authentication.
-pub(crate) const BITNAMIS_RELEASE: &str = "3.6.4";
+pub(crate) const BITNAMI_RELEASE: &str = "3.6.4";
 const NAME: &str = "demo-etcd";
 const PASSWORD: &str = "from the old release";
 const IMAGES: &str = "registry.example.com/bitnami/etcd";
@@ -27,8 +27,8 @@ const STOPPED: &str = "With all pods stopped";
 /// cache of DNS for longer.
 const OUTAGE: Duration = Duration::from_secs(20);
 
-/// Values that would lose something of the release, and what the refusal asks for.
-const LOSSES: [(&str, &str); 10] = [
+/// Values that would lose something of the release, and what the error message requires.
+const LOSSY_VALUES: [(&str, &str); 10] = [
     ("nameOverride=other", "would replace the StatefulSet demo-etcd"),
     ("replicas=5", "replicas: 3"),
     ("tls.client.requireCertificate=false", "tls.client.requireCertificate: true"),
@@ -44,22 +44,22 @@ const LOSSES: [(&str, &str); 10] = [
     ("service.type=", r#"service.type: "NodePort""#),
 ];
 
-pub(super) fn tell(it: &Namespace, page: &mut Page, options: &Options) -> Result {
+pub(super) fn run(ns: &Namespace, page: &mut Page, options: &Options) -> Result {
     // The members find each other by reverse lookups, since this has only a wildcard for them.
     let names = [format!("*.{NAME}-headless"), NAME.to_owned()]
-        .map(|name| format!("{name}.{}.svc.cluster.local", it.name));
-    it.issue(&json!({"secretName": "certificates", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
+        .map(|name| format!("{name}.{}.svc.cluster.local", ns.name));
+    ns.issue(&json!({"secretName": "certificates", "dnsNames": names, "usages": ["server auth", "client auth"]}))?;
     fs::copy(
         concat!(env!("CARGO_MANIFEST_DIR"), "/values/takeover.yaml"),
-        it.folder.join("yours.yaml"),
+        ns.dir.join("yours.yaml"),
     )?;
-    for release in [BITNAMIS_RELEASE, LAST_RELEASE] {
+    for release in [BITNAMI_RELEASE, LAST_RELEASE] {
         let image = format!("{IMAGES}:{}", tag(release));
-        it.shell(&format!("ctr images tag registry.example.com/etcd:{release}-0 {image}"))?;
+        ns.shell(&format!("ctr images tag registry.example.com/etcd:{release}-0 {image}"))?;
     }
-    for part in [with_bitnamis_defaults, without_users, with_a_safe_release] {
-        part(it, page, options)?;
-        it.shell(&format!(
+    for part in [with_bitnami_defaults, without_users, with_a_safe_release] {
+        part(ns, page, options)?;
+        ns.shell(&format!(
             "helm uninstall demo --wait
              kubectl delete pvc --all
              kubectl delete secret {NAME} --ignore-not-found"
@@ -68,19 +68,19 @@ pub(super) fn tell(it: &Namespace, page: &mut Page, options: &Options) -> Result
     Ok(())
 }
 
-fn with_bitnamis_defaults(it: &Namespace, page: &mut Page, options: &Options) -> Result {
-    let root = enable_users(install_predecessor(it, options, BITNAMIS_RELEASE, "")?)?;
+fn with_bitnami_defaults(ns: &Namespace, page: &mut Page, options: &Options) -> Result {
+    let root = enable_users(install_bitnami_chart(ns, options, BITNAMI_RELEASE, "")?)?;
     let writer = Writer::start(&root);
-    writer.expect_all_kept(it, 3)?;
+    writer.expect_no_lost_writes(ns, 3)?;
     let members = root.voters()?;
 
-    it.step("an unsafe release");
-    let containers = it.containers()?;
-    let refusal = it.follow(page, ROLLING, &[("RELEASE", "demo")]).err();
-    let refusal = refusal.ok_or("an unsafe release is accepted")?.to_string();
-    expect_text(&refusal, &format!("has etcd {BITNAMIS_RELEASE}, and with authentication"))?;
-    expect_text(&refusal, STOPPED)?;
-    ensure(it.containers()? == containers, "the refusal has restarted a pod")?;
+    ns.step("an unsafe release");
+    let containers = ns.containers()?;
+    let rejection = ns.run_doc_section(page, ROLLING, &[("RELEASE", "demo")]).err();
+    let rejection = rejection.ok_or("an unsafe release is accepted")?.to_string();
+    expect_text(&rejection, &format!("has etcd {BITNAMI_RELEASE}, and with authentication"))?;
+    expect_text(&rejection, STOPPED)?;
+    ensure(ns.containers()? == containers, "the refusal has restarted a pod")?;
 
     // A pod that is still stopping counts as one that runs.
     let finalizers = |list| {
@@ -88,70 +88,84 @@ fn with_bitnamis_defaults(it: &Namespace, page: &mut Page, options: &Options) ->
             "kubectl patch pod {NAME}-1 --type=merge --patch='{{\"metadata\": {{\"finalizers\": {list}}}}}'"
         )
     };
-    it.shell(&finalizers(r#"["example.com/hold"]"#))?;
-    let hasty = it.follow(page, STOPPED, &[("RELEASE", "demo"), ("kubectl wait", "true")]).err();
-    expect_text(&hasty.ok_or("a stopping pod is overlooked")?.to_string(), "has etcd")?;
-    let single = it.refused(&format!("{UPGRADE} --values=yours.yaml --set=replicas=1"))?;
+    ns.shell(&finalizers(r#"["example.com/hold"]"#))?;
+    let without_wait =
+        ns.run_doc_section(page, STOPPED, &[("RELEASE", "demo"), ("kubectl wait", "true")]).err();
+    expect_text(&without_wait.ok_or("a stopping pod is overlooked")?.to_string(), "has etcd")?;
+    let single = ns.expect_failure(&format!("{UPGRADE} --values=yours.yaml --set=replicas=1"))?;
     expect_text(&single, "replicas: 3")?;
-    it.shell(&finalizers("null"))?;
+    ns.shell(&finalizers("null"))?;
 
     let files = "--cacert=/etc/etcd/client/ca.pem --cert=/etc/etcd/client/cert.pem --key=/etc/etcd/client/key.pem";
-    let login = format!("--user 'root:{PASSWORD}' --endpoints={} {files}", root.endpoint(0));
-    fs::write(it.folder.join("page.yaml"), page.yaml(super::TAKE_OVER)?)?;
-    let held = ("yours.yaml", "yours.yaml --values page.yaml");
-    it.follow(page, STOPPED, &[("RELEASE", "demo"), ("--user root", &login), held])?;
-    writer.expect_all_kept(it, 3)?;
+    let credentials = format!("--user 'root:{PASSWORD}' --endpoints={} {files}", root.endpoint(0));
+    fs::write(ns.dir.join("page.yaml"), page.yaml(super::TAKE_OVER)?)?;
+    let with_page_values = ("yours.yaml", "yours.yaml --values page.yaml");
+    ns.run_doc_section(
+        page,
+        STOPPED,
+        &[("RELEASE", "demo"), ("--user root", &credentials), with_page_values],
+    )?;
+    writer.expect_no_lost_writes(ns, 3)?;
     ensure(root.voters()? == members, "the members have changed")?;
 
-    it.follow(page, "Roll back to Bitnami", &[("RELEASE", "demo"), ("REVISION", "1")])?;
-    expect_text(&it.get(&format!("pod {NAME}-0"))?["spec"].to_string(), IMAGES)?;
-    writer.expect_all_kept(it, 3)?;
+    ns.run_doc_section(page, "Roll back to Bitnami", &[("RELEASE", "demo"), ("REVISION", "1")])?;
+    expect_text(&ns.get(&format!("pod {NAME}-0"))?["spec"].to_string(), IMAGES)?;
+    writer.expect_no_lost_writes(ns, 3)?;
     ensure(root.voters()? == members, "the members have changed")
 }
 
-fn without_users(it: &Namespace, page: &mut Page, options: &Options) -> Result {
+fn without_users(ns: &Namespace, page: &mut Page, options: &Options) -> Result {
     let open = "--set=auth.rbac.create=false";
-    let access = install_predecessor(it, options, BITNAMIS_RELEASE, open)?;
+    let access = install_bitnami_chart(ns, options, BITNAMI_RELEASE, open)?;
     let writer = Writer::start(&access);
-    writer.expect_all_kept(it, 3)?;
+    writer.expect_no_lost_writes(ns, 3)?;
 
-    it.step("values that would turn authentication on beside etcd");
-    expect_text(&it.refused(&format!("{UPGRADE} --values=yours.yaml"))?, STOPPED)?;
-    roll(it, page, &access, &writer, open)
+    ns.step("values that would turn authentication on beside etcd");
+    expect_text(&ns.expect_failure(&format!("{UPGRADE} --values=yours.yaml"))?, STOPPED)?;
+    roll(ns, page, &access, &writer, open)
 }
 
-fn with_a_safe_release(it: &Namespace, page: &mut Page, options: &Options) -> Result {
-    let root = enable_users(install_predecessor(it, options, LAST_RELEASE, "")?)?;
+fn with_a_safe_release(ns: &Namespace, page: &mut Page, options: &Options) -> Result {
+    let root = enable_users(install_bitnami_chart(ns, options, LAST_RELEASE, "")?)?;
     let writer = Writer::start(&root);
-    writer.expect_all_kept(it, 3)?;
-    let key = it.secret("demo-etcd-jwt-token", "jwt-token.pem")?;
+    writer.expect_no_lost_writes(ns, 3)?;
+    let key = ns.secret("demo-etcd-jwt-token", "jwt-token.pem")?;
 
-    it.step("values that would open the cluster");
-    let bare = it.refused(&format!("{UPGRADE} --set=image.repository={IMAGE}"))?;
+    ns.step("values that would open the cluster");
+    let bare = ns.expect_failure(&format!("{UPGRADE} --set=image.repository={IMAGE}"))?;
     expect_text(&bare, "tls.client.enabled: true")?;
-    for (loss, message) in LOSSES {
-        expect_text(&it.refused(&format!("{UPGRADE} --values=yours.yaml --set={loss}"))?, message)?;
+    for (loss, message) in LOSSY_VALUES {
+        expect_text(
+            &ns.expect_failure(&format!("{UPGRADE} --values=yours.yaml --set={loss}"))?,
+            message,
+        )?;
     }
 
-    roll(it, page, &root, &writer, "")?;
-    ensure(it.secret(NAME, "etcd-root-password")? == PASSWORD, "the password has changed")?;
-    ensure(it.secret("demo-etcd-jwt-token", "jwt-token.pem")? == key, "the key has changed")?;
+    roll(ns, page, &root, &writer, "")?;
+    ensure(ns.secret(NAME, "etcd-root-password")? == PASSWORD, "the password has changed")?;
+    ensure(ns.secret("demo-etcd-jwt-token", "jwt-token.pem")? == key, "the key has changed")?;
     let health = format!("curl -sS --cacert ca.crt {}/health", root.endpoint(0));
-    it.shell(&format!("{health} --cert tls.crt --key tls.key"))?;
-    it.refused(&health)?;
+    ns.shell(&format!("{health} --cert tls.crt --key tls.key"))?;
+    ns.expect_failure(&health)?;
 
-    it.step("pod 1 loses its volume");
-    it.lose_volumes(&[root.pod(1)])?;
-    writer.expect_no_outage(it, 3)
+    ns.step("pod 1 loses its volume");
+    ns.lose_volumes(&[root.pod(1)])?;
+    writer.expect_no_outage(ns, 3)
 }
 
 /// Replaces one pod at a time, with these further flags of Helm. Clients must be served all the
 /// while.
-fn roll(it: &Namespace, page: &mut Page, access: &Access, writer: &Writer, flags: &str) -> Result {
+fn roll(
+    ns: &Namespace,
+    page: &mut Page,
+    access: &ClientConfig,
+    writer: &Writer,
+    flags: &str,
+) -> Result {
     let members = access.voters()?;
     let values = format!("yours.yaml {flags}");
-    it.follow(page, ROLLING, &[("RELEASE", "demo"), ("yours.yaml", &values)])?;
-    let wait = writer.expect_all_kept(it, 3)?;
+    ns.run_doc_section(page, ROLLING, &[("RELEASE", "demo"), ("yours.yaml", &values)])?;
+    let wait = writer.expect_no_lost_writes(ns, 3)?;
     ensure(wait < OUTAGE, &format!("a write has waited {wait:.1?}"))?;
     ensure(access.voters()? == members, "the members have changed")
 }
@@ -161,35 +175,36 @@ fn tag(release: &str) -> String {
     format!("{release}-debian-12-r3")
 }
 
-fn install_predecessor(
-    it: &Namespace,
+fn install_bitnami_chart(
+    ns: &Namespace,
     options: &Options,
     release: &str,
     flags: &str,
-) -> Result<Access> {
-    it.step(&format!("the predecessor with etcd {release} {flags}"));
-    let likeness = concat!(env!("CARGO_MANIFEST_DIR"), "/predecessor");
-    let chart = options.bitnami.as_ref().map_or(Ok(likeness.into()), fs::canonicalize)?;
+) -> Result<ClientConfig> {
+    ns.step(&format!("the predecessor with etcd {release} {flags}"));
+    let mock_chart = concat!(env!("CARGO_MANIFEST_DIR"), "/predecessor");
+    let chart = options.bitnami.as_ref().map_or(Ok(mock_chart.into()), fs::canonicalize)?;
     // Such releases were installed by Helm 3, which has no server-side apply.
-    it.shell(&format!(
+    ns.shell(&format!(
         "helm install demo {} {} --set=image.tag={} {flags} --server-side=false",
         shell::path(&chart),
         values::file("bitnami"),
         tag(release),
     ))?;
-    it.wait_for_rollout()?;
-    let anonymous = Access { tls: Some(it.certificate(None)?), ..Access::plain(NAME, it) };
-    it.wait("a quorum", || Ok(anonymous.voters().is_ok()))?;
+    ns.wait_for_rollout()?;
+    let anonymous =
+        ClientConfig { tls: Some(ns.certificate(None)?), ..ClientConfig::plaintext(NAME, ns) };
+    ns.wait("a quorum", || Ok(anonymous.voters().is_ok()))?;
     Ok(anonymous)
 }
 
 /// Does what the scripts in Bitnami's image do, and returns the access of root.
-fn enable_users(anonymous: Access) -> Result<Access> {
-    anonymous.ask(0, async |it| {
-        it.user_add("root", PASSWORD).await?;
-        it.role_add("root").await?;
-        it.user_grant_role("root", "root").await?;
-        it.auth_enable().await
+fn enable_users(anonymous: ClientConfig) -> Result<ClientConfig> {
+    anonymous.call(0, async |client| {
+        client.user_add("root", PASSWORD).await?;
+        client.role_add("root").await?;
+        client.user_grant_role("root", "root").await?;
+        client.auth_enable().await
     })?;
-    Ok(Access { login: Some(("root", PASSWORD.to_owned())), ..anonymous })
+    Ok(ClientConfig { credentials: Some(("root", PASSWORD.to_owned())), ..anonymous })
 }

@@ -12,7 +12,7 @@ use harness::server::{Member, free_port, http_page};
 use harness::wait_for;
 use serde_json::{Value, json};
 
-use super::{PATIENCE, Result};
+use super::{Result, TIMEOUT};
 
 /// The labels of a series, with its name as `__name__`.
 pub(super) type Labels = BTreeMap<String, String>;
@@ -30,12 +30,11 @@ impl Prometheus {
     /// Begins to scrape `members`, and keeps the metrics with these names.
     pub(super) fn start(
         programs: &Programs,
-        folder: &Path,
+        dir: &Path,
         members: &[Member],
         names: &[&str],
     ) -> Result<Self> {
-        let target =
-            |it: &Member| json!({ "targets": [it.endpoint()], "labels": { "instance": it.name } });
+        let target = |member: &Member| json!({ "targets": [member.endpoint()], "labels": { "instance": member.name } });
         let config = json!({ "scrape_configs": [{
             "job_name": "etcd",
             "scrape_interval": "1s",
@@ -44,12 +43,12 @@ impl Prometheus {
                 { "source_labels": ["__name__"], "regex": names.join("|"), "action": "keep" },
             ],
         }]});
-        fs::create_dir_all(folder).map_err(|e| e.to_string())?;
-        fs::write(folder.join("prometheus.yml"), config.to_string()).map_err(|e| e.to_string())?;
+        fs::create_dir_all(dir).map_err(|e| e.to_string())?;
+        fs::write(dir.join("prometheus.yml"), config.to_string()).map_err(|e| e.to_string())?;
         let port = free_port();
-        let log = folder.join("prometheus.log");
+        let log = dir.join("prometheus.log");
         let mut command = Command::new(&programs.prometheus);
-        command.current_dir(folder).arg(format!("--web.listen-address=127.0.0.1:{port}"));
+        command.current_dir(dir).arg(format!("--web.listen-address=127.0.0.1:{port}"));
         command.args(["--config.file=prometheus.yml", "--storage.tsdb.path=series"]);
         let child = command.stderr(File::create(&log).map_err(|e| e.to_string())?).spawn();
         let child = child.map_err(|e| format!("cannot run Prometheus: {e}"))?;
@@ -62,13 +61,15 @@ impl Prometheus {
         // One query sees one state: this one gives nothing until the scrapes of all members are
         // new.
         let query = format!("{{job=\"etcd\"}} and on () (min(timestamp(up)) > {now})");
-        let look = || {
+        let poll = || {
             let samples = self.query(&query)?;
-            let up = samples.iter().filter(|(it, value)| it["__name__"] == "up" && **value > 0.0);
+            let up = samples
+                .iter()
+                .filter(|(series, value)| series["__name__"] == "up" && **value > 0.0);
             up.map(|(labels, _)| &labels["instance"]).eq(running).then_some(samples)
         };
-        wait_for(PATIENCE, Duration::from_millis(100), look).ok_or_else(|| {
-            let targets = self.ask("/api/v1/targets").unwrap_or_default();
+        wait_for(TIMEOUT, Duration::from_millis(100), poll).ok_or_else(|| {
+            let targets = self.get_json("/api/v1/targets").unwrap_or_default();
             format!("Prometheus has not scraped {running:?}: {targets}; see {}", self.log.display())
         })
     }
@@ -76,20 +77,20 @@ impl Prometheus {
     /// The result of a query, unless it is empty.
     fn query(&self, query: &str) -> Option<Samples> {
         let encoded: Vec<_> = query.bytes().map(|byte| format!("%{byte:02x}")).collect();
-        let answer = self.ask(&format!("/api/v1/query?query={}", encoded.concat()))?;
-        let sample = |it: &Value| {
-            let labels = serde_json::from_value(it["metric"].clone()).ok()?;
-            Some((labels, it["value"][1].as_str()?.parse().ok()?))
+        let response = self.get_json(&format!("/api/v1/query?query={}", encoded.concat()))?;
+        let sample = |value: &Value| {
+            let labels = serde_json::from_value(value["metric"].clone()).ok()?;
+            Some((labels, value["value"][1].as_str()?.parse().ok()?))
         };
-        answer["data"]["result"]
+        response["data"]["result"]
             .as_array()
-            .filter(|it| !it.is_empty())?
+            .filter(|value| !value.is_empty())?
             .iter()
             .map(sample)
             .collect()
     }
 
-    fn ask(&self, path: &str) -> Option<Value> {
-        serde_json::from_str(&http_page(self.port, path, PATIENCE).ok()?).ok()
+    fn get_json(&self, path: &str) -> Option<Value> {
+        serde_json::from_str(&http_page(self.port, path, TIMEOUT).ok()?).ok()
     }
 }

@@ -13,7 +13,7 @@ use harness::seaweed::Seaweed;
 use harness::server::{Member, Server};
 use harness::{Outcome, run_parallel, wait_for};
 
-use super::{LIMIT, Result, json};
+use super::{Result, TIMEOUT, json};
 use crate::Setup;
 
 const VERSIONING: &str =
@@ -26,8 +26,8 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let s3 = &Seaweed::start("127.0.0.1", &setup.work.join("seaweed"))
         .map_err(|error| error.to_string())?;
     let results = run_parallel(vec!["plain", "versioned", "locked"], 3, |bucket| {
-        let trial = Trial { setup, tool, s3, bucket, dir: setup.work.join(bucket) };
-        (bucket, trial.run().map_err(|error| error.to_string()))
+        let fixture = Fixture { setup, tool, s3, bucket, dir: setup.work.join(bucket) };
+        (bucket, fixture.run().map_err(|error| error.to_string()))
     });
     for (bucket, result) in results {
         outcome.case(&format!("backup, prune and restore in a {bucket} bucket"), result);
@@ -36,7 +36,7 @@ pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
 }
 
 /// The run with one kind of bucket.
-struct Trial<'a> {
+struct Fixture<'a> {
     setup: &'a Setup<'a>,
     tool: &'a Path,
     s3: &'a Seaweed,
@@ -44,7 +44,7 @@ struct Trial<'a> {
     dir: PathBuf,
 }
 
-impl Trial<'_> {
+impl Fixture<'_> {
     fn run(&self) -> Result {
         fs::create_dir_all(&self.dir)?;
         self.create_bucket()?;
@@ -52,7 +52,7 @@ impl Trial<'_> {
         fs::write(self.dir.join("key"), key.to_string().expose_secret())?;
         fs::write(self.dir.join("recipients"), key.to_public().to_string())?;
         let member = Member::new(self.dir.join("data"));
-        let server = Server::start(self.setup.ours, &member, &[])?;
+        let server = Server::start(self.setup.quorate, &member, &[])?;
         let expected = self.record(&member)?;
         server.kill();
 
@@ -62,10 +62,13 @@ impl Trial<'_> {
         if !has_worked || pruned["keeps_versions"] != (self.bucket != "plain") {
             return Err(format!("unexpected result of the prune: {pruned}").into());
         }
-        process::succeed(&mut self.backup("verify"), LIMIT)?;
-        self.refuses("restore --data-dir restored", "no private key was given")?;
-        self.refuses("restore --data-dir restored --identity key --at 2", "not in the backup")?;
-        process::succeed(&mut self.backup("restore --data-dir restored --identity key"), LIMIT)?;
+        process::succeed(&mut self.backup("verify"), TIMEOUT)?;
+        self.expect_failure("restore --data-dir restored", "no private key was given")?;
+        self.expect_failure(
+            "restore --data-dir restored --identity key --at 2",
+            "not in the backup",
+        )?;
+        process::succeed(&mut self.backup("restore --data-dir restored --identity key"), TIMEOUT)?;
 
         let member = member.with_dir(self.dir.join("restored"));
         let _server = Server::start(&self.setup.tools.bin("etcd"), &member, &[])?;
@@ -118,7 +121,7 @@ impl Trial<'_> {
             (timeline["bases"][base]["last_revision"] == revision).then_some(())
         };
         let log = self.dir.join("follower.log");
-        Ok(wait_for(LIMIT, Duration::from_millis(100), is_stored)
+        Ok(wait_for(TIMEOUT, Duration::from_millis(100), is_stored)
             .ok_or_else(|| format!("revision {revision} is not stored; see {}", log.display()))?)
     }
 
@@ -131,12 +134,12 @@ impl Trial<'_> {
     fn etcdctl(&self, member: &Member, line: &str) -> Result<String> {
         Ok(process::succeed(
             self.setup.tools.etcdctl(&member.endpoint()).args(line.split(' ')),
-            LIMIT,
+            TIMEOUT,
         )?)
     }
 
-    fn refuses(&self, line: &str, reason: &str) -> Result {
-        match process::succeed(&mut self.backup(line), LIMIT) {
+    fn expect_failure(&self, line: &str, reason: &str) -> Result {
+        match process::succeed(&mut self.backup(line), TIMEOUT) {
             Err(error) if error.contains(reason) => Ok(()),
             result => Err(format!("`{line}` must fail with {reason:?}: {result:?}").into()),
         }
@@ -144,9 +147,9 @@ impl Trial<'_> {
 
     fn backup(&self, line: &str) -> Command {
         let mut tool = Command::new(self.tool);
-        let mut words = line.split(' ');
+        let mut args = line.split(' ');
         tool.env_clear().envs(self.s3.variables()).current_dir(&self.dir);
-        tool.arg("backup").args(words.next()).arg(format!("s3://{}/etcd", self.bucket)).args(words);
+        tool.arg("backup").args(args.next()).arg(format!("s3://{}/etcd", self.bucket)).args(args);
         tool
     }
 }

@@ -8,11 +8,11 @@ use jiff::Timestamp;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::sleep;
 
-use super::{LIMIT, Result};
+use super::{Result, TIMEOUT};
 
 /// The state of the cluster at a time.
 #[derive(Debug)]
-pub(super) struct Reading {
+pub(super) struct Observation {
     pub(super) time: Timestamp,
     pub(super) revision: i64,
     pub(super) hash: u32,
@@ -23,7 +23,7 @@ pub(super) struct Workload {
     runtime: Runtime,
     client: Client,
     pause: Duration,
-    readings: Vec<Reading>,
+    observations: Vec<Observation>,
 }
 
 impl Workload {
@@ -31,20 +31,21 @@ impl Workload {
         let runtime = Builder::new_current_thread().enable_all().build()?;
         let wait = Duration::from_millis(10);
         let config = Config::new(members.iter().map(Member::endpoint))
-            .timeout(LIMIT)
+            .timeout(TIMEOUT)
             .reconnect_wait(wait, wait);
         let client = runtime.block_on(Client::connect(config))?;
-        Ok(Self { runtime, client, pause, readings: Vec::new() })
+        Ok(Self { runtime, client, pause, observations: Vec::new() })
     }
 
     pub(super) fn run(&mut self, duration: Duration) -> Result {
         // This waits for the cluster after a restart.
         self.keys()?;
-        let begun = Instant::now();
-        while begun.elapsed() < duration {
-            // Calls may fail during an election. Readings don't depend on which writes took effect.
-            if let Ok(reading) = self.runtime.block_on(self.round()) {
-                self.readings.extend(reading);
+        let started_at = Instant::now();
+        while started_at.elapsed() < duration {
+            // Calls may fail during an election. Observations don't depend on which writes took
+            // effect.
+            if let Ok(observation) = self.runtime.block_on(self.round()) {
+                self.observations.extend(observation);
             }
         }
         Ok(())
@@ -54,32 +55,32 @@ impl Workload {
         self.pause += Duration::from_millis(10);
     }
 
-    pub(super) fn take_random_reading(&mut self) -> Option<Reading> {
-        Some(self.readings.swap_remove(fastrand::choice(0..self.readings.len())?))
+    pub(super) fn take_random_observation(&mut self) -> Option<Observation> {
+        Some(self.observations.swap_remove(fastrand::choice(0..self.observations.len())?))
     }
 
     pub(super) fn keys(&self) -> Result<Vec<KeyValue>> {
         Ok(self.runtime.block_on(async { self.client.get("").prefix().await })?.kvs)
     }
 
-    /// Returns a reading if the reads before and after its time agree.
-    async fn round(&self) -> client::Result<Option<Reading>> {
+    /// Returns an observation if the reads before and after its time agree.
+    async fn round(&self) -> client::Result<Option<Observation>> {
         for _ in 0..fastrand::u8(1..=3) {
             Box::pin(self.write()).await?;
         }
         let revision = self.client.get("any").await?.header.unwrap_or_default().revision;
         sleep(self.pause).await;
         let time = Timestamp::now();
-        let seen = self.client.get("").prefix().await?;
+        let range = self.client.get("").prefix().await?;
         let hash = self.client.hash_kv(&self.client.endpoints()[0], revision).await?.hash;
         sleep(self.pause).await;
-        let is_stable = seen.header.unwrap_or_default().revision == revision;
-        Ok(is_stable.then_some(Reading { time, revision, hash, keys: seen.kvs }))
+        let is_stable = range.header.unwrap_or_default().revision == revision;
+        Ok(is_stable.then_some(Observation { time, revision, hash, keys: range.kvs }))
     }
 
     async fn write(&self) -> client::Result<()> {
         let client = &self.client;
-        let key = |folder: &str| format!("{folder}/{}", fastrand::u8(..20));
+        let key = |prefix: &str| format!("{prefix}/{}", fastrand::u8(..20));
         let value = || vec![fastrand::u8(..); fastrand::usize(..200)];
         match fastrand::u8(..10) {
             0 => client.delete("a/1").prefix().await.map(drop),

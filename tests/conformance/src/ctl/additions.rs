@@ -1,10 +1,10 @@
 //! Removes what our etcdctl adds on purpose to help, completion and errors. The official tool's
 //! output is left as it is, so removing too much fails the comparison, too.
 
-use crate::cli::{Answer, Step};
+use crate::cli::{CommandOutput, Step};
 
 /// The commands that the official tool lacks.
-const OWN_COMMANDS: [&str; 10] = [
+const ADDED_COMMANDS: [&str; 10] = [
     "apply",
     "doctor",
     "migrate",
@@ -21,19 +21,19 @@ const LIST_TITLE: &str = "Additional Commands:\n";
 const SUGGESTIONS_TITLE: &str = "\n\nDid you mean this?\n";
 
 /// Our response to a step, without the additions.
-pub(super) fn remove(step: &Step, mut answer: Answer) -> Answer {
-    if step.words.iter().any(|word| word.starts_with("__complete")) {
-        answer.stdout = without_lines(&answer.stdout, names_own_command);
+pub(super) fn remove(step: &Step, mut output: CommandOutput) -> CommandOutput {
+    if step.args.iter().any(|word| word.starts_with("__complete")) {
+        output.stdout = without_lines(&output.stdout, is_added_command);
     }
-    answer.stdout = without_lock_flag(&without_list(&answer.stdout));
-    answer.stderr = without_lock_flag(&answer.stderr);
+    output.stdout = without_lock_flag(&without_list(&output.stdout));
+    output.stderr = without_lock_flag(&output.stderr);
     let is_warning = |line: &str| line.starts_with("Warning: unknown command ");
-    answer.stderr = without_suggestions(&without_list(&without_lines(&answer.stderr, is_warning)));
-    answer
+    output.stderr = without_suggestions(&without_list(&without_lines(&output.stderr, is_warning)));
+    output
 }
 
-fn names_own_command(line: &str) -> bool {
-    line.split_whitespace().next().is_some_and(|name| OWN_COMMANDS.contains(&name))
+fn is_added_command(line: &str) -> bool {
+    line.split_whitespace().next().is_some_and(|name| ADDED_COMMANDS.contains(&name))
 }
 
 fn without_lines(text: &str, is_addition: impl Fn(&str) -> bool) -> String {
@@ -57,7 +57,7 @@ fn without_lock_flag(text: &str) -> String {
 fn without_list(text: &str) -> String {
     let is_list = |paragraph: &str| {
         let list = paragraph.strip_prefix(LIST_TITLE);
-        list.is_some_and(|list| list.trim_end().lines().all(names_own_command))
+        list.is_some_and(|list| list.trim_end().lines().all(is_added_command))
     };
     text.split_inclusive("\n\n").filter(|paragraph| !is_list(paragraph)).collect()
 }
@@ -65,7 +65,7 @@ fn without_list(text: &str) -> String {
 /// Removes our commands from the suggestions, and the title if no others are left.
 fn without_suggestions(text: &str) -> String {
     let Some((before, after)) = text.split_once(SUGGESTIONS_TITLE) else { return text.to_owned() };
-    let after = without_lines(after, names_own_command);
+    let after = without_lines(after, is_added_command);
     let title = if after.starts_with('\t') { SUGGESTIONS_TITLE } else { "" };
     format!("{before}{title}{after}")
 }

@@ -11,7 +11,7 @@ use harness::process::{self, KillOnDrop};
 use harness::server::{Member, http_get};
 
 use super::Result;
-use super::lab::{PATIENCE, Report, WAIT};
+use super::fixture::{Report, TIMEOUT, WAIT};
 use crate::Setup;
 
 /// Where a case has its settings, beside those that every member needs.
@@ -53,57 +53,57 @@ const CASES: [(Settings, i32, &[&str]); 21] = [
 ];
 
 pub(super) fn run(setup: &Setup<'_>, etcdctl: &Path, outcome: &mut Outcome) -> Result {
-    let server = setup.ours.canonicalize().map_err(|e| e.to_string())?;
+    let server = setup.quorate.canonicalize().map_err(|e| e.to_string())?;
     let etcdctl = etcdctl.canonicalize().map_err(|e| e.to_string())?;
     Certificates::make(&setup.work.join("tls"))?;
-    for (number, (settings, code, texts)) in CASES.into_iter().enumerate() {
-        let folder = setup.work.join(format!("config-{number}"));
-        let result = Case::prepare(&folder, settings).map_err(|e| e.to_string());
+    for (index, (settings, code, texts)) in CASES.into_iter().enumerate() {
+        let dir = setup.work.join(format!("config-{index}"));
+        let result = Case::prepare(&dir, settings).map_err(|e| e.to_string());
         let result = result.and_then(|case| case.compare(&server, &etcdctl, code, texts));
-        outcome.case(&format!("doctor config {number}"), result);
+        outcome.case(&format!("doctor config {index}"), result);
     }
-    outcome.case("doctor config, Go's etcd on PATH", finds_only_ours(setup, &server, &etcdctl));
+    outcome.case(
+        "doctor config, Go's etcd on PATH",
+        ignores_go_etcd_on_path(setup, &server, &etcdctl),
+    );
     Ok(())
 }
 
 struct Case<'a> {
-    folder: &'a Path,
+    dir: &'a Path,
     member: Member,
     flags: Vec<String>,
     has_env_file: bool,
 }
 
 impl<'a> Case<'a> {
-    fn prepare(folder: &'a Path, settings: Settings) -> std::io::Result<Self> {
-        fs::create_dir_all(folder)?;
-        let member = Member::new(folder.join("data"));
+    fn prepare(dir: &'a Path, settings: Settings) -> std::io::Result<Self> {
+        fs::create_dir_all(dir)?;
+        let member = Member::new(dir.join("data"));
         let mut flags = member.args();
         let mut extra = "";
         match settings {
             Flags(line) => extra = line,
-            Variables(lines) => fs::write(folder.join("env"), lines)?,
-            File(lines, beside) => {
+            Variables(lines) => fs::write(dir.join("env"), lines)?,
+            File(lines, other_flags) => {
                 let keys = flags.chunks(2).map(|pair| format!("{}: {}\n", &pair[0][2..], pair[1]));
-                fs::write(folder.join("etcd.yml"), keys.collect::<String>() + lines)?;
+                fs::write(dir.join("etcd.yml"), keys.collect::<String>() + lines)?;
                 flags = vec!["--config-file=etcd.yml".to_owned()];
-                extra = beside;
+                extra = other_flags;
             }
         }
         flags.extend(extra.split_whitespace().map(str::to_owned));
-        Ok(Self { folder, member, flags, has_env_file: matches!(settings, Variables(_)) })
+        Ok(Self { dir, member, flags, has_env_file: matches!(settings, Variables(_)) })
     }
 
     fn compare(&self, server: &Path, etcdctl: &Path, code: i32, texts: &[&str]) -> Result {
         let mut doctor = Command::new(etcdctl);
-        doctor
-            .current_dir(self.folder)
-            .args(["doctor", "config", "-w=json", "--server"])
-            .arg(server);
+        doctor.current_dir(self.dir).args(["doctor", "config", "-w=json", "--server"]).arg(server);
         doctor
             .args(self.has_env_file.then_some("--env-file=env"))
             .args(["--", "etcd"])
             .args(&self.flags);
-        let output = process::run(&mut doctor, b"", PATIENCE)?;
+        let output = process::run(&mut doctor, b"", TIMEOUT)?;
         let report = Report::parse(&output)?;
         let has_texts = texts.iter().all(|text| output.text().contains(text));
         report.require(report.code == code && has_texts && !output.text().contains("hunter2"))?;
@@ -121,30 +121,31 @@ impl<'a> Case<'a> {
     /// Whether the server becomes healthy, rather than ending.
     fn starts(&self, server: &Path) -> Result<bool> {
         let mut shell = Command::new("sh");
-        shell.current_dir(self.folder).stdout(Stdio::null()).stderr(Stdio::null());
+        shell.current_dir(self.dir).stdout(Stdio::null()).stderr(Stdio::null());
         shell.args(["-c", r#"set -a; [ -e env ] && . ./env; exec "$0" "$@""#]).arg(server);
         let mut child = KillOnDrop::spawn(shell.args(&self.flags))?;
         WAIT.until("the start", || {
             if child.0.try_wait().map_err(|e| e.to_string())?.is_some() {
                 return Ok(false);
             }
-            let page = http_get(self.member.client_port, "/health").map_err(|e| e.to_string())?;
-            if page.contains("\"true\"") { Ok(true) } else { Err(page) }
+            let body = http_get(self.member.client_port, "/health").map_err(|e| e.to_string())?;
+            if body.contains("\"true\"") { Ok(true) } else { Err(body) }
         })
     }
 }
 
 /// An `etcdctl` that has no server beside it passes over Go's on PATH.
-fn finds_only_ours(setup: &Setup<'_>, server: &Path, etcdctl: &Path) -> Result {
-    let alone = setup.work.join("etcdctl");
-    let linked = fs::hard_link(etcdctl, &alone).or_else(|_| fs::copy(etcdctl, &alone).map(drop));
+fn ignores_go_etcd_on_path(setup: &Setup<'_>, server: &Path, etcdctl: &Path) -> Result {
+    let etcdctl_copy = setup.work.join("etcdctl");
+    let linked = fs::hard_link(etcdctl, &etcdctl_copy)
+        .or_else(|_| fs::copy(etcdctl, &etcdctl_copy).map(drop));
     linked.map_err(|e| e.to_string())?;
     let go = setup.tools.programs();
-    for (folders, code) in [(vec![go], 3), (vec![go, server.parent().ok_or("no folder")?], 0)] {
-        let mut doctor = Command::new(&alone);
-        doctor.env("PATH", std::env::join_paths(folders).map_err(|e| e.to_string())?);
+    for (dirs, code) in [(vec![go], 3), (vec![go, server.parent().ok_or("no folder")?], 0)] {
+        let mut doctor = Command::new(&etcdctl_copy);
+        doctor.env("PATH", std::env::join_paths(dirs).map_err(|e| e.to_string())?);
         doctor.current_dir(setup.work).args(["doctor", "config", "--", "--name=a"]);
-        let output = process::run(&mut doctor, b"", PATIENCE)?;
+        let output = process::run(&mut doctor, b"", TIMEOUT)?;
         if output.code != code || setup.work.join("a.etcd").exists() {
             return Err(format!(
                 "exit {}: {}",

@@ -10,7 +10,7 @@ use tokio::runtime::Builder;
 use tokio::sync::watch;
 
 use super::Result;
-use super::lab::Lab;
+use super::fixture::Fixture;
 
 const DELAY: Duration = Duration::from_millis(900);
 /// The path at which members measure RTTs.
@@ -18,57 +18,63 @@ const PROBE: &str = "/raft/probing";
 /// The member that is cut off.
 const VICTIM: usize = 2;
 
-pub(super) fn slow_and_cut(lab: &mut Lab) -> Result {
+pub(super) fn slow_and_cut(fixture: &mut Fixture) -> Result {
     let proxies = Builder::new_multi_thread().worker_threads(1).enable_all().build();
     let proxies = proxies.map_err(|e| e.to_string())?;
     let (cut, victim) = watch::channel(None);
-    let members: Vec<Member> = ["a", "b", "c"].map(|name| lab.member(name)).to_vec();
-    lab.prepare(members.clone(), Vec::new());
-    for (number, member) in members.iter().enumerate() {
+    let members: Vec<Member> = ["a", "b", "c"].map(|name| fixture.member(name)).to_vec();
+    fixture.prepare(members.clone(), Vec::new());
+    for (index, member) in members.iter().enumerate() {
         let port = free_port();
         let listener = proxies.block_on(TcpListener::bind(("127.0.0.1", member.peer_port)));
-        proxies.spawn(serve(listener.map_err(|e| e.to_string())?, port, number, victim.clone()));
-        lab.cluster.launch(number, &[&format!("--listen-peer-urls=http://127.0.0.1:{port}")])?;
+        proxies.spawn(serve(listener.map_err(|e| e.to_string())?, port, index, victim.clone()));
+        fixture.cluster.launch(index, &[&format!("--listen-peer-urls=http://127.0.0.1:{port}")])?;
     }
-    lab.cluster.wait_all_healthy()?;
-    lab.finds("network", "warning", "round trips between members are slow")?;
+    fixture.cluster.wait_all_healthy()?;
+    fixture.expect_finding("network", "warning", "round trips between members are slow")?;
 
     // A member that is cut off makes the cluster reject additions, but not removals.
-    let add = format!("member add d --learner --peer-urls={} -w=json", lab.member("d").peer_url());
+    let add =
+        format!("member add d --learner --peer-urls={} -w=json", fixture.member("d").peer_url());
     let added: serde_json::Value =
-        serde_json::from_str(&lab.insist(&add)?).map_err(|e| e.to_string())?;
-    lab.call(VICTIM, async |client| client.member_list().await)?;
-    cut.send_replace(Some(lab.id(VICTIM)?));
-    lab.finds("quorum", "critical", "c is cut off")?;
-    lab.call(0, async |client| {
+        serde_json::from_str(&fixture.retry(&add)?).map_err(|e| e.to_string())?;
+    fixture.call(VICTIM, async |client| client.member_list().await)?;
+    cut.send_replace(Some(fixture.id(VICTIM)?));
+    fixture.expect_finding("quorum", "critical", "c is cut off")?;
+    fixture.call(0, async |client| {
         for _ in 0..110 {
             client.put("key", "value").await?;
         }
         Ok(())
     })?;
-    lab.finds("lag", "warning", "c is at least")?;
-    lab.insist(&format!("member remove {:x}", added["member"]["ID"].as_u64().unwrap_or_default()))?;
-    lab.finds("members", "critical", "list different members")?;
+    fixture.expect_finding("lag", "warning", "c is at least")?;
+    fixture.retry(&format!(
+        "member remove {:x}",
+        added["member"]["ID"].as_u64().unwrap_or_default()
+    ))?;
+    fixture.expect_finding("members", "critical", "list different members")?;
 
     cut.send_replace(None);
     let checks = ["quorum", "lag", "members", "hashes"];
-    lab.expect("the link is back", |it| checks.iter().all(|check| it.has_passed(check))).map(drop)
+    fixture
+        .expect("the link is back", |report| checks.iter().all(|check| report.has_passed(check)))
+        .map(drop)
 }
 
-/// Passes connections on to the member `number`. `victim` has the ID of the victim while it is cut
+/// Passes connections on to the member `index`. `victim` has the ID of the victim while it is cut
 /// off.
 async fn serve(
     listener: TcpListener,
     port: u16,
-    number: usize,
+    index: usize,
     victim: watch::Receiver<Option<u64>>,
 ) {
     while let Ok((socket, _)) = listener.accept().await {
-        tokio::spawn(pass_on(socket, port, number == VICTIM, victim.clone()));
+        tokio::spawn(proxy_connection(socket, port, index == VICTIM, victim.clone()));
     }
 }
 
-async fn pass_on(
+async fn proxy_connection(
     mut from: TcpStream,
     port: u16,
     is_to_victim: bool,
@@ -88,11 +94,11 @@ async fn pass_on(
         to.write_all(&head).await?;
         // Raft's own messages are not delayed, which keeps the scenario short.
         let delay = if text.contains(PROBE) { DELAY } else { Duration::ZERO };
-        let (requests, back) = from.split();
-        let (responses, forth) = to.split();
+        let (requests, to_client) = from.split();
+        let (responses, to_server) = to.split();
         tokio::select! {
-            result = copy(requests, forth, Duration::ZERO) => result,
-            result = copy(responses, back, delay) => result,
+            result = copy(requests, to_server, Duration::ZERO) => result,
+            result = copy(responses, to_client, delay) => result,
         }
     };
     tokio::select! {

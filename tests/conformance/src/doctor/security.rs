@@ -11,11 +11,11 @@ use jiff::{SignedDuration, Timestamp};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, KeyPair, date_time_ymd};
 
 use super::Result;
-use super::lab::{Lab, Report};
+use super::fixture::{Fixture, Report};
 
 /// Makes certificates whose expiry depends on today's date.
 struct Authority {
-    folder: PathBuf,
+    dir: PathBuf,
     ca: authority::Authority,
     /// All certificates have this key, so that replacing one is a single step.
     key: KeyPair,
@@ -32,19 +32,19 @@ fn params(name: &str, days_left: i64) -> std::result::Result<CertificateParams, 
 }
 
 impl Authority {
-    fn new(folder: &Path) -> std::result::Result<Self, Box<dyn Error>> {
-        fs::create_dir_all(folder)?;
+    fn new(dir: &Path) -> std::result::Result<Self, Box<dyn Error>> {
+        fs::create_dir_all(dir)?;
         let mut params = params("authority", 1000)?;
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
-        let ca = authority::Authority::with("authority", |own| *own = params);
-        fs::write(folder.join("ca"), &ca.pem)?;
+        let ca = authority::Authority::with("authority", |ca_params| *ca_params = params);
+        fs::write(dir.join("ca"), &ca.pem)?;
         let key = authority::new_key();
-        fs::write(folder.join("key"), key.serialize_pem())?;
-        Ok(Self { folder: folder.to_owned(), ca, key })
+        fs::write(dir.join("key"), key.serialize_pem())?;
+        Ok(Self { dir: dir.to_owned(), ca, key })
     }
 
     fn path(&self, name: &str) -> String {
-        self.folder.join(name).display().to_string()
+        self.dir.join(name).display().to_string()
     }
 
     /// Writes or replaces a certificate, and returns its path.
@@ -58,8 +58,8 @@ impl Authority {
     }
 }
 
-pub(super) fn certificates(lab: &mut Lab) -> Result {
-    let authority = Authority::new(&lab.folder.join("tls")).map_err(|e| e.to_string())?;
+pub(super) fn certificates(fixture: &mut Fixture) -> Result {
+    let authority = Authority::new(&fixture.dir.join("tls")).map_err(|e| e.to_string())?;
     let mut flags = Vec::new();
     for (prefix, name) in [("--", "server"), ("--peer-", "peer")] {
         flags.push(format!("{prefix}cert-file={}", authority.issue(name, 300)?));
@@ -67,46 +67,54 @@ pub(super) fn certificates(lab: &mut Lab) -> Result {
         flags.push(format!("{prefix}trusted-ca-file={}", authority.path("ca")));
         flags.push(format!("{prefix}client-cert-auth"));
     }
-    lab.variables = vec![
+    fixture.variables = vec![
         ("ETCDCTL_CACERT", authority.path("ca")),
         ("ETCDCTL_CERT", authority.issue("root", 300)?),
         ("ETCDCTL_KEY", authority.path("key")),
     ];
-    lab.start_members(vec![Member { peer_scheme: "https", ..lab.member("a").secured() }], flags)?;
+    fixture.start_members(
+        vec![Member { peer_scheme: "https", ..fixture.member("a").secured() }],
+        flags,
+    )?;
     let checks = ["certificates", "peer-certificates", "quota", "descriptors"];
-    lab.expect("valid certificates", |it| checks.iter().all(|check| it.has_passed(check)))?;
+    fixture.expect("valid certificates", |report| {
+        checks.iter().all(|check| report.has_passed(check))
+    })?;
 
     authority.issue("peer", 3)?;
-    lab.finds("peer-certificates", "critical", "\"peer\" expires in")?;
+    fixture.expect_finding("peer-certificates", "critical", "\"peer\" expires in")?;
     authority.issue("server", 20)?;
-    lab.finds("certificates", "warning", "\"server\" expires in")?;
+    fixture.expect_finding("certificates", "warning", "\"server\" expires in")?;
     authority.issue("server", -2)?;
-    lab.finds("certificates", "critical", "\"server\" has expired").map(drop)
+    fixture.expect_finding("certificates", "critical", "\"server\" has expired").map(drop)
 }
 
-pub(super) fn permissions(lab: &mut Lab) -> Result {
-    lab.start(&["a", "b", "c"], &["--bcrypt-cost=4"])?;
+pub(super) fn permissions(fixture: &mut Fixture) -> Result {
+    fixture.start(&["a", "b", "c"], &["--bcrypt-cost=4"])?;
     for line in
         ["user add root:secret", "user grant-role root root", "user add ann:secret", "auth enable"]
     {
-        lab.insist(line)?;
+        fixture.retry(line)?;
     }
-    let is_refused = |report: &Report| {
+    let is_rejected = |report: &Report| {
         report.code == 3
             && report.list("passed").is_empty()
             && report.list("findings").is_empty()
-            && report.lacks("alarms", "log in")
+            && report.is_not_checked("alarms", "log in")
     };
-    lab.expect("without a login", is_refused)?;
-    lab.variables = vec![("ETCDCTL_USER", "root:wrong".to_owned())];
-    lab.expect("with a wrong password", is_refused)?;
-    lab.variables = vec![("ETCDCTL_USER", "ann:secret".to_owned())];
-    lab.expect("without the role root", |it| {
-        it.code != 0 && it.has_passed("quota") && it.lacks("hashes", "role root")
+    fixture.expect("without a login", is_rejected)?;
+    fixture.variables = vec![("ETCDCTL_USER", "root:wrong".to_owned())];
+    fixture.expect("with a wrong password", is_rejected)?;
+    fixture.variables = vec![("ETCDCTL_USER", "ann:secret".to_owned())];
+    fixture.expect("without the role root", |report| {
+        report.code != 0
+            && report.has_passed("quota")
+            && report.is_not_checked("hashes", "role root")
     })?;
-    lab.variables = vec![("ETCDCTL_USER", "root:secret".to_owned())];
-    lab.expect("as root", |it| it.has_passed("hashes") && it.has_passed("quorum"))?;
+    fixture.variables = vec![("ETCDCTL_USER", "root:secret".to_owned())];
+    fixture
+        .expect("as root", |report| report.has_passed("hashes") && report.has_passed("quorum"))?;
 
-    lab.cluster.nodes.truncate(1);
-    lab.finds("quorum", "critical", "no leader").map(drop)
+    fixture.cluster.nodes.truncate(1);
+    fixture.expect_finding("quorum", "critical", "no leader").map(drop)
 }

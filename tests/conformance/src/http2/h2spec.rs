@@ -13,14 +13,14 @@ use harness::server::{Member, Server};
 use crate::Setup;
 
 /// How long h2spec waits for a response, in seconds. A case that fails waits this long.
-const ANSWER_SECONDS: &str = "2";
+const TIMEOUT_SECONDS: &str = "2";
 /// How long it waits when a case is tried again, because the machine may have been slow.
-const PATIENT_SECONDS: &str = "20";
-const LIMIT: Duration = Duration::from_secs(300);
+const RETRY_TIMEOUT_SECONDS: &str = "20";
+const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of a case.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Verdict {
+enum CaseResult {
     Passed,
     Skipped,
     /// What h2spec expected, and what it received.
@@ -32,46 +32,46 @@ struct Case {
     /// The section and the number of the case, such as `http2/5.3.1/2`.
     id: String,
     name: String,
-    verdict: Verdict,
+    result: CaseResult,
 }
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
+    let Setup { tools, quorate, work, .. } = *setup;
     let path = tools.source.join("http2/dropped.txt");
     let text = fs::read_to_string(&path).map_err(|e| format!("{}: {e}", path.display()))?;
     let mut dropped = parse_dropped(&text)?;
-    let program = tools.h2spec()?;
+    let binary = tools.h2spec()?;
     let member = Member::new(work.join("h2spec"));
     // With the default there is no limit of streams that a case could exceed.
-    let server = Server::start(ours, &member, &["--max-concurrent-streams", "64"])?;
-    let judge = |seconds: &str, section: Option<&str>| {
+    let server = Server::start(quorate, &member, &["--max-concurrent-streams", "64"])?;
+    let run_h2spec = |seconds: &str, section: Option<&str>| {
         let report = work.join("h2spec.xml");
-        let mut command = Command::new(&program);
+        let mut command = Command::new(&binary);
         command.args(["--strict", "--timeout", seconds, "--junit-report"]).arg(&report);
         command.args(["--port", &server.member.client_port.to_string()]).args(section);
-        let output = process::run(&mut command, b"", LIMIT)?;
+        let output = process::run(&mut command, b"", TIMEOUT)?;
         let text = fs::read_to_string(&report)
             .map_err(|e| format!("no report: {e}: {}", process::last_lines(&output.text(), 3)))?;
         Ok::<_, String>(parse_report(&text))
     };
-    for mut case in judge(ANSWER_SECONDS, None)? {
+    for mut case in run_h2spec(TIMEOUT_SECONDS, None)? {
         let is_dropped = dropped.remove(case.id.as_str());
-        if !is_dropped && case.verdict != Verdict::Passed {
-            println!("!! repeated: h2spec {}, after {:?}", case.id, case.verdict);
-            case.verdict = match judge(PATIENT_SECONDS, Some(&case.id))?.pop() {
-                Some(again) => again.verdict,
-                None => Verdict::Failed("it is not run alone".to_owned()),
+        if !is_dropped && case.result != CaseResult::Passed {
+            println!("!! repeated: h2spec {}, after {:?}", case.id, case.result);
+            case.result = match run_h2spec(RETRY_TIMEOUT_SECONDS, Some(&case.id))?.pop() {
+                Some(retry) => retry.result,
+                None => CaseResult::Failed("it is not run alone".to_owned()),
             };
         }
         let name = format!("h2spec {}: {}", case.id, case.name);
-        match (case.verdict, is_dropped) {
-            (Verdict::Passed, false) => outcome.case(&name, Ok(())),
-            (Verdict::Passed, true) => {
+        match (case.result, is_dropped) {
+            (CaseResult::Passed, false) => outcome.case(&name, Ok(())),
+            (CaseResult::Passed, true) => {
                 outcome.case(&name, Err("it passes, and is in dropped.txt".to_owned()));
             }
-            (Verdict::Skipped, _) => outcome.case(&name, Err("h2spec skips it".to_owned())),
-            (Verdict::Failed(why), false) => outcome.case(&name, Err(why)),
-            (Verdict::Failed(_), true) => println!("h2spec: dropped by RFC 9113: {name}"),
+            (CaseResult::Skipped, _) => outcome.case(&name, Err("h2spec skips it".to_owned())),
+            (CaseResult::Failed(reason), false) => outcome.case(&name, Err(reason)),
+            (CaseResult::Failed(_), true) => println!("h2spec: dropped by RFC 9113: {name}"),
         }
     }
     for id in dropped {
@@ -103,21 +103,21 @@ fn parse_report(text: &str) -> Vec<Case> {
             *count += 1;
             let id = format!("{section}/{count}");
             let name = attribute(line, "classname").to_owned();
-            cases.push(Case { id, name, verdict: Verdict::Passed });
+            cases.push(Case { id, name, result: CaseResult::Passed });
             continue;
         }
         let Some(case) = cases.last_mut() else { continue };
         if line.starts_with("<skipped>") {
-            case.verdict = Verdict::Skipped;
+            case.result = CaseResult::Skipped;
         } else if let Some(what) = line.strip_prefix("<error>").or(line.strip_prefix("<failure>")) {
-            case.verdict = Verdict::Failed(format!("one of: {what}"));
-        } else if let Verdict::Failed(what) = &mut case.verdict
+            case.result = CaseResult::Failed(format!("one of: {what}"));
+        } else if let CaseResult::Failed(what) = &mut case.result
             && !line.starts_with("</")
         {
             what.push_str("; ");
             what.push_str(line);
         }
-        if let Verdict::Failed(what) = &mut case.verdict
+        if let CaseResult::Failed(what) = &mut case.result
             && let Some(end) = what.find("</")
         {
             what.truncate(end);
@@ -154,18 +154,18 @@ DATA Frame (length:37)</error>
   </testsuite>
 </testsuites>"#;
         let cases = parse_report(text);
-        let told: Vec<_> =
+        let stdout: Vec<_> =
             cases.iter().map(|case| (case.id.as_str(), case.name.as_str())).collect();
         let expected = [
             ("http2/5.3.1/1", "Sends one"),
             ("http2/5.3.1/2", "Sends another"),
             ("http2/6/1", "Sends none"),
         ];
-        assert_eq!(told, expected);
-        let why = "one of: GOAWAY Frame; Connection closed; DATA Frame (length:37)";
-        assert_eq!(cases[0].verdict, Verdict::Failed(why.to_owned()));
-        assert_eq!(cases[1].verdict, Verdict::Passed);
-        assert_eq!(cases[2].verdict, Verdict::Skipped);
+        assert_eq!(stdout, expected);
+        let reason = "one of: GOAWAY Frame; Connection closed; DATA Frame (length:37)";
+        assert_eq!(cases[0].result, CaseResult::Failed(reason.to_owned()));
+        assert_eq!(cases[1].result, CaseResult::Passed);
+        assert_eq!(cases[2].result, CaseResult::Skipped);
     }
 
     #[test]

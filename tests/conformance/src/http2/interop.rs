@@ -11,21 +11,22 @@ use harness::server::{Member, Server};
 use crate::Setup;
 
 /// The timeout of a case, which itself may take a minute.
-const LIMIT: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     let client = setup.tools.interop()?;
     // With any test among its targets, cargo chooses the features of the tests' build, so only the
     // crates from `api` on are compiled again.
-    let ours = harness::server_with("interop", &["--test", "url"], "debug")?;
-    let list = process::run(Command::new(&client).arg("-list"), b"", LIMIT)?.success("interop")?;
+    let quorate = harness::server_with("interop", &["--test", "url"], "debug")?;
+    let list =
+        process::run(Command::new(&client).arg("-list"), b"", TIMEOUT)?.success("interop")?;
     let member = Member::new(setup.work.join("interop"));
-    let server = Server::start(&ours, &member, &[])?;
+    let server = Server::start(&quorate, &member, &[])?;
     for case in list.lines() {
         for (kind, flags) in [("", [].as_slice()), (", compressed", &["-gzip"])] {
             let mut command = Command::new(&client);
             command.args(["-server", &server.endpoint(), "-case", case]).args(flags);
-            let output = process::run(&mut command, b"", LIMIT)?;
+            let output = process::run(&mut command, b"", TIMEOUT)?;
             outcome.case(&format!("interop: {case}{kind}"), output.success(case).map(drop));
         }
     }

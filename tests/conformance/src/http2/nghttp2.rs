@@ -14,7 +14,7 @@ use prost::Message;
 
 use crate::Setup;
 
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const RANGE: &str = "/etcdserverpb.KV/Range";
 const PUT: &str = "/etcdserverpb.KV/Put";
 /// The size of the value that is read, in bytes.
@@ -45,15 +45,15 @@ const RUNS: [Run; 17] = [
 ];
 
 pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
-    let Setup { tools, ours, work, .. } = *setup;
-    for program in ["nghttp", "h2load"] {
-        if let Err(why) = version(program) {
-            outcome.skipped.push(format!("http2: {program}, of nghttp2-client: {why}"));
+    let Setup { tools, quorate, work, .. } = *setup;
+    for binary in ["nghttp", "h2load"] {
+        if let Err(reason) = version(binary) {
+            outcome.skipped.push(format!("http2: {binary}, of nghttp2-client: {reason}"));
             return Ok(());
         }
     }
     let member = Member::new(work.join("nghttp2"));
-    let server = Server::start(ours, &member, &[])?;
+    let server = Server::start(quorate, &member, &[])?;
     let bench = Bench { endpoint: server.endpoint(), work };
     let put = |key: &'static str, value: Vec<u8>| pb::PutRequest {
         key: key.into(),
@@ -71,7 +71,7 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
         });
         outcome.case(&format!("nghttp: {name}"), result);
     }
-    outcome.case("nghttp: a status, and no answer", bench.refused());
+    outcome.case("nghttp: a status, and no answer", bench.unknown_method());
     outcome.case("nghttp: not gRPC", bench.not_grpc());
     for (name, options, requests) in [
         ("20,000 reads on one connection", ["-c", "1", "-m", "100"].as_slice(), 20_000),
@@ -88,17 +88,17 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let result = bench.h2load(PUT, "small", &["-c", "10", "-m", "100"], puts).and_then(|_| {
         let mut etcdctl = tools.etcdctl(&bench.endpoint);
         etcdctl.args(["get", "load", "--write-out=fields"]);
-        let told = process::run(&mut etcdctl, b"", LIMIT)?.success("etcdctl get")?;
-        let version = told.lines().find_map(|line| line.strip_prefix("\"Version\" : "));
-        if version == Some(&puts.to_string()) { Ok(()) } else { Err(told) }
+        let stdout = process::run(&mut etcdctl, b"", TIMEOUT)?.success("etcdctl get")?;
+        let version = stdout.lines().find_map(|line| line.strip_prefix("\"Version\" : "));
+        if version == Some(&puts.to_string()) { Ok(()) } else { Err(stdout) }
     });
     outcome.case("h2load: 3,000 puts", result);
     server.stop()
 }
 
-fn version(program: &str) -> Result<(), String> {
-    let mut command = Command::new(program);
-    process::run(command.arg("--version"), b"", LIMIT)?.success(program).map(drop)
+fn version(binary: &str) -> Result<(), String> {
+    let mut command = Command::new(binary);
+    process::run(command.arg("--version"), b"", TIMEOUT)?.success(binary).map(drop)
 }
 
 struct Bench<'a> {
@@ -120,8 +120,8 @@ impl Bench<'_> {
         format!("http://{}{path}", self.endpoint)
     }
 
-    fn call(&self, program: &str, path: &str, body: &str) -> Command {
-        let mut command = Command::new(program);
+    fn call(&self, binary: &str, path: &str, body: &str) -> Command {
+        let mut command = Command::new(binary);
         command.args(["-H", "content-type: application/grpc", "-H", "te: trailers"]);
         command.arg("-d").arg(self.work.join(body)).arg(self.url(path));
         command
@@ -130,7 +130,7 @@ impl Bench<'_> {
     fn nghttp(&self, path: &str, body: &str, options: &[&str]) -> Result<Output, String> {
         let mut command = self.call("nghttp", path, body);
         command.arg("-v").args(options);
-        process::run(&mut command, b"", LIMIT)
+        process::run(&mut command, b"", TIMEOUT)
     }
 
     /// The number of bytes in all responses, if all requests have succeeded.
@@ -143,21 +143,21 @@ impl Bench<'_> {
     ) -> Result<usize, String> {
         let mut command = self.call("h2load", path, body);
         command.args(["-n", &requests.to_string()]).args(options);
-        let told = process::run(&mut command, b"", LIMIT)?.success("h2load")?;
-        let good = [
+        let stdout = process::run(&mut command, b"", TIMEOUT)?.success("h2load")?;
+        let expected_lines = [
             format!("{requests} succeeded, 0 failed, 0 errored, 0 timeout"),
             format!("status codes: {requests} 2xx, 0 3xx, 0 4xx, 0 5xx"),
         ];
-        let tail = process::last_lines(&told, 9);
-        if !good.iter().all(|line| told.contains(line)) {
+        let tail = process::last_lines(&stdout, 9);
+        if !expected_lines.iter().all(|line| stdout.contains(line)) {
             return Err(tail);
         }
-        let data = told.lines().find_map(|line| line.strip_suffix(") data"));
+        let data = stdout.lines().find_map(|line| line.strip_suffix(") data"));
         let bytes = data.and_then(|line| line.rsplit('(').next()?.parse().ok());
         bytes.ok_or(tail)
     }
 
-    fn refused(&self) -> Result<(), String> {
+    fn unknown_method(&self) -> Result<(), String> {
         let output = self.nghttp("/etcdserverpb.KV/Nope", "range", &["-m", "10"])?;
         let heads = count(&output, ":status: 200");
         let codes = count(&output, "grpc-status: 12");
@@ -168,11 +168,11 @@ impl Bench<'_> {
         let output = process::run(
             Command::new("nghttp").args(["-v", "-m", "10"]).arg(self.url("/version")),
             b"",
-            LIMIT,
+            TIMEOUT,
         )?;
-        let words = output.text().matches("invalid gRPC request content-type \"\"\n").count();
+        let messages = output.text().matches("invalid gRPC request content-type \"\"\n").count();
         // The text is in a header and in the body.
-        if (count(&output, ":status: 415"), words) == (10, 20) {
+        if (count(&output, ":status: 415"), messages) == (10, 20) {
             Ok(())
         } else {
             Err(tail(&output))

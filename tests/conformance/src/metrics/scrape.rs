@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// The description of a metric, from its `HELP` and `TYPE` lines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct About {
+pub(super) struct Metadata {
     pub(super) help: String,
     pub(super) kind: String,
 }
@@ -12,7 +12,7 @@ pub(super) struct About {
 /// One scrape of a member's metrics endpoint.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Scrape {
-    pub(super) families: BTreeMap<String, About>,
+    pub(super) families: BTreeMap<String, Metadata>,
     /// The values, by name and labels as they are written.
     pub(super) samples: BTreeMap<String, f64>,
 }
@@ -43,8 +43,8 @@ impl Scrape {
         self.samples.iter().filter_map(|(sample, value)| {
             let last = before.samples.get(sample);
             let is_new = last.is_none() && sample.contains('{') && !is_bucket(sample);
-            let is_other = last.copied().unwrap_or_default().total_cmp(value).is_ne();
-            (is_new || is_other).then_some(sample.as_str())
+            let has_changed = last.copied().unwrap_or_default().total_cmp(value).is_ne();
+            (is_new || has_changed).then_some(sample.as_str())
         })
     }
 }

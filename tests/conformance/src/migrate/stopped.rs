@@ -7,81 +7,81 @@ use std::process::Command;
 
 use harness::process;
 
-use super::journey::{exchange_member, writer};
-use super::trial::{ALLOW, PATIENCE, Trial, WAIT, expect};
-use crate::story::{Kind, ensure};
+use super::fixture::{ALLOW_UNSAFE, Fixture, TIMEOUT, WAIT, expect};
+use super::rolling::{replace_with_new_member, writer};
+use crate::scenario::{Kind, ensure};
 
-/// Unpacks the package `etcd-server` of this machine's distribution into `folder`, unless that is
+/// Unpacks the package `etcd-server` of this machine's distribution into `dir`, unless that is
 /// done. It must have etcd 3.4, as that of Debian 12 has. Nothing is installed.
-pub(super) fn unpack_34(folder: &Path) -> Result<(), String> {
-    let binary = folder.join("usr/bin/etcd");
+pub(super) fn unpack_34(dir: &Path) -> Result<(), String> {
+    let binary = dir.join("usr/bin/etcd");
     if !binary.exists() {
-        fs::create_dir_all(folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+        fs::create_dir_all(dir).map_err(|e| format!("{}: {e}", dir.display()))?;
         let script = "apt-get download etcd-server && dpkg-deb --extract etcd-server_*.deb .";
-        process::succeed(Command::new("sh").current_dir(folder).args(["-c", script]), PATIENCE)?;
+        process::succeed(Command::new("sh").current_dir(dir).args(["-c", script]), TIMEOUT)?;
     }
-    let version = process::succeed(Command::new(binary).arg("--version"), PATIENCE)?;
+    let version = process::succeed(Command::new(binary).arg("--version"), TIMEOUT)?;
     ensure(version.contains("etcd Version: 3.4."), || format!("the package has {version}"))
 }
 
-pub(super) fn run(trial: &mut Trial<'_>) -> Result<(), String> {
-    let old = trial.kind;
-    let has_way_back = old.version() == "3.5";
-    trial.cluster.flags = vec!["--snapshot-count=100".to_owned()];
-    trial.found(3)?;
-    let record = trial.folder.join("record");
-    write(trial, &record, "1")?;
-    trial.succeed(&["compaction", "--physical", "200"])?;
+pub(super) fn run(fixture: &mut Fixture<'_>) -> Result<(), String> {
+    let old = fixture.kind;
+    let can_roll_back = old.version() == "3.5";
+    fixture.cluster.flags = vec!["--snapshot-count=100".to_owned()];
+    fixture.bootstrap(3)?;
+    let record = fixture.dir.join("record");
+    write(fixture, &record, "1")?;
+    fixture.succeed(&["compaction", "--physical", "200"])?;
     // These releases go on storing a promoted learner as a learner, or keep members only in their
     // WAL.
-    exchange_member(trial, 0, "n4", old, &[])?;
-    write(trial, &record, "2")?;
-    let members = trial.members()?;
+    replace_with_new_member(fixture, 0, "n4", old, &[])?;
+    write(fixture, &record, "2")?;
+    let members = fixture.members()?;
     let result = WAIT.until("a plan with this advice", || {
-        expect(&trial.run(&["migrate", "plan"])?, 1, &["docs/tasks/move-stopped.md"])
+        expect(&fixture.run(&["migrate", "plan"])?, 1, &["docs/tasks/move-stopped.md"])
     });
-    trial.case("the plan refuses the release, and names this way", result);
+    fixture.case("the plan refuses the release, and names this way", result);
 
-    let doctor = ["doctor", ALLOW, "--max-hash-bytes=0", "--skip=disk,network,elections"];
-    let result = expect(&trial.run(&doctor)?, 0, &["alarms, hashes"]);
-    trial.case("the doctor finds equal hashes before the move", result);
-    let flags: &[&str] = if has_way_back { &["--max-cluster-version=3.5"] } else { &[] };
-    replace_all(trial, Kind::Ours, flags)?;
-    write(trial, &record, "3")?;
-    let output = trial.run(&["migrate", "plan", "--wait=60s"])?;
+    let doctor = ["doctor", ALLOW_UNSAFE, "--max-hash-bytes=0", "--skip=disk,network,elections"];
+    let result = expect(&fixture.run(&doctor)?, 0, &["alarms, hashes"]);
+    fixture.case("the doctor finds equal hashes before the move", result);
+    let flags: &[&str] = if can_roll_back { &["--max-cluster-version=3.5"] } else { &[] };
+    replace_all(fixture, Kind::Ours, flags)?;
+    write(fixture, &record, "3")?;
+    let output = fixture.run(&["migrate", "plan", "--wait=60s"])?;
     let result = expect(&output, 0, &["ok      the hashes are equal", "Done: all members run"])
-        .and(trial.is_as_before(&members))
-        .and(verify(trial, &record));
-    trial.case("ours have the same members, equal hashes and every write", result);
+        .and(fixture.expect_unchanged(&members))
+        .and(verify(fixture, &record));
+    fixture.case("ours have the same members, equal hashes and every write", result);
 
-    if has_way_back {
-        replace_all(trial, old, &[])?;
-        write(trial, &record, "4")?;
-        let result = expect(&trial.run(&doctor)?, 0, &["alarms, hashes"])
-            .and(trial.is_as_before(&members))
-            .and(verify(trial, &record));
-        trial.case("so has etcd after the way back", result);
+    if can_roll_back {
+        replace_all(fixture, old, &[])?;
+        write(fixture, &record, "4")?;
+        let result = expect(&fixture.run(&doctor)?, 0, &["alarms, hashes"])
+            .and(fixture.expect_unchanged(&members))
+            .and(verify(fixture, &record));
+        fixture.case("so has etcd after the way back", result);
     }
     Ok(())
 }
 
 /// Stops all members before it starts any with this server.
-fn replace_all(trial: &mut Trial<'_>, kind: Kind, flags: &[&str]) -> Result<(), String> {
-    let numbers = trial.cluster.running();
-    numbers.iter().try_for_each(|number| trial.cluster.stop(*number))?;
-    numbers.iter().try_for_each(|number| trial.launch(*number, kind, flags))?;
-    trial.cluster.wait_all_healthy()
+fn replace_all(fixture: &mut Fixture<'_>, kind: Kind, flags: &[&str]) -> Result<(), String> {
+    let indexes = fixture.cluster.running();
+    indexes.iter().try_for_each(|index| fixture.cluster.stop(*index))?;
+    indexes.iter().try_for_each(|index| fixture.launch(*index, kind, flags))?;
+    fixture.cluster.wait_all_healthy()
 }
 
-fn write(trial: &Trial<'_>, record: &Path, seed: &str) -> Result<(), String> {
-    let mut load = writer(trial, "load", &trial.endpoints(), record);
-    process::succeed(load.args(["-ops", "500", "-persist", "-seed", seed]), PATIENCE).map(drop)
+fn write(fixture: &Fixture<'_>, record: &Path, seed: &str) -> Result<(), String> {
+    let mut load = writer(fixture, "load", &fixture.endpoints(), record);
+    process::succeed(load.args(["-ops", "500", "-persist", "-seed", seed]), TIMEOUT).map(drop)
 }
 
 /// Checks that each member has every acknowledged write.
-fn verify(trial: &Trial<'_>, record: &Path) -> Result<(), String> {
-    trial.cluster.servers().try_for_each(|server| {
-        let mut verify = writer(trial, "verify", &server.endpoint(), record);
-        process::succeed(&mut verify, PATIENCE).map(drop)
+fn verify(fixture: &Fixture<'_>, record: &Path) -> Result<(), String> {
+    fixture.cluster.servers().try_for_each(|server| {
+        let mut verify = writer(fixture, "verify", &server.endpoint(), record);
+        process::succeed(&mut verify, TIMEOUT).map(drop)
     })
 }

@@ -7,7 +7,7 @@ use std::path::Path;
 use api::mvccpb::KeyValue;
 use prost::Message as _;
 
-use super::{Kind, PATIENCE, Trial, WAIT, ensure};
+use super::{Fixture, Kind, TIMEOUT, WAIT, ensure};
 use crate::database;
 
 /// Flags that make a member compare its data with the others' before it starts.
@@ -40,31 +40,31 @@ impl Check {
     }
 }
 
-impl Trial<'_> {
+impl Fixture<'_> {
     /// Lets each kind lead while a member of the other kind has changed data.
-    pub(super) fn find_altered(&mut self, check: Check) -> Result<(), String> {
+    pub(super) fn detect_corruption(&mut self, check: Check) -> Result<(), String> {
         let kinds = [Kind::Etcd37, Kind::Ours, Kind::Etcd37];
-        self.found(&kinds)?;
+        self.bootstrap(&kinds)?;
         for (leader, altered) in [(0, 1), (1, 0)] {
-            self.alter_and_heal(check, leader, altered)?;
+            self.corrupt_and_repair(check, leader, altered)?;
         }
         Ok(())
     }
 
-    fn alter_and_heal(
+    fn corrupt_and_repair(
         &mut self,
         check: Check,
         leader: usize,
         altered: usize,
     ) -> Result<(), String> {
-        let names = [leader, altered].map(|number| self.kinds[number].name());
+        let names = [leader, altered].map(|index| self.kinds[index].name());
         let title = format!("{} leads, data of {} altered", names[0], names[1]);
-        self.lead(leader)?;
+        self.transfer_leadership(leader)?;
         self.write_and_read("before")?;
         let id = self.id(altered)?;
         self.cluster.stop(altered)?;
         alter(&self.cluster.member(altered).dir)?;
-        let result = self.refuses_to_start(altered, id);
+        let result = self.expect_startup_failure(altered, id);
         self.cases.add(&format!("{title}: it does not start if it compares"), result);
 
         // The healthy members finish first. With only two hashes there is no majority, and the
@@ -74,9 +74,9 @@ impl Trial<'_> {
         }
         self.cluster.launch(altered, &[])?;
         let alarm = format!("memberID:{id} alarm:CORRUPT");
-        let result = self.cluster.running().into_iter().try_for_each(|through| {
+        let result = self.cluster.running().into_iter().try_for_each(|via| {
             WAIT.until("alarm", || {
-                let list = self.etcdctl(through, &["alarm", "list"])?;
+                let list = self.etcdctl(via, &["alarm", "list"])?;
                 // Go's text format puts one space or two between fields, at random.
                 let list = list.split_whitespace().collect::<Vec<_>>().join(" ");
                 ensure(list == alarm, || format!("alarms: {list:?}"))
@@ -86,10 +86,10 @@ impl Trial<'_> {
         let server = self.cluster.server(leader)?;
         let result = server.wait_for_log(check.finding());
         self.cases.add(&format!("{title}: the leader has found it"), result);
-        let result = self.cluster.running().into_iter().try_for_each(|through| {
-            match self.etcdctl(through, &["put", "k", "v"]) {
-                Err(why) if why.contains(CORRUPT) => Ok(()),
-                other => Err(format!("a write through member {through}: {other:?}")),
+        let result = self.cluster.running().into_iter().try_for_each(|via| {
+            match self.etcdctl(via, &["put", "k", "v"]) {
+                Err(reason) if reason.contains(CORRUPT) => Ok(()),
+                other => Err(format!("a write through member {via}: {other:?}")),
             }
         });
         self.cases.add(&format!("{title}: all refuse writes"), result);
@@ -102,16 +102,16 @@ impl Trial<'_> {
             self.write_and_read("healed")
         });
         self.cases.add(&format!("{title}: what was undone is forgotten"), result);
-        self.agree(&title)
+        self.check_hashes(&title)
     }
 
     /// Compacts to the current revision, and waits until all running members have finished.
-    fn compact(&self, through: usize) -> Result<(), String> {
+    fn compact(&self, via: usize) -> Result<(), String> {
         let revision = self.revision()?.to_string();
         WAIT.until("compaction", || {
-            self.etcdctl(through, &["compaction", &revision, "--physical"]).or_else(|why| {
+            self.etcdctl(via, &["compaction", &revision, "--physical"]).or_else(|reason| {
                 // The previous attempt has compacted.
-                if why.contains("has been compacted") { Ok(String::new()) } else { Err(why) }
+                if reason.contains("has been compacted") { Ok(String::new()) } else { Err(reason) }
             })
         })?;
         let end = format!(r#""finished scheduled compaction","compact-revision":{revision},"#);
@@ -122,13 +122,13 @@ impl Trial<'_> {
         })
     }
 
-    fn refuses_to_start(&mut self, number: usize, id: u64) -> Result<(), String> {
-        self.cluster.launch(number, &AT_START)?;
-        let mut server = self.cluster.take(number)?;
-        let code = server.wait(PATIENCE)?;
-        let wanted = format!("{id:x} found data inconsistency with peers");
-        let has_refused = code == 1 && server.log().contains(&wanted);
-        ensure(has_refused, || format!("ended with {code}: {}", server.log_tail()))
+    fn expect_startup_failure(&mut self, index: usize, id: u64) -> Result<(), String> {
+        self.cluster.launch(index, &AT_START)?;
+        let mut server = self.cluster.take(index)?;
+        let code = server.wait(TIMEOUT)?;
+        let expected = format!("{id:x} found data inconsistency with peers");
+        let has_failed = code == 1 && server.log().contains(&expected);
+        ensure(has_failed, || format!("ended with {code}: {}", server.log_tail()))
     }
 }
 

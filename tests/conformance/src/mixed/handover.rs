@@ -14,8 +14,8 @@ use harness::Outcome;
 use harness::process::KillOnDrop;
 use tokio::runtime::{Builder, Runtime};
 
-use super::{PATIENCE, Story, Trial, WAIT, finish, tell};
-use crate::story::{Kind, RELEASE_35, ensure, restore_as};
+use super::{Fixture, Scenario, TIMEOUT, WAIT, finish, run_scenarios};
+use crate::scenario::{Kind, RELEASE_35, ensure, restore_as};
 use crate::{Setup, backup};
 
 /// So many documents of this length are written twice, after a few small settings. A compaction
@@ -26,21 +26,24 @@ const DOCUMENT_BYTES: usize = 1500;
 /// The documents take more entries than a member keeps in its log.
 const PUTS_PER_TXN: usize = 20;
 /// The scenarios of a run without `--all`.
-const SAMPLE: [(Kind, Way); 3] =
-    [(Kind::Etcd35, Way::Directory), (Kind::Etcd36, Way::Sent), (Kind::Etcd37, Way::OurRestore)];
+const SAMPLE: [(Kind, Transfer); 3] = [
+    (Kind::Etcd35, Transfer::Directory),
+    (Kind::Etcd36, Transfer::LeaderSnapshot),
+    (Kind::Etcd37, Transfer::QuorateRestore),
+];
 
 type Result<T = (), E = Box<dyn std::error::Error>> = std::result::Result<T, E>;
 
 /// How the database reaches etcd.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Way {
+pub(super) enum Transfer {
     Directory,
     /// Our leader sends a snapshot to a new member.
-    Sent,
+    LeaderSnapshot,
     /// Our etcdutl restores what `etcdctl snapshot save` has written.
-    OurRestore,
+    QuorateRestore,
     /// etcd's etcdutl restores the same.
-    TheirRestore,
+    EtcdRestore,
     /// Our etcdutl restores what `etcdutl backup follow` has written.
     Backup,
 }
@@ -48,104 +51,110 @@ pub(super) enum Way {
 pub(crate) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String> {
     setup.tools.release(RELEASE_35)?;
     setup.tools.last_release()?;
-    let ways = [
-        ("directory", Way::Directory),
-        ("sent snapshot", Way::Sent),
-        ("our restore", Way::OurRestore),
-        ("their restore", Way::TheirRestore),
-        ("backup", Way::Backup),
+    let transfers = [
+        ("directory", Transfer::Directory),
+        ("sent snapshot", Transfer::LeaderSnapshot),
+        ("our restore", Transfer::QuorateRestore),
+        ("their restore", Transfer::EtcdRestore),
+        ("backup", Transfer::Backup),
     ];
-    let mut stories = Vec::new();
+    let mut scenarios = Vec::new();
     for kind in [Kind::Etcd35, Kind::Etcd36, Kind::Etcd37] {
-        for (name, way) in ways {
+        for (name, transfer) in transfers {
             // No etcdutl of 3.6 is built, and that of 3.5 comes with 3.5.1.
             let has_tool = kind == Kind::Etcd37 || kind == Kind::Etcd35 && setup.tools.has_35();
-            let is_due = setup.all || !setup.tools.only.is_empty() || SAMPLE.contains(&(kind, way));
-            if is_due && (has_tool || way != Way::TheirRestore) {
-                stories.push((format!("{}, {name}", kind.version()), Story::Handover(kind, way)));
+            let is_selected =
+                setup.all || !setup.tools.only.is_empty() || SAMPLE.contains(&(kind, transfer));
+            if is_selected && (has_tool || transfer != Transfer::EtcdRestore) {
+                scenarios.push((
+                    format!("{}, {name}", kind.version()),
+                    Scenario::Handover(kind, transfer),
+                ));
             }
         }
     }
-    tell(setup, stories, outcome);
+    run_scenarios(setup, scenarios, outcome);
     Ok(())
 }
 
-impl Trial<'_> {
-    pub(super) fn hand_over(&mut self, kind: Kind, way: Way) -> Result {
-        let ours = self.new_node(Kind::Ours);
-        self.cluster.start(ours, &[&format!("--max-cluster-version={}", kind.version())])?;
-        let mut keys = Keys::new(&self.cluster.endpoint(ours))?;
+impl Fixture<'_> {
+    pub(super) fn hand_over(&mut self, kind: Kind, transfer: Transfer) -> Result {
+        let quorate = self.new_node(Kind::Ours);
+        self.cluster.start(quorate, &[&format!("--max-cluster-version={}", kind.version())])?;
+        let mut keys = Keys::new(&self.cluster.endpoint(quorate))?;
         keys.fill()?;
-        let etcd = match way {
-            Way::Directory => {
-                self.cluster.stop(ours)?;
-                self.set_kind(ours, kind);
-                self.cluster.start(ours, &[])?;
-                ours
+        let etcd = match transfer {
+            Transfer::Directory => {
+                self.cluster.stop(quorate)?;
+                self.set_kind(quorate, kind);
+                self.cluster.start(quorate, &[])?;
+                quorate
             }
-            Way::Sent => self.send_snapshot(ours, kind)?,
-            Way::OurRestore | Way::TheirRestore | Way::Backup => self.restore(ours, kind, way)?,
+            Transfer::LeaderSnapshot => self.send_snapshot(quorate, kind)?,
+            Transfer::QuorateRestore | Transfer::EtcdRestore | Transfer::Backup => {
+                self.restore(quorate, kind, transfer)?
+            }
         };
         keys.connect(&self.cluster.endpoint(etcd))?;
         self.step(etcd, "etcd serves our keys", keys.compare())?;
         self.step(etcd, "it changes an old key and compacts", keys.change_setting())?;
-        self.step(etcd, "it writes, deletes most keys and compacts", keys.thin_out())?;
+        self.step(etcd, "it writes, deletes most keys and compacts", keys.delete_most_keys())?;
         self.cluster.restart(etcd, &[])?;
         keys.connect(&self.cluster.endpoint(etcd))?;
         self.step(etcd, "it restarts, writes and compacts", keys.change_setting())
     }
 
     /// Adds a case, or ends the scenario with the panic of the member, if it has one.
-    fn step(&mut self, number: usize, name: &str, result: Result) -> Result {
-        if let Err(why) = result {
-            let log = self.cluster.server(number)?.log();
+    fn step(&mut self, index: usize, name: &str, result: Result) -> Result {
+        if let Err(reason) = result {
+            let log = self.cluster.server(index)?.log();
             let panic = log.lines().find(|line| line.starts_with("panic")).unwrap_or("no panic");
-            return Err(format!("{name}: {why} ({panic})").into());
+            return Err(format!("{name}: {reason} ({panic})").into());
         }
         self.cases.add(name, Ok(()));
         Ok(())
     }
 
-    /// Adds a member of etcd, for which the leader no longer has the entries. Returns its number.
+    /// Adds a member of etcd, for which the leader no longer has the entries. Returns its index.
     fn send_snapshot(&mut self, leader: usize, kind: Kind) -> Result<usize> {
-        let number = self.new_node(kind);
-        let member = self.cluster.member(number);
+        let index = self.new_node(kind);
+        let member = self.cluster.member(index);
         let peers = format!("--peer-urls={}", member.peer_url());
         WAIT.until("addition", || self.etcdctl(leader, &["member", "add", &member.name, &peers]))?;
-        self.cluster.start(number, &["--initial-cluster-state=existing"])?;
-        let server = self.cluster.server(number)?;
+        self.cluster.start(index, &["--initial-cluster-state=existing"])?;
+        let server = self.cluster.server(index)?;
         WAIT.until("a snapshot", || {
             ensure(server.log().contains("applied snapshot"), || server.log_tail())
         })?;
-        Ok(number)
+        Ok(index)
     }
 
     /// Makes a backup of a member, and replaces the member by one of etcd on the restored
-    /// directory. Returns its number.
-    fn restore(&mut self, ours: usize, kind: Kind, way: Way) -> Result<usize> {
-        let tool = match (way, kind) {
-            (Way::TheirRestore, Kind::Etcd35) => self.setup.tools.bin35("etcdutl"),
-            (Way::TheirRestore, _) => self.setup.tools.bin("etcdutl"),
+    /// directory. Returns its index.
+    fn restore(&mut self, quorate: usize, kind: Kind, transfer: Transfer) -> Result<usize> {
+        let tool = match (transfer, kind) {
+            (Transfer::EtcdRestore, Kind::Etcd35) => self.setup.tools.bin35("etcdutl"),
+            (Transfer::EtcdRestore, _) => self.setup.tools.bin("etcdutl"),
             _ => self.setup.our_tool("etcdutl")?,
         };
-        let saved = self.folder.join("saved");
-        let endpoint = self.cluster.endpoint(ours);
+        let saved = self.dir.join("saved");
+        let endpoint = self.cluster.endpoint(quorate);
         let mut restore = Command::new(&tool);
-        if way == Way::Backup {
+        if transfer == Transfer::Backup {
             follow(&tool, &endpoint, &saved)?;
             restore.args(["backup", "restore", "--at=latest"]);
         } else {
             finish(self.command(&endpoint).args(["snapshot", "save"]).arg(&saved))?;
             restore.args(["snapshot", "restore"]);
         }
-        self.cluster.stop(ours)?;
+        self.cluster.stop(quorate)?;
         self.cluster.nodes.clear();
         self.kinds.clear();
-        let number = self.new_node(kind);
-        let member = self.cluster.member(number);
+        let index = self.new_node(kind);
+        let member = self.cluster.member(index);
         finish(restore_as(restore.arg(&saved), member, [member]))?;
-        self.cluster.start(number, &[])?;
-        Ok(number)
+        self.cluster.start(index, &[])?;
+        Ok(index)
     }
 }
 
@@ -181,11 +190,11 @@ impl Keys {
     }
 
     fn fill(&mut self) -> Result {
-        for number in 0..3 {
-            self.write([(format!("setting/{number}"), Some("on".to_owned()))])?;
+        for index in 0..3 {
+            self.write([(format!("setting/{index}"), Some("on".to_owned()))])?;
         }
         for letter in ["a", "b"] {
-            let document = |number| (format!("doc/{number}"), Some(letter.repeat(DOCUMENT_BYTES)));
+            let document = |index| (format!("doc/{index}"), Some(letter.repeat(DOCUMENT_BYTES)));
             self.write((0..DOCUMENTS).map(document))?;
         }
         self.compact()
@@ -201,10 +210,10 @@ impl Keys {
     }
 
     /// Keeps one key in a hundred, changes another, and deletes the rest.
-    fn thin_out(&mut self) -> Result {
+    fn delete_most_keys(&mut self) -> Result {
         let keys: Vec<String> = self.expected.keys().cloned().collect();
-        let doomed = keys.into_iter().enumerate().filter(|(at, _)| at % 100 != 0);
-        self.write(doomed.map(|(at, key)| (key, (at % 100 == 50).then(|| "c".repeat(3000)))))?;
+        let affected = keys.into_iter().enumerate().filter(|(at, _)| at % 100 != 0);
+        self.write(affected.map(|(at, key)| (key, (at % 100 == 50).then(|| "c".repeat(3000)))))?;
         self.compact()?;
         self.compare()
     }
@@ -226,8 +235,8 @@ impl Keys {
                     }
                 };
             }
-            let answer = self.runtime.block_on(txn.into_future())?;
-            self.revision = answer.header.unwrap_or_default().revision;
+            let response = self.runtime.block_on(txn.into_future())?;
+            self.revision = response.header.unwrap_or_default().revision;
         }
         Ok(())
     }
@@ -250,5 +259,5 @@ impl Keys {
 }
 
 fn connect(runtime: &Runtime, endpoint: &str) -> Result<Client> {
-    Ok(runtime.block_on(Client::connect(Config::new([endpoint]).timeout(PATIENCE)))?)
+    Ok(runtime.block_on(Client::connect(Config::new([endpoint]).timeout(TIMEOUT)))?)
 }

@@ -3,49 +3,49 @@
 
 use harness::server::http_get;
 
-use super::{Kind, Trial, ensure};
+use super::{Fixture, Kind, ensure};
 use crate::database;
 
-impl Trial<'_> {
+impl Fixture<'_> {
     /// Migrates a cluster from 3.5.1 to ours, one member at a time, while writers run. The first
     /// member rolls back once.
-    pub(super) fn move_from_old(&mut self) -> Result<(), String> {
-        self.found(&[Kind::Etcd351; 3])?;
-        let record = self.folder.join("record");
+    pub(super) fn migrate_from_old(&mut self) -> Result<(), String> {
+        self.bootstrap(&[Kind::Etcd351; 3])?;
+        let record = self.dir.join("record");
         let writers = self.start_writers(&record)?;
-        self.becomes(0, Kind::Ours, &writers)?;
-        self.stays_old("one of ours")?;
+        self.restart_as(0, Kind::Ours, &writers)?;
+        self.expect_version_35("one of ours")?;
         // A restart of ours must not change the version of the data either.
-        self.becomes(0, Kind::Ours, &writers)?;
-        self.becomes(0, Kind::Etcd351, &writers)?;
-        self.becomes(0, Kind::Ours, &writers)?;
-        self.becomes(1, Kind::Ours, &writers)?;
-        self.lead(1)?;
-        self.stays_old("one of 3.5.1")?;
-        self.becomes(2, Kind::Ours, &writers)?;
+        self.restart_as(0, Kind::Ours, &writers)?;
+        self.restart_as(0, Kind::Etcd351, &writers)?;
+        self.restart_as(0, Kind::Ours, &writers)?;
+        self.restart_as(1, Kind::Ours, &writers)?;
+        self.transfer_leadership(1)?;
+        self.expect_version_35("one of 3.5.1")?;
+        self.restart_as(2, Kind::Ours, &writers)?;
         self.reaches_version("all are ours", "3.7.0");
-        self.finish_move(writers, &record)
+        self.finish_migration(writers, &record)
     }
 
     /// Adds a case: all members report that the cluster has version 3.5. Ours also report this
     /// version for the storage.
-    fn stays_old(&mut self, title: &str) -> Result<(), String> {
-        let result = self.cluster.running().into_iter().try_for_each(|number| {
-            let port = self.cluster.member(number).client_port;
-            let page = http_get(port, "/version").map_err(|e| e.to_string())?;
-            let versions = match self.kinds[number] {
+    fn expect_version_35(&mut self, title: &str) -> Result<(), String> {
+        let result = self.cluster.running().into_iter().try_for_each(|index| {
+            let port = self.cluster.member(index).client_port;
+            let body = http_get(port, "/version").map_err(|e| e.to_string())?;
+            let versions = match self.kinds[index] {
                 Kind::Etcd351 => "\"etcdcluster\":\"3.5.0\"",
                 _ => "\"etcdcluster\":\"3.5.0\",\"storage\":\"3.5.0\"",
             };
-            ensure(page.contains(versions), || page)
+            ensure(body.contains(versions), || body)
         });
         self.cases.add(&format!("{title}: the version is 3.5"), result);
         Ok(())
     }
 
     /// The version that the database of a stopped member contains; 3.5 stores none.
-    pub(super) fn storage_version(&self, number: usize) -> Result<Option<Vec<u8>>, String> {
-        let rows = database::rows(&self.cluster.member(number).dir, b"meta")?;
+    pub(super) fn storage_version(&self, index: usize) -> Result<Option<Vec<u8>>, String> {
+        let rows = database::rows(&self.cluster.member(index).dir, b"meta")?;
         Ok(rows.into_iter().find(|(key, _)| key == b"storageVersion").map(|(_, value)| value))
     }
 }

@@ -7,31 +7,31 @@ use std::time::Duration;
 use harness::authority;
 use transport::{Call, PeerUrl, Tls, TlsFiles, TlsVersion};
 
-use super::{Kind, Trial};
+use super::{Fixture, Kind};
 
 /// The timeout for a response of a running member.
-const ANSWER_LIMIT: Duration = Duration::from_secs(10);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A certificate authority. Its directory contains its own certificate in `ca.crt`, and one for all
 /// members in `peer.crt` and `peer.key`.
 struct Authority {
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Authority {
-    fn new(folder: PathBuf) -> Result<Self, String> {
-        fs::create_dir_all(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
-        let own = authority::Authority::new("authority");
-        let (peer, key) = own.sign(&authority::params("peer", &["127.0.0.1"]));
-        for (name, pem) in [("ca.crt", own.pem), ("peer.crt", peer), ("peer.key", key)] {
-            let path = folder.join(name);
+    fn new(dir: PathBuf) -> Result<Self, String> {
+        fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
+        let ca = authority::Authority::new("authority");
+        let (peer, key) = ca.sign(&authority::params("peer", &["127.0.0.1"]));
+        for (name, pem) in [("ca.crt", ca.pem), ("peer.crt", peer), ("peer.key", key)] {
+            let path = dir.join(name);
             fs::write(&path, pem).map_err(|e| format!("{}: {e}", path.display()))?;
         }
-        Ok(Self { folder })
+        Ok(Self { dir })
     }
 
     fn file(&self, name: &str) -> PathBuf {
-        self.folder.join(name)
+        self.dir.join(name)
     }
 
     /// The flags with which members use these certificates.
@@ -41,12 +41,12 @@ impl Authority {
         files.into_iter().chain(["--peer-client-cert-auth".to_owned()]).collect()
     }
 
-    /// A client with a certificate from this CA, which trusts certificates of `theirs`.
-    fn client(&self, theirs: &Self) -> Result<Tls, String> {
+    /// A client with a certificate from this CA, which trusts certificates of `trusted`.
+    fn client(&self, trusted: &Self) -> Result<Tls, String> {
         let files = TlsFiles {
             cert: self.file("peer.crt"),
             key: self.file("peer.key"),
-            trusted_ca: theirs.file("ca.crt"),
+            trusted_ca: trusted.file("ca.crt"),
             min: TlsVersion::V12,
             max: TlsVersion::V13,
         };
@@ -55,50 +55,53 @@ impl Authority {
 }
 
 /// Requests `/version` at the peer port, and returns the status of the response.
-fn ask(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
+fn get_version(url: &str, tls: Option<&Tls>) -> Result<u16, String> {
     let url = PeerUrl::parse_all(&[url.to_owned()]).map_err(|e| e.to_string())?;
     let url = url.into_iter().next().ok_or("no URL")?;
-    let call = Call::get(url, "/version", ANSWER_LIMIT).with_tls(tls);
-    call.send_blocking().map(|answer| answer.status).map_err(|e| e.to_string())
+    let call = Call::get(url, "/version", RESPONSE_TIMEOUT).with_tls(tls);
+    call.send_blocking().map(|response| response.status).map_err(|e| e.to_string())
 }
 
-impl Trial<'_> {
+impl Fixture<'_> {
     /// Lets each kind lead, reject clients with foreign certificates, and send a snapshot to the
     /// other.
-    pub(super) fn live_secured(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
-        let authority = Authority::new(self.folder.join("authority"))?;
-        let stranger = Authority::new(self.folder.join("stranger"))?;
-        let clients = [authority.client(&authority)?, stranger.client(&authority)?];
+    pub(super) fn run_with_peer_tls(&mut self, kinds: [Kind; 3]) -> Result<(), String> {
+        let authority = Authority::new(self.dir.join("authority"))?;
+        let untrusted = Authority::new(self.dir.join("stranger"))?;
+        let clients = [authority.client(&authority)?, untrusted.client(&authority)?];
         self.cluster.flags.extend(authority.flags());
         self.peer_scheme = "https";
-        self.found(&kinds)?;
+        self.bootstrap(&kinds)?;
         let etcd = 0;
-        let ours = 2;
-        for number in [etcd, ours] {
-            let kind = self.kinds[number].name();
-            self.lead(number)?;
+        let quorate = 2;
+        for index in [etcd, quorate] {
+            let kind = self.kinds[index].name();
+            self.transfer_leadership(index)?;
             let result = self.write_and_read(&format!("led-by-{kind}"));
             self.cases.add(&format!("{kind} leads, each reads what each wrote"), result);
-            let url = self.cluster.member(number).peer_url();
-            self.cases.add(&format!("{kind} refuses strangers"), refuses_strangers(&url, &clients));
+            let url = self.cluster.member(index).peer_url();
+            self.cases.add(
+                &format!("{kind} refuses strangers"),
+                rejects_untrusted_clients(&url, &clients),
+            );
         }
-        self.come_and_go(etcd, Kind::Ours)?;
-        self.catch_up(etcd, ours)?;
-        self.catch_up(ours, etcd)?;
-        self.lose_leader(ours)
+        self.add_and_remove_member(etcd, Kind::Ours)?;
+        self.catch_up(etcd, quorate)?;
+        self.catch_up(quorate, etcd)?;
+        self.kill_leader(quorate)
     }
 }
 
 /// Checks that a member answers only clients with a certificate from its own CA.
-fn refuses_strangers(url: &str, [member, stranger]: &[Tls; 2]) -> Result<(), String> {
-    match ask(url, Some(member))? {
+fn rejects_untrusted_clients(url: &str, [member, untrusted]: &[Tls; 2]) -> Result<(), String> {
+    match get_version(url, Some(member))? {
         200 => {}
         status => return Err(format!("a member is answered {status}")),
     }
-    if let Ok(status) = ask(url, Some(stranger)) {
+    if let Ok(status) = get_version(url, Some(untrusted)) {
         return Err(format!("a certificate of somebody else is answered {status}"));
     }
-    match ask(&url.replace("https://", "http://"), None) {
+    match get_version(&url.replace("https://", "http://"), None) {
         // etcd answers in plain text that the client must use TLS.
         Ok(400) | Err(_) => Ok(()),
         Ok(status) => Err(format!("without TLS the answer is {status}")),

@@ -1,7 +1,7 @@
 //! Our members enforce a quota by prefix and free their space, while etcd leads.
 
-use super::{Trial, WAIT};
-use crate::story::{Kind, ensure};
+use super::{Fixture, WAIT};
+use crate::scenario::{Kind, ensure};
 
 const ETCD: usize = 0;
 const OURS: usize = 1;
@@ -9,21 +9,21 @@ const FLAGS: [&str; 3] =
     ["--quota-backend-bytes=4000000", "--auto-free-retention=1s", "--prefix-quotas=t/ keys=2"];
 const NO_SPACE: &str = "database space exceeded";
 
-impl Trial<'_> {
-    pub(super) fn live_short_of_space(&mut self, etcd: Kind) -> Result<(), String> {
+impl Fixture<'_> {
+    pub(super) fn run_out_of_space(&mut self, etcd: Kind) -> Result<(), String> {
         self.new_node(etcd);
         for _ in 0..2 {
-            let number = self.new_node(Kind::Ours);
-            self.cluster.nodes[number].flags.extend(FLAGS.map(str::to_owned));
+            let index = self.new_node(Kind::Ours);
+            self.cluster.nodes[index].flags.extend(FLAGS.map(str::to_owned));
         }
         self.cluster.start_all()?;
-        self.lead(ETCD)?;
+        self.transfer_leadership(ETCD)?;
         let result = self.fill_prefix();
         self.cases.add("writes through etcd count for a quota, and are applied beyond it", result);
-        self.agree("a tenant is full")?;
+        self.check_hashes("a tenant is full")?;
         let result = self.fill_database();
         self.cases.add("ours compact, and end the alarm, also at etcd", result);
-        self.agree("the space is freed")
+        self.check_hashes("the space is freed")
     }
 
     fn fill_prefix(&self) -> Result<(), String> {
@@ -49,10 +49,10 @@ impl Trial<'_> {
         self.fails_with("has been compacted", ETCD, &["get", "t/1", "--rev=2"])
     }
 
-    fn fails_with(&self, text: &str, through: usize, args: &[&str]) -> Result<(), String> {
-        match self.etcdctl(through, args) {
-            Ok(_) => Err(format!("{:?} succeeds at member {through}", &args[..2])),
-            Err(why) => ensure(why.contains(text), || why.clone()),
+    fn fails_with(&self, text: &str, via: usize, args: &[&str]) -> Result<(), String> {
+        match self.etcdctl(via, args) {
+            Ok(_) => Err(format!("{:?} succeeds at member {via}", &args[..2])),
+            Err(reason) => ensure(reason.contains(text), || reason.clone()),
         }
     }
 }

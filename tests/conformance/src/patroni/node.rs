@@ -12,7 +12,7 @@ use harness::certificates::Certificates;
 use harness::process::{self, Signal};
 use harness::server::{free_port, http_get, http_post};
 
-use super::{PATRONI, SCOPE, WAIT, quick};
+use super::{PATRONI, SCOPE, WAIT, run_command};
 
 /// Ways to run a command as a named user other than root. The first that works is used.
 const USERS: [&[&str]; 2] = [
@@ -21,62 +21,64 @@ const USERS: [&[&str]; 2] = [
 ];
 /// The name of PostgreSQL's superuser.
 const SUPERUSER: &str = "postgres";
-const GONE_WITHIN: Duration = Duration::from_secs(30);
+const EXIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What both nodes share.
 #[derive(Debug)]
-pub(super) struct Place {
+pub(super) struct Environment {
     /// The directory with PostgreSQL's programs.
     postgresql: PathBuf,
     /// The directory with Patroni and its libraries.
     library: PathBuf,
     pub(super) work: PathBuf,
-    /// The words that each command begins with, to run it as the right user.
+    /// The arguments that each command begins with, to run it as the right user.
     user: Vec<String>,
 }
 
-impl Place {
+impl Environment {
     /// Finds a user who can run PostgreSQL and Patroni.
     ///
     /// # Errors
     /// If there is no such user on this machine.
     pub(super) fn new(postgresql: PathBuf, library: PathBuf, work: &Path) -> Result<Self, String> {
-        let mut place = Self { postgresql, library, work: work.to_path_buf(), user: Vec::new() };
-        let anybody = fs::Permissions::from_mode(0o777);
-        fs::set_permissions(work, anybody).map_err(|e| format!("{}: {e}", work.display()))?;
-        if quick(Command::new("id").arg("-u"), "id")?.trim() != "0" {
-            return place.works().map(|()| place);
+        let mut environment =
+            Self { postgresql, library, work: work.to_path_buf(), user: Vec::new() };
+        let world_writable = fs::Permissions::from_mode(0o777);
+        fs::set_permissions(work, world_writable)
+            .map_err(|e| format!("{}: {e}", work.display()))?;
+        if run_command(Command::new("id").arg("-u"), "id")?.trim() != "0" {
+            return environment.check_user().map(|()| environment);
         }
         let mut reasons = Vec::new();
         for user in USERS {
-            place.user = user.iter().map(|&word| word.to_owned()).collect();
-            match place.works() {
-                Ok(()) => return Ok(place),
-                Err(why) => reasons.push(why),
+            environment.user = user.iter().map(|&word| word.to_owned()).collect();
+            match environment.check_user() {
+                Ok(()) => return Ok(environment),
+                Err(reason) => reasons.push(reason),
             }
         }
         Err(format!("PostgreSQL does not run as root, and: {}", reasons.join("; ")))
     }
 
     /// Checks that the user can run Patroni and write to the work directory.
-    fn works(&self) -> Result<(), String> {
+    fn check_user(&self) -> Result<(), String> {
         let test =
             "import os, sys, patroni, psycopg2; os.mkdir(sys.argv[1]); os.rmdir(sys.argv[1])";
         let mut python = self.command("python3");
-        quick(python.arg("-c").arg(test).arg(self.work.join("test")), "Patroni").map(drop)
+        run_command(python.arg("-c").arg(test).arg(self.work.join("test")), "Patroni").map(drop)
     }
 
     /// A command that runs as the user.
-    fn command(&self, program: impl AsRef<Path>) -> Command {
-        let program = program.as_ref().as_os_str();
-        let mut words = self.user.iter().map(String::as_str);
-        let mut command = match words.next() {
+    fn command(&self, binary: impl AsRef<Path>) -> Command {
+        let binary = binary.as_ref().as_os_str();
+        let mut args = self.user.iter().map(String::as_str);
+        let mut command = match args.next() {
             Some(first) => {
                 let mut command = Command::new(first);
-                command.args(words).arg(program);
+                command.args(args).arg(binary);
                 command
             }
-            None => Command::new(program),
+            None => Command::new(binary),
         };
         command.env("PYTHONPATH", &self.library).env("PYTHONDONTWRITEBYTECODE", "1");
         // Messages must be in English, because they are parsed here.
@@ -90,7 +92,7 @@ impl Place {
 pub(super) struct Node {
     pub(super) name: String,
     /// The working directory of all its processes, by which they are found.
-    folder: PathBuf,
+    dir: PathBuf,
     rest_port: u16,
     sql_port: u16,
     patroni: Option<Child>,
@@ -101,25 +103,25 @@ impl Node {
     pub(super) fn new(
         name: &str,
         members: &[String],
-        place: &Place,
+        environment: &Environment,
         certificates: Option<&Certificates>,
     ) -> Result<Self, String> {
-        let folder = place.work.join(name);
-        quick(place.command("mkdir").arg(&folder), "mkdir")?;
+        let dir = environment.work.join(name);
+        run_command(environment.command("mkdir").arg(&dir), "mkdir")?;
         let rest_port = free_port();
         let sql_port = free_port();
-        let node = Self { name: name.to_owned(), folder, rest_port, sql_port, patroni: None };
+        let node = Self { name: name.to_owned(), dir, rest_port, sql_port, patroni: None };
         let access = certificates.map(access).unwrap_or_default();
-        let text = node.configuration(members, &place.postgresql, &access);
+        let text = node.configuration(members, &environment.postgresql, &access);
         // YAML includes JSON.
-        fs::write(node.folder.join("patroni.yml"), text).map_err(|e| format!("{name}: {e}"))?;
+        fs::write(node.dir.join("patroni.yml"), text).map_err(|e| format!("{name}: {e}"))?;
         Ok(node)
     }
 
     fn configuration(&self, members: &[String], postgresql: &Path, access: &str) -> String {
-        let Self { name, folder, rest_port, sql_port, .. } = self;
+        let Self { name, dir, rest_port, sql_port, .. } = self;
         let hosts = members.join(",");
-        let folder = folder.display();
+        let dir = dir.display();
         let postgresql = postgresql.display();
         // The times are the shortest that Patroni accepts.
         format!(
@@ -140,9 +142,9 @@ bootstrap:
 postgresql:
   listen: '127.0.0.1:{sql_port}'
   connect_address: '127.0.0.1:{sql_port}'
-  data_dir: '{folder}/data'
+  data_dir: '{dir}/data'
   bin_dir: '{postgresql}'
-  pgpass: '{folder}/pgpass'
+  pgpass: '{dir}/pgpass'
   remove_data_directory_on_rewind_failure: true
   basebackup: [{{checkpoint: fast}}, no-sync]
   authentication:
@@ -161,12 +163,12 @@ postgresql:
         )
     }
 
-    pub(super) fn start(&mut self, place: &Place) -> Result<(), String> {
-        let log = self.folder.join("patroni.log");
+    pub(super) fn start(&mut self, environment: &Environment) -> Result<(), String> {
+        let log = self.dir.join("patroni.log");
         let file = File::options().create(true).append(true).open(&log);
         let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
-        let mut patroni = place.command("python3");
-        patroni.args(["-m", "patroni", "patroni.yml"]).current_dir(&self.folder);
+        let mut patroni = environment.command("python3");
+        patroni.args(["-m", "patroni", "patroni.yml"]).current_dir(&self.dir);
         patroni.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
         let child = patroni.stderr(file).process_group(0).spawn();
         self.patroni = Some(child.map_err(|e| format!("cannot run Patroni: {e}"))?);
@@ -175,49 +177,50 @@ postgresql:
 
     /// Whether Patroni answers `/primary` or `/replica` with 200, which it does if the node has
     /// that role.
-    pub(super) fn is(&self, path: &str) -> bool {
-        http_get(self.rest_port, path)
-            .is_ok_and(|answer| answer.lines().next().is_some_and(|line| line.contains(" 200 ")))
+    pub(super) fn has_role(&self, path: &str) -> bool {
+        http_get(self.rest_port, path).is_ok_and(|response| {
+            response.lines().next().is_some_and(|line| line.contains(" 200 "))
+        })
     }
 
     /// Waits until the node has a role, or Patroni has ended.
-    pub(super) fn becomes(&mut self, path: &str) -> Result<(), String> {
+    pub(super) fn wait_for_role(&mut self, path: &str) -> Result<(), String> {
         let ended = |child: &mut Child| child.try_wait().is_ok_and(|status| status.is_some());
         WAIT.until(&format!("{}: {path}", self.name), || {
-            self.is(path) || self.patroni.as_mut().is_none_or(ended)
+            self.has_role(path) || self.patroni.as_mut().is_none_or(ended)
         })?;
-        if self.is(path) { Ok(()) } else { Err(format!("{}: Patroni has ended", self.name)) }
+        if self.has_role(path) { Ok(()) } else { Err(format!("{}: Patroni has ended", self.name)) }
     }
 
     /// The time at which PostgreSQL was started.
     pub(super) fn started(&self) -> Result<String, String> {
-        let page = http_get(self.rest_port, "/patroni").map_err(|e| e.to_string())?;
-        let time = page.split("\"postmaster_start_time\": \"").nth(1);
+        let body = http_get(self.rest_port, "/patroni").map_err(|e| e.to_string())?;
+        let time = body.split("\"postmaster_start_time\": \"").nth(1);
         let time = time.and_then(|rest| rest.split('"').next()).map(str::to_owned);
-        time.ok_or(format!("{}: no time of start: {page}", self.name))
+        time.ok_or(format!("{}: no time of start: {body}", self.name))
     }
 
     /// Sends a request to Patroni.
     pub(super) fn post(&self, path: &str, body: &str) -> Result<(), String> {
-        let answer = http_post(self.rest_port, path, body).map_err(|e| e.to_string())?;
-        let line = answer.lines().next().unwrap_or_default();
-        if line.contains(" 200 ") { Ok(()) } else { Err(format!("{path}: {answer}")) }
+        let response = http_post(self.rest_port, path, body).map_err(|e| e.to_string())?;
+        let line = response.lines().next().unwrap_or_default();
+        if line.contains(" 200 ") { Ok(()) } else { Err(format!("{path}: {response}")) }
     }
 
     /// Runs a query, and returns PostgreSQL's response.
-    pub(super) fn query(&self, place: &Place, text: &str) -> Result<String, String> {
-        let mut psql = place.command(place.postgresql.join("psql"));
+    pub(super) fn query(&self, environment: &Environment, text: &str) -> Result<String, String> {
+        let mut psql = environment.command(environment.postgresql.join("psql"));
         psql.args(["--no-psqlrc", "--tuples-only", "--no-align", "--host=127.0.0.1"]);
         psql.arg(format!("--port={}", self.sql_port)).arg(format!("--username={SUPERUSER}"));
         psql.env("PGCONNECT_TIMEOUT", "5").env("PGOPTIONS", "-c statement_timeout=5s");
-        quick(psql.args(["--dbname=postgres", "--command", text]), "psql")
+        run_command(psql.args(["--dbname=postgres", "--command", text]), "psql")
     }
 
     /// Kills Patroni, PostgreSQL and all other processes of the node.
     pub(super) fn kill(&mut self) -> Result<(), String> {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         loop {
-            let processes = processes_in(&self.folder);
+            let processes = processes_in(&self.dir);
             let Some(child) = &mut self.patroni else { return Ok(()) };
             if !processes.is_empty() {
                 // It is not an error if one has already ended.
@@ -231,7 +234,7 @@ postgresql:
                 self.patroni = None;
                 return Ok(());
             }
-            if begun.elapsed() > GONE_WITHIN {
+            if started_at.elapsed() > EXIT_TIMEOUT {
                 return Err(format!("{}: still there: {}", self.name, processes.join(" ")));
             }
             thread::sleep(Duration::from_millis(20));
@@ -247,13 +250,11 @@ postgresql:
         });
         self.patroni = Some(child);
         ended?;
-        WAIT.until(&format!("{}: the end of all", self.name), || {
-            processes_in(&self.folder).is_empty()
-        })
+        WAIT.until(&format!("{}: the end of all", self.name), || processes_in(&self.dir).is_empty())
     }
 
     pub(super) fn log_tail(&self) -> String {
-        let text = fs::read(self.folder.join("patroni.log")).unwrap_or_default();
+        let text = fs::read(self.dir.join("patroni.log")).unwrap_or_default();
         process::last_lines(&String::from_utf8_lossy(&text), 12)
     }
 }
@@ -279,10 +280,10 @@ fn access(certificates: &Certificates) -> String {
 }
 
 /// The IDs of the processes whose working directory is in this directory.
-fn processes_in(folder: &Path) -> Vec<String> {
+fn processes_in(dir: &Path) -> Vec<String> {
     let all = fs::read_dir("/proc").into_iter().flatten().filter_map(Result::ok);
     let inside = all.filter(|process| {
-        fs::read_link(process.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(folder))
+        fs::read_link(process.path().join("cwd")).is_ok_and(|cwd| cwd.starts_with(dir))
     });
     inside.map(|process| process.file_name().to_string_lossy().into_owned()).collect()
 }

@@ -19,7 +19,7 @@ use super::ROOT;
 /// The key of the deletion that follows each request. It separates the requests in the log, and
 /// frees all locks.
 const SEPARATOR: &[u8] = &[0; 9];
-const CALL_LIMIT: Duration = Duration::from_secs(60);
+const CALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A connection to the member. It has root's token while authentication is on.
 pub(super) struct Session {
@@ -29,13 +29,13 @@ pub(super) struct Session {
 impl Session {
     pub(super) async fn open(endpoint: String) -> Result<Self, String> {
         let address = Address { login: Some([ROOT, ROOT]), ..endpoint.into() };
-        let channel = Channel::connect_to(&address).await.map_err(|why| why.to_string())?;
+        let channel = Channel::connect_to(&address).await.map_err(|reason| reason.to_string())?;
         Ok(Self { channel })
     }
 
     /// Sends bytes as a request. Returns the text of the error if the member answers with one.
     pub(super) async fn send(&self, rpc: Rpc, bytes: &[u8]) -> Result<Option<String>, String> {
-        let failed = |why| format!("{rpc:?} {}: {why}", HEXLOWER.encode(bytes));
+        let failed = |reason| format!("{rpc:?} {}: {reason}", HEXLOWER.encode(bytes));
         let error = self.call(rpc, &Raw(bytes)).await.map_err(failed)?;
         self.separate().await.map_err(failed)?;
         Ok(error)
@@ -62,16 +62,16 @@ impl Session {
     }
 
     async fn succeed(&self, rpc: Rpc, request: &impl Message) -> Result<(), String> {
-        self.call(rpc, request).await?.map_or(Ok(()), |why| Err(format!("{rpc:?}: {why}")))
+        self.call(rpc, request).await?.map_or(Ok(()), |reason| Err(format!("{rpc:?}: {reason}")))
     }
 
     async fn call(&self, rpc: Rpc, request: &impl Message) -> Result<Option<String>, String> {
         let call = self.channel.unary(rpc.method().path, request);
-        match tokio::time::timeout(CALL_LIMIT, call).await {
+        match tokio::time::timeout(CALL_TIMEOUT, call).await {
             Ok(Ok(())) => Ok(None),
             Ok(Err(status @ Failure::Status(..))) => Ok(Some(status.to_string())),
             Ok(Err(failure)) => Err(failure.to_string()),
-            Err(_) => Err(format!("no answer in {CALL_LIMIT:?}")),
+            Err(_) => Err(format!("no answer in {CALL_TIMEOUT:?}")),
         }
     }
 }
@@ -83,9 +83,10 @@ fn separator() -> pb::DeleteRangeRequest {
 /// The data of the normal entries in the WAL of a stopped member, in the groups that the separators
 /// end.
 pub(super) fn read_groups(dir: &Path) -> Result<Vec<Vec<Bytes>>, String> {
-    let log = wal::open_for_read(&OsDisk, &dir.join("member/wal"), &wal::SnapshotRecord::default());
-    let entries = log.map_err(|error| error.to_string())?.entries.into_iter();
-    let normal = entries.filter(|it| it.entry_type == EntryType::Normal && !it.data.is_empty());
+    let wal = wal::open_for_read(&OsDisk, &dir.join("member/wal"), &wal::SnapshotRecord::default());
+    let entries = wal.map_err(|error| error.to_string())?.entries.into_iter();
+    let normal =
+        entries.filter(|record| record.entry_type == EntryType::Normal && !record.data.is_empty());
     let separator = separator().encode_to_vec();
     let mut groups = Vec::new();
     let mut group = Vec::new();

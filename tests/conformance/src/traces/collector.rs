@@ -9,7 +9,7 @@ use harness::process::KillOnDrop;
 use harness::wait_for;
 use serde_json::Value;
 
-const PATIENCE: Duration = Duration::from_secs(90);
+const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// A request that the receiver has decoded.
 pub(super) struct Batch {
@@ -25,19 +25,21 @@ pub(super) struct Collector {
 }
 
 impl Collector {
-    /// Starts a collector that answers its first batches with `refusals`: each is a gRPC code,
+    /// Starts a collector that answers its first batches with `rejections`: each is a gRPC code,
     /// which may be followed by a colon and the delay of a `RetryInfo`.
     pub(super) fn start(
-        program: &Path,
+        binary: &Path,
         address: &str,
-        refusals: &[&str],
+        rejections: &[&str],
         output: PathBuf,
     ) -> Result<Self, String> {
         let file = File::create(&output).map_err(|e| format!("{}: {e}", output.display()))?;
-        let mut command = Command::new(program);
-        command.args(["-listen", address]).args(refusals.iter().flat_map(|it| ["-refuse", it]));
+        let mut command = Command::new(binary);
+        command
+            .args(["-listen", address])
+            .args(rejections.iter().flat_map(|code| ["-refuse", code]));
         let child = command.stdin(Stdio::piped()).stdout(file).spawn();
-        let child = child.map_err(|e| format!("cannot run {}: {e}", program.display()))?;
+        let child = child.map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
         let collector = Self { output, _process: KillOnDrop(child) };
         collector.wait("start", || collector.output().contains("listening\n").then_some(()))?;
         Ok(collector)
@@ -58,8 +60,8 @@ impl Collector {
         self.wait(&format!("{count} batches"), || (self.batches().len() >= count).then_some(()))
     }
 
-    fn wait<T>(&self, what: &str, look: impl FnMut() -> Option<T>) -> Result<T, String> {
-        wait_for(PATIENCE, Duration::from_millis(100), look)
+    fn wait<T>(&self, what: &str, poll: impl FnMut() -> Option<T>) -> Result<T, String> {
+        wait_for(TIMEOUT, Duration::from_millis(100), poll)
             .ok_or_else(|| format!("no {what} in {}", self.output.display()))
     }
 

@@ -25,18 +25,14 @@ pub(super) struct Bbolt {
 }
 
 impl Bbolt {
-    pub(super) fn start(
-        program: &Path,
-        release: &'static str,
-        work: &Path,
-    ) -> Result<Self, String> {
+    pub(super) fn start(binary: &Path, release: &'static str, work: &Path) -> Result<Self, String> {
         let log = work.join(format!("{release}.log"));
         let errors = File::create(&log).map_err(|e| format!("{}: {e}", log.display()))?;
-        let mut command = Command::new(program);
+        let mut command = Command::new(binary);
         // The variable turns on the assertions that bbolt has only for tests.
         command.env("BBOLT_VERIFY", "all");
         let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(errors).spawn();
-        let mut child = KillOnDrop(child.map_err(|e| format!("{}: {e}", program.display()))?);
+        let mut child = KillOnDrop(child.map_err(|e| format!("{}: {e}", binary.display()))?);
         let input = child.0.stdin.take().ok_or("no stdin")?;
         let output = BufReader::new(child.0.stdout.take().ok_or("no stdout")?);
         Ok(Self { release, input, output, log, _child: child })
@@ -45,7 +41,7 @@ impl Bbolt {
     /// Opens or makes a file. Unless it does so as etcd does, bbolt writes a freelist.
     pub(super) fn open(&mut self, path: &Path, page_bytes: u32, as_etcd: bool) -> Result {
         let options = if as_etcd { "etcd" } else { "default" };
-        self.ask(&format!("open {options} {page_bytes} {}\n", path.display())).map(drop)
+        self.request(&format!("open {options} {page_bytes} {}\n", path.display())).map(drop)
     }
 
     pub(super) fn commit(&mut self, changes: &[Change]) -> Result {
@@ -65,32 +61,32 @@ impl Bbolt {
                 }
             }
         }
-        self.ask(&(lines + "commit\n")).map(drop)
+        self.request(&(lines + "commit\n")).map(drop)
     }
 
     /// Runs bbolt's check, and returns all rows.
     pub(super) fn list(&mut self) -> Result<String> {
-        self.ask("list\n")
+        self.request("list\n")
     }
 
     pub(super) fn close(&mut self) -> Result {
-        self.ask("close\n").map(drop)
+        self.request("close\n").map(drop)
     }
 
     /// Sends commands, of which only the last has a response. If the process exits instead, the
     /// error has its last output.
-    fn ask(&mut self, lines: &str) -> Result<String> {
-        let mut answer = String::new();
+    fn request(&mut self, lines: &str) -> Result<String> {
+        let mut response = String::new();
         if self.input.write_all(lines.as_bytes()).is_ok() {
-            while self.output.read_line(&mut answer)? > 0 {
-                if answer == "\n" || answer.ends_with("\n\n") {
-                    answer.pop();
-                    return Ok(answer);
+            while self.output.read_line(&mut response)? > 0 {
+                if response == "\n" || response.ends_with("\n\n") {
+                    response.pop();
+                    return Ok(response);
                 }
             }
         }
         let log = fs::read_to_string(&self.log)?;
-        let words: Vec<&str> = log.lines().take(LOG_LINES).collect();
-        Err(format!("it has ended: {}", words.join("\n    ")).into())
+        let log_lines: Vec<&str> = log.lines().take(LOG_LINES).collect();
+        Err(format!("it has ended: {}", log_lines.join("\n    ")).into())
     }
 }

@@ -72,7 +72,7 @@ impl Model {
     }
 
     /// Draws a transaction with at least one change, and applies it to the model.
-    pub(super) fn draw_commit(&mut self) -> Vec<Change> {
+    pub(super) fn random_commit(&mut self) -> Vec<Change> {
         let rows_max = LARGE_BYTES / (self.key_bytes + self.value_bytes).max(150);
         let mut changes = Vec::new();
         let count = self.random.usize(1..=3);
@@ -80,11 +80,11 @@ impl Model {
             match self.random.u8(..20) {
                 0..13 => changes.push(self.edit(LARGE.to_owned(), rows_max)),
                 13..17 => {
-                    let path = self.draw_path();
+                    let path = self.random_path();
                     changes.push(self.edit(path, rows_max / 10));
                 }
                 17 => {
-                    let outer = self.draw_outer();
+                    let outer = self.random_parent();
                     for number in 0..self.random.usize(..=NAMES) {
                         changes.push(self.edit(format!("{outer}{}", self.name(number)), 2));
                     }
@@ -96,7 +96,7 @@ impl Model {
     }
 
     /// The beginning of the paths of the buckets in one place.
-    fn draw_outer(&mut self) -> String {
+    fn random_parent(&mut self) -> String {
         match self.random.u8(..4) {
             0 => String::new(),
             1 => format!("{LARGE}/"),
@@ -105,9 +105,9 @@ impl Model {
         }
     }
 
-    fn draw_path(&mut self) -> String {
+    fn random_path(&mut self) -> String {
         let number = self.random.usize(..3);
-        self.draw_outer() + &self.name(number)
+        self.random_parent() + &self.name(number)
     }
 
     fn name(&self, number: usize) -> String {
@@ -116,7 +116,7 @@ impl Model {
 
     /// Deletes some or most of the buckets in one place.
     fn drop_buckets(&mut self) -> Vec<Change> {
-        let outer = self.draw_outer();
+        let outer = self.random_parent();
         let chance = [0.2, 0.9][self.random.usize(..2)];
         let mut bucket = &mut self.root;
         for name in outer.split_terminator('/') {
@@ -125,11 +125,11 @@ impl Model {
         }
         let mut changes = Vec::new();
         bucket.rows.retain(|name, row| {
-            let goes = matches!(row, Row::Bucket(_)) && self.random.f64() < chance;
-            if goes {
+            let is_dropped = matches!(row, Row::Bucket(_)) && self.random.f64() < chance;
+            if is_dropped {
                 changes.push(Change::Drop(format!("{outer}{name}")));
             }
-            !goes
+            !is_dropped
         });
         changes
     }
@@ -140,7 +140,7 @@ impl Model {
         let bucket = path.split('/').fold(&mut root, Bucket::inner);
         let is_value = |(_, row): &(&String, &Row)| matches!(row, Row::Value(_));
         let keys: Vec<&String> = bucket.rows.iter().filter(is_value).map(|(key, _)| key).collect();
-        let edits = self.draw_edits(&keys, rows_max.saturating_sub(keys.len()));
+        let edits = self.random_edits(&keys, rows_max.saturating_sub(keys.len()));
         for edit in &edits {
             match edit {
                 Edit::Put(key, value) => {
@@ -154,10 +154,10 @@ impl Model {
         Change::Edit { path, fill: FILLS[self.random.usize(..FILLS.len())], edits }
     }
 
-    /// Draws edits of a bucket that has these keys, and room for so many more.
-    fn draw_edits(&mut self, keys: &[&String], room: usize) -> Vec<Edit> {
+    /// Draws edits of a bucket that has these keys, and can take `capacity` more.
+    fn random_edits(&mut self, keys: &[&String], capacity: usize) -> Vec<Edit> {
         let next = keys.last().and_then(|key| key[..DIGITS].parse().ok()).unwrap_or(0) + 1;
-        let many = self.random.usize(..=room);
+        let many = self.random.usize(..=capacity);
         let few = self.random.usize(1..=8);
         let choice = if keys.is_empty() { 0 } else { self.random.u8(..20) };
         match choice {
@@ -171,7 +171,7 @@ impl Model {
             }
             7..9 => self.pick(keys, few).map(|key| Edit::Put(key, self.value())).collect(),
             9..12 => self.pick(keys, few).map(Edit::Delete).collect(),
-            12..18 => self.thin_out(keys),
+            12..18 => self.delete_most_keys(keys),
             18 => keys.iter().map(|key| Edit::Delete((*key).clone())).collect(),
             _ => vec![Edit::Sequence(self.random.u64(..))],
         }
@@ -183,13 +183,13 @@ impl Model {
     }
 
     /// Deletes a range of keys but for a few, which leaves branches with few children or none.
-    fn thin_out(&mut self, keys: &[&String]) -> Vec<Edit> {
+    fn delete_most_keys(&mut self, keys: &[&String]) -> Vec<Edit> {
         let from_max = if self.random.bool() { keys.len() } else { keys.len().min(5) };
         let from = self.random.usize(..from_max);
         let to = self.random.usize(from..keys.len());
         let survival = [0.0, 0.01, 0.03, 0.1, 0.4][self.random.usize(..5)];
-        let doomed = keys[from..=to].iter().filter(|_| self.random.f64() >= survival);
-        doomed.map(|key| Edit::Delete((*key).clone())).collect()
+        let deleted = keys[from..=to].iter().filter(|_| self.random.f64() >= survival);
+        deleted.map(|key| Edit::Delete((*key).clone())).collect()
     }
 
     fn put(&mut self, number: usize) -> Edit {

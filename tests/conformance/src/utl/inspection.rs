@@ -8,7 +8,7 @@ use harness::Outcome;
 use harness::process::Output;
 use harness::server::{Member, Server, http_post};
 
-use super::{Setup, finish, play, script};
+use super::{Setup, finish, run_script, script};
 
 /// The commands of the script for the Go programs; `$TOOL` is their directory.
 const OFFICIAL: &str = r#"
@@ -43,8 +43,10 @@ pub(super) fn compare(
     let files = setup.work.join(format!("{name}-inspected"));
     write_files(setup, server, &files)?;
     let lines = script(setup, "utl-inspection.txt")?;
-    let wanted = play(setup.tools.programs(), OFFICIAL, &files, &lines)?;
-    for ((line, want), got) in lines.iter().zip(wanted).zip(play(our_tool, OURS, &files, &lines)?) {
+    let expected = run_script(setup.tools.programs(), OFFICIAL, &files, &lines)?;
+    for ((line, want), got) in
+        lines.iter().zip(expected).zip(run_script(our_tool, OURS, &files, &lines)?)
+    {
         let result = match describe(&want).zip(describe(&got)).find(|(want, got)| want != got) {
             Some((want, got)) => Err(format!("\n    Go:   {want:.400}\n    ours: {got:.400}")),
             None if want.code != 0 => Err(format!("both end with {}", want.code)),
@@ -63,16 +65,17 @@ fn describe(output: &Output) -> impl Iterator<Item = String> {
     let first = stderr.lines().find(|line| !line.starts_with("WARNING: The copy "));
     let end = format!("exit {}, {first:?}", output.code);
     let lines = output.stdout.split(|byte| *byte == b'\n');
-    let ours = |line: &[u8]| line.escape_ascii().to_string().replace("`./bbolt", "`etcdutl bbolt");
-    lines.map(ours).chain([end])
+    let normalise =
+        |line: &[u8]| line.escape_ascii().to_string().replace("`./bbolt", "`etcdutl bbolt");
+    lines.map(normalise).chain([end])
 }
 
 fn write_files(setup: &Setup<'_>, server: &Path, files: &Path) -> Result<(), String> {
     let member = Member::new(files.join("data"));
     let server = Server::start(server, &member, &["--snapshot-count=20"])?;
     let post = |path: &str, json: &str| match http_post(member.client_port, path, json) {
-        Ok(answer) if answer.starts_with("HTTP/1.1 200") => Ok(()),
-        answer => Err(format!("{path}: {answer:?}")),
+        Ok(response) if response.starts_with("HTTP/1.1 200") => Ok(()),
+        response => Err(format!("{path}: {response:?}")),
     };
     post("/v3/lease/grant", r#"{"ID":1234,"TTL":3600}"#)?;
     // The keys need several leaves, and the last value needs overflow pages.

@@ -10,7 +10,7 @@ use harness::process;
 use harness::server::{Member, Server};
 use platform::OsDisk;
 
-use super::{LIMIT, Setup, finish};
+use super::{Setup, TIMEOUT, finish};
 
 const PAGE_BYTES: usize = 4096;
 /// A bit is chosen among this many of a page, in turn: those of its header, those of its first
@@ -19,7 +19,7 @@ const SPANS: [usize; 3] = [8 * 16, 8 * 80, 8 * PAGE_BYTES];
 
 /// bbolt's repairs of the file `db`, in which `$PAGE` is corrupted. Each leaves its result in
 /// `out`.
-const THEIRS: [&str; 3] = [
+const BBOLT_REPAIRS: [&str; 3] = [
     r#""$TOOL" compact db -o out"#,
     r#""$TOOL" surgery revert-meta-page db --output step && "$TOOL" compact step -o out"#,
     r#""$TOOL" surgery clear-page db --pageId "$PAGE" --output step && "$TOOL" compact step -o out"#,
@@ -37,27 +37,31 @@ pub(super) fn compare(setup: &Setup<'_>, our_tool: &Path, server: &Path) -> Resu
     fs::write(work.join("intact"), &intact).map_err(|e| e.to_string())?;
     let rows = read_rows(&work.join("intact")).ok_or("the intact database cannot be read")?;
     let mut random = fastrand::Rng::with_seed(1);
-    for (page, span) in (0..intact.len() / PAGE_BYTES).flat_map(|page| SPANS.map(|it| (page, it))) {
+    for (page, span) in
+        (0..intact.len() / PAGE_BYTES).flat_map(|page| SPANS.map(|bits| (page, bits)))
+    {
         let bit = random.usize(..span);
         let mut bytes = intact.clone();
         bytes[page * PAGE_BYTES + bit / 8] ^= 1 << (bit % 8);
-        let kept = |tool: &Path, script: &str| {
-            let folder = work.join("trial");
-            let _ = fs::remove_dir_all(&folder);
-            fs::create_dir(&folder).and_then(|()| fs::write(folder.join("db"), &bytes)).ok()?;
+        let surviving_rows = |tool: &Path, script: &str| {
+            let dir = work.join("trial");
+            let _ = fs::remove_dir_all(&dir);
+            fs::create_dir(&dir).and_then(|()| fs::write(dir.join("db"), &bytes)).ok()?;
             let mut shell = Command::new("sh");
-            shell.current_dir(&folder).env("TOOL", tool).env("PAGE", page.to_string());
+            shell.current_dir(&dir).env("TOOL", tool).env("PAGE", page.to_string());
             // bbolt's tool can take all memory for a row whose length is corrupted.
             shell.arg("-c").arg(format!("ulimit -d 2000000\n{script}"));
-            process::run(&mut shell, b"", LIMIT).ok().filter(|output| output.code == 0)?;
-            Some(read_rows(&folder.join("out"))?.intersection(&rows).count())
+            process::run(&mut shell, b"", TIMEOUT).ok().filter(|output| output.code == 0)?;
+            Some(read_rows(&dir.join("out"))?.intersection(&rows).count())
         };
-        let theirs =
-            THEIRS.iter().filter_map(|script| kept(&setup.tools.bin("bbolt"), script)).max();
-        let ours = kept(our_tool, OURS);
-        if ours.is_none() || ours < theirs {
+        let reference = BBOLT_REPAIRS
+            .iter()
+            .filter_map(|script| surviving_rows(&setup.tools.bin("bbolt"), script))
+            .max();
+        let quorate = surviving_rows(our_tool, OURS);
+        if quorate.is_none() || quorate < reference {
             return Err(format!(
-                "bit {bit} of page {page}: ours keep {ours:?} rows, bbolt's {theirs:?}"
+                "bit {bit} of page {page}: ours keep {quorate:?} rows, bbolt's {reference:?}"
             ));
         }
     }
@@ -68,7 +72,7 @@ pub(super) fn compare(setup: &Setup<'_>, our_tool: &Path, server: &Path) -> Resu
 fn write_database(setup: &Setup<'_>, server: &Path, work: &Path) -> Result<Vec<u8>, String> {
     let _ = fs::remove_dir_all(work);
     let server = Server::start(server, &Member::new(work.join("data")), &[])?;
-    let run = |words: &[&str]| finish(setup.tools.etcdctl(&server.endpoint()).args(words));
+    let run = |args: &[&str]| finish(setup.tools.etcdctl(&server.endpoint()).args(args));
     for number in 0..90 {
         let value = "v".repeat(if number % 30 == 20 { 6000 } else { 400 });
         run(&["put", &format!("key{}", number % 70), &value])?;

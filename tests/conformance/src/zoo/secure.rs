@@ -10,9 +10,9 @@ use harness::process;
 use harness::server::{Member, Server};
 use harness::tools::Tools;
 
-use super::{Language, Place, judge_both};
+use super::{Dirs, Language, check_both};
 
-const LIMIT: Duration = Duration::from_secs(120);
+const TIMEOUT: Duration = Duration::from_secs(120);
 const ROOT: &str = "root:root";
 
 /// The real server and ours.
@@ -32,26 +32,26 @@ impl Pair {
             make_users(tools, &server, &certificates)?;
             Ok::<_, String>(server)
         };
-        let real = start(binaries[0], "real").map_err(|why| format!("real server: {why}"))?;
-        let ours = start(binaries[1], "ours").map_err(|why| format!("ours: {why}"))?;
-        Ok(Self { certificates, servers: [real, ours] })
+        let etcd = start(binaries[0], "real").map_err(|reason| format!("real server: {reason}"))?;
+        let quorate = start(binaries[1], "ours").map_err(|reason| format!("ours: {reason}"))?;
+        Ok(Self { certificates, servers: [etcd, quorate] })
     }
 
     /// Runs the check of a language with both servers at the same time.
-    pub(super) fn judge(
+    pub(super) fn check(
         &self,
         language: &Language,
-        place: &Place,
+        dirs: &Dirs,
         outcome: &mut Outcome,
     ) -> Result<(), String> {
         let check = |server: &Server| {
             let port = server.member.client_port;
-            let mut command = language.secure(place, port, self.certificates.folder());
-            process::run(&mut command, b"", LIMIT)
+            let mut command = language.secure(dirs, port, self.certificates.folder());
+            process::run(&mut command, b"", TIMEOUT)
         };
-        let [real, ours] = &self.servers;
+        let [etcd, quorate] = &self.servers;
         let title = format!("zoo, {} over TLS", language.name);
-        judge_both(&title, || check(real), || check(ours), outcome)
+        check_both(&title, || check(etcd), || check(quorate), outcome)
     }
 }
 
@@ -67,10 +67,10 @@ fn make_users(tools: &Tools, server: &Server, certificates: &Certificates) -> Re
         &["user", "grant-role", "root", "root"],
         &["auth", "enable"],
     ];
-    for words in steps {
+    for args in steps {
         let mut command: Command = tools.etcdctl(&server.endpoint());
-        command.envs(certificates.etcdctl("root")).args(words);
-        process::run(&mut command, b"", LIMIT)?.success(&words.join(" "))?;
+        command.envs(certificates.etcdctl("root")).args(args);
+        process::run(&mut command, b"", TIMEOUT)?.success(&args.join(" "))?;
     }
     Ok(())
 }

@@ -14,20 +14,20 @@ use api::etcdserverpb::{PutRequest, PutResponse};
 use harness::grpc::{Channel, Failure};
 use harness::process;
 
-use super::sites::{SECOND, Sites};
+use super::sites::{SECONDARY, Sites};
 use crate::Setup;
-use crate::apiserver::PATIENCE;
+use crate::apiserver::TIMEOUT;
 
 const ROUNDS: usize = 21;
 const PUTS: usize = 400;
 /// The pause after each put, so that the CPUs are not the limit.
-const PAUSE: Duration = Duration::from_millis(4);
+const PUT_INTERVAL: Duration = Duration::from_millis(4);
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
-    let without = Sites::found(setup, &setup.ours, &work.join("without"))?;
-    let mut with = Sites::found(setup, &setup.ours, &work.join("with"))?;
+    let without = Sites::bootstrap(setup, &setup.quorate, &work.join("without"))?;
+    let mut with = Sites::bootstrap(setup, &setup.quorate, &work.join("with"))?;
     with.add_standbys(&["--unsafe-no-fsync"])?;
-    for number in SECOND {
+    for number in SECONDARY {
         lower_priority(with.cluster.server(number)?.pid())?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
@@ -38,7 +38,7 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
             let cluster = &[&without, &with][side].cluster;
             let leader = cluster.endpoint(cluster.leader()?);
             rounds[side].push(runtime.block_on(put_all(&leader)).map_err(|e| e.to_string())?);
-            SECOND.into_iter().try_for_each(|number| with.catch_up(number))?;
+            SECONDARY.into_iter().try_for_each(|number| with.catch_up(number))?;
         }
     }
     [50, 99].into_iter().for_each(|percent| print_figures(percent, &rounds));
@@ -51,7 +51,7 @@ fn lower_priority(pid: u32) -> Result<(), String> {
     let mut renice = Command::new("renice");
     renice.args(["-n", "19", "-p"]).args(threads.flatten().map(|thread| thread.file_name()));
     // It fails for a thread that has ended meanwhile.
-    process::run(&mut renice, b"", PATIENCE).map(drop)
+    process::run(&mut renice, b"", TIMEOUT).map(drop)
 }
 
 /// The milliseconds that each put of a round has taken.
@@ -64,10 +64,10 @@ async fn put_all(address: &str) -> Result<Vec<f64>, Failure> {
             value: vec![0; 256].into(),
             ..Default::default()
         };
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let _: PutResponse = channel.unary("/etcdserverpb.KV/Put", &put).await?;
-        times.push(begun.elapsed().as_secs_f64() * 1e3);
-        tokio::time::sleep(PAUSE).await;
+        times.push(started_at.elapsed().as_secs_f64() * 1e3);
+        tokio::time::sleep(PUT_INTERVAL).await;
     }
     Ok(times)
 }

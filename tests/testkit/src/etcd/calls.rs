@@ -9,6 +9,10 @@ use crate::{Cluster, Member, eventually};
 
 const UNHEALTHY: &str = "etcdserver: unhealthy cluster";
 
+// gRPC status codes.
+const FAILED_PRECONDITION: i32 = 9;
+const UNAVAILABLE: i32 = 14;
+
 /// A member that serves etcd's API.
 pub trait Serves: Member {
     /// The address at which it listens for clients.
@@ -16,57 +20,63 @@ pub trait Serves: Member {
 }
 
 impl<M: Serves> Cluster<M> {
-    fn connect(&self, number: usize) -> Client {
-        Client::connect(self.server(number).address())
+    fn connect(&self, index: usize) -> Client {
+        Client::connect(self.server(index).address())
     }
 
-    pub fn id(&self, number: usize) -> u64 {
-        self.connect(number).status().header.expect("a header").member_id
+    pub fn id(&self, index: usize) -> u64 {
+        self.connect(index).status().header.expect("a header").member_id
     }
 
-    /// The number of the server that leads, once all running servers agree on it.
+    /// The index of the leader, once all running servers agree on it.
     pub fn leader(&self) -> usize {
         eventually("a leader", || {
             let running = self.running();
             let leaders: Vec<u64> =
-                running.iter().map(|number| self.connect(*number).status().leader).collect();
+                running.iter().map(|index| self.connect(*index).status().leader).collect();
             let leader = *leaders.first()?;
             let is_agreed = leaders.iter().all(|other| *other == leader);
-            running.into_iter().find(|number| is_agreed && self.id(*number) == leader)
+            running.into_iter().find(|index| is_agreed && self.id(*index) == leader)
         })
     }
 
     pub fn follower(&self) -> usize {
         let leader = self.leader();
-        *self.running().iter().find(|number| **number != leader).expect("another")
+        *self.running().iter().find(|index| **index != leader).expect("another")
     }
 
     /// Checks that all running servers have the same keys and the same hash of all revisions.
     /// Returns the number of keys.
     pub fn agree(&self) -> usize {
+        struct State {
+            revision: i64,
+            hash: u32,
+            keys: Vec<api::mvccpb::KeyValue>,
+        }
+
         let states: Vec<_> = self
             .running()
             .iter()
-            .map(|number| {
-                let client = self.connect(*number);
+            .map(|index| {
+                let client = self.connect(*index);
                 let (revision, keys) = client.all().expect("a linearizable read");
                 let request = pb::HashKvRequest { revision };
                 let hash: pb::HashKvResponse =
                     client.call("Maintenance/HashKV", &request).expect("a hash");
-                (revision, hash.hash, keys)
+                State { revision, hash: hash.hash, keys }
             })
             .collect();
         for state in &states {
-            assert_eq!((state.0, state.1), (states[0].0, states[0].1));
-            assert_eq!(state.2, states[0].2);
+            assert_eq!((state.revision, state.hash), (states[0].revision, states[0].hash));
+            assert_eq!(state.keys, states[0].keys);
         }
-        states[0].2.len()
+        states[0].keys.len()
     }
 
-    pub fn list(&self, number: usize) -> Vec<pb::Member> {
+    pub fn list(&self, index: usize) -> Vec<pb::Member> {
         let request = pb::MemberListRequest { linearizable: true };
         let response: pb::MemberListResponse =
-            self.connect(number).call("Cluster/MemberList", &request).expect("a list");
+            self.connect(index).call("Cluster/MemberList", &request).expect("a list");
         response.members
     }
 
@@ -74,20 +84,24 @@ impl<M: Serves> Cluster<M> {
     /// healthy.
     pub fn change<A: Message + Default>(
         &self,
-        through: usize,
+        via: usize,
         method: &str,
         request: &impl Message,
     ) -> A {
-        eventually(method, || match self.connect(through).call(method, request) {
-            Ok(answer) => Some(answer),
-            Err(Failure::Status(14, text)) if text == UNHEALTHY => None,
-            Err(Failure::Status(9, text)) if text.ends_with("in sync with leader") => None,
+        eventually(method, || match self.connect(via).call(method, request) {
+            Ok(response) => Some(response),
+            Err(Failure::Status(UNAVAILABLE, text)) if text == UNHEALTHY => None,
+            Err(Failure::Status(FAILED_PRECONDITION, text))
+                if text.ends_with("in sync with leader") =>
+            {
+                None
+            }
             Err(failure) => panic!("{method}: {failure:?}"),
         })
     }
 
     /// Writes through a server, and tries again until the write is acknowledged.
-    pub fn put(&self, through: usize, key: &str) {
-        eventually("a write", || self.connect(through).put(key.as_bytes(), b"v").ok());
+    pub fn put(&self, via: usize, key: &str) {
+        eventually("a write", || self.connect(via).put(key.as_bytes(), b"v").ok());
     }
 }

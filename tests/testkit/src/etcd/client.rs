@@ -53,20 +53,20 @@ impl Client {
 
     fn wait<T>(&self, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
         match self.runtime.block_on(step) {
-            Err(Failure::Invalid(why)) => panic!("an invalid call: {why}"),
+            Err(Failure::Invalid(reason)) => panic!("an invalid call: {reason}"),
             result => result,
         }
     }
 
     /// Sends a request that is not gRPC, and returns status and body of the response.
     pub fn page(&self, request: http::Request<()>, body: &str) -> (u16, String) {
-        let answer = self.wait(async {
+        let response = self.wait(async {
             let mut call = self.connection.request(request).await?;
             call.send_bytes(Bytes::copy_from_slice(body.as_bytes()), true)?;
             let status = call.response().await?.status().as_u16();
             Ok((status, String::from_utf8_lossy(&call.body().await?).into_owned()))
         });
-        answer.expect("an answer")
+        response.expect("an answer")
     }
 
     /// The same client, which sends a token from now on.
@@ -118,7 +118,7 @@ impl Client {
         // large enough for all streams.
         self.status();
         let sent: Vec<_> = (0..count).map(|_| self.send("KV/Put", &put, true)).collect();
-        sent.into_iter().filter_map(|sent| sent.and_then(|it| self.receive(it)).err()).collect()
+        sent.into_iter().filter_map(|sent| sent.and_then(|call| self.receive(call)).err()).collect()
     }
 
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<i64, Failure> {

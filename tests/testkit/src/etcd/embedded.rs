@@ -9,7 +9,7 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
 
 use super::{Serves, initial_cluster};
-use crate::wait::PAUSE;
+use crate::wait::POLL_INTERVAL;
 use crate::{Member, PATIENCE, Place};
 
 /// A cluster of embedded members. Its settings are a configuration, usually made from [`config`].
@@ -36,11 +36,11 @@ pub fn run(test: impl Future<Output = ()>) {
 }
 
 /// Polls until there is a result. [`run`] enforces the timeout.
-pub async fn eventually<T>(mut ask: impl AsyncFnMut() -> Option<T>) -> T {
+pub async fn eventually<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> T {
     loop {
-        match ask().await {
-            Some(answer) => return answer,
-            None => tokio::time::sleep(PAUSE).await,
+        match poll().await {
+            Some(response) => return response,
+            None => tokio::time::sleep(POLL_INTERVAL).await,
         }
     }
 }
@@ -116,14 +116,14 @@ impl Cluster {
         spawn_blocking(move || Self::start(name, size, &settings)).await.expect("it starts")
     }
 
-    pub async fn stop_async(&mut self, number: usize) {
-        let member = self.take(number);
+    pub async fn stop_async(&mut self, index: usize) {
+        let member = self.take(index);
         spawn_blocking(move || member.stop()).await.expect("it stops");
     }
 
-    pub async fn restart_async(&mut self, number: usize) {
-        let launch = self.launch(number, self.size(), "new");
+    pub async fn restart_async(&mut self, index: usize) {
+        let launch = self.launch(index, self.size(), "new");
         let member = spawn_blocking(move || Embedded::start(launch)).await;
-        self.insert(number, member.expect("it starts"));
+        self.insert(index, member.expect("it starts"));
     }
 }

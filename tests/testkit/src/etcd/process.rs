@@ -76,12 +76,12 @@ impl Launch {
     }
 
     fn spawn(&self) -> Process {
-        let mut words = self.wrapper.iter().map(String::as_str);
-        let mut command = match words.next() {
+        let mut args = self.wrapper.iter().map(String::as_str);
+        let mut command = match args.next() {
             Some(wrapper) => Command::new(wrapper),
             None => Command::new(program("etcd")),
         };
-        command.args(words);
+        command.args(args);
         if !self.wrapper.is_empty() {
             command.arg(program("etcd"));
         }
@@ -196,14 +196,14 @@ impl Server {
 
     /// Waits for a message in the log.
     pub fn wait_for(&mut self, message: &str) {
-        let found = wait_for_entry(&mut self.process, |line| line["msg"] == message);
-        assert!(found.is_some(), "ended without {message:?}:\n{}", self.process.log());
+        let result = wait_for_entry(&mut self.process, |line| line["msg"] == message);
+        assert!(result.is_some(), "ended without {message:?}:\n{}", self.process.log());
     }
 
     /// Waits for a line that has this text in any of its fields.
     pub fn wait_for_text(&mut self, text: &str) {
-        let found = wait_for_entry(&mut self.process, |line| line.to_string().contains(text));
-        assert!(found.is_some(), "ended without {text:?}:\n{}", self.process.log());
+        let entry = wait_for_entry(&mut self.process, |line| line.to_string().contains(text));
+        assert!(entry.is_some(), "ended without {text:?}:\n{}", self.process.log());
     }
 
     /// The response body of an HTTP endpoint.
@@ -213,8 +213,8 @@ impl Server {
 
     /// The response body of an HTTP endpoint, which must return this status.
     pub fn page_with(&self, path: &str, status: u16) -> String {
-        let (found, body) = http(&self.address, &format!("GET {path}"));
-        assert_eq!(found, status, "{body}");
+        let (actual_status, body) = http(&self.address, &format!("GET {path}"));
+        assert_eq!(actual_status, status, "{body}");
         body
     }
 
@@ -260,10 +260,10 @@ impl Serves for Server {
     }
 }
 
-/// Waits for a line of the log, which `is_wanted` gets as JSON; `None` if the log ends before.
-fn wait_for_entry(process: &mut Process, is_wanted: impl Fn(&Value) -> bool) -> Option<Value> {
+/// Waits for a line of the log, which `is_match` gets as JSON; `None` if the log ends before.
+fn wait_for_entry(process: &mut Process, is_match: impl Fn(&Value) -> bool) -> Option<Value> {
     let parse = |line: &str| -> Value { serde_json::from_str(line).unwrap_or_default() };
-    must(process.wait_for_line(|line| is_wanted(&parse(line)))).map(parse)
+    must(process.wait_for_line(|line| is_match(&parse(line)))).map(parse)
 }
 
 impl End {

@@ -16,7 +16,7 @@ use crate::authority::{self, PemFolder};
 /// made, by name.
 #[derive(Debug)]
 pub struct Authority {
-    folder: PemFolder,
+    dir: PemFolder,
     ca: authority::Authority,
 }
 
@@ -24,13 +24,13 @@ impl Authority {
     pub fn new(scratch: &Scratch) -> Self {
         let usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let ca = authority::Authority::with("CA", |params| params.key_usages = usages);
-        let folder = PemFolder::create(scratch.path()).expect("a folder");
-        fs::write(folder.crt("ca"), &ca.pem).expect("a file");
-        Self { folder, ca }
+        let dir = PemFolder::create(scratch.path()).expect("a folder");
+        fs::write(dir.crt("ca"), &ca.pem).expect("a file");
+        Self { dir, ca }
     }
 
     pub fn path(&self, name: &str) -> String {
-        self.folder.path().join(name).to_str().expect("UTF-8").to_owned()
+        self.dir.path().join(name).to_str().expect("UTF-8").to_owned()
     }
 
     /// Writes `name.crt` and `name.key` for this machine, with this common name and serial number.
@@ -53,29 +53,29 @@ impl Authority {
     }
 
     fn write(&self, name: &str, params: &rcgen::CertificateParams) {
-        self.folder.write(name, self.ca.sign(params)).expect("two files");
+        self.dir.write(name, self.ca.sign(params)).expect("two files");
     }
 
     /// Writes the revocation list `revoked.crl` with these serial numbers.
     pub fn revoke(&self, serials: &[u8]) {
         let serials = serials.iter().map(|serial| SerialNumber::from(vec![*serial]));
         let list = self.ca.revoke(serials, 2021).expect("a list");
-        self.folder.write_revoked(&list).expect("a file");
+        self.dir.write_revoked(&list).expect("a file");
     }
 
     /// The flags of a server that presents `server.crt` and trusts this CA. `prefix` is `peer-` for
     /// peer TLS.
     pub fn flags(&self, prefix: &str) -> Vec<String> {
-        self.folder.flags(prefix)
+        self.dir.flags(prefix)
     }
 
     /// A client that presents the certificate `name`, and speaks `protocol`.
     pub fn client(&self, name: Option<&str>, protocol: &str) -> TlsClient {
         let mut options = Options::default();
-        options.trusted_ca = Some(self.folder.crt("ca"));
+        options.trusted_ca = Some(self.dir.crt("ca"));
         if let Some(name) = name {
-            options.cert = Some(self.folder.crt(name));
-            options.key = Some(self.folder.key(name));
+            options.cert = Some(self.dir.crt(name));
+            options.key = Some(self.dir.key(name));
         }
         TlsClient(Connector::new(&options, &[protocol]).expect("a client"))
     }
@@ -101,20 +101,20 @@ impl TlsClient {
     /// The response to a request over HTTP/1.1, or the error.
     pub fn get(&self, address: &str, path: &str) -> Result<String, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let answer = runtime.expect("a runtime").block_on(async {
+        let response = runtime.expect("a runtime").block_on(async {
             let socket = TcpStream::connect(address).await?;
             let mut stream = self.0.connect("127.0.0.1", socket).await?;
             let request = format!("GET {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n");
             stream.write_all(request.as_bytes()).await?;
-            let mut answer = String::new();
-            stream.read_to_string(&mut answer).await?;
-            Ok::<_, io::Error>(answer)
+            let mut response = String::new();
+            stream.read_to_string(&mut response).await?;
+            Ok::<_, io::Error>(response)
         });
-        answer.map_err(|error| error.to_string())
+        response.map_err(|error| error.to_string())
     }
 
     /// Whether a port answers this client.
     pub fn is_served(&self, address: &str, path: &str) -> bool {
-        self.get(address, path).is_ok_and(|answer| answer.starts_with("HTTP/1.1 "))
+        self.get(address, path).is_ok_and(|response| response.starts_with("HTTP/1.1 "))
     }
 }

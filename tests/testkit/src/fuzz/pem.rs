@@ -3,9 +3,9 @@
 use gotext::pem::{Block, blocks};
 
 pub fn run(data: &[u8]) {
-    let found: Vec<Block> = blocks(data).collect();
-    assert!(found.iter().map(|block| block.bytes.len()).sum::<usize>() <= data.len());
-    for Block { label, bytes, .. } in found {
+    let parsed: Vec<Block> = blocks(data).collect();
+    assert!(parsed.iter().map(|block| block.bytes.len()).sum::<usize>() <= data.len());
+    for Block { label, bytes, .. } in parsed {
         // Other labels can be taken for a header, or for the start of another block.
         if !label.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b' ') {
             continue;
@@ -13,7 +13,7 @@ pub fn run(data: &[u8]) {
         let mut text = format!("-----BEGIN {label}-----\n");
         gotext::base64::encode(&bytes, &mut text);
         text.push_str(&format!("\n-----END {label}-----\n"));
-        let again: Vec<Block> = blocks(text.as_bytes()).collect();
-        assert_eq!(again, [Block { label, has_headers: false, bytes }]);
+        let reparsed: Vec<Block> = blocks(text.as_bytes()).collect();
+        assert_eq!(reparsed, [Block { label, has_headers: false, bytes }]);
     }
 }

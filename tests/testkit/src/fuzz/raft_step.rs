@@ -23,7 +23,7 @@ pub fn run(mut data: &[u8]) {
                 let (bytes, rest) = data.split_at(length);
                 data = rest;
                 if let Ok(m) = Message::decode_slice(bytes) {
-                    // an error is fine
+                    // An error is fine.
                     let _ = node.step(m);
                 }
             }
@@ -55,22 +55,22 @@ fn take(data: &mut &[u8]) -> Option<u8> {
 
 /// Member 1 of three, newly bootstrapped or from a snapshot, with or without a term.
 fn member(flags: u8) -> Node {
-    let is = |bit: u8| flags & (1 << bit) != 0;
+    let has_flag = |bit: u8| flags & (1 << bit) != 0;
     let config = Config {
-        pre_vote: is(0),
-        check_quorum: is(1),
-        read_only_option: if is(1) && is(2) {
+        pre_vote: has_flag(0),
+        check_quorum: has_flag(1),
+        read_only_option: if has_flag(1) && has_flag(2) {
             ReadOnlyOption::LeaseBased
         } else {
             ReadOnlyOption::Safe
         },
-        step_down_on_removal: is(3),
-        max_inflight_msgs: if is(4) { 1 } else { 256 },
-        max_uncommitted_entries_size: if is(5) { 10 } else { 0 },
+        step_down_on_removal: has_flag(3),
+        max_inflight_msgs: if has_flag(4) { 1 } else { 256 },
+        max_uncommitted_entries_size: if has_flag(5) { 10 } else { 0 },
         ..Config::new(1)
     };
     let mut storage = MemoryStorage::new();
-    if !is(6) {
+    if !has_flag(6) {
         let mut node = RawNode::new(config, storage).expect("a valid configuration");
         let peers = [1, 2, 3].map(|id| Peer { id, ..Peer::default() });
         node.bootstrap(&peers).expect("an empty storage");
@@ -80,7 +80,7 @@ fn member(flags: u8) -> Node {
     let metadata = SnapshotMetadata { conf_state, index: 5, term: 2 };
     let snapshot = Snapshot { metadata, ..Snapshot::default() };
     storage.apply_snapshot(snapshot).expect("an empty storage");
-    if is(7) {
+    if has_flag(7) {
         storage.set_hard_state(HardState { term: 2, vote: 0, commit: 5 });
     }
     RawNode::new(config, storage).expect("a sound storage")
@@ -95,7 +95,7 @@ fn handle(node: &mut Node, compacts: bool) {
         }
         let applied = ready.committed_entries.last().map(|entry| entry.index);
         node.advance(ready);
-        if let Some(index) = applied.filter(|_| compacts) {
+        if compacts && let Some(index) = applied {
             // Not beyond the last entry, and not twice.
             let _ = node.storage_mut().create_snapshot(index, None, bytes::Bytes::new());
             if index > node.storage().first_index() {
@@ -117,7 +117,7 @@ fn write(node: &mut Node, ready: &Ready) {
 }
 
 /// Applies a change of the configuration. Peers could commit any change, so an impossible one is
-/// refused.
+/// rejected.
 fn apply(node: &mut Node, entry: &Entry) {
     let change = match entry.entry_type {
         EntryType::Normal => return,

@@ -31,22 +31,22 @@ impl Output {
     }
 }
 
-/// Runs `command` until it ends or `limit` has passed. Writes `stdin` to it, and closes that.
-pub fn run(command: &mut Command, stdin: &[u8], limit: Duration) -> Result<Output, String> {
-    run_lines(command, stdin, limit, None)
+/// Runs `command` until it ends or `timeout` has passed. Writes `stdin` to it, and closes that.
+pub fn run(command: &mut Command, stdin: &[u8], timeout: Duration) -> Result<Output, String> {
+    run_lines(command, stdin, timeout, None)
 }
 
 /// Runs a command that must succeed, and returns its output. The error names the command.
-pub fn succeed(command: &mut Command, limit: Duration) -> Result<String, String> {
+pub fn succeed(command: &mut Command, timeout: Duration) -> Result<String, String> {
     let name = format!("{command:?}");
-    run(command, b"", limit)?.success(&name)
+    run(command, b"", timeout)?.success(&name)
 }
 
 /// Like [`run`], but ends the command once it has written `lines` lines to standard output.
 pub fn run_lines(
     command: &mut Command,
     stdin: &[u8],
-    limit: Duration,
+    timeout: Duration,
     lines: Option<usize>,
 ) -> Result<Output, String> {
     let mut child =
@@ -68,7 +68,7 @@ pub fn run_lines(
     });
     let reader = thread::spawn(move || read_up_to(stdout, lines));
 
-    let deadline = Instant::now() + limit;
+    let deadline = Instant::now() + timeout;
     let mut killed = false;
     let status = loop {
         if let Some(status) = child.try_wait().map_err(|e| e.to_string())? {
@@ -100,15 +100,15 @@ pub fn run_lines(
 
 /// Runs `command` with a standard output that is closed at the other end. Its standard error is
 /// kept.
-pub fn run_closed(command: &mut Command, limit: Duration) -> Result<Output, String> {
+pub fn run_closed(command: &mut Command, timeout: Duration) -> Result<Output, String> {
     let (reader, writer) = std::io::pipe().map_err(|e| e.to_string())?;
     drop(reader);
     let child = spawn(command.stdin(Stdio::null()).stdout(writer).stderr(Stdio::piped()))?;
-    finish(child, Vec::new(), limit)
+    finish(child, Vec::new(), timeout)
 }
 
 /// Runs `command`, and interrupts it after it has printed a line.
-pub fn run_interrupted(command: &mut Command, limit: Duration) -> Result<Output, String> {
+pub fn run_interrupted(command: &mut Command, timeout: Duration) -> Result<Output, String> {
     let mut child =
         spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let mut stdout = BufReader::new(child.stdout.take().ok_or("no stdout")?);
@@ -119,15 +119,15 @@ pub fn run_interrupted(command: &mut Command, limit: Duration) -> Result<Output,
         let mut rest = Vec::new();
         stdout.read_to_end(&mut rest).map(|_| rest)
     });
-    let mut output = finish(child, bytes, limit)?;
+    let mut output = finish(child, bytes, timeout)?;
     let rest = rest.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
     output.stdout.extend(rest);
     Ok(output)
 }
 
 /// Waits for a process to end, and reads its standard error, which must fit into the pipe.
-pub fn finish(mut child: Child, stdout: Vec<u8>, limit: Duration) -> Result<Output, String> {
-    let code = match wait_within(&mut child, limit, Duration::from_millis(2))? {
+pub fn finish(mut child: Child, stdout: Vec<u8>, timeout: Duration) -> Result<Output, String> {
+    let code = match wait_within(&mut child, timeout, Duration::from_millis(2))? {
         Some(code) => code,
         None => {
             let _ = child.kill();

@@ -10,15 +10,15 @@ use client::{Client, Compare, Comparison, Config, Delete, EtcdError, Get, Op, Op
 use tokio::runtime::Builder;
 use tokio::time::{MissedTickBehavior, interval};
 
-use crate::migrate::trial::{PATIENCE, WAIT};
-use crate::story::ensure;
+use crate::migrate::fixture::{TIMEOUT, WAIT};
+use crate::scenario::ensure;
 
 const OBJECTS: usize = 20;
 /// How many writes, or rejections, are waited for. Each object and each member get several.
 const STEP: usize = 60;
-const PAUSE: Duration = Duration::from_millis(10);
+const WRITE_INTERVAL: Duration = Duration::from_millis(10);
 /// The timeout of a write, which passes while a member is replaced.
-const TIMEOUT: Duration = Duration::from_secs(2);
+const WRITE_TIMEOUT: Duration = Duration::from_secs(2);
 const EVENT_TTL_S: i64 = 3;
 
 /// Writes to all endpoints in turn until it is dropped.
@@ -30,11 +30,11 @@ pub(super) struct Load {
 #[derive(Default)]
 struct Counts {
     writes: AtomicUsize,
-    /// The writes that NOSPACE has refused.
-    refusals: AtomicUsize,
+    /// The writes that NOSPACE has rejected.
+    rejections: AtomicUsize,
     /// The revision of the last write.
     revision: AtomicI64,
-    is_over: AtomicBool,
+    should_stop: AtomicBool,
 }
 
 impl Load {
@@ -42,7 +42,7 @@ impl Load {
     pub(super) fn start(endpoints: &str) -> Self {
         let counts = Arc::new(Counts::default());
         let shared = Arc::clone(&counts);
-        let config = Config::new(endpoints.split(',')).timeout(TIMEOUT);
+        let config = Config::new(endpoints.split(',')).timeout(WRITE_TIMEOUT);
         let thread = thread::spawn(move || block_on(run(config, &shared)));
         Self { counts, thread: Some(thread) }
     }
@@ -53,14 +53,14 @@ impl Load {
         Ok(self.counts.revision.load(Ordering::Relaxed))
     }
 
-    pub(super) fn wait_for_refusals(&self) -> Result<(), String> {
-        wait_for_more("refusals", &self.counts.refusals)
+    pub(super) fn wait_for_rejections(&self) -> Result<(), String> {
+        wait_for_more("refusals", &self.counts.rejections)
     }
 }
 
 impl Drop for Load {
     fn drop(&mut self) {
-        self.counts.is_over.store(true, Ordering::Relaxed);
+        self.counts.should_stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             let _ = thread.join();
         }
@@ -69,17 +69,17 @@ impl Drop for Load {
 
 fn wait_for_more(what: &str, counter: &AtomicUsize) -> Result<(), String> {
     let count = || counter.load(Ordering::Relaxed);
-    let wanted = count() + STEP;
-    WAIT.until(what, || ensure(count() >= wanted, || format!("{} of {wanted}", count())))
+    let target = count() + STEP;
+    WAIT.until(what, || ensure(count() >= target, || format!("{} of {target}", count())))
 }
 
 async fn run(config: Config, counts: &Counts) {
     let client = Client::connect(config).await.expect("the endpoints are valid");
     let mut revisions = [0; OBJECTS];
-    let mut pace = interval(PAUSE);
-    pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    while !counts.is_over.load(Ordering::Relaxed) {
-        pace.tick().await;
+    let mut ticker = interval(WRITE_INTERVAL);
+    ticker.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    while !counts.should_stop.load(Ordering::Relaxed) {
+        ticker.tick().await;
         let object = fastrand::usize(..OBJECTS);
         match Box::pin(change(&client, object, &mut revisions[object])).await {
             Ok(Some(revision)) => {
@@ -87,7 +87,7 @@ async fn run(config: Config, counts: &Counts) {
                 counts.writes.fetch_add(1, Ordering::Relaxed);
             }
             Err(error) if error.is(EtcdError::NoSpace) => {
-                counts.refusals.fetch_add(1, Ordering::Relaxed);
+                counts.rejections.fetch_add(1, Ordering::Relaxed);
             }
             // The scenario notices if too few writes succeed.
             Ok(None) | Err(_) => {}
@@ -95,30 +95,34 @@ async fn run(config: Config, counts: &Counts) {
     }
 }
 
-/// Creates, updates or deletes an object whose revision is thought to be `known`. Returns the
-/// revision of the change, or `None` after a conflict.
-async fn change(client: &Client, object: usize, known: &mut i64) -> client::Result<Option<i64>> {
+/// Creates, updates or deletes an object whose revision is thought to be `mod_revision`. Returns
+/// the revision of the change, or `None` after a conflict.
+async fn change(
+    client: &Client,
+    object: usize,
+    mod_revision: &mut i64,
+) -> client::Result<Option<i64>> {
     let key = format!("/registry/objects/{object}");
     let put = Put::new(key.as_str(), fastrand::u64(..).to_string());
-    let is_deletion = *known != 0 && fastrand::usize(..5) == 0;
+    let is_deletion = *mod_revision != 0 && fastrand::usize(..5) == 0;
     let is_event = object < 2;
     let write: Op = match (is_deletion, is_event) {
         (true, _) => Delete::new(key.as_str()).into(),
         (false, true) => put.lease(client.lease_grant(EVENT_TTL_S).await?.id).into(),
         (false, false) => put.into(),
     };
-    let is_unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, *known);
+    let is_unchanged = Compare::mod_revision(key.as_str(), Comparison::Equal, *mod_revision);
     let txn = client.txn().when(is_unchanged).then(write).otherwise(Get::new(key.as_str()));
-    let answer = txn.await?;
-    let revision = answer.header.unwrap_or_default().revision;
-    if answer.succeeded {
-        *known = if is_deletion { 0 } else { revision };
+    let response = txn.await?;
+    let revision = response.header.unwrap_or_default().revision;
+    if response.succeeded {
+        *mod_revision = if is_deletion { 0 } else { revision };
         return Ok(Some(revision));
     }
-    if let Some(Ok(OpResponse::Get(found))) =
-        answer.responses.into_iter().next().map(OpResponse::try_from)
+    if let Some(Ok(OpResponse::Get(range))) =
+        response.responses.into_iter().next().map(OpResponse::try_from)
     {
-        *known = found.kvs.first().map_or(0, |kv| kv.mod_revision);
+        *mod_revision = range.kvs.first().map_or(0, |kv| kv.mod_revision);
     }
     Ok(None)
 }
@@ -129,7 +133,7 @@ pub(super) fn call<T>(
     work: impl AsyncFnOnce(&Client) -> client::Result<T>,
 ) -> client::Result<T> {
     block_on(async {
-        let client = Client::connect(Config::new([url]).timeout(PATIENCE)).await?;
+        let client = Client::connect(Config::new([url]).timeout(TIMEOUT)).await?;
         work(&client).await
     })
 }

@@ -1,5 +1,5 @@
 //! Reads the metrics of all running members repeatedly, so that values which rise and fall within a
-//! chapter are seen, too.
+//! phase are seen, too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,95 +9,95 @@ use std::time::Duration;
 
 use harness::server::http_page;
 
-use super::scrape::{About, Scrape};
+use super::scrape::{Metadata, Scrape};
 
 /// The interval between two rounds of reading.
-const PAUSE: Duration = Duration::from_millis(25);
+const SCRAPE_INTERVAL: Duration = Duration::from_millis(25);
 /// The timeout for a scrape, so that a suspended member does not hold up the others.
-const TIMEOUT: Duration = Duration::from_millis(300);
-/// The same at the end of a chapter, when no member is suspended, and a missed change would count
-/// for the next chapter.
+const SCRAPE_TIMEOUT: Duration = Duration::from_millis(300);
+/// The same at the end of a phase, when no member is suspended, and a missed change would count
+/// for the next phase.
 const FINAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// What was seen so far.
 #[derive(Debug, Default)]
-struct Seen {
+struct State {
     /// The last scrape of each running member, by port.
     last: BTreeMap<u16, Scrape>,
-    families: BTreeMap<String, About>,
-    /// The samples that have changed since the chapter began.
+    families: BTreeMap<String, Metadata>,
+    /// The samples that have changed since the phase began.
     changed: BTreeSet<String>,
 }
 
 /// The thread that reads the metrics. It ends when this is dropped.
 #[derive(Debug)]
-pub(super) struct Watch {
-    seen: Arc<Mutex<Seen>>,
-    is_over: Arc<AtomicBool>,
+pub(super) struct Scraper {
+    state: Arc<Mutex<State>>,
+    should_stop: Arc<AtomicBool>,
     thread: Option<JoinHandle<()>>,
 }
 
-impl Watch {
+impl Scraper {
     pub(super) fn start() -> Self {
-        let seen = Arc::default();
-        let is_over = Arc::new(AtomicBool::new(false));
+        let state = Arc::default();
+        let should_stop = Arc::new(AtomicBool::new(false));
         let thread = {
-            let seen = Arc::clone(&seen);
-            let is_over = Arc::clone(&is_over);
+            let state = Arc::clone(&state);
+            let should_stop = Arc::clone(&should_stop);
             thread::spawn(move || {
-                while !is_over.load(Ordering::Relaxed) {
-                    look(&seen, TIMEOUT);
-                    thread::sleep(PAUSE);
+                while !should_stop.load(Ordering::Relaxed) {
+                    scrape_all(&state, SCRAPE_TIMEOUT);
+                    thread::sleep(SCRAPE_INTERVAL);
                 }
             })
         };
-        Self { seen, is_over, thread: Some(thread) }
+        Self { state, should_stop, thread: Some(thread) }
     }
 
     /// Adds a member that has started. Its metrics begin at 0.
     pub(super) fn add(&self, port: u16) {
-        lock(&self.seen).last.insert(port, Scrape::default());
+        lock(&self.state).last.insert(port, Scrape::default());
     }
 
     /// Removes a member that is about to end.
     pub(super) fn remove(&self, port: u16) {
-        lock(&self.seen).last.remove(&port);
+        lock(&self.state).last.remove(&port);
     }
 
     /// The last known value of a sample of the member at `port`.
     pub(super) fn value(&self, port: u16, sample: &str) -> Option<f64> {
-        lock(&self.seen).last.get(&port)?.samples.get(sample).copied()
+        lock(&self.state).last.get(&port)?.samples.get(sample).copied()
     }
 
     /// Whether the member at `port` has a sample of this name with a value above 0, whatever its
     /// labels.
     pub(super) fn has(&self, port: u16, name: &str) -> bool {
-        let seen = lock(&self.seen);
-        let Some(scrape) = seen.last.get(&port) else { return false };
+        let state = lock(&self.state);
+        let Some(scrape) = state.last.get(&port) else { return false };
         let mut samples = scrape.samples.iter();
         samples.any(|(sample, value)| sample.split('{').next() == Some(name) && *value > 0.0)
     }
 
     /// Reads the metrics of all members now.
     pub(super) fn refresh(&self) {
-        look(&self.seen, TIMEOUT);
+        scrape_all(&self.state, SCRAPE_TIMEOUT);
     }
 
     /// The samples that have changed since the last call.
     pub(super) fn take_changed(&self) -> BTreeSet<String> {
-        look(&self.seen, FINAL_TIMEOUT);
-        std::mem::take(&mut lock(&self.seen).changed)
+        scrape_all(&self.state, FINAL_TIMEOUT);
+        std::mem::take(&mut lock(&self.state).changed)
     }
 
     /// The descriptions of all metrics seen so far.
-    pub(super) fn families(&self) -> BTreeMap<String, About> {
-        lock(&self.seen).families.clone()
+    pub(super) fn families(&self) -> BTreeMap<String, Metadata> {
+        lock(&self.state).families.clone()
     }
 }
 
-impl Drop for Watch {
+impl Drop for Scraper {
     fn drop(&mut self) {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
             // The thread can only panic at a failed assertion, which was printed then.
             let _ = thread.join();
@@ -105,20 +105,20 @@ impl Drop for Watch {
     }
 }
 
-fn lock(seen: &Mutex<Seen>) -> MutexGuard<'_, Seen> {
-    seen.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(state: &Mutex<State>) -> MutexGuard<'_, State> {
+    state.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn look(seen: &Mutex<Seen>, timeout: Duration) {
-    let ports: Vec<u16> = lock(seen).last.keys().copied().collect();
+fn scrape_all(state: &Mutex<State>, timeout: Duration) {
+    let ports: Vec<u16> = lock(state).last.keys().copied().collect();
     for port in ports {
         // A member that is down or suspended has no metrics.
         let Ok(now) = scrape(port, timeout) else { continue };
-        let mut seen = lock(seen);
-        let Some(last) = seen.last.get_mut(&port) else { continue };
+        let mut state = lock(state);
+        let Some(last) = state.last.get_mut(&port) else { continue };
         let before = std::mem::replace(last, now.clone());
-        seen.changed.extend(now.changed_since(&before).map(str::to_owned));
-        seen.families.extend(now.families);
+        state.changed.extend(now.changed_since(&before).map(str::to_owned));
+        state.families.extend(now.families);
     }
 }
 

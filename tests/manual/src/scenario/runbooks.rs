@@ -1,7 +1,7 @@
-//! Each chapter causes a problem, sees its symptom and its alert, follows the runbook, and checks
+//! Each step causes a problem, sees its symptom and its alert, follows the runbook, and checks
 //! the result.
 
-use super::check_whole;
+use super::check_cluster;
 use crate::Result;
 use crate::machines::{MEMBERS, Machines, contains};
 use crate::prometheus::{await_alert, await_no_alert};
@@ -16,11 +16,11 @@ const RESTORE: &str = "tasks/restore-snapshot.md";
 const RESTORE_BACKUP: &str = "tasks/restore-backup.md";
 const SLOW: &str = "tasks/slow-requests.md";
 const RENEW: &str = "tasks/renew-certificates.md";
-const BEGIN: &str = "Before you begin";
+const PREREQUISITES: &str = "Before you begin";
 /// The steps that bring a member into the cluster.
 const JOIN: [&str; 3] =
     ["2. Prepare the machine", "3. Add it as a learner", "4. Promote the learner"];
-/// Expands to the name of the snapshot from before the damage.
+/// Expands to the name of the snapshot from before the data loss.
 const FIRST_SNAPSHOT: &str = "$(ls snapshot-*.db | head -n 1)";
 const NO_SPACE: &str = "mvcc: database space exceeded";
 /// Defines the command `large`, which prints a value of 500 kB.
@@ -29,10 +29,10 @@ const LARGE: &str = "large() { openssl rand -hex 250000; }";
 pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let id_of_m3 = "etcdctl member list | grep ', m3, ' | cut -d, -f1";
     let old_id = machines.admin(id_of_m3)?;
-    machines.exchange("m3")?;
+    machines.recreate("m3")?;
     await_alert(machines, "EtcdMemberDown")?;
 
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(REPLACE, "1. Remove the old member")?;
     machines.install_package("m3")?;
     let only_m3 = [("< members", "< <(grep m3 members)"), ("m1, m2, m3", "m3")];
@@ -42,14 +42,14 @@ pub(super) fn replace_member(reader: &mut Reader<'_>, machines: &Machines) -> Re
         reader.follow(REPLACE, step)?;
     }
 
-    check_whole(machines)?;
+    check_cluster(machines)?;
     if machines.admin(id_of_m3)? == old_id {
         return Err("m3 still has its old id".to_owned());
     }
     await_no_alert(machines, "EtcdMemberDown|EtcdLearnerNotPromoted")
 }
 
-/// The alarm is raised through the API, as a check would raise it. The data is sound.
+/// The alarm is raised through the API, as a check would raise it. The data is intact.
 pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.admin(
         r#"id=$(printf %u 0x$(etcdctl member list | grep ', m3, ' | cut -d, -f1))
@@ -59,7 +59,7 @@ pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.expect("etcdctl put /written refused", "corrupt cluster")?;
     await_alert(machines, "EtcdCorrupt")?;
 
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(CORRUPT, "1. Remove the member that differs")?;
     reader.follow(REPLACE, "1. Remove the old member")?;
     reader.follow(CORRUPT, "2. Disarm the alarm")?;
@@ -68,11 +68,12 @@ pub(super) fn corrupt(reader: &mut Reader<'_>, machines: &Machines) -> Result {
         reader.follow(REPLACE, step)?;
     }
 
-    check_whole(machines)?;
+    check_cluster(machines)?;
     await_no_alert(machines, "EtcdCorrupt")
 }
 
-/// Lowers the quota, and writes to `key` until the cluster refuses. The key may contain `$n`.
+/// Lowers the quota, and writes to `key` until the cluster rejects a write. The key may contain
+/// `$n`.
 fn fill(machines: &Machines, key: &str) -> Result {
     machines.admin("etcdctl settings set --cluster quota-backend-bytes=4MiB")?;
     let puts = format!("{LARGE}; for n in $(seq 100); do large | etcdctl put {key} || break; done");
@@ -85,20 +86,20 @@ fn fill(machines: &Machines, key: &str) -> Result {
 /// Step 1 is enough, and the quota stays.
 pub(super) fn nospace_from_history(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/one")?;
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(QUOTA, "1. Compact and defragment")?;
     reader.follow(QUOTA, "3. Disarm the alarm")?;
-    check_whole(machines)?;
+    check_cluster(machines)?;
     machines.admin(&format!("{LARGE}; large | etcdctl put /large/one"))?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
 }
 
 pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/one")?;
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow_with("tasks/auto-free.md", "Prevent NOSPACE with auto-free", &[("5m", "1s")])?;
-    check_whole(machines)?;
-    // The next chapter needs a small database, and the members free only as much as they must.
+    check_cluster(machines)?;
+    // The next step needs a small database, and the members free only as much as they must.
     machines.admin("etcdctl settings set --cluster auto-free-retention=0")?;
     machines.admin("etcdctl del /large/one")?;
     reader.follow(QUOTA, "1. Compact and defragment")?;
@@ -107,7 +108,7 @@ pub(super) fn auto_free(reader: &mut Reader<'_>, machines: &Machines) -> Result 
 }
 
 pub(super) fn prefix_quota(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow("tasks/quotas.md", "Per-tenant quotas by key prefix")?;
     machines.expect("etcdctl doctor", "prefixes that have reached their quota")?;
     machines.expect("etcdctl put /tenants/a/3 x", NO_SPACE)?;
@@ -117,7 +118,7 @@ pub(super) fn prefix_quota(reader: &mut Reader<'_>, machines: &Machines) -> Resu
 
 pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     fill(machines, "/large/$n")?;
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(QUOTA, "NOSPACE alarm: database space exceeded")?;
     machines
         .admin(&format!("{LARGE}; for n in a b c d; do large | etcdctl put /large/$n; done"))?;
@@ -125,7 +126,7 @@ pub(super) fn nospace_from_keys(reader: &mut Reader<'_>, machines: &Machines) ->
     machines.admin(
         "etcdctl endpoint status -w json | jq -e 'all(.Status.dbSizeQuota == 8589934592)'",
     )?;
-    check_whole(machines)?;
+    check_cluster(machines)?;
     machines.admin("etcdctl del /large/ --prefix")?;
     await_no_alert(machines, "EtcdNoSpace|EtcdQuotaNearlyFull")
 }
@@ -137,23 +138,23 @@ pub(super) fn lost_quorum(reader: &mut Reader<'_>, machines: &Machines) -> Resul
     machines.admin("curl -sS --fail http://10.0.0.1:2381/livez")?;
     machines.expect("curl -sS http://10.0.0.1:2381/health", "RAFT NO LEADER")?;
 
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(QUORUM, "Recover from quorum loss (no leader)")?;
     machines.eventually("etcdctl put /written alone")?;
-    for changes in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
+    for substitutions in [&[("m3", "m2"), ("10.0.0.3", "10.0.0.2")][..], &[]] {
         for step in JOIN {
-            reader.follow_with(REPLACE, step, changes)?;
+            reader.follow_with(REPLACE, step, substitutions)?;
         }
     }
 
     // With the setting left in place, this would remove the others again.
     machines.run("m1", "sudo systemctl restart etcd")?;
-    check_whole(machines)?;
+    check_cluster(machines)?;
     await_no_alert(machines, "EtcdNoQuorum|EtcdMemberDown|EtcdMemberCutOff")
 }
 
 pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(RUNBOOKS, "Save a snapshot")?;
     machines.admin("etcdctl del /kept/ --prefix; etcdctl put /later value")?;
     let revision = machines.admin("etcdctl get /later -w json | jq .header.revision")?;
@@ -174,7 +175,7 @@ pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow(RESTORE, "2. Restore and start each member")?;
     reader.follow(RESTORE, "3. Check the result")?;
 
-    check_whole(machines)?;
+    check_cluster(machines)?;
     machines.admin(&format!(
         "etcdctl get /later -w json | jq -e '.kvs == null and .header.revision > {revision}'"
     ))?;
@@ -187,7 +188,7 @@ pub(super) fn restore(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let status = format!("etcdutl snapshot status {FIRST_SNAPSHOT} -w json | jq .revision");
     let point = format!("--at {}", machines.admin(&status)?.trim());
-    let seen = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
+    let last_revision = machines.admin("etcdctl put /later value -w json | jq .header.revision")?;
     machines.admin(
         "tar -cf backups.tar backups; for n in 1 2 3; do scp backups.tar 10.0.0.$n:; done",
     )?;
@@ -195,16 +196,16 @@ pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Re
         machines.run(name, "sudo systemctl stop etcd; tar -xf backups.tar")?;
     }
 
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     reader.follow(RESTORE_BACKUP, "If the cluster has lost its data")?;
     let mut restore = |names, point: &str| {
-        let changes = [
+        let substitutions = [
             ("# on m1", names),
             ("--at 14:29", point),
             ("restored-1", "restored-2"),
             ("1000000000", "2000000000"),
         ];
-        reader.follow_with(RESTORE_BACKUP, "Restore each member", &changes)
+        reader.follow_with(RESTORE_BACKUP, "Restore each member", &substitutions)
     };
     let printed = restore("# on m1", &point)?;
     let flags = printed.lines().find(|line| line.starts_with("--timeline"));
@@ -214,8 +215,8 @@ pub(super) fn restore_backup(reader: &mut Reader<'_>, machines: &Machines) -> Re
     }
     reader.follow(RESTORE, "3. Check the result")?;
 
-    check_whole(machines)?;
-    let is_restored = format!(".kvs == null and .header.revision > {}", seen.trim());
+    check_cluster(machines)?;
+    let is_restored = format!(".kvs == null and .header.revision > {}", last_revision.trim());
     machines.admin(&format!("etcdctl get /later -w json | jq -e '{is_restored}'")).map(drop)
 }
 
@@ -233,7 +234,7 @@ pub(super) fn slow_requests(reader: &mut Reader<'_>, machines: &Machines) -> Res
     done";
     machines.run("m3", reads)?;
 
-    reader.follow(RUNBOOKS, BEGIN)?;
+    reader.follow(RUNBOOKS, PREREQUISITES)?;
     let clients = reader.follow(SLOW, "2. Find the client")?;
     let first_row = clients.lines().skip_while(|line| !line.contains("CLIENT")).nth(1);
     contains(first_row.unwrap_or(&clients), "10.0.0.3")?;
@@ -269,6 +270,6 @@ pub(super) fn renew_certificates(reader: &mut Reader<'_>, machines: &Machines) -
     if processes() != before {
         return Err("a member has restarted".to_owned());
     }
-    check_whole(machines)?;
+    check_cluster(machines)?;
     await_no_alert(machines, "EtcdCertificate.*")
 }

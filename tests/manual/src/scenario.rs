@@ -1,5 +1,5 @@
-//! The backup of one member; the life of one cluster, from the tutorial through each runbook to the
-//! recipes; the move of one of etcd.
+//! The steps of the scenario. They back up one member, take one cluster from the tutorial through
+//! each runbook to the recipes, and migrate an etcd cluster.
 
 mod backup;
 mod examples;
@@ -10,11 +10,11 @@ use crate::machines::{MEMBERS, Machines};
 use crate::reader::Reader;
 use crate::{Result, prometheus};
 
-type Chapter = fn(&mut Reader<'_>, &Machines) -> Result;
+type Step = fn(&mut Reader<'_>, &Machines) -> Result;
 
-/// Each chapter begins in a new shell, with the cluster that the one before has left.
-pub(crate) const CHAPTERS: [(&str, Chapter); 25] = [
-    ("back up, break and restore one member", backup::walk),
+/// Each step begins in a new shell, with the cluster that the one before has left.
+pub(crate) const STEPS: [(&str, Step); 25] = [
+    ("back up, break and restore one member", backup::run),
     ("three machines with TLS", set_up),
     ("the ports admit only whom the page says", check_ports),
     ("probes, and Prometheus on a healthy cluster", monitor),
@@ -36,26 +36,27 @@ pub(crate) const CHAPTERS: [(&str, Chapter); 25] = [
     ("the flags of Talos", examples::talos),
     ("a user for Patroni", examples::patroni),
     ("a new cluster of etcd 3.5", migration::set_up_etcd),
-    ("the doctor and the shadow", migration::try_out),
-    ("replace the members, and go back", migration::there_and_back),
-    ("close the way back", migration::close),
+    ("the doctor and the shadow", migration::run_doctor_and_shadow),
+    ("replace the members, and go back", migration::migrate_and_roll_back),
+    ("close the way back", migration::finalize_migration),
 ];
 
 /// The number of keys below `/kept/`, which every runbook must preserve.
-const KEPT: usize = 20;
+const PRESERVED_KEYS: usize = 20;
 
 fn set_up(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     for name in MEMBERS {
         machines.install_package(name)?;
     }
-    found_cluster(reader, machines)
+    bootstrap_cluster(reader, machines)
 }
 
 /// Follows the tutorial on machines that have the package.
-fn found_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+fn bootstrap_cluster(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     reader.follow("getting-started/cluster.md", "Set up a three-member cluster with TLS")?;
-    machines.admin(&format!("for n in $(seq {KEPT}); do etcdctl put /kept/$n $n; done"))?;
-    check_whole(machines)
+    machines
+        .admin(&format!("for n in $(seq {PRESERVED_KEYS}); do etcdctl put /kept/$n $n; done"))?;
+    check_cluster(machines)
 }
 
 fn check_ports(_: &mut Reader<'_>, machines: &Machines) -> Result {
@@ -87,14 +88,14 @@ fn monitor(reader: &mut Reader<'_>, machines: &Machines) -> Result {
 
 /// Waits until the cluster has three voters that take writes, and each of them has the kept keys
 /// and the same hash.
-fn check_whole(machines: &Machines) -> Result {
+fn check_cluster(machines: &Machines) -> Result {
     let checks = format!(
         "test $(etcdctl member list | wc -l) = 3
         test $(etcdctl member list | grep -c ', started, .*, false$') = 3
         for n in 1 2 3; do
             export ETCDCTL_ENDPOINTS=https://10.0.0.$n:2379
             etcdctl put /written $n
-            test \"$(etcdctl get /kept/ --prefix --print-value-only | sort -n)\" = \"$(seq {KEPT})\"
+            test \"$(etcdctl get /kept/ --prefix --print-value-only | sort -n)\" = \"$(seq {PRESERVED_KEYS})\"
         done
         etcdctl endpoint hashkv --cluster -w json | jq -e 'length == 3 and (map(.HashKV.hash) | unique | length == 1)'"
     );

@@ -12,16 +12,16 @@ use tokio::runtime::{Builder, Runtime};
 
 use super::Result;
 
-pub(super) const PATIENCE: Duration = Duration::from_secs(120);
-pub(super) const WAIT: Wait = Wait::new(PATIENCE).every(Duration::from_millis(200));
+pub(super) const TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const WAIT: Wait = Wait::new(TIMEOUT).every(Duration::from_millis(200));
 
-pub(super) struct Lab {
+pub(super) struct Fixture {
     /// The name of the server under test, such as `3.5`.
     pub(super) server: &'static str,
     /// etcd's previous release.
     pub(super) previous: PathBuf,
     etcdctl: PathBuf,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     pub(super) cluster: Cluster,
     /// Where the doctor begins. It must find the other members itself.
     pub(super) endpoints: String,
@@ -51,19 +51,22 @@ impl Report {
     }
 
     pub(super) fn has_passed(&self, check: &str) -> bool {
-        self.list("passed").iter().any(|it| it == check)
+        self.list("passed").iter().any(|passed| passed == check)
     }
 
     /// Whether a check has failed to run, for a reason that has this text.
-    pub(super) fn lacks(&self, check: &str, reason: &str) -> bool {
-        let is_it = |it: &Value| it["check"] == check && text(it, "reason").contains(reason);
-        let is_noted =
-            self.list("not_checked").iter().any(|it| is_it(it) && it["skipped"] == false);
-        is_noted && !self.has_passed(check)
+    pub(super) fn is_not_checked(&self, check: &str, reason: &str) -> bool {
+        let is_match =
+            |entry: &Value| entry["check"] == check && text(entry, "reason").contains(reason);
+        let is_listed = self
+            .list("not_checked")
+            .iter()
+            .any(|entry| is_match(entry) && entry["skipped"] == false);
+        is_listed && !self.has_passed(check)
     }
 
-    pub(super) fn require(&self, is_right: bool) -> Result {
-        if is_right { Ok(()) } else { Err(format!("exit {}: {}", self.code, self.json)) }
+    pub(super) fn require(&self, is_expected: bool) -> Result {
+        if is_expected { Ok(()) } else { Err(format!("exit {}: {}", self.code, self.json)) }
     }
 }
 
@@ -71,20 +74,20 @@ pub(super) fn text<'a>(object: &'a Value, field: &str) -> &'a str {
     object[field].as_str().unwrap_or_default()
 }
 
-impl Lab {
+impl Fixture {
     pub(super) fn new(
         server: &'static str,
         binary: &Path,
         previous: &Path,
         etcdctl: &Path,
-        folder: PathBuf,
+        dir: PathBuf,
     ) -> Self {
         Self {
             server,
             previous: previous.to_owned(),
             etcdctl: etcdctl.to_owned(),
-            folder,
-            cluster: Cluster::new(binary, [], 3 * PATIENCE),
+            dir,
+            cluster: Cluster::new(binary, [], 3 * TIMEOUT),
             endpoints: String::new(),
             variables: Vec::new(),
             runtime: Builder::new_current_thread().enable_all().build().expect("a runtime"),
@@ -98,7 +101,7 @@ impl Lab {
     }
 
     pub(super) fn member(&self, name: &str) -> Member {
-        Member::named(name, self.folder.join(name))
+        Member::named(name, self.dir.join(name))
     }
 
     /// Starts a new cluster of members with these names.
@@ -122,38 +125,38 @@ impl Lab {
     /// Retries calls to a member without TLS until they succeed.
     pub(super) fn call<T>(
         &self,
-        number: usize,
+        index: usize,
         calls: impl AsyncFn(&Client) -> client::Result<T>,
     ) -> Result<T> {
-        let config = Config::new([self.cluster.member(number).client_url()])
-            .timeout(Duration::from_secs(20));
+        let config =
+            Config::new([self.cluster.member(index).client_url()]).timeout(Duration::from_secs(20));
         WAIT.until("a call", || {
             let work = async { calls(&Client::connect(config.clone()).await?).await };
             self.runtime.block_on(work).map_err(|error| error.to_string())
         })
     }
 
-    pub(super) fn status(&self, number: usize) -> Result<client::maintenance::StatusResponse> {
-        self.call(number, async |client| {
-            client.status(&self.cluster.member(number).client_url()).await
+    pub(super) fn status(&self, index: usize) -> Result<client::maintenance::StatusResponse> {
+        self.call(index, async |client| {
+            client.status(&self.cluster.member(index).client_url()).await
         })
     }
 
-    pub(super) fn id(&self, number: usize) -> Result<u64> {
-        Ok(self.status(number)?.header.unwrap_or_default().member_id)
+    pub(super) fn id(&self, index: usize) -> Result<u64> {
+        Ok(self.status(index)?.header.unwrap_or_default().member_id)
     }
 
-    /// Runs `etcdctl` with the lab's endpoints and variables.
-    pub(super) fn etcdctl(&self, words: &[&str]) -> Result<process::Output> {
+    /// Runs `etcdctl` with the fixture's endpoints and variables.
+    pub(super) fn etcdctl(&self, args: &[&str]) -> Result<process::Output> {
         let mut command = Command::new(&self.etcdctl);
         command.envs(self.variables.clone()).arg(format!("--endpoints={}", self.endpoints));
-        process::run(command.args(words), b"", PATIENCE)
+        process::run(command.args(args), b"", TIMEOUT)
     }
 
     /// Retries a command of `etcdctl` until it succeeds.
-    pub(super) fn insist(&self, line: &str) -> Result<String> {
-        let words: Vec<&str> = line.split(' ').collect();
-        WAIT.until(line, || self.etcdctl(&words)?.success(line))
+    pub(super) fn retry(&self, line: &str) -> Result<String> {
+        let args: Vec<&str> = line.split(' ').collect();
+        WAIT.until(line, || self.etcdctl(&args)?.success(line))
     }
 
     /// Whether the server is a release of etcd that is not safe beside ours.
@@ -162,26 +165,26 @@ impl Lab {
     }
 
     /// Allows an unsafe release, so that the exit code is that of the other findings.
-    pub(super) fn examine(&self, flags: &[&str]) -> Result<Report> {
+    pub(super) fn run_doctor(&self, flags: &[&str]) -> Result<Report> {
         let allow = self.is_unsafe().then_some("--allow-unsafe-release");
-        self.examine_strictly(&[flags, allow.as_slice()].concat())
+        self.run_doctor_strictly(&[flags, allow.as_slice()].concat())
     }
 
-    pub(super) fn examine_strictly(&self, flags: &[&str]) -> Result<Report> {
-        let words =
+    pub(super) fn run_doctor_strictly(&self, flags: &[&str]) -> Result<Report> {
+        let args =
             ["doctor", "-w=json", "--observe=1s", "--command-timeout=2s", "--dial-timeout=10s"];
-        Report::parse(&self.etcdctl(&[&words, flags].concat())?)
+        Report::parse(&self.etcdctl(&[&args, flags].concat())?)
     }
 
-    /// A case: waits for a report that is right.
+    /// A case: waits for a report that satisfies `is_expected`.
     pub(super) fn expect(
         &mut self,
         what: &str,
-        is_right: impl Fn(&Report) -> bool,
+        is_expected: impl Fn(&Report) -> bool,
     ) -> Result<Report> {
         let report = WAIT.until(what, || {
-            let report = self.examine(&[])?;
-            report.require(is_right(&report)).map(|()| report)
+            let report = self.run_doctor(&[])?;
+            report.require(is_expected(&report)).map(|()| report)
         })?;
         self.passed += 1;
         Ok(report)
@@ -189,25 +192,30 @@ impl Lab {
 
     /// A case whose result is known.
     pub(super) fn case(&mut self, what: &str, result: Result) -> Result {
-        result.map(|()| self.passed += 1).map_err(|why| format!("{what}: {why}"))
+        result.map(|()| self.passed += 1).map_err(|reason| format!("{what}: {reason}"))
     }
 
     /// A case: waits for a finding whose summary has this text, and for the exit code that goes
     /// with it.
-    pub(super) fn finds(&mut self, check: &str, severity: &str, summary: &str) -> Result<Value> {
-        let is_it = |it: &&Value| {
-            it["check"] == check
-                && it["severity"] == severity
-                && text(it, "summary").contains(summary)
-                && !text(it, "evidence").is_empty()
-                && !text(it, "remedy").is_empty()
+    pub(super) fn expect_finding(
+        &mut self,
+        check: &str,
+        severity: &str,
+        summary: &str,
+    ) -> Result<Value> {
+        let is_match = |finding: &&Value| {
+            finding["check"] == check
+                && finding["severity"] == severity
+                && text(finding, "summary").contains(summary)
+                && !text(finding, "evidence").is_empty()
+                && !text(finding, "remedy").is_empty()
         };
         let codes = match severity {
             "critical" => 2..=2,
             "warning" => 1..=2,
             _ => 0..=2,
         };
-        let find = |report: &Report| report.list("findings").iter().find(is_it).cloned();
+        let find = |report: &Report| report.list("findings").iter().find(is_match).cloned();
         let report = self.expect(&format!("{severity} {check}: {summary}"), |report| {
             find(report).is_some() && codes.contains(&report.code) && !report.has_passed(check)
         })?;
@@ -215,17 +223,17 @@ impl Lab {
     }
 
     /// Runs the remedy of a finding in a shell.
-    pub(super) fn follow(&self, finding: &Value) -> Result {
+    pub(super) fn run_remedy(&self, finding: &Value) -> Result {
         let script = format!("etcdctl() {{ \"$0\" \"$@\"; }}\n{}", text(finding, "remedy"));
         let mut shell = Command::new("sh");
         shell.envs(self.variables.clone()).args(["-e", "-c", &script]).arg(&self.etcdctl);
-        shell.current_dir(&self.folder);
-        process::succeed(&mut shell, PATIENCE).map(drop)
+        shell.current_dir(&self.dir);
+        process::succeed(&mut shell, TIMEOUT).map(drop)
     }
 
     /// A case: the remedy of a finding makes its check pass.
-    pub(super) fn cures(&mut self, finding: &Value) -> Result {
-        self.follow(finding)?;
+    pub(super) fn expect_remedy_works(&mut self, finding: &Value) -> Result {
+        self.run_remedy(finding)?;
         let check = text(finding, "check");
         self.expect(&format!("the remedy for {check}"), |report| report.has_passed(check)).map(drop)
     }

@@ -18,24 +18,24 @@ use harness::process;
 use prost::Message as _;
 use serde_json::{Value, json};
 
-/// Runs the decoder of a release on messages of the named types. A reading that is a string is the
+/// Runs the decoder of a release on messages of the named types. A result that is a string is the
 /// decoder's error.
-pub(super) fn of_etcd(decoder: &Path, messages: &[(&str, &[u8])]) -> Result<Vec<Value>, String> {
+pub(super) fn by_etcd(decoder: &Path, messages: &[(&str, &[u8])]) -> Result<Vec<Value>, String> {
     let line = |(name, bytes): &(&str, &[u8])| format!("{name} {}\n", HEXLOWER.encode(bytes));
     let input: String = messages.iter().map(line).collect();
     let limit = Duration::from_secs(120);
     let output = process::run(&mut Command::new(decoder), input.as_bytes(), limit)?;
-    let readings: Result<Vec<Value>, _> =
+    let decoded: Result<Vec<Value>, _> =
         output.success("decoder")?.lines().map(serde_json::from_str).collect();
-    match readings {
-        Ok(readings) if readings.len() == messages.len() => Ok(readings),
-        Ok(readings) => Err(format!("{} readings of {} messages", readings.len(), messages.len())),
+    match decoded {
+        Ok(decoded) if decoded.len() == messages.len() => Ok(decoded),
+        Ok(decoded) => Err(format!("{} readings of {} messages", decoded.len(), messages.len())),
         Err(error) => Err(format!("the decoder's output: {error}")),
     }
 }
 
 /// Reads an entry with the decoders that our apply uses.
-pub(super) fn of_ours(entry: &Bytes) -> Result<Value, DecodeError> {
+pub(super) fn by_quorate(entry: &Bytes) -> Result<Value, DecodeError> {
     let request = InternalRequestRef::decode(entry)?;
     let op = request.op.ok_or(DecodeError::Invalid)?;
     let message = match op {
@@ -77,27 +77,27 @@ fn nest(source: &Bytes, txns: &[CommittedTxn<'_>], at: usize) -> TxnRequest {
 fn describe(message: &Message, bytes: &[u8]) -> Result<Value, DecodeError> {
     let mut fields = json!({});
     let mut reader = Reader::new(bytes);
-    while let Some(found) = reader.next_field()? {
-        let field = message.fields.iter().find(|field| field.number == found.number);
+    while let Some(wire_field) = reader.next_field()? {
+        let field = message.fields.iter().find(|field| field.number == wire_field.number);
         let field = field.ok_or(DecodeError::Invalid)?;
-        let value = match (field.kind, found.value) {
+        let value = match (field.kind, wire_field.value) {
             (Kind::Message(inner), wire::Value::Bytes(bytes)) => describe(inner, bytes)?,
             (_, wire::Value::Bytes(bytes)) => HEXLOWER.encode(bytes).into(),
             (_, wire::Value::Varint(number)) => number.into(),
             (_, wire::Value::Other) => return Err(DecodeError::Invalid),
         };
-        match &mut fields[found.number.to_string()] {
+        match &mut fields[wire_field.number.to_string()] {
             Value::Array(list) => list.push(value),
-            place if field.is_list => *place = json!([value]),
-            place => *place = value,
+            slot if field.is_list => *slot = json!([value]),
+            slot => *slot = value,
         }
     }
     Ok(fields)
 }
 
 /// Removes the unknown fields at every depth.
-pub(super) fn drop_unknown(reading: &mut Value) {
-    match reading {
+pub(super) fn drop_unknown(value: &mut Value) {
+    match value {
         Value::Object(fields) => {
             fields.remove("unknown");
             fields.values_mut().for_each(drop_unknown);

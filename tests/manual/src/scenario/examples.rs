@@ -1,6 +1,6 @@
-//! The chapters for the examples, the sample file and the recipes.
+//! The steps for the examples, the sample file and the recipes.
 
-use super::check_whole;
+use super::check_cluster;
 use crate::Result;
 use crate::machines::{Machines, WORKSTATION, contains};
 use crate::reader::Reader;
@@ -26,7 +26,7 @@ pub(super) fn sample_file(_: &mut Reader<'_>, machines: &Machines) -> Result {
         r#"curl -sS --cacert ca.crt --cert root.crt --key root.key https://10.0.0.1:2379/debug/settings -d '{"reload": true}' |
             jq -e 'debug | .changed == [] and .unknown_keys == null'"#,
     )?;
-    check_whole(machines)?;
+    check_cluster(machines)?;
     machines.eventually(
         "ETCDCTL_ENDPOINTS=https://10.0.0.1:2379 etcdctl endpoint self-heal | grep confirmed",
     )?;
@@ -55,7 +55,7 @@ pub(super) fn activity(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     if deletions.lines().count() != 3 {
         return Err(format!("more than the three deletions:\n{deletions}"));
     }
-    reader.type_in(". ./admin.env")?;
+    reader.run_in_shell(". ./admin.env")?;
     contains(&reader.follow("reference/activity.md", "The screens of `etcdctl top`")?, "/gone/")
 }
 
@@ -111,5 +111,5 @@ pub(super) fn patroni(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     machines.expect(&put("patroni", "/service/main/leader"), "\"revision\"")?;
     machines.expect(&put("patroni", "/kept/1"), "permission denied")?;
     machines.expect(&put("root", "/service/main/leader"), "CommonName of client")?;
-    check_whole(machines)
+    check_cluster(machines)
 }

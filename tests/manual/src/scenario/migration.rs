@@ -1,53 +1,56 @@
-//! The chapters for migration.md and back-to-etcd.md. The tutorial's cluster is founded again with
-//! etcd 3.5, which goes to our server and back.
+//! The steps for migration.md and back-to-etcd.md. The tutorial's cluster is bootstrapped again
+//! with etcd 3.5, which goes to our server and back.
 
-use super::{check_whole, found_cluster};
+use super::{bootstrap_cluster, check_cluster};
 use crate::Result;
 use crate::machines::{MEMBERS, Machines, WORKSTATION, contains};
 use crate::reader::Reader;
 
 const PAGE: &str = "tasks/migration.md";
-const BACK: &str = "tasks/back-to-etcd.md";
+const ROLLBACK_PAGE: &str = "tasks/back-to-etcd.md";
 const OURS: &str = "/usr/bin/etcd";
 const ETCD_35: &str = "/usr/bin/etcd-3.5";
 
 pub(super) fn set_up_etcd(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let etcd = crate::etcd_35()?;
-    machines.exchange(WORKSTATION)?;
+    machines.recreate(WORKSTATION)?;
     for name in MEMBERS {
-        machines.exchange(name)?;
+        machines.recreate(name)?;
         machines.install_package(name)?;
-        machines.add_program(name, &etcd, ETCD_35)?;
-        choose_program(machines, name, ETCD_35)?;
+        machines.add_binary(name, &etcd, ETCD_35)?;
+        select_binary(machines, name, ETCD_35)?;
     }
     reader.open_shell()?;
-    found_cluster(reader, machines)?;
-    // The refused change stays in the log, which our server reads.
+    bootstrap_cluster(reader, machines)?;
+    // The rejected change stays in the log, which our server reads.
     let twice = "etcdctl member add m4 --learner --peer-urls=https://10.0.0.1:2380";
     machines
         .eventually(&format!("{{ {twice} 2>&1 || true; }} | grep 'Peer URLs already exists'"))?;
     expect_version(machines, "3.5")
 }
 
-pub(super) fn try_out(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.type_in(". ./admin.env")?;
+pub(super) fn run_doctor_and_shadow(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.run_in_shell(". ./admin.env")?;
     // A busy machine can cause a warning of a slow disk or network.
-    let warns = [("etcdctl doctor", "etcdctl doctor || test $? = 1")];
+    let allow_warnings = [("etcdctl doctor", "etcdctl doctor || test $? = 1")];
     contains(
-        &reader.follow_with(PAGE, "1. Examine the cluster", &warns)?,
+        &reader.follow_with(PAGE, "1. Examine the cluster", &allow_warnings)?,
         "members, versions, alarms",
     )?;
     machines.admin("etcdutl snapshot status before-the-move.db")?;
 
     reader.follow(PAGE, "A certificate for the shadow")?;
-    let briefly = [("--work-dir", "--duration=1s --work-dir")];
-    contains(&reader.follow_with(PAGE, "Start the shadow", &briefly)?, "Removed the learner")?;
+    let short_duration = [("--work-dir", "--duration=1s --work-dir")];
+    contains(
+        &reader.follow_with(PAGE, "Start the shadow", &short_duration)?,
+        "Removed the learner",
+    )?;
     contains(&reader.follow(PAGE, "After a shadow was killed")?, "No shadow has left anything")?;
-    check_whole(machines)
+    check_cluster(machines)
 }
 
-pub(super) fn there_and_back(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.type_in(". ./admin.env")?;
+pub(super) fn migrate_and_roll_back(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.run_in_shell(". ./admin.env")?;
     // The page shows this leader.
     machines
         .eventually("etcdctl move-leader $(etcdctl member list | grep ', m3, ' | cut -d, -f1)")?;
@@ -55,40 +58,40 @@ pub(super) fn there_and_back(reader: &mut Reader<'_>, machines: &Machines) -> Re
     replace_all(reader, machines)?;
 
     for _ in MEMBERS {
-        let name = next_member(&reader.follow(BACK, "Roll back to etcd")?)?;
-        choose_program(machines, name, ETCD_35)?;
+        let name = next_member(&reader.follow(ROLLBACK_PAGE, "Roll back to etcd")?)?;
+        select_binary(machines, name, ETCD_35)?;
         machines.run(name, "sudo systemctl restart etcd")?;
     }
-    contains(&reader.follow(BACK, "Roll back to etcd")?, "Done: all members run etcd")?;
-    check_whole(machines)
+    contains(&reader.follow(ROLLBACK_PAGE, "Roll back to etcd")?, "Done: all members run etcd")?;
+    check_cluster(machines)
 }
 
-pub(super) fn close(reader: &mut Reader<'_>, machines: &Machines) -> Result {
-    reader.type_in(". ./admin.env")?;
+pub(super) fn finalize_migration(reader: &mut Reader<'_>, machines: &Machines) -> Result {
+    reader.run_in_shell(". ./admin.env")?;
     replace_all(reader, machines)?;
     for _ in MEMBERS {
         let name = next_member(&reader.follow(PAGE, "Plan the restarts")?)?;
         reader.follow_with(PAGE, "Restart a member", &[("m1", name)])?;
     }
     expect_version(machines, "3.7")?;
-    check_whole(machines)
+    check_cluster(machines)
 }
 
 fn replace_all(reader: &mut Reader<'_>, machines: &Machines) -> Result {
     let plan = || machines.admin("etcdctl migrate plan --wait=1m");
     for _ in MEMBERS {
         let name = next_member(&plan()?)?;
-        choose_program(machines, name, OURS)?;
+        select_binary(machines, name, OURS)?;
         reader.follow_with(PAGE, "Replace a member", &[("m1", name)])?;
         machines.run(name, "sudo systemctl restart etcd")?;
     }
     contains(&plan()?, "the way back to etcd 3.5 is open")?;
-    check_whole(machines)
+    check_cluster(machines)
 }
 
 /// Stands in for the installation of a package: the next start runs this program.
-fn choose_program(machines: &Machines, name: &str, program: &str) -> Result {
-    let edit = format!("s|^ExecStart=[^ ]*|ExecStart={program}|");
+fn select_binary(machines: &Machines, name: &str, binary: &str) -> Result {
+    let edit = format!("s|^ExecStart=[^ ]*|ExecStart={binary}|");
     machines.run(name, &format!("sudo sed -i '{edit}' /lib/systemd/system/etcd.service")).map(drop)
 }
 
@@ -98,7 +101,9 @@ fn next_member(plan: &str) -> Result<&'static str> {
 }
 
 fn expect_version(machines: &Machines, version: &str) -> Result {
-    let page =
+    let get_version =
         "curl -sS --cacert ca.crt --cert root.crt --key root.key https://10.0.0.1:2379/version";
-    machines.eventually(&format!("{page} | jq -e '.etcdcluster == \"{version}.0\"'")).map(drop)
+    machines
+        .eventually(&format!("{get_version} | jq -e '.etcdcluster == \"{version}.0\"'"))
+        .map(drop)
 }

@@ -33,13 +33,13 @@ pub(super) fn commit(db: &mut Db<OsDisk>, changes: &[Change]) -> Result {
             Change::Drop(path) => {
                 match path.rsplit_once('/') {
                     Some((outer, name)) => {
-                        choose(&mut tx, outer)?.delete_bucket(name.as_bytes())?
+                        open_bucket(&mut tx, outer)?.delete_bucket(name.as_bytes())?
                     }
                     None => tx.delete_bucket(path.as_bytes())?,
                 };
             }
             Change::Edit { path, fill, edits } => {
-                let mut bucket = choose(&mut tx, path)?;
+                let mut bucket = open_bucket(&mut tx, path)?;
                 bucket.set_fill_percent(*fill);
                 for edit in edits {
                     match edit {
@@ -55,7 +55,7 @@ pub(super) fn commit(db: &mut Db<OsDisk>, changes: &[Change]) -> Result {
 }
 
 /// The bucket at a path. It and those around it are made if they are missing.
-fn choose<'tx>(tx: &'tx mut WriteTx<'_, OsDisk>, path: &str) -> Result<BucketMut<'tx>> {
+fn open_bucket<'tx>(tx: &'tx mut WriteTx<'_, OsDisk>, path: &str) -> Result<BucketMut<'tx>> {
     let mut names = path.split('/').map(str::as_bytes);
     let mut bucket = tx.create_bucket_if_missing(names.next().unwrap_or_default())?;
     for name in names {
@@ -73,8 +73,8 @@ fn read(path: &Path) -> Result<ReadTx> {
 /// Fails if the file is corrupted, or if it has a page on which bbolt cannot go on writing.
 pub(super) fn inspect(path: &Path) -> Result<State> {
     let tx = read(path)?;
-    if let Some(damage) = bolt::check(&tx).first() {
-        return Err(format!("the file is damaged: {damage}").into());
+    if let Some(corruption) = bolt::check(&tx).first() {
+        return Err(format!("the file is damaged: {corruption}").into());
     }
     if let Some(page) = bolt::misshapen_pages(&tx)?.first() {
         return Err(format!("the file is misshapen: {page}").into());

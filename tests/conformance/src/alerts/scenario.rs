@@ -1,4 +1,4 @@
-//! Brings members into the situations for which etcd has alerts.
+//! Brings members into the conditions for which etcd has alerts.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,9 +14,9 @@ use tokio::runtime::Runtime;
 use tokio::task::JoinSet;
 
 use super::prometheus::{Prometheus, Samples};
-use super::{PATIENCE, Result};
+use super::{Result, TIMEOUT};
 
-const WAIT: Wait = Wait::new(PATIENCE);
+const WAIT: Wait = Wait::new(TIMEOUT);
 /// The number of writes in a minute that fail for lack of a leader. The alert needs more than five
 /// in a second.
 const FAILED_WRITES: usize = 330;
@@ -24,72 +24,73 @@ const FAILED_WRITES: usize = 330;
 const WRITE_TIMEOUT: Duration = Duration::from_millis(500);
 /// The alert for fragmentation needs more than 100 MiB in use, and more than that again in free
 /// space.
-const KEPT_MEGABYTES: usize = 108;
-const ALL_MEGABYTES: usize = 240;
+const RETAINED_MEGABYTES: usize = 108;
+const TOTAL_MEGABYTES: usize = 240;
 
 /// An alert, and the member for which it fires. That is empty if the alert is about the cluster.
 type Alert = (&'static str, String);
 
-/// What Prometheus has seen at the beginning and at the end of one minute of a situation. The real
+/// What Prometheus has seen at the beginning and at the end of one minute of a condition. The real
 /// time between the two does not matter.
-pub(super) struct Situation {
+pub(super) struct Condition {
     pub(super) name: &'static str,
     pub(super) before: Samples,
     pub(super) after: Samples,
-    /// The alerts that must fire if the situation lasts.
+    /// The alerts that must fire if the condition lasts.
     pub(super) alerts: Vec<Alert>,
 }
 
-/// Runs all situations with one server. `metrics` are the names of those to record.
-pub(super) fn tell(
+/// Runs all conditions with one server. `metrics` are the names of those to record.
+pub(super) fn run(
     binary: &Path,
-    folder: &Path,
+    dir: &Path,
     programs: &Programs,
     metrics: &[&str],
-) -> Result<Vec<Situation>> {
+) -> Result<Vec<Condition>> {
     let start =
-        |names: &[&str]| Story::start(binary, &folder.join(names[0]), names, programs, metrics);
-    let mut situations = start(&["a", "b", "c"])?.failures()?;
-    situations.extend(start(&["alone"])?.space()?);
-    Ok(situations)
+        |names: &[&str]| Scenario::start(binary, &dir.join(names[0]), names, programs, metrics);
+    let mut conditions = start(&["a", "b", "c"])?.failures()?;
+    conditions.extend(start(&["alone"])?.space()?);
+    Ok(conditions)
 }
 
-struct Story {
+struct Scenario {
     runtime: Runtime,
     prometheus: Prometheus,
     /// The members that run, in the order of their names. Removing one kills it.
     cluster: Cluster,
-    situations: Vec<Situation>,
+    conditions: Vec<Condition>,
 }
 
-impl Story {
+impl Scenario {
     fn start(
         binary: &Path,
-        folder: &Path,
+        dir: &Path,
         names: &[&str],
         programs: &Programs,
         metrics: &[&str],
     ) -> Result<Self> {
-        let members: Vec<_> = names.iter().map(|it| Member::named(it, folder.join(it))).collect();
+        let members: Vec<_> =
+            names.iter().map(|name| Member::named(name, dir.join(name))).collect();
         let runtime =
             tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         Ok(Self {
             runtime: runtime.map_err(|e| e.to_string())?,
-            prometheus: Prometheus::start(programs, folder, &members, metrics)?,
+            prometheus: Prometheus::start(programs, dir, &members, metrics)?,
             cluster: Cluster::found(binary, members, &["--metrics=extensive".to_owned()])?,
-            situations: Vec::new(),
+            conditions: Vec::new(),
         })
     }
 
-    fn failures(mut self) -> Result<Vec<Situation>> {
+    fn failures(mut self) -> Result<Vec<Condition>> {
         let cluster = |alert| (alert, String::new());
-        self.record_calm("healthy", 0, Vec::new(), Self::ordinary_requests)?;
+        self.record_stable("healthy", 0, Vec::new(), Self::ordinary_requests)?;
         let changes = vec![cluster("etcdHighNumberOfLeaderChanges")];
-        self.record_calm("the leader changes", 1, changes, Self::move_leader)?;
+        self.record_stable("the leader changes", 1, changes, Self::move_leader)?;
 
         self.cluster.nodes.remove((self.leader()? + 1) % 3);
         let mut alerts = vec![cluster("etcdMembersDown")];
-        self.record_calm("a member is down", 0, alerts.clone(), Self::fail_to_send)?;
+        self.record_stable("a member is down", 0, alerts.clone(), Self::fail_to_send)?;
         self.repeat_without_up();
 
         self.cluster.nodes.remove(1);
@@ -99,20 +100,20 @@ impl Story {
         self.record("no leader", alerts.clone(), |_| Ok(()))?;
         alerts.push(("etcdHighNumberOfFailedProposals", last.clone()));
         alerts.push(("etcdGRPCRequestsSlow", last.clone()));
-        let give_up = |story: &Self| story.failing_writes(Some(WRITE_TIMEOUT));
+        let give_up = |scenario: &Self| scenario.failing_writes(Some(WRITE_TIMEOUT));
         self.record("clients give their writes up", alerts.clone(), give_up)?;
         alerts.push(("etcdHighNumberOfFailedGRPCRequests", last));
-        self.record("writes time out", alerts, |story| story.failing_writes(None))?;
-        Ok(self.situations)
+        self.record("writes time out", alerts, |scenario| scenario.failing_writes(None))?;
+        Ok(self.conditions)
     }
 
-    fn space(mut self) -> Result<Vec<Situation>> {
+    fn space(mut self) -> Result<Vec<Condition>> {
         let alert = |name| (name, "alone".to_owned());
         // At this rate, the default quota lasts for longer than the evaluation, but not for four
         // hours.
         let growth = vec![alert("etcdExcessiveDatabaseGrowth")];
-        self.record("the database grows", growth, |story| story.fill(0..20))?;
-        self.fill(20..ALL_MEGABYTES)?;
+        self.record("the database grows", growth, |scenario| scenario.fill(0..20))?;
+        self.fill(20..TOTAL_MEGABYTES)?;
 
         self.cluster.flags.clear();
         // Only after a stop is the size certain to include the last rows.
@@ -123,10 +124,10 @@ impl Story {
 
         // The next commits can grow the file, and must not exceed a quota.
         self.cluster.restart(0, &[])?;
-        let range_end = key(ALL_MEGABYTES).into();
-        let key = key(KEPT_MEGABYTES).into();
+        let range_end = key(TOTAL_MEGABYTES).into();
+        let key = key(RETAINED_MEGABYTES).into();
         let delete = pb::DeleteRangeRequest { key, range_end, ..Default::default() };
-        self.insist::<()>(0, "KV/DeleteRange", &delete)?;
+        self.retry::<()>(0, "KV/DeleteRange", &delete)?;
         // Only later commits release the pages that a compaction has freed.
         WAIT.until("free space", || {
             let put: pb::PutResponse = self.call(0, "KV/Put", &put("later", 1)).ok()?;
@@ -136,60 +137,62 @@ impl Story {
         })?;
         let alerts = vec![alert("etcdDatabaseHighFragmentationRatio")];
         self.record_idle("the database is mostly free space", alerts)?;
-        Ok(self.situations)
+        Ok(self.conditions)
     }
 
     fn scrape(&self) -> Result<Samples> {
-        let running: Vec<_> = self.cluster.servers().map(|it| it.member.name.as_str()).collect();
+        let running: Vec<_> =
+            self.cluster.servers().map(|server| server.member.name.as_str()).collect();
         self.prometheus.scrape(&running)
     }
 
-    /// Records a situation in which `minute` happens in each minute.
+    /// Records a condition in which `action` happens in each minute.
     fn record(
         &mut self,
         name: &'static str,
         alerts: Vec<Alert>,
-        minute: impl Fn(&Self) -> Result,
+        action: impl Fn(&Self) -> Result,
     ) -> Result {
         let before = self.scrape()?;
-        minute(self)?;
-        self.situations.push(Situation { name, before, after: self.scrape()?, alerts });
+        action(self)?;
+        self.conditions.push(Condition { name, before, after: self.scrape()?, alerts });
         Ok(())
     }
 
-    /// Records a situation in which nothing changes.
+    /// Records a condition in which nothing changes.
     fn record_idle(&mut self, name: &'static str, alerts: Vec<Alert>) -> Result {
         let before = self.scrape()?;
-        self.situations.push(Situation { name, after: before.clone(), before, alerts });
+        self.conditions.push(Condition { name, after: before.clone(), before, alerts });
         Ok(())
     }
 
-    /// Like [`Story::record`], but begins anew after a failed request or more `elections` than
+    /// Like [`Scenario::record`], but begins anew after a failed request or more `elections` than
     /// planned. A busy machine can cause both.
-    fn record_calm(
+    fn record_stable(
         &mut self,
         name: &'static str,
         elections: u64,
         alerts: Vec<Alert>,
-        minute: impl Fn(&Self) -> Result,
+        action: impl Fn(&Self) -> Result,
     ) -> Result {
         let mut attempt = || {
             let term = self.status(self.leader()?)?.raft_term + elections;
-            self.record(name, alerts.clone(), &minute)?;
-            let is_calm = |member| self.status(member).is_ok_and(|it| it.raft_term == term);
-            if (0..self.cluster.nodes.len()).all(is_calm) {
+            self.record(name, alerts.clone(), &action)?;
+            let has_expected_term =
+                |member| self.status(member).is_ok_and(|status| status.raft_term == term);
+            if (0..self.cluster.nodes.len()).all(has_expected_term) {
                 return Ok(());
             }
-            self.situations.pop();
+            self.conditions.pop();
             Err(format!("{name}: an unplanned election in each attempt"))
         };
         (0..4).fold(attempt(), |result, _| result.or_else(|_| attempt()))
     }
 
-    /// Adds a copy of the last situation, without the series `up`. Only then does the rule look at
+    /// Adds a copy of the last condition, without the series `up`. Only then does the rule look at
     /// the members' failures to reach each other.
     fn repeat_without_up(&mut self) {
-        let Some(Situation { before, after, alerts, .. }) = self.situations.last() else { return };
+        let Some(Condition { before, after, alerts, .. }) = self.conditions.last() else { return };
         let [before, after] = [before, after].map(|samples| {
             let mut samples = samples.clone();
             samples.retain(|labels, _| labels["__name__"] != "up");
@@ -197,7 +200,7 @@ impl Story {
         });
         let name = "only its peers miss a member";
         let alerts = alerts.clone();
-        self.situations.push(Situation { name, before, after, alerts });
+        self.conditions.push(Condition { name, before, after, alerts });
     }
 
     fn call<A: Message + Default>(
@@ -211,13 +214,13 @@ impl Story {
                 let channel = Channel::connect(&self.cluster.endpoint(member)).await?;
                 channel.unary(&format!("/etcdserverpb.{method}"), request).await
             };
-            let result = tokio::time::timeout(PATIENCE, call).await;
+            let result = tokio::time::timeout(TIMEOUT, call).await;
             result.map_err(|_| Failure::Broken(format!("no answer to {method}")))?
         })
     }
 
     /// Retries a call until it succeeds.
-    fn insist<A: Message + Default>(
+    fn retry<A: Message + Default>(
         &self,
         member: usize,
         method: &str,
@@ -227,7 +230,7 @@ impl Story {
     }
 
     fn status(&self, member: usize) -> Result<pb::StatusResponse> {
-        self.insist(member, "Maintenance/Status", &())
+        self.retry(member, "Maintenance/Status", &())
     }
 
     fn id(&self, member: usize) -> Option<u64> {
@@ -237,32 +240,35 @@ impl Story {
     /// The member that leads, once all agree on it.
     fn leader(&self) -> Result<usize> {
         let members = || 0..self.cluster.nodes.len();
-        let follows =
-            |member, leader| self.status(member).ok().map(|it| it.leader) == self.id(leader);
-        WAIT.until("leader", || members().find(|it| members().all(|member| follows(member, *it))))
+        let follows = |member, leader| {
+            self.status(member).ok().map(|status| status.leader) == self.id(leader)
+        };
+        WAIT.until("leader", || {
+            members().find(|leader| members().all(|member| follows(member, *leader)))
+        })
     }
 
     /// The sum of a member's series with this name and label.
     fn metric(&self, member: usize, name: &str, label: &str) -> Option<f64> {
-        let page = http_page(self.cluster.member(member).client_port, "/metrics", PATIENCE).ok()?;
+        let page = http_page(self.cluster.member(member).client_port, "/metrics", TIMEOUT).ok()?;
         let lines = page.lines().filter(|line| line.starts_with(name) && line.contains(label));
         lines.map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
     }
 
-    /// Reads and writes through each member, and mistakes of clients, which are not failures of the
-    /// cluster.
+    /// Reads and writes through each member, and sends invalid requests, which are not failures of
+    /// the cluster.
     fn ordinary_requests(&self) -> Result {
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
         for member in 0..self.cluster.nodes.len() {
             self.call::<()>(member, "KV/Put", &put("k", 10)).map_err(|e| e.to_string())?;
             self.call::<()>(member, "KV/Range", &range).map_err(|e| e.to_string())?;
             let future = pb::RangeRequest { revision: 1 << 40, ..range.clone() };
-            let mistakes = [
+            let invalid_requests = [
                 self.call::<()>(member, "KV/Put", &put("", 10)),
                 self.call(member, "KV/Put", &pb::PutRequest { lease: 404, ..put("k", 10) }),
                 self.call(member, "KV/Range", &future),
             ];
-            if mistakes.iter().any(std::result::Result::is_ok) {
+            if invalid_requests.iter().any(std::result::Result::is_ok) {
                 return Err("a mistake was not refused".to_owned());
             }
         }
@@ -290,9 +296,10 @@ impl Story {
     fn failing_writes(&self, timeout: Option<Duration>) -> Result {
         let count = |name| WAIT.until("metrics", || self.metric(0, name, "grpc_method=\"Put\""));
         let received = "grpc_server_msg_received_total";
-        let ended = "grpc_server_handled_total";
-        let all = count(received)? + FAILED_WRITES as f64;
-        let wait_for_all = |name| WAIT.until(name, || count(name).ok().filter(|now| *now >= all));
+        let handled = "grpc_server_handled_total";
+        let target = count(received)? + FAILED_WRITES as f64;
+        let wait_for_all =
+            |name| WAIT.until(name, || count(name).ok().filter(|now| *now >= target));
         let channel = self.runtime.block_on(Channel::connect(&self.cluster.endpoint(0)));
         let channel = Arc::new(channel.map_err(|e| e.to_string())?);
         let mut writes = JoinSet::new();
@@ -306,16 +313,17 @@ impl Story {
             std::thread::sleep(timeout);
             writes.abort_all();
         }
-        wait_for_all(ended).map(drop)
+        wait_for_all(handled).map(drop)
     }
 
     /// Writes a megabyte to each of these keys, and waits until the database has them.
     fn fill(&self, keys: std::ops::Range<usize>) -> Result {
         let size = keys.end as i64 * 1_000_000;
         for number in keys {
-            self.insist::<()>(0, "KV/Put", &put(&key(number), 1_000_000))?;
+            self.retry::<()>(0, "KV/Put", &put(&key(number), 1_000_000))?;
         }
-        WAIT.until("commit", || self.status(0).ok().filter(|it| it.db_size > size)).map(drop)
+        WAIT.until("commit", || self.status(0).ok().filter(|status| status.db_size > size))
+            .map(drop)
     }
 }
 

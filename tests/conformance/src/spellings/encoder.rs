@@ -6,7 +6,7 @@ use fastrand::Rng;
 
 /// A way in which bytes can differ from the canonical form.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Way {
+pub(super) enum Variant {
     PresentZero,
     PresentEmpty,
     RepeatedScalar,
@@ -34,8 +34,8 @@ pub(super) enum Way {
     ChangedByte,
 }
 
-impl Way {
-    /// The ways that protobuf permits.
+impl Variant {
+    /// The variants that protobuf permits.
     pub(super) const VALID: [Self; 18] = [
         Self::PresentZero,
         Self::PresentEmpty,
@@ -73,62 +73,62 @@ const BYTES: u64 = 2;
 const GROUP: u64 = 3;
 const GROUP_END: u64 = 4;
 const FIXED32: u64 = 5;
-const UNKNOWN_FIELDS: [(Way, u64); 5] = [
-    (Way::UnknownVarint, VARINT),
-    (Way::UnknownFixed64, FIXED64),
-    (Way::UnknownBytes, BYTES),
-    (Way::UnknownGroup, GROUP),
-    (Way::UnknownFixed32, FIXED32),
+const UNKNOWN_FIELDS: [(Variant, u64); 5] = [
+    (Variant::UnknownVarint, VARINT),
+    (Variant::UnknownFixed64, FIXED64),
+    (Variant::UnknownBytes, BYTES),
+    (Variant::UnknownGroup, GROUP),
+    (Variant::UnknownFixed32, FIXED32),
 ];
 /// No request has a field with one of these numbers. The last is the largest that protobuf permits.
 const UNKNOWN_NUMBERS: [u64; 6] = [14, 15, 63, 65, 19_000, (1 << 29) - 1];
 const VARINT_BYTES_MAX: usize = 10;
 /// From this depth on, an operation is not a transaction.
 const TXN_DEPTH_MAX: usize = 5;
-/// How often a message is generated before a way counts as impossible for it.
+/// How often a message is generated before a variant counts as impossible for it.
 const ATTEMPTS: usize = 200;
 
-/// The bytes of a request, and the ways that they use.
-pub(super) struct Spelling {
+/// The bytes of a request, and the variants that they use.
+pub(super) struct Encoding {
     pub(super) bytes: Vec<u8>,
     /// Each use, with the depth of the message in which it is. The request itself has depth 0.
-    pub(super) uses: Vec<(Way, usize)>,
+    pub(super) uses: Vec<(Variant, usize)>,
 }
 
-/// Encodes a message canonically, except for `way` and `others`. Returns `None` if the message has
-/// no place for `way`.
-pub(super) fn spell(
+/// Encodes a message canonically, except for `variant` and `others`. Returns `None` if the message
+/// has no place for `variant`.
+pub(super) fn encode_random(
     rng: &mut Rng,
     message: &Message,
-    way: Way,
-    others: &[Way],
-) -> Option<Spelling> {
-    let ways = [&[way], others].concat();
+    variant: Variant,
+    others: &[Variant],
+) -> Option<Encoding> {
+    let variants = [&[variant], others].concat();
     (0..ATTEMPTS).find_map(|_| {
         // A single deviation in a large request is the hardest to notice.
         let rarity = 1 << rng.u8(1..=5);
-        let mut speller = Speller { rng, ways: &ways, rarity, depth: 0, uses: Vec::new() };
-        let bytes = speller.message(message).concat();
-        let uses = speller.uses;
-        uses.iter().any(|(used, _)| *used == way).then_some(Spelling { bytes, uses })
+        let mut encoder = Encoder { rng, variants: &variants, rarity, depth: 0, uses: Vec::new() };
+        let bytes = encoder.message(message).concat();
+        let uses = encoder.uses;
+        uses.iter().any(|(used, _)| *used == variant).then_some(Encoding { bytes, uses })
     })
 }
 
-struct Speller<'a> {
+struct Encoder<'a> {
     rng: &'a mut Rng,
-    ways: &'a [Way],
-    /// A way is used at one of so many of its possible places.
+    variants: &'a [Variant],
+    /// A variant is used with a probability of 1 in `rarity` wherever it is possible.
     rarity: u8,
     depth: usize,
-    uses: Vec<(Way, usize)>,
+    uses: Vec<(Variant, usize)>,
 }
 
-impl Speller<'_> {
-    /// Decides whether to use a way at this place, and records the use.
-    fn takes(&mut self, way: Way) -> bool {
-        let is_taken = self.ways.contains(&way) && self.one_in(self.rarity);
-        self.uses.extend(is_taken.then_some((way, self.depth)));
-        is_taken
+impl Encoder<'_> {
+    /// Decides whether to use a variant here, and records the use.
+    fn should_use(&mut self, variant: Variant) -> bool {
+        let is_used = self.variants.contains(&variant) && self.one_in(self.rarity);
+        self.uses.extend(is_used.then_some((variant, self.depth)));
+        is_used
     }
 
     fn one_in(&mut self, count: u8) -> bool {
@@ -148,25 +148,27 @@ impl Speller<'_> {
         let mut parts = Vec::new();
         for field in fields {
             let count = match field.oneof {
-                Some(_) => (chosen == Some(field.number) || self.takes(Way::SeveralOfOneof)).into(),
+                Some(_) => (chosen == Some(field.number)
+                    || self.should_use(Variant::SeveralOfOneof))
+                .into(),
                 None if field.is_list => self.rng.usize(0..=2),
                 None => self.is_present(field).into(),
             };
             self.field(field, count, &mut parts);
         }
-        for (way, wire_type) in UNKNOWN_FIELDS {
-            if self.takes(way) {
+        for (variant, wire_type) in UNKNOWN_FIELDS {
+            if self.should_use(variant) {
                 let number = self.pick(&UNKNOWN_NUMBERS);
                 let at = self.rng.usize(..=parts.len());
-                parts.insert(at, self.foreign(number, wire_type));
+                parts.insert(at, self.unknown_field(number, wire_type));
             }
         }
-        if parts.len() > 1 && self.takes(Way::OtherOrder) {
+        if parts.len() > 1 && self.should_use(Variant::OtherOrder) {
             let first = self.rng.usize(1..parts.len());
             let second = self.rng.usize(..parts.len());
             parts.swap(first, if first == second { 0 } else { second });
         }
-        self.damage(&mut parts);
+        self.corrupt(&mut parts);
         parts
     }
 
@@ -179,7 +181,7 @@ impl Speller<'_> {
         }
     }
 
-    /// Appends `count` values of a field, and what the ways add to them.
+    /// Appends `count` values of a field, and what the variants add to them.
     fn field(&mut self, field: &Field, count: usize, parts: &mut Vec<Vec<u8>>) {
         let number = u64::from(field.number);
         let is_delimited = matches!(field.kind, Kind::Bytes | Kind::String | Kind::Message(_));
@@ -188,7 +190,7 @@ impl Speller<'_> {
                 self.depth += 1;
                 let mut fields = self.message(inner);
                 self.depth -= 1;
-                if !field.is_list && self.takes(Way::SplitMessage) {
+                if !field.is_list && self.should_use(Variant::SplitMessage) {
                     let rest = fields.split_off(self.rng.usize(..=fields.len()));
                     parts.push(self.delimited(number, &fields.concat()));
                     fields = rest;
@@ -196,20 +198,21 @@ impl Speller<'_> {
                 parts.push(self.delimited(number, &fields.concat()));
             }
         } else {
-            let is_repeated = count == 1 && !field.is_list && self.takes(Way::RepeatedScalar);
+            let is_repeated =
+                count == 1 && !field.is_list && self.should_use(Variant::RepeatedScalar);
             for _ in 0..count + usize::from(is_repeated) {
                 parts.push(self.scalar(field));
             }
-            if is_delimited && self.takes(Way::PresentEmpty) {
+            if is_delimited && self.should_use(Variant::PresentEmpty) {
                 parts.push(self.delimited(number, b""));
-            } else if !is_delimited && self.takes(Way::PresentZero) {
+            } else if !is_delimited && self.should_use(Variant::PresentZero) {
                 parts.push(self.number(number, 0));
             }
         }
-        if self.takes(Way::OtherWireType) {
+        if self.should_use(Variant::OtherWireType) {
             let other = if is_delimited { VARINT } else { BYTES };
             let wire_type = self.pick(&[other, other, FIXED64, GROUP, FIXED32]);
-            parts.push(self.foreign(number, wire_type));
+            parts.push(self.unknown_field(number, wire_type));
         }
     }
 
@@ -226,16 +229,18 @@ impl Speller<'_> {
                 let text = self.text(field);
                 return self.delimited(number, text);
             }
-            Kind::Bool if self.takes(Way::LargeBool) => self.pick(&[2, 256, 1 << 32, u64::MAX]),
+            Kind::Bool if self.should_use(Variant::LargeBool) => {
+                self.pick(&[2, 256, 1 << 32, u64::MAX])
+            }
             Kind::Bool => 1,
-            Kind::Enum(_) if self.takes(Way::TruncatedNegativeEnum) => {
+            Kind::Enum(_) if self.should_use(Variant::TruncatedNegativeEnum) => {
                 self.pick(&[u64::from(u32::MAX), 1 << 31])
             }
-            Kind::Enum(known) if self.takes(Way::EnumWithHighBits) => {
-                self.pick(&[1 << 32, 1 << 63]) | self.rng.u64(..known.values.len() as u64)
+            Kind::Enum(enum_type) if self.should_use(Variant::EnumWithHighBits) => {
+                self.pick(&[1 << 32, 1 << 63]) | self.rng.u64(..enum_type.values.len() as u64)
             }
             Kind::Enum(_) if self.one_in(32) => self.pick(&[99, u64::MAX]),
-            Kind::Enum(known) => self.rng.u64(1..known.values.len() as u64),
+            Kind::Enum(enum_type) => self.rng.u64(1..enum_type.values.len() as u64),
             Kind::Int32 | Kind::Uint32 => self.rng.u64(1..1 << 31),
             Kind::Int64 | Kind::Uint64 => {
                 let any = self.rng.u64(1..);
@@ -247,7 +252,7 @@ impl Speller<'_> {
 
     /// No text is a URL, so no member is ever added.
     fn text(&mut self, field: &Field) -> &'static [u8] {
-        if self.takes(Way::InvalidUtf8) {
+        if self.should_use(Variant::InvalidUtf8) {
             return self.pick::<&[u8]>(&[b"\xff", b"a\xc3", b"\xc0\x80", b"\xed\xa0\x80"]);
         }
         let usual = if field.name == "version" { "3.6" } else { super::ROOT };
@@ -259,7 +264,7 @@ impl Speller<'_> {
     }
 
     /// A well-formed field that the schema does not describe.
-    fn foreign(&mut self, number: u64, wire_type: u64) -> Vec<u8> {
+    fn unknown_field(&mut self, number: u64, wire_type: u64) -> Vec<u8> {
         let content = match wire_type {
             VARINT => varint(self.rng.u64(..) >> self.rng.u32(..64)),
             FIXED64 => self.bytes(8),
@@ -267,7 +272,7 @@ impl Speller<'_> {
             GROUP => {
                 // The field in the group has a number that the message around it may know.
                 let inner = self.pick(&[VARINT, FIXED64, BYTES, GROUP, FIXED32]);
-                [self.foreign(2, inner), self.tag(number, GROUP_END)].concat()
+                [self.unknown_field(2, inner), self.tag(number, GROUP_END)].concat()
             }
             _ => {
                 let length = self.rng.usize(..4);
@@ -278,56 +283,56 @@ impl Speller<'_> {
     }
 
     /// Makes a message invalid.
-    fn damage(&mut self, parts: &mut Vec<Vec<u8>>) {
-        if self.takes(Way::InvalidNumber) {
+    fn corrupt(&mut self, parts: &mut Vec<Vec<u8>>) {
+        if self.should_use(Variant::InvalidNumber) {
             let number: u64 = self.pick(&[0, 1 << 29, (1 << 32) + 1]);
             parts.push([varint(number << 3), vec![1]].concat());
         }
-        if self.takes(Way::InvalidWireType) {
+        if self.should_use(Variant::InvalidWireType) {
             let number = self.pick(&[1, 15]);
             let wire_type = self.pick(&[6, 7]);
             parts.push([self.tag(number, wire_type), vec![0]].concat());
         }
-        if self.takes(Way::OverlongVarint) {
+        if self.should_use(Variant::OverlongVarint) {
             let number = self.pick(&[1, 3, 15]);
             let end = self.pick::<&[u8]>(&[&[2], &[0x80, 0]]);
             parts.push([&self.tag(number, VARINT), &[0x81; 9][..], end].concat());
         }
-        if self.takes(Way::UnbalancedGroup) {
+        if self.should_use(Variant::UnbalancedGroup) {
             let start = self.tag(15, GROUP);
             let end = self.tag(14, GROUP_END);
             parts.push(self.pick(&[[&start[..], &[]], [&[], &end], [&start, &end]]).concat());
         }
-        if !parts.is_empty() && self.takes(Way::ChangedByte) {
+        if !parts.is_empty() && self.should_use(Variant::ChangedByte) {
             let at = self.rng.usize(..parts.len());
             // Tags and lengths are at the start.
             let byte = self.rng.usize(..parts[at].len().min(3));
             parts[at][byte] ^= 1 << self.rng.u8(..8);
         }
         if let Some(last) = parts.last_mut().filter(|last| last.len() > 1)
-            && self.takes(Way::Truncated)
+            && self.should_use(Variant::Truncated)
         {
             last.truncate(self.rng.usize(1..last.len()));
         }
     }
 
     fn number(&mut self, number: u64, value: u64) -> Vec<u8> {
-        [self.tag(number, VARINT), self.padded(value, Way::PaddedValue)].concat()
+        [self.tag(number, VARINT), self.padded(value, Variant::PaddedValue)].concat()
     }
 
     fn delimited(&mut self, number: u64, content: &[u8]) -> Vec<u8> {
-        let length = self.padded(content.len() as u64, Way::PaddedLength);
+        let length = self.padded(content.len() as u64, Variant::PaddedLength);
         [&self.tag(number, BYTES), &length, content].concat()
     }
 
     fn tag(&mut self, number: u64, wire_type: u64) -> Vec<u8> {
-        self.padded(number << 3 | wire_type, Way::PaddedTag)
+        self.padded(number << 3 | wire_type, Variant::PaddedTag)
     }
 
-    /// A varint, which `way` makes longer than it must be.
-    fn padded(&mut self, value: u64, way: Way) -> Vec<u8> {
+    /// A varint, which `variant` makes longer than it must be.
+    fn padded(&mut self, value: u64, variant: Variant) -> Vec<u8> {
         let mut bytes = varint(value);
-        if bytes.len() < VARINT_BYTES_MAX && self.takes(way) {
+        if bytes.len() < VARINT_BYTES_MAX && self.should_use(variant) {
             let length = self.rng.usize(bytes.len() + 1..=VARINT_BYTES_MAX);
             bytes.resize(length, 0);
             bytes[..length - 1].iter_mut().for_each(|byte| *byte |= 0x80);

@@ -59,41 +59,46 @@ impl Kind {
     /// 3.7.5.
     pub(crate) fn binary(self, setup: &Setup<'_>) -> PathBuf {
         match self {
-            Self::Etcd34 => folder_of_34(setup).join("usr/bin/etcd"),
+            Self::Etcd34 => etcd34_dir(setup).join("usr/bin/etcd"),
             Self::Etcd351 => setup.tools.bin35("etcd"),
             Self::Etcd35 => setup.tools.bin(&format!("etcd-{RELEASE_35}")),
             Self::Etcd36 => setup.tools.bin("etcd36"),
             Self::Etcd37 => setup.tools.bin("etcd"),
             Self::Pinned(release) => setup.tools.bin(&format!("etcd-{release}")),
-            Self::Ours => setup.ours.to_owned(),
+            Self::Ours => setup.quorate.to_owned(),
         }
     }
 }
 
 /// Where the package with [`Kind::Etcd34`] is unpacked.
-pub(crate) fn folder_of_34(setup: &Setup<'_>) -> PathBuf {
+pub(crate) fn etcd34_dir(setup: &Setup<'_>) -> PathBuf {
     setup.tools.work.with_file_name("etcd-server")
 }
 
 /// The cases of one scenario, which runs beside others.
 pub(crate) struct Cases {
     part: &'static str,
-    story: String,
-    begun: Instant,
+    scenario: String,
+    started_at: Instant,
     pub(crate) results: Vec<(String, Result<(), String>)>,
 }
 
 impl Cases {
-    pub(crate) fn new(part: &'static str, story: &str) -> Self {
-        Self { part, story: story.to_owned(), begun: Instant::now(), results: Vec::new() }
+    pub(crate) fn new(part: &'static str, scenario: &str) -> Self {
+        Self {
+            part,
+            scenario: scenario.to_owned(),
+            started_at: Instant::now(),
+            results: Vec::new(),
+        }
     }
 
     /// Records a case, and prints it as progress.
     pub(crate) fn add(&mut self, name: &str, result: Result<(), String>) {
-        let verdict = if result.is_ok() { "ok" } else { "FAIL" };
-        let seconds = self.begun.elapsed().as_secs_f64();
-        eprintln!("{}: {} {seconds:5.1} s {verdict} {name}", self.part, self.story);
-        self.results.push((format!("{}: {name}", self.story), result));
+        let status = if result.is_ok() { "ok" } else { "FAIL" };
+        let seconds = self.started_at.elapsed().as_secs_f64();
+        eprintln!("{}: {} {seconds:5.1} s {status} {name}", self.part, self.scenario);
+        self.results.push((format!("{}: {name}", self.scenario), result));
     }
 }
 
@@ -126,19 +131,20 @@ impl Writers {
         to: &Path,
     ) -> Result<(), String> {
         let record = fs::read_to_string(&self.record).map_err(|e| format!("the record: {e}"))?;
-        let is_wanted = |line: &&str| {
+        let is_in_range = |line: &&str| {
             let revision = line.split_once(' ').and_then(|(revision, _)| revision.parse().ok());
-            line.ends_with('\n') && revision.is_some_and(|it| revisions.contains(&it))
+            line.ends_with('\n') && revision.is_some_and(|written| revisions.contains(&written))
         };
-        let lines: String = record.split_inclusive('\n').filter(is_wanted).collect();
+        let lines: String = record.split_inclusive('\n').filter(is_in_range).collect();
         fs::write(to, lines).map_err(|e| format!("{}: {e}", to.display()))
     }
 
     pub(crate) fn wait_for_more(&self) -> Result<(), String> {
-        let count = || fs::read_to_string(&self.record).map_or(0, |it| it.matches('\n').count());
-        let wanted = count() + self.step;
+        let count =
+            || fs::read_to_string(&self.record).map_or(0, |text| text.matches('\n').count());
+        let target = count() + self.step;
         self.wait
-            .until("writes", || ensure(count() >= wanted, || format!("{} of {wanted}", count())))
+            .until("writes", || ensure(count() >= target, || format!("{} of {target}", count())))
     }
 }
 
@@ -153,6 +159,6 @@ pub(crate) fn restore_as<'c, 'm>(
     restore.arg("--data-dir").arg(&member.dir)
 }
 
-pub(crate) fn ensure(is_true: bool, why: impl FnOnce() -> String) -> Result<(), String> {
-    if is_true { Ok(()) } else { Err(why()) }
+pub(crate) fn ensure(condition: bool, message: impl FnOnce() -> String) -> Result<(), String> {
+    if condition { Ok(()) } else { Err(message()) }
 }

@@ -14,6 +14,8 @@ const FRAME_BYTES: u64 = 8;
 const ENTRY_BYTES_MIN: u64 = 64;
 /// The smallest unit that a disk writes.
 const SECTOR_BYTES: u64 = 512;
+/// A truncation by this many bytes leaves an empty file.
+const WHOLE_FILE: u64 = u64::MAX;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Target {
@@ -26,21 +28,21 @@ pub(super) enum Target {
 
 impl Target {
     pub(super) fn find(self, dir: &Path) -> Result<PathBuf, String> {
-        let (folder, end) = match self {
+        let (subdir, extension) = match self {
             Self::Wal => ("member/wal", ".wal"),
             Self::Snap => ("member/snap", ".snap"),
             Self::Db => return Ok(dir.join("member/snap/db")),
         };
-        let folder = dir.join(folder);
-        let entries = fs::read_dir(&folder).map_err(|e| format!("{}: {e}", folder.display()))?;
+        let subdir = dir.join(subdir);
+        let entries = fs::read_dir(&subdir).map_err(|e| format!("{}: {e}", subdir.display()))?;
         let paths = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let newest = paths.filter(|path| path.to_string_lossy().ends_with(end)).max();
-        newest.ok_or_else(|| format!("no {end} file in {}", folder.display()))
+        let newest = paths.filter(|path| path.to_string_lossy().ends_with(extension)).max();
+        newest.ok_or_else(|| format!("no {extension} file in {}", subdir.display()))
     }
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Harm {
+pub(super) enum Corruption {
     /// The file ends this many bytes before the end of its data.
     Truncate(u64),
     /// One bit changes, this many bytes before the end of the data.
@@ -61,31 +63,39 @@ pub(super) enum Harm {
     Remove,
 }
 
-pub(super) const DAMAGES: &[(&str, Target, Harm)] = &[
-    ("log cut in its last record", Target::Wal, Harm::Truncate(5)),
-    ("log cut at 300 bytes before the end", Target::Wal, Harm::Truncate(300)),
-    ("log with a zero tail", Target::Wal, Harm::ZeroTail(1500)),
-    ("log with a flipped bit in the last record", Target::Wal, Harm::FlipBeforeEnd(12)),
-    ("log with a flipped bit 3,000 bytes before the end", Target::Wal, Harm::FlipEntryData(3_000)),
+pub(super) const CORRUPTIONS: &[(&str, Target, Corruption)] = &[
+    ("log cut in its last record", Target::Wal, Corruption::Truncate(5)),
+    ("log cut at 300 bytes before the end", Target::Wal, Corruption::Truncate(300)),
+    ("log with a zero tail", Target::Wal, Corruption::ZeroTail(1500)),
+    ("log with a flipped bit in the last record", Target::Wal, Corruption::FlipBeforeEnd(12)),
+    (
+        "log with a flipped bit 3,000 bytes before the end",
+        Target::Wal,
+        Corruption::FlipEntryData(3_000),
+    ),
     (
         "log with a flipped bit 20,000 bytes before the end",
         Target::Wal,
-        Harm::FlipEntryData(20_000),
+        Corruption::FlipEntryData(20_000),
     ),
-    ("log with a flipped bit in the length of an entry", Target::Wal, Harm::FlipEntryLength(3_000)),
-    ("log with a flipped bit in its first record", Target::Wal, Harm::Flip(9)),
-    ("log with its metadata flipped", Target::Wal, Harm::Flip(30)),
-    ("log of no bytes", Target::Wal, Harm::Truncate(u64::MAX)),
-    ("snapshot file with a flipped bit", Target::Snap, Harm::FlipBeforeEnd(40)),
-    ("snapshot file of no bytes", Target::Snap, Harm::Truncate(u64::MAX)),
-    ("newest snapshot file missing", Target::Snap, Harm::Remove),
-    ("db with its first meta page zeroed", Target::Db, Harm::Zero(0, 4096)),
-    ("db with its second meta page zeroed", Target::Db, Harm::Zero(4096, 4096)),
-    ("db with both meta pages zeroed", Target::Db, Harm::Zero(0, 8192)),
-    ("db of no bytes", Target::Db, Harm::Truncate(u64::MAX)),
+    (
+        "log with a flipped bit in the length of an entry",
+        Target::Wal,
+        Corruption::FlipEntryLength(3_000),
+    ),
+    ("log with a flipped bit in its first record", Target::Wal, Corruption::Flip(9)),
+    ("log with its metadata flipped", Target::Wal, Corruption::Flip(30)),
+    ("log of no bytes", Target::Wal, Corruption::Truncate(WHOLE_FILE)),
+    ("snapshot file with a flipped bit", Target::Snap, Corruption::FlipBeforeEnd(40)),
+    ("snapshot file of no bytes", Target::Snap, Corruption::Truncate(WHOLE_FILE)),
+    ("newest snapshot file missing", Target::Snap, Corruption::Remove),
+    ("db with its first meta page zeroed", Target::Db, Corruption::Zero(0, 4096)),
+    ("db with its second meta page zeroed", Target::Db, Corruption::Zero(4096, 4096)),
+    ("db with both meta pages zeroed", Target::Db, Corruption::Zero(0, 8192)),
+    ("db of no bytes", Target::Db, Corruption::Truncate(WHOLE_FILE)),
 ];
 
-impl Harm {
+impl Corruption {
     /// Whether etcd takes the corruption for a torn write, and starts without the records after it.
     /// See docs/reference/differences.md.
     pub(super) fn is_missed_by_etcd(self) -> bool {
@@ -116,24 +126,24 @@ impl Harm {
         };
         let flipped = |at: u64| [bytes.get(at as usize).copied().unwrap_or_default() ^ 0x10];
         match self {
-            Self::Truncate(back) => file.set_len(written.saturating_sub(back)),
-            Self::FlipBeforeEnd(back) => {
-                let at = written.saturating_sub(back);
+            Self::Truncate(from_end) => file.set_len(written.saturating_sub(from_end)),
+            Self::FlipBeforeEnd(from_end) => {
+                let at = written.saturating_sub(from_end);
                 put(at, &flipped(at))
             }
-            Self::FlipEntryData(back) => {
-                let (frame, length) = entry_before(&bytes, written.saturating_sub(back))?;
+            Self::FlipEntryData(from_end) => {
+                let (frame, length) = entry_before(&bytes, written.saturating_sub(from_end))?;
                 let at = frame + FRAME_BYTES + length / 2;
                 put(at, &flipped(at))
             }
-            Self::FlipEntryLength(back) => {
-                let (frame, _) = entry_before(&bytes, written.saturating_sub(back))?;
+            Self::FlipEntryLength(from_end) => {
+                let (frame, _) = entry_before(&bytes, written.saturating_sub(from_end))?;
                 put(frame + 2, &flipped(frame + 2))
             }
             Self::Flip(at) => put(at, &flipped(at)),
             Self::Zero(at, length) => put(at, &vec![0; length as usize]),
-            Self::ZeroTail(back) => {
-                let at = written.saturating_sub(back) / SECTOR_BYTES * SECTOR_BYTES;
+            Self::ZeroTail(from_end) => {
+                let at = written.saturating_sub(from_end) / SECTOR_BYTES * SECTOR_BYTES;
                 put(at, &vec![0; (written - at) as usize])
             }
             Self::Remove => Ok(()),
@@ -145,7 +155,7 @@ impl Harm {
 /// before `limit`.
 fn entry_before(segment: &[u8], limit: u64) -> io::Result<(u64, u64)> {
     let mut frame = 0;
-    let mut found = None;
+    let mut last_entry = None;
     while frame <= limit
         && let Some(field) = segment.get(frame as usize..).and_then(<[u8]>::first_chunk)
     {
@@ -153,9 +163,9 @@ fn entry_before(segment: &[u8], limit: u64) -> io::Result<(u64, u64)> {
         // bytes.
         let length = u64::from_le_bytes(*field) & (u64::MAX >> 8);
         if length >= ENTRY_BYTES_MIN {
-            found = Some((frame, length));
+            last_entry = Some((frame, length));
         }
         frame += FRAME_BYTES + length.next_multiple_of(8);
     }
-    found.ok_or_else(|| io::Error::other(format!("no entry before offset {limit}")))
+    last_entry.ok_or_else(|| io::Error::other(format!("no entry before offset {limit}")))
 }

@@ -1,4 +1,4 @@
-//! The walk through backup, damage and restore, with one member on the workstation.
+//! The tutorial on backup, corruption and restore, with one member on the workstation.
 
 use crate::Result;
 use crate::machines::Machines;
@@ -6,7 +6,7 @@ use crate::reader::Reader;
 
 const PAGE: &str = "getting-started/backup-and-restore.md";
 
-pub(super) fn walk(reader: &mut Reader<'_>, _: &Machines) -> Result {
+pub(super) fn run(reader: &mut Reader<'_>, _: &Machines) -> Result {
     reader.follow(PAGE, "1. Start a member and its backup")?;
     reader.follow(PAGE, "2. Delete the keys")?;
     check_keys(reader, "blue")?;
@@ -19,10 +19,10 @@ pub(super) fn walk(reader: &mut Reader<'_>, _: &Machines) -> Result {
 
 /// Checks that the member has the page's two keys, and no others.
 fn check_keys(reader: &Reader<'_>, color: &str) -> Result {
-    let found = reader.type_in("etcdctl get '' --prefix")?;
-    let wanted = ["/app/color", color, "/app/size", "large"];
-    if found.lines().eq(wanted) {
+    let actual = reader.run_in_shell("etcdctl get '' --prefix")?;
+    let expected = ["/app/color", color, "/app/size", "large"];
+    if actual.lines().eq(expected) {
         return Ok(());
     }
-    Err(format!("the member must have {wanted:?}, but has:\n{found}"))
+    Err(format!("the member must have {expected:?}, but has:\n{actual}"))
 }

@@ -11,43 +11,43 @@ use harness::{Cluster, Wait};
 use serde_json::Value;
 
 use crate::Setup;
-use crate::story::{Cases, Kind, ensure};
+use crate::scenario::{Cases, Kind, ensure};
 
 /// The timeout of each command, and of everything that takes a while.
-pub(super) const PATIENCE: Duration = Duration::from_secs(180);
-pub(super) const WAIT: Wait = Wait::new(PATIENCE);
+pub(super) const TIMEOUT: Duration = Duration::from_secs(180);
+pub(super) const WAIT: Wait = Wait::new(TIMEOUT);
 /// The flags of a shadow that compares three times.
-pub(super) const SHORT: [&str; 2] = ["--duration=1s", "--interval=500ms"];
-pub(super) const ALLOW: &str = "--allow-unsafe-release";
+pub(super) const SHORT_SHADOW: [&str; 2] = ["--duration=1s", "--interval=500ms"];
+pub(super) const ALLOW_UNSAFE: &str = "--allow-unsafe-release";
 
 /// The cluster of one scenario, and its cases.
-pub(super) struct Trial<'a> {
+pub(super) struct Fixture<'a> {
     pub(super) setup: &'a Setup<'a>,
     etcdctl: &'a Path,
     pub(super) cluster: Cluster,
-    pub(super) folder: PathBuf,
+    pub(super) dir: PathBuf,
     /// The server of the initial members.
     pub(super) kind: Kind,
-    /// Whether the doctor, the shadow and the plan always get [`ALLOW`].
+    /// Whether the doctor, the shadow and the plan always get [`ALLOW_UNSAFE`].
     pub(super) allows_unsafe_release: bool,
     /// Variables for all clients.
     pub(super) variables: Vec<(&'static str, PathBuf)>,
     pub(super) cases: Cases,
 }
 
-impl<'a> Trial<'a> {
+impl<'a> Fixture<'a> {
     pub(super) fn new(
         setup: &'a Setup<'a>,
         etcdctl: &'a Path,
-        folder: PathBuf,
+        dir: PathBuf,
         name: &'static str,
         kind: Kind,
     ) -> Self {
         Self {
             setup,
             etcdctl,
-            cluster: Cluster::new(&kind.binary(setup), [], PATIENCE),
-            folder,
+            cluster: Cluster::new(&kind.binary(setup), [], TIMEOUT),
+            dir,
             kind,
             allows_unsafe_release: kind == Kind::Etcd351,
             variables: Vec::new(),
@@ -61,14 +61,14 @@ impl<'a> Trial<'a> {
 
     /// Gives a further member its name and its ports.
     pub(super) fn add_node(&mut self, name: &str) -> &mut Member {
-        let number = self.cluster.add(Member::named(name, self.folder.join(name)));
-        &mut self.cluster.nodes[number].member
+        let index = self.cluster.add(Member::named(name, self.dir.join(name)));
+        &mut self.cluster.nodes[index].member
     }
 
     /// Starts a new cluster with the members n1, n2 and so on.
-    pub(super) fn found(&mut self, size: usize) -> Result<(), String> {
-        for number in 1..=size {
-            self.add_node(&format!("n{number}"));
+    pub(super) fn bootstrap(&mut self, size: usize) -> Result<(), String> {
+        for index in 1..=size {
+            self.add_node(&format!("n{index}"));
         }
         self.start_all()
     }
@@ -82,34 +82,44 @@ impl<'a> Trial<'a> {
         WAIT.until("cluster version", || self.has_version(self.kind.version()))
     }
 
-    pub(super) fn launch(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
-        self.cluster.nodes[at].binary = kind.binary(self.setup);
-        self.cluster.launch(at, extra).map(drop)
+    pub(super) fn launch(
+        &mut self,
+        index: usize,
+        kind: Kind,
+        extra: &[&str],
+    ) -> Result<(), String> {
+        self.cluster.nodes[index].binary = kind.binary(self.setup);
+        self.cluster.launch(index, extra).map(drop)
     }
 
-    pub(super) fn start(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
-        self.launch(at, kind, extra)?;
-        self.cluster.wait_healthy(at)
+    pub(super) fn start(&mut self, index: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
+        self.launch(index, kind, extra)?;
+        self.cluster.wait_healthy(index)
     }
 
     /// Stops a member, and starts it with this server.
-    pub(super) fn replace(&mut self, at: usize, kind: Kind, extra: &[&str]) -> Result<(), String> {
-        self.cluster.stop(at)?;
-        self.start(at, kind, extra)
+    pub(super) fn replace(
+        &mut self,
+        index: usize,
+        kind: Kind,
+        extra: &[&str],
+    ) -> Result<(), String> {
+        self.cluster.stop(index)?;
+        self.start(index, kind, extra)
     }
 
-    pub(super) fn number(&self, name: &str) -> Result<usize, String> {
-        let found = self.cluster.nodes.iter().position(|node| node.member.name == name);
-        found.ok_or_else(|| format!("no member {name}"))
+    pub(super) fn index_of(&self, name: &str) -> Result<usize, String> {
+        let position = self.cluster.nodes.iter().position(|node| node.member.name == name);
+        position.ok_or_else(|| format!("no member {name}"))
     }
 
     /// Whether all running members report this cluster version.
     pub(super) fn has_version(&self, version: &str) -> Result<(), String> {
-        let wanted = format!("etcd_cluster_version{{cluster_version=\"{version}\"}} 1");
+        let expected = format!("etcd_cluster_version{{cluster_version=\"{version}\"}} 1");
         for server in self.cluster.servers() {
-            let page = http_get(server.member.health_port, "/metrics").unwrap_or_default();
-            if !page.contains(&wanted) {
-                let lines = page.lines().filter(|line| line.starts_with("etcd_cluster_version"));
+            let metrics = http_get(server.member.health_port, "/metrics").unwrap_or_default();
+            if !metrics.contains(&expected) {
+                let lines = metrics.lines().filter(|line| line.starts_with("etcd_cluster_version"));
                 return Err(format!("{}: {:?}", server.member.name, lines.collect::<Vec<_>>()));
             }
         }
@@ -118,29 +128,34 @@ impl<'a> Trial<'a> {
 
     /// The client URLs of the running members.
     pub(super) fn endpoints(&self) -> String {
-        self.cluster.servers().map(|it| it.member.client_url()).collect::<Vec<_>>().join(",")
+        self.cluster
+            .servers()
+            .map(|server| server.member.client_url())
+            .collect::<Vec<_>>()
+            .join(",")
     }
 
     /// Our `etcdctl` for the running members, in the cluster's directory.
     pub(super) fn command(&self, args: &[&str]) -> Command {
         let mut command = Command::new(self.etcdctl);
-        command.current_dir(&self.folder).envs(self.variables.iter().cloned());
+        command.current_dir(&self.dir).envs(self.variables.iter().cloned());
         command.env("ETCDCTL_ENDPOINTS", self.endpoints());
         command.args(["--dial-timeout=20s", "--command-timeout=20s"]).args(args);
-        if self.allows_unsafe_release && args.iter().any(|it| ["doctor", "migrate"].contains(it)) {
-            command.arg(ALLOW);
+        if self.allows_unsafe_release && args.iter().any(|arg| ["doctor", "migrate"].contains(arg))
+        {
+            command.arg(ALLOW_UNSAFE);
         }
         command
     }
 
     pub(super) fn run(&self, args: &[&str]) -> Result<Output, String> {
-        process::run(&mut self.command(args), b"", PATIENCE)
+        process::run(&mut self.command(args), b"", TIMEOUT)
     }
 
     /// The output of a command that must succeed.
     pub(super) fn succeed(&self, args: &[&str]) -> Result<String, String> {
         let output = self.run(args)?;
-        expect(&output, 0, &[]).map_err(|why| format!("{}: {why}", args.join(" ")))?;
+        expect(&output, 0, &[]).map_err(|reason| format!("{}: {reason}", args.join(" ")))?;
         Ok(output.text())
     }
 
@@ -160,20 +175,22 @@ impl<'a> Trial<'a> {
     /// The ID of the member whose line in the list contains `text`.
     pub(super) fn id(&self, text: &str) -> Result<String, String> {
         let members = self.members()?;
-        let id =
-            members.lines().find(|line| line.contains(text)).and_then(|it| it.split(',').next());
+        let id = members
+            .lines()
+            .find(|line| line.contains(text))
+            .and_then(|line| line.split(',').next());
         id.map(str::to_owned).ok_or_else(|| format!("no {text} among {members}"))
     }
 
     /// Whether the cluster has these members, and no shadow has left its directory.
-    pub(super) fn is_as_before(&self, members: &str) -> Result<(), String> {
+    pub(super) fn expect_unchanged(&self, members: &str) -> Result<(), String> {
         let now = self.members()?;
         ensure(now == members, || format!("the members were\n{members}\nand are\n{now}"))?;
-        ensure(!self.shadow_folder().exists(), || "the shadow's folder is left".to_owned())
+        ensure(!self.shadow_dir().exists(), || "the shadow's folder is left".to_owned())
     }
 
-    pub(super) fn shadow_folder(&self) -> PathBuf {
-        self.folder.join("quorate-shadow")
+    pub(super) fn shadow_dir(&self) -> PathBuf {
+        self.dir.join("quorate-shadow")
     }
 
     /// A shadow on a free port.
@@ -182,22 +199,22 @@ impl<'a> Trial<'a> {
         let url = format!("--peer-url={scheme}://127.0.0.1:{}", free_port());
         let mut command = self.command(&["migrate", "shadow", &url]);
         // It finds the server beside etcdctl, unless the tests were given one in another place.
-        if self.etcdctl.with_file_name("etcd") != self.setup.ours {
-            command.arg("--server").arg(self.setup.ours);
+        if self.etcdctl.with_file_name("etcd") != self.setup.quorate {
+            command.arg("--server").arg(self.setup.quorate);
         }
         command.args(args);
         command
     }
 
     pub(super) fn run_shadow(&self, args: &[&str]) -> Result<Output, String> {
-        process::run(&mut self.shadow(args), b"", PATIENCE)
+        process::run(&mut self.shadow(args), b"", TIMEOUT)
     }
 
     /// Runs a short shadow, which must find equal hashes and ranges, measure all members, and leave
     /// nothing.
-    pub(super) fn shadow_agrees(&self, args: &[&str]) -> Result<(), String> {
+    pub(super) fn expect_shadow_matches(&self, args: &[&str]) -> Result<(), String> {
         let members = self.members()?;
-        let output = self.run_shadow(&[&["--write-out=json"], &SHORT[..], args].concat())?;
+        let output = self.run_shadow(&[&["--write-out=json"], &SHORT_SHADOW[..], args].concat())?;
         let names: Vec<&str> =
             self.cluster.nodes.iter().map(|node| node.member.name.as_str()).collect();
         expect(&output, 0, &[&format!("the same hash as {}", names.join(", "))])?;
@@ -212,12 +229,12 @@ impl<'a> Trial<'a> {
             && usages.iter().all(is_measured)
             && report["sampled_keys"].as_u64() > Some(0);
         ensure(is_complete, || report.to_string())?;
-        self.is_as_before(&members)
+        self.expect_unchanged(&members)
     }
 
     /// Starts a shadow without an end, and waits for its first comparison.
     pub(super) fn start_shadow(&self) -> Result<Shadow, String> {
-        let path = self.folder.join("shadow.out");
+        let path = self.dir.join("shadow.out");
         let file = File::create(&path).map_err(|e| e.to_string())?;
         let mut command = self.shadow(&["--duration=0", "--interval=300ms"]);
         command.args(self.cluster.flags.iter().filter(|flag| flag.starts_with("--max-learners=")));
@@ -243,8 +260,8 @@ impl Shadow {
     /// Waits for this many further comparisons with equal hashes.
     pub(super) fn wait_for_comparisons(&self, more: usize) -> Result<(), String> {
         let count = || self.text().matches("the same hash as").count();
-        let wanted = count() + more;
-        WAIT.until("comparison", || ensure(count() >= wanted, || self.text()))
+        let expected = count() + more;
+        WAIT.until("comparison", || ensure(count() >= expected, || self.text()))
     }
 
     /// The process ID of its server.
@@ -261,7 +278,7 @@ impl Shadow {
 
     pub(super) fn wait(mut self) -> Result<Output, String> {
         let ended = WAIT.until("its end", || self.child.0.try_wait().ok().flatten());
-        let code = ended.map_err(|why| format!("{why}: {}", self.text()))?.code();
+        let code = ended.map_err(|reason| format!("{reason}: {}", self.text()))?.code();
         Ok(Output { stdout: self.text().into(), stderr: Vec::new(), code: code.unwrap_or(-1) })
     }
 }

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// The lines of a list. Each has a kind, a pattern and a reason.
 #[derive(Debug, Default)]
-pub(super) struct Known(Vec<Line>);
+pub(super) struct Expectations(Vec<Line>);
 
 /// A line of the list.
 #[derive(Debug)]
@@ -19,7 +19,7 @@ pub(super) struct Line {
 enum Kind {
     /// `out`: the test fails.
     Out,
-    /// `skip`: the test cannot tell anything about a server binary, so it does not run.
+    /// `skip`: the test shows nothing about a server binary, so it does not run.
     Skip,
     /// `alone`: the test measures time, so it runs after all others.
     Alone,
@@ -29,22 +29,22 @@ enum Kind {
     Early,
 }
 
-impl Known {
+impl Expectations {
     pub(super) fn read(file: &Path) -> Result<Self, String> {
         let text = fs::read_to_string(file).map_err(|e| format!("{}: {e}", file.display()))?;
-        Self::parse(&text).map_err(|why| format!("{}: {why}", file.display()))
+        Self::parse(&text).map_err(|reason| format!("{}: {reason}", file.display()))
     }
 
     fn parse(text: &str) -> Result<Self, String> {
         let mut lines = Vec::new();
-        for (number, line) in text.lines().enumerate() {
+        for (index, line) in text.lines().enumerate() {
             let line = line.trim();
             if line.is_empty() || line.starts_with('#') {
                 continue;
             }
-            let mut words = line.split_whitespace();
-            let kind = words.next();
-            let pattern = words.next();
+            let mut fields = line.split_whitespace();
+            let kind = fields.next();
+            let pattern = fields.next();
             let kind = match kind {
                 Some("out") => Kind::Out,
                 Some("skip") => Kind::Skip,
@@ -52,14 +52,11 @@ impl Known {
                 Some("long") => Kind::Long,
                 Some("early") => Kind::Early,
                 _ => {
-                    return Err(format!(
-                        "line {}: not out, skip, alone, long or early",
-                        number + 1
-                    ));
+                    return Err(format!("line {}: not out, skip, alone, long or early", index + 1));
                 }
             };
-            let Some(pattern) = pattern.filter(|_| words.next().is_some()) else {
-                return Err(format!("line {}: no reason", number + 1));
+            let Some(pattern) = pattern.filter(|_| fields.next().is_some()) else {
+                return Err(format!("line {}: no reason", index + 1));
             };
             lines.push(Line { pattern: pattern.to_owned(), kind });
         }
@@ -76,7 +73,7 @@ impl Known {
     }
 
     /// Whether this test is expected to fail.
-    pub(super) fn has(&self, test: &str) -> bool {
+    pub(super) fn expects_failure(&self, test: &str) -> bool {
         self.failing().any(|line| line.matches(test))
     }
 
@@ -116,12 +113,12 @@ impl Line {
 
 #[cfg(test)]
 mod tests {
-    use super::Known;
+    use super::Expectations;
 
     #[test]
     fn patterns_match_as_people_expect() {
         let text = "# why\nout TestAuth*  no auth\nout */TLS  none\nout TestA/*x/b  c\nout TestB d\nalone TestC* e\nlong TestL/* 60 s\nearly TestT 90 s\nskip TestS f";
-        let known = Known::parse(text).expect("a list");
+        let expectations = Expectations::parse(text).expect("a list");
         for (test, expected) in [
             ("TestAuthEnable", true),
             ("TestX/TLS", true),
@@ -135,17 +132,21 @@ mod tests {
             ("TestBB", false),
             ("TestC/D", false),
         ] {
-            assert_eq!(known.has(test), expected, "{test}");
+            assert_eq!(expectations.expects_failure(test), expected, "{test}");
         }
-        assert!(known.skips("TestS") && !known.has("TestS") && !known.skips("TestB"));
-        assert!(known.runs_alone("TestCD") && !known.runs_alone("TestB"));
-        assert_eq!(known.long().collect::<Vec<_>>(), [("TestL/*", false), ("TestT", true)]);
+        assert!(
+            expectations.skips("TestS")
+                && !expectations.expects_failure("TestS")
+                && !expectations.skips("TestB")
+        );
+        assert!(expectations.runs_alone("TestCD") && !expectations.runs_alone("TestB"));
+        assert_eq!(expectations.long().collect::<Vec<_>>(), [("TestL/*", false), ("TestT", true)]);
     }
 
     #[test]
     fn a_line_without_reason_is_refused() {
         for text in ["out TestA", "TestA because", "alone  TestA  "] {
-            Known::parse(text).expect_err(text);
+            Expectations::parse(text).expect_err(text);
         }
     }
 }
