@@ -120,7 +120,8 @@ pub(crate) async fn run_mixed_load<F>(
 where
     F: Future<Output = (usize, RequestResult)> + Send,
 {
-    let recorders: Vec<ShardedRecorder> = (0..kinds).map(|_| ShardedRecorder::new(samples)).collect();
+    let recorders: Vec<ShardedRecorder> =
+        (0..kinds).map(|_| ShardedRecorder::new(samples)).collect();
     let next = Arc::new(AtomicU64::new(0));
     let progress = Progress::new(workload.total);
     let stopwatch = Stopwatch::start();
@@ -155,5 +156,7 @@ where
         }
         Ok(())
     });
-    finished.await.map(|()| recorders.iter().map(|shards| stopwatch.stop(shards.collect(samples))).collect())
+    finished
+        .await
+        .map(|()| recorders.iter().map(|shards| stopwatch.stop(shards.collect(samples))).collect())
 }

@@ -51,8 +51,12 @@ impl Recorder {
         let Some(seconds) = &mut self.seconds else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let start_second = now.saturating_sub(latency).as_secs();
-        let second =
-            seconds.entry(start_second).or_insert(SecondStats { min: nanos, max: nanos, sum: 0, count: 0 });
+        let second = seconds.entry(start_second).or_insert(SecondStats {
+            min: nanos,
+            max: nanos,
+            sum: 0,
+            count: 0,
+        });
         second.min = second.min.min(nanos);
         second.max = second.max.max(nanos);
         second.sum = second.sum.saturating_add(nanos);
@@ -72,7 +76,8 @@ impl Recorder {
         }
         let Some(seconds) = &mut self.seconds else { return };
         for (at, other_stats) in other.seconds.unwrap_or_default() {
-            let second = seconds.entry(at).or_insert(SecondStats { sum: 0, count: 0, ..other_stats });
+            let second =
+                seconds.entry(at).or_insert(SecondStats { sum: 0, count: 0, ..other_stats });
             second.min = second.min.min(other_stats.min);
             second.max = second.max.max(other_stats.max);
             second.sum = second.sum.saturating_add(other_stats.sum);

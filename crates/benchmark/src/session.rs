@@ -196,7 +196,8 @@ impl Session {
         let clients = self.input.uint("clients");
         let conns = self.input.uint("conns");
         let connections = self.connections(conns).await?;
-        let clients = (0..clients as usize).map(|index| connections[index % connections.len()].clone());
+        let clients =
+            (0..clients as usize).map(|index| connections[index % connections.len()].clone());
         Ok(clients.collect())
     }
 

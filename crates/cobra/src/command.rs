@@ -278,7 +278,8 @@ impl<A: Copy> Node<A> {
     /// Whether the command is offered to users: it is not hidden, and it or a subcommand has an
     /// action. False for `help`.
     pub(crate) fn is_available(&self) -> bool {
-        let is_runnable = self.command.action.is_some() || self.children.iter().any(Self::is_available);
+        let is_runnable =
+            self.command.action.is_some() || self.children.iter().any(Self::is_available);
         !self.command.hidden && !self.is_help() && is_runnable
     }
 
@@ -314,7 +315,8 @@ impl<A: Copy> Program<A> {
             )
         };
         root.children.push(Node { command: complete, children: Vec::new() });
-        let calls_complete = |resolved: &ResolvedCommand<'_, A>| resolved.last().command.name() == COMPLETE;
+        let calls_complete =
+            |resolved: &ResolvedCommand<'_, A>| resolved.last().command.name() == COMPLETE;
         if !find::find(&root, args).is_ok_and(|resolved| calls_complete(&resolved)) {
             root.children.pop();
         }
@@ -330,7 +332,8 @@ impl<A: Copy> Program<A> {
             Err(reason) => return Outcome::Print(Text::unknown_command(reason, self.root.name())),
         };
         let mut outcome = self.outcome(&root, &resolved, args);
-        if let (Some(word), Outcome::Print(text)) = (find::unknown_subcommand(&resolved), &mut outcome)
+        if let (Some(word), Outcome::Print(text)) =
+            (find::unknown_subcommand(&resolved), &mut outcome)
         {
             let line = usage::path_text(&resolved.path);
             let unknown = format!("unknown command {} for \"{line}\"", crate::go::quote(word));
@@ -350,11 +353,17 @@ impl<A: Copy> Program<A> {
     #[must_use]
     pub fn is_extra(&self, args: &[Vec<u8>]) -> bool {
         let root = self.tree(args);
-        find::find(&root, args).is_ok_and(|resolved| resolved.path.iter().any(|node| node.command.extra))
+        find::find(&root, args)
+            .is_ok_and(|resolved| resolved.path.iter().any(|node| node.command.extra))
     }
 
     /// Reads the flags and arguments of the command that was found in `args`.
-    fn outcome(&self, root: &Node<A>, resolved: &ResolvedCommand<'_, A>, args: &[Vec<u8>]) -> Outcome<A> {
+    fn outcome(
+        &self,
+        root: &Node<A>,
+        resolved: &ResolvedCommand<'_, A>,
+        args: &[Vec<u8>],
+    ) -> Outcome<A> {
         let mut input = self.input(&resolved.path);
         let command = &resolved.last().command;
         let reject = |reason: &str| {
@@ -394,11 +403,7 @@ impl<A: Copy> Program<A> {
     ///
     /// # Errors
     /// Returns pflag's error message.
-    pub fn parse(
-        &self,
-        command: &Command<A>,
-        args: &[Vec<u8>],
-    ) -> Result<Input, crate::FlagError> {
+    pub fn parse(&self, command: &Command<A>, args: &[Vec<u8>]) -> Result<Input, crate::FlagError> {
         let local_flags = command.flags.iter().map(|flag| (*flag, Origin::Local));
         let mut input = Input::new(local_flags);
         input.parse(args).map(|()| input)

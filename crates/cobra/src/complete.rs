@@ -78,8 +78,9 @@ fn candidates<A: Copy>(
     let mut probe = program.input(&resolved.path);
     let with_dashes: Vec<Vec<u8>> = args.iter().cloned().chain([b"--".to_vec()]).collect();
     let args_after_dashes = count(&mut probe, &with_dashes).unwrap_or_default();
-    let args_without_dashes = count(&mut input, args)
-        .map_err(|reason| format!("Error while parsing flags from args [{}]: {reason}", join_args(args)))?;
+    let args_without_dashes = count(&mut input, args).map_err(|reason| {
+        format!("Error while parsing flags from args [{}]: {reason}", join_args(args))
+    })?;
     let flags_allowed = args_after_dashes <= args_without_dashes;
     if let Some(name) = &word_context.unknown
         && flags_allowed

@@ -1,7 +1,7 @@
 //! Finds the command that a command line names. Flags may come before and between the names of
 //! commands, so the search must know which flags take the next word as their value.
 
-use crate::command::{COMPLETE, COMPLETE_NO_DESC, ResolvedCommand, Node};
+use crate::command::{COMPLETE, COMPLETE_NO_DESC, Node, ResolvedCommand};
 use crate::flag::{Flag, Kind};
 use crate::go;
 use crate::spelling::distance;
@@ -147,11 +147,14 @@ fn child<'p, A: Copy>(node: &'p Node<A>, arg: &[u8]) -> Option<&'p Node<A>> {
 }
 
 /// The word in the subcommand position, if it matches no subcommand.
-pub(crate) fn unknown_subcommand<'f, A: Copy>(resolved: &'f ResolvedCommand<'_, A>) -> Option<&'f [u8]> {
+pub(crate) fn unknown_subcommand<'f, A: Copy>(
+    resolved: &'f ResolvedCommand<'_, A>,
+) -> Option<&'f [u8]> {
     if resolved.last().command.action.is_some() {
         return None;
     }
-    first_positional(&resolved.args, &known_flags(&resolved.path)).map(|at| resolved.args[at].as_slice())
+    first_positional(&resolved.args, &known_flags(&resolved.path))
+        .map(|at| resolved.args[at].as_slice())
 }
 
 /// Says what to type instead of an unknown subcommand of the last command in the path.

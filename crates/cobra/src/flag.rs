@@ -289,7 +289,8 @@ impl Input {
                 _ => flag.default,
             };
             let value = Value::read(flag.kind, text.as_bytes());
-            let value = value.unwrap_or_else(|reason| panic!("the default of --{}: {reason}", flag.name));
+            let value =
+                value.unwrap_or_else(|reason| panic!("the default of --{}: {reason}", flag.name));
             Slot { flag, origin, value, changed: false }
         });
         Self { slots: slots.collect(), ..Self::default() }
@@ -355,8 +356,9 @@ impl Input {
             // Go converts the byte to a character, and prints only the first byte of its UTF-8
             // form.
             let first_byte = char::from(char::from(*letter).to_string().as_bytes()[0]);
-            let context =
-                || format!("{} in -{}", go::quote_char(first_byte), String::from_utf8_lossy(letters));
+            let context = || {
+                format!("{} in -{}", go::quote_char(first_byte), String::from_utf8_lossy(letters))
+            };
             let has_shorthand = |slot: &Slot| slot.flag.shorthand == Some(char::from(*letter));
             let Some(index) = self.slots.iter().position(has_shorthand) else {
                 return Err(FlagError(format!("unknown shorthand flag: {}", context())));

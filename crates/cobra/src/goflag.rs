@@ -88,7 +88,8 @@ pub fn parse<F: Flag>(
                 .cloned()
                 .ok_or_else(|| UsageError::Message(format!("flag needs an argument: -{name}")))?,
         };
-        flag.check(&value).map_err(|reason| UsageError::Message(refusal(&flag, &value, &reason)))?;
+        flag.check(&value)
+            .map_err(|reason| UsageError::Message(refusal(&flag, &value, &reason)))?;
         parsed.values.push((flag.name(), value));
     }
     parsed.rest.extend(arguments.cloned());
@@ -127,8 +128,9 @@ pub fn number<N: TryFrom<i128>>(text: &str) -> Result<N, String> {
 /// # Errors
 /// `parse error` or `value out of range`.
 pub fn unsigned(text: &str) -> Result<u64, String> {
-    go::parse_uint(text, 0)
-        .map_err(|error| if error.is_range() { "value out of range" } else { "parse error" }.to_owned())
+    go::parse_uint(text, 0).map_err(|error| {
+        if error.is_range() { "value out of range" } else { "parse error" }.to_owned()
+    })
 }
 
 #[cfg(test)]
@@ -164,7 +166,8 @@ mod tests {
 
     fn parse_line(line: &str) -> String {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        let find_flag = |name: &str| [TestFlag::Size, TestFlag::Deep].into_iter().find(|f| f.name() == name);
+        let find_flag =
+            |name: &str| [TestFlag::Size, TestFlag::Deep].into_iter().find(|f| f.name() == name);
         match parse(&arguments, find_flag) {
             Ok(parsed) => format!("{:?} {:?}", parsed.values, parsed.rest),
             Err(UsageError::Help) => "help".to_owned(),

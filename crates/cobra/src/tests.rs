@@ -153,7 +153,10 @@ fn help_has_groups_flags_and_a_footer() {
     ] {
         assert_eq!(output_of(line), expected, "{line}");
     }
-    assert!(output_of("help nope").starts_with("0 !Unknown help topic [`nope`]|Usage:|  tool [command]"));
+    assert!(
+        output_of("help nope")
+            .starts_with("0 !Unknown help topic [`nope`]|Usage:|  tool [command]")
+    );
 }
 
 #[test]

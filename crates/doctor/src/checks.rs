@@ -4,11 +4,11 @@
 mod availability;
 mod certificates;
 mod data;
+mod latency;
 mod members;
 mod quotas;
 mod results;
 mod space;
-mod latency;
 mod standby;
 #[cfg(test)]
 mod tests;
@@ -128,7 +128,8 @@ impl<'a> Cluster<'a> {
     /// may have the only good copy.
     fn replacement(&self, member: &Member) -> Vec<String> {
         let target = self.reachable.iter().find(|node| node.member.entry.id == member.entry.id);
-        let save = target.map(|node| node.command(&format!("snapshot save {:x}.db", member.entry.id)));
+        let save =
+            target.map(|node| node.command(&format!("snapshot save {:x}.db", member.entry.id)));
         let caution = format!(
             "# {} may be the one that is right, above all if the cluster has had members of both etcd and quorate. Save its data, and compare its keys with the others':",
             member.name()

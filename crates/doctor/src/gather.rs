@@ -31,7 +31,8 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let client = &client.with_timeout(options.timeout);
     let configured_urls = client.endpoints();
     let mut statuses = fetch_statuses(client, configured_urls.iter().cloned().collect()).await;
-    let endpoints = join_all(configured_urls.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
+    let endpoints =
+        join_all(configured_urls.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
     let first = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
     let cluster_id = first.map_or(0, |identity| identity.cluster_id);
     let members = match newest_member_list(client, &statuses, cluster_id).await {
@@ -117,7 +118,8 @@ async fn endpoint(
     let is_denied = identity.as_ref().is_err_and(|failure| failure.is_denied);
     let has_errors = status.as_ref().is_ok_and(|status| !status.errors.is_empty());
     let readings = if is_denied || has_errors { metrics(client, url).await.ok() } else { None };
-    let has_leader = readings.as_ref().and_then(|readings| readings.number("etcd_server_has_leader"));
+    let has_leader =
+        readings.as_ref().and_then(|readings| readings.number("etcd_server_has_leader"));
     Endpoint {
         url: url.to_owned(),
         identity,
@@ -173,7 +175,12 @@ struct LocatedMember {
 
 /// Chooses the URL of a member. An advertised one comes first, because a given endpoint may be a
 /// load balancer.
-fn locate_member(client: &Client, entry: Entry, cluster_id: u64, statuses: &Statuses) -> LocatedMember {
+fn locate_member(
+    client: &Client,
+    entry: Entry,
+    cluster_id: u64,
+    statuses: &Statuses,
+) -> LocatedMember {
     let configured_urls = client.endpoints();
     let expected = Identity { cluster_id, member_id: entry.id };
     let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
@@ -193,7 +200,10 @@ fn locate_member(client: &Client, entry: Entry, cluster_id: u64, statuses: &Stat
 
 /// Samples all members, waits, and samples them again.
 async fn observe(client: &Client, located: Vec<LocatedMember>, options: &Options) -> Vec<Member> {
-    let first_samples = join_all(located.iter().map(|member| sample_member(client, member.entry.id, member.url.clone()))).await;
+    let first_samples = join_all(
+        located.iter().map(|member| sample_member(client, member.entry.id, member.url.clone())),
+    )
+    .await;
     tokio::time::sleep(options.observation).await;
     let finish = |(located, first): (LocatedMember, Result<(Instant, Sample), Failure>)| async move {
         let LocatedMember { entry, wrong_urls, url } = located;
@@ -220,7 +230,8 @@ async fn sample_member(
         return Err(Failure::new(format!("different members answer at {url} in turn")));
     }
     let member = client.with_endpoint(&url)?;
-    let mut sample = Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
+    let mut sample =
+        Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
     if !sample.status.is_learner {
         // The read comes first, so that the list is up to date after it.
         if sample.status.leader != 0 {

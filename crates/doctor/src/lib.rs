@@ -6,12 +6,12 @@
 //! network or a clock. `docs/reference/doctor.md` lists the checks with their thresholds.
 
 mod check;
-mod state;
-mod gather;
 mod checks;
+mod gather;
 mod no_space;
 mod releases;
 mod report;
+mod state;
 mod text;
 mod v2;
 
@@ -19,12 +19,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 pub use check::Check;
-pub use state::parse_alarm;
-pub use gather::certificates::common_name_at;
 pub use checks::command_at;
+pub use gather::certificates::common_name_at;
 pub use no_space::{alarm_cause, no_space_causes};
-pub use releases::{Releases, query_auth_condition, observed_conditions};
+pub use releases::{Releases, observed_conditions, query_auth_condition};
 pub use report::{Finding, NotChecked, Report, Severity};
+pub use state::parse_alarm;
 pub use text::{comment, member_line};
 pub use v2::v2_keys;
 

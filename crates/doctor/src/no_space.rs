@@ -9,8 +9,8 @@ use futures_util::future::{join, join_all};
 use metrics::Readings;
 use metrics::quotas::Quotas;
 
-use crate::state::{Identity, parse_alarm};
 use crate::gather;
+use crate::state::{Identity, parse_alarm};
 use crate::text::{prefix_usage, size};
 
 /// The maximum number of members, and of prefixes per member, that are reported.
@@ -140,13 +140,18 @@ pub async fn no_space_causes(client: &Client) -> Vec<String> {
     }
     for id in alarmed.into_iter().take(REPORTED_MAX) {
         if responses.iter().all(|response| response.id() != Some(id))
-            && let Some(url) = member(id).and_then(|member| client.urls_of(member).into_iter().next())
+            && let Some(url) =
+                member(id).and_then(|member| client.urls_of(member).into_iter().next())
         {
             responses.push(MemberSpace::fetch(client, url).await);
         }
         let alarmed_member = responses.iter().find(|response| response.id() == Some(id));
         let status = alarmed_member.and_then(|response| response.status.as_ref());
-        causes.push(alarm_cause(&name(id), status, alarmed_member.and_then(|response| response.metrics.as_ref())));
+        causes.push(alarm_cause(
+            &name(id),
+            status,
+            alarmed_member.and_then(|response| response.metrics.as_ref()),
+        ));
     }
     causes
 }

@@ -96,7 +96,10 @@ fn parse(release: &str) -> Option<Version> {
 ///
 /// # Errors
 /// A message, if the voter's auth status cannot be determined.
-pub async fn query_auth_condition(voter: &Client, releases: &[&str]) -> Result<Option<Condition>, String> {
+pub async fn query_auth_condition(
+    voter: &Client,
+    releases: &[&str],
+) -> Result<Option<Condition>, String> {
     if !may_query_auth(releases)? {
         return Ok(None);
     }
@@ -119,7 +122,8 @@ fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
     }
     let mut minors = releases.iter().copied().filter_map(Version::parse_downgrade_target);
     if minors.any(|minor| minor < Version::STORAGE_MIN) {
-        let reason = "cannot ask whether authentication is on until all members run etcd 3.5 or later";
+        let reason =
+            "cannot ask whether authentication is on until all members run etcd 3.5 or later";
         return Err(reason.to_owned());
     }
     Ok(true)

@@ -46,7 +46,8 @@ pub(crate) fn span(seconds: i64) -> String {
 
 /// Formats a Unix time in UTC.
 pub(crate) fn date(seconds: i64) -> String {
-    jiff::Timestamp::from_second(seconds).map_or_else(|_| seconds.to_string(), |time| time.to_string())
+    jiff::Timestamp::from_second(seconds)
+        .map_or_else(|_| seconds.to_string(), |time| time.to_string())
 }
 
 /// A prefix, with what it uses of each limit.

@@ -90,8 +90,10 @@ impl SecurityConfig {
     /// The server at an endpoint, for the log.
     pub(crate) fn peer(&self, endpoint: &str) -> Peer {
         let lowercase = endpoint.to_ascii_lowercase();
-        let has_scheme = |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
-        let speaks_tls = has_scheme(["https://", "unixs:"]) || self.tls.is_some() && !has_scheme(["http://"; 2]);
+        let has_scheme =
+            |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
+        let speaks_tls =
+            has_scheme(["https://", "unixs:"]) || self.tls.is_some() && !has_scheme(["http://"; 2]);
         Peer { endpoint: endpoint.to_owned(), speaks_tls }
     }
 
@@ -241,7 +243,9 @@ mod tests {
             ("--user=ann:", None),
             ("--insecure-skip-tls-verify", None),
         ] {
-            let name = read(&format!("ui {flags}"), Target::Primary).ok().map(|security| security.user_name());
+            let name = read(&format!("ui {flags}"), Target::Primary)
+                .ok()
+                .map(|security| security.user_name());
             assert_eq!(name, Some(expected.map(str::to_owned)), "{flags}");
         }
     }

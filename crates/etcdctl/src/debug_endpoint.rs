@@ -47,8 +47,9 @@ impl DebugEndpoint {
         result: Result<HttpResponse, Error>,
         endpoint: &str,
     ) -> Result<T, String> {
-        let parsed =
-            result.map_err(|error| explain(&error, endpoint)).and_then(|response| self.read(&response));
+        let parsed = result
+            .map_err(|error| explain(&error, endpoint))
+            .and_then(|response| self.read(&response));
         parsed.map_err(|reason| one_line(&reason))
     }
 

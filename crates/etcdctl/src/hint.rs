@@ -266,7 +266,10 @@ mod tests {
         let cause = untrusted();
         let reason = cause.to_string();
         let unknown_host = hints("context deadline exceeded", &reason, Some(&cause), &[], PATIENCE);
-        assert!(unknown_host.len() == 1 && unknown_host[0].contains("--cacert"), "{unknown_host:?}");
+        assert!(
+            unknown_host.len() == 1 && unknown_host[0].contains("--cacert"),
+            "{unknown_host:?}"
+        );
         assert!(hints("key not found", "", Some(&cause), &[], PATIENCE).is_empty());
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address").to_string();

@@ -80,7 +80,8 @@ pub(crate) fn failed_call(
             (peer, message(error))
         }
     };
-    let code = if connection_failure(error).is_some() { Code::DeadlineExceeded } else { error.code() };
+    let code =
+        if connection_failure(error).is_some() { Code::DeadlineExceeded } else { error.code() };
     let status = format!("rpc error: code = {code} desc = {status}");
     let record = record("warn", logger, RETRY, "retrying of unary invoker failed")
         .text("target", &format!("etcd-endpoints://0xc000000000/{address}"))

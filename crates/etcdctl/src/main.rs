@@ -14,8 +14,8 @@
 
 mod access;
 mod advice;
-mod command_output;
 mod command;
+mod command_output;
 mod debug_endpoint;
 mod discovery;
 mod exit;

@@ -57,9 +57,9 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     let mut result = Ok(());
     for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
         let response = match session.client_at(&endpoint) {
-            Ok(client) => {
-                session.wait(debug_endpoint.query(&client, &endpoint, json_body)).map_err(|reason| (ERROR, reason))
-            }
+            Ok(client) => session
+                .wait(debug_endpoint.query(&client, &endpoint, json_body))
+                .map_err(|reason| (ERROR, reason)),
             // The TLS files are wrong, for all endpoints alike.
             Err(exit) if exit.code == BAD_ARGUMENTS => return Err(exit),
             Err(exit) => Err((exit.code, debug_endpoint::without_client(&exit))),

@@ -12,8 +12,8 @@ use std::time::Duration;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio::sync::mpsc;
 
-pub(crate) use self::native::Resizes;
 use self::native::CbreakMode;
+pub(crate) use self::native::Resizes;
 #[cfg(unix)]
 use self::unix as native;
 #[cfg(windows)]

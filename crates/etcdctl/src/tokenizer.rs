@@ -95,8 +95,7 @@ fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
             text.get(3..)
         }
         b'x' => {
-            let digits =
-                tail.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
+            let digits = tail.get(..2).filter(|digits| digits.iter().all(u8::is_ascii_hexdigit))?;
             out.push(u8::try_from(number(digits, 16)?).ok()?);
             tail.get(2..)
         }

@@ -34,7 +34,9 @@ pub fn decode(
     let (digits, padding) = text.split_at(end);
     let written = append(digits, alphabet, out).ok_or_else(|| {
         let is_digit = |byte: &u8| {
-            byte.is_ascii_alphanumeric() || alphabet.last_two_symbols().contains(byte) || is_line_end(*byte)
+            byte.is_ascii_alphanumeric()
+                || alphabet.last_two_symbols().contains(byte)
+                || is_line_end(*byte)
         };
         text.iter().position(|byte| !is_digit(byte)).unwrap_or(end.saturating_sub(1))
     })?;

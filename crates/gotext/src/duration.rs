@@ -40,7 +40,8 @@ pub fn parse_duration(text: &str) -> Result<i64, String> {
             "h" => 3_600_000_000_000,
             _ => return Err(fail(&format!("unknown unit {} in", quote(unit.as_bytes())))),
         };
-        let integer: u64 = if integer.is_empty() { 0 } else { integer.parse().map_err(|_| invalid())? };
+        let integer: u64 =
+            if integer.is_empty() { 0 } else { integer.parse().map_err(|_| invalid())? };
         let part = integer.checked_mul(scale).ok_or_else(invalid)?;
         total = part
             .checked_add(fraction_of(scale, fraction))

@@ -47,7 +47,8 @@ impl Placeholders {
         let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();
         // Counts from the end, because an error before the advice may quote a path with a backtick.
         for command in parts.iter_mut().skip(1).rev().skip(1).step_by(2) {
-            let words: Vec<_> = command.split(' ').filter_map(|word| self.fill_word(word)).collect();
+            let words: Vec<_> =
+                command.split(' ').filter_map(|word| self.fill_word(word)).collect();
             *command = words.join(" ");
         }
         parts.join("`")

@@ -71,7 +71,11 @@ impl RateMeter {
     }
 
     fn overall(&self, now: Instant, done: u64) -> f64 {
-        if now == self.started_at { 0.0 } else { done as f64 / (now - self.started_at).as_secs_f64() }
+        if now == self.started_at {
+            0.0
+        } else {
+            done as f64 / (now - self.started_at).as_secs_f64()
+        }
     }
 
     fn recent(&mut self, now: Instant, done: u64) -> f64 {

@@ -6,19 +6,19 @@ mod busy;
 mod diagnostics;
 mod forecast;
 mod leases;
+mod maintenance;
 mod overview;
 mod sampler;
 mod traffic;
-mod maintenance;
 
 pub(crate) use auth::{auth, change_auth};
 pub(crate) use busy::busy;
 pub(crate) use diagnostics::examine;
 pub(crate) use leases::{lease, leases, revoke};
+pub(crate) use maintenance::{compact, defragment, disarm};
 pub(crate) use overview::{Overviews, latest};
 pub(crate) use sampler::sample;
 pub(crate) use traffic::{Traffic, record};
-pub(crate) use maintenance::{compact, defragment, disarm};
 
 /// The maximum number of RPCs that a request has in flight when it reads many leases, users or
 /// roles.

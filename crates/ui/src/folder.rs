@@ -51,8 +51,9 @@ impl<'a> Progress<'a> {
 
     fn send(&mut self, done: u64) {
         let Self { phase, total, .. } = *self;
-        self.sink
-            .try_send_line(&json!({ "type": "progress", "phase": phase, "done": done, "total": total }));
+        self.sink.try_send_line(
+            &json!({ "type": "progress", "phase": phase, "done": done, "total": total }),
+        );
         self.last_sent_at = Instant::now();
     }
 }

@@ -135,7 +135,9 @@ fn hex_dump(bytes: &[u8]) -> String {
             };
         }
         out += "  |";
-        out.extend(bytes.iter().map(|&byte| if matches!(byte, b' '..=b'~') { byte.into() } else { '.' }));
+        out.extend(
+            bytes.iter().map(|&byte| if matches!(byte, b' '..=b'~') { byte.into() } else { '.' }),
+        );
         out += "|\n";
     }
     out

@@ -69,10 +69,14 @@ impl Store {
         let permissions = roles.into_iter().flat_map(|role| role.perm);
         let spans = permissions
             .filter(|permission| permission.perm_type() != PermissionType::Write)
-            .filter_map(|permission| Span::of_range(permission.key, permission.range_end).intersection(span));
+            .filter_map(|permission| {
+                Span::of_range(permission.key, permission.range_end).intersection(span)
+            });
         let spans = Span::merge(spans.collect());
         if spans.is_empty() {
-            return Err(Code::Denied.with_message("No role of this user allows reading these keys."));
+            return Err(
+                Code::Denied.with_message("No role of this user allows reading these keys.")
+            );
         }
         Ok(spans)
     }
@@ -81,7 +85,8 @@ impl Store {
     fn try_acquire_stream(&self) -> bool {
         let now = Instant::now();
         let mut next_at = self.next_stream_at.lock();
-        let is_allowed = self.has_range_stream.load(Ordering::Relaxed) && *next_at < now + STREAM_BURST;
+        let is_allowed =
+            self.has_range_stream.load(Ordering::Relaxed) && *next_at < now + STREAM_BURST;
         if is_allowed {
             *next_at = now.max(*next_at) + STREAM_INTERVAL;
         }

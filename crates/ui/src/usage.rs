@@ -144,7 +144,9 @@ pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) ->
         rows: request.limit.unwrap_or(ROWS),
     };
     let progress = |done: u64, total: u64| {
-        sink.try_send_line(&json!({ "type": "progress", "phase": "usage", "done": done, "total": total }));
+        sink.try_send_line(
+            &json!({ "type": "progress", "phase": "usage", "done": done, "total": total }),
+        );
     };
     let mut line = json!(read(store, &request, progress).await?);
     line["type"] = "usage".into();
@@ -236,7 +238,8 @@ async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
     let query =
         |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };
     let response = first_success(store, query).await?;
-    let mut quotas = Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&response.body)))?;
+    let mut quotas =
+        Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&response.body)))?;
     quotas.prefixes.retain(|quota| {
         let quota_span = Span::of_prefix(&quota.prefix_bytes().into());
         spans.iter().any(|span| span.intersection(&quota_span).is_some())

@@ -310,9 +310,12 @@ fn normalize_user(user: &str) -> Result<String, String> {
     if !user.chars().all(is_valid) {
         return Err("net/url: invalid userinfo".to_owned());
     }
-    let normalize_part = |text| Ok::<_, String>(escape(&decode_bytes(text, Part::User)?, Part::User));
+    let normalize_part =
+        |text| Ok::<_, String>(escape(&decode_bytes(text, Part::User)?, Part::User));
     match user.split_once(':') {
-        Some((name, password)) => Ok(format!("{}:{}", normalize_part(name)?, normalize_part(password)?)),
+        Some((name, password)) => {
+            Ok(format!("{}:{}", normalize_part(name)?, normalize_part(password)?))
+        }
         None => normalize_part(user),
     }
 }

@@ -94,8 +94,9 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
     }
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let report =
-        run_load(&clients, workload, session.samples(), move |client, _| options.clone().run(client));
+    let report = run_load(&clients, workload, session.samples(), move |client, _| {
+        options.clone().run(client)
+    });
     session.report("", "range", &report.await?);
     Ok(())
 }

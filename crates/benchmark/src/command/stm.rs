@@ -53,7 +53,10 @@ impl Locks {
 
 impl Lock {
     /// Takes the lock, runs the transaction, and releases the lock even if the transaction fails.
-    async fn run_locked(&mut self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
+    async fn run_locked(
+        &mut self,
+        run: impl Future<Output = client::Result<()>>,
+    ) -> client::Result<()> {
         match self {
             Self::Client(mutex) => {
                 mutex.lock().await?;

@@ -77,9 +77,12 @@ async fn events(
     // Watched keys may be equal, so a watcher also receives the puts to other entries with the same
     // key.
     let puts_to = |key: usize| {
-        let same = (0..watched_keys.len()).filter(|other| watched_keys[*other] == watched_keys[key]);
-        same.map(|other| (total + watched_keys.len() as u64 - 1 - other as u64) / watched_keys.len() as u64)
-            .sum::<u64>()
+        let same =
+            (0..watched_keys.len()).filter(|other| watched_keys[*other] == watched_keys[key]);
+        same.map(|other| {
+            (total + watched_keys.len() as u64 - 1 - other as u64) / watched_keys.len() as u64
+        })
+        .sum::<u64>()
     };
     let expected: Vec<u64> = (0..watched_keys.len()).map(puts_to).collect();
     let recorder = ShardedRecorder::new(session.samples());
@@ -95,7 +98,9 @@ async fn events(
                 let Some(response) = watcher.next().await else { break };
                 let started_at = Instant::now();
                 let count = response?.events.len() as u64;
-                recorder.with(number, |recorder| (0..count).for_each(|_| recorder.add(started_at.elapsed())));
+                recorder.with(number, |recorder| {
+                    (0..count).for_each(|_| recorder.add(started_at.elapsed()))
+                });
                 remaining = remaining.saturating_sub(count);
                 progress.add(count);
             }

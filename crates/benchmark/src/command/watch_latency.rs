@@ -65,7 +65,10 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
     let (put_at, received_at) = progress.until(work).await?;
     for event_times in received_at {
         // The event may arrive before the response to its put; the latency is then zero.
-        event_times.iter().zip(&put_at).for_each(|(event, put)| events.add(event.duration_since(*put)));
+        event_times
+            .iter()
+            .zip(&put_at)
+            .for_each(|(event, put)| events.add(event.duration_since(*put)));
     }
     session.report("\nPut summary:\n", "watch-latency-put", &stopwatch.stop(puts));
     session.report("\nWatch events summary:\n", "watch-latency", &stopwatch.stop(events));

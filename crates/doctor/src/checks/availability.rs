@@ -44,14 +44,18 @@ pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 fn unreachable_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let endpoints = &cluster.state.endpoints;
-    let failures = endpoints.iter().filter_map(|endpoint| Some((&endpoint.url, endpoint.identity.as_ref().err()?)));
+    let failures = endpoints
+        .iter()
+        .filter_map(|endpoint| Some((&endpoint.url, endpoint.identity.as_ref().err()?)));
     let mut unreachable: Vec<_> = failures.filter(|(_, failure)| !failure.is_denied).collect();
     let all_unreachable = unreachable.len() == endpoints.len();
     // An unreachable member has a finding of its own.
     let address = |url: &'_ str| url.rsplit("://").next().map(str::to_owned);
     unreachable.retain(|(url, _)| {
         let members = cluster.members.iter().filter(|member| member.observation.is_err());
-        !members.flat_map(|member| &member.entry.client_urls).any(|advertised| address(advertised) == address(url))
+        !members
+            .flat_map(|member| &member.entry.client_urls)
+            .any(|advertised| address(advertised) == address(url))
     });
     if unreachable.is_empty() {
         return;
@@ -97,18 +101,25 @@ pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
         return;
     }
     let leaderless = cluster.state.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
-    let evidence: Vec<_> =
-        leaderless.map(|endpoint| format!("{}: etcd_server_has_leader is 0", endpoint.url)).collect();
+    let evidence: Vec<_> = leaderless
+        .map(|endpoint| format!("{}: etcd_server_has_leader is 0", endpoint.url))
+        .collect();
     if !evidence.is_empty() {
         results.add_finding(Critical, "a member has no leader", evidence, LOST_QUORUM);
     }
-    let isolated: Vec<(Node<'_>, String)> =
-        cluster.reachable.iter().filter_map(|node| Some((*node, no_quorum_reason(*node, results)?))).collect();
+    let isolated: Vec<(Node<'_>, String)> = cluster
+        .reachable
+        .iter()
+        .filter_map(|node| Some((*node, no_quorum_reason(*node, results)?)))
+        .collect();
     let voters = cluster.reachable.iter().filter(|node| !node.member.entry.is_learner).count();
     let isolated_voters = isolated.iter().filter(|(node, _)| !node.member.entry.is_learner).count();
     if voters > 0 && isolated_voters == voters {
         let voter_count = cluster.voters().count();
-        let count = format!("{voters} of {voter_count} voters answer, and a quorum is {}", voter_count / 2 + 1);
+        let count = format!(
+            "{voters} of {voter_count} voters answer, and a quorum is {}",
+            voter_count / 2 + 1
+        );
         let evidence = std::iter::once(count).chain(isolated.into_iter().map(|(_, reason)| reason));
         results.add_finding(Critical, "no member that answers has a quorum", evidence, LOST_QUORUM);
         return;

@@ -40,14 +40,17 @@ struct CertificateInfo {
 pub(super) fn of_clients(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut inventory = presented_certificates(cluster, false, results);
     let peer_ports = cluster.state.ports.iter().filter(|port| port.is_for_peers);
-    let peer_certs: Vec<_> = peer_ports.filter_map(|port| port.chain.as_ref().ok()).flatten().collect();
+    let peer_certs: Vec<_> =
+        peer_ports.filter_map(|port| port.chain.as_ref().ok()).flatten().collect();
     for node in &cluster.reachable {
         let Ok(metrics) = &node.last.metrics else { continue };
         for (series, expiry) in metrics.series(EXPIRY_METRIC) {
             let label = |name| series.label(name).unwrap_or_default();
-            let key = CertificateId { not_after: expiry as i64, name: label("common_name").to_owned() };
-            let is_peer_cert =
-                peer_certs.iter().any(|cert| cert.validity.not_after == key.not_after && cert.common_name == key.name);
+            let key =
+                CertificateId { not_after: expiry as i64, name: label("common_name").to_owned() };
+            let is_peer_cert = peer_certs.iter().any(|cert| {
+                cert.validity.not_after == key.not_after && cert.common_name == key.name
+            });
             if inventory.contains_key(&key) || !is_peer_cert {
                 let entry = inventory.entry(key).or_default();
                 entry.is_leaf |= label("kind") == "own";
@@ -64,7 +67,11 @@ pub(super) fn of_peers(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 /// The certificates that the client or peer listeners present.
-fn presented_certificates(cluster: &Cluster<'_>, is_for_peers: bool, results: &mut CheckResults) -> Inventory {
+fn presented_certificates(
+    cluster: &Cluster<'_>,
+    is_for_peers: bool,
+    results: &mut CheckResults,
+) -> Inventory {
     let mut inventory = Inventory::new();
     for port in cluster.state.ports.iter().filter(|port| port.is_for_peers == is_for_peers) {
         let chain = port.chain.as_deref().unwrap_or_else(|failure| {
@@ -87,15 +94,18 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
     if inventory.is_empty() {
         results.skip("no URL has TLS");
     }
-    for (CertificateId { not_after, name }, CertificateInfo { not_before, is_leaf, locations }) in inventory {
+    for (CertificateId { not_after, name }, CertificateInfo { not_before, is_leaf, locations }) in
+        inventory
+    {
         let remaining = not_after.saturating_sub(now);
         let lifetime = not_before.map_or(i64::MAX, |start| not_after.saturating_sub(start));
         let (state, is_urgent) = match not_before {
             Some(start) if start > now => (format!("is not valid before {}", date(start)), true),
             _ if remaining < 0 => ("has expired".to_owned(), true),
-            _ if remaining < WARNING_SECONDS.min(lifetime / 4) => {
-                (format!("expires in {}", span(remaining)), remaining < CRITICAL_SECONDS.min(lifetime / 10))
-            }
+            _ if remaining < WARNING_SECONDS.min(lifetime / 4) => (
+                format!("expires in {}", span(remaining)),
+                remaining < CRITICAL_SECONDS.min(lifetime / 10),
+            ),
             _ => continue,
         };
         let remedy = match is_leaf {

@@ -51,14 +51,20 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 ("the cluster refuses writes that need space", remedy)
             }
             "CORRUPT" => {
-                let alarmed = cluster.members.iter().filter(|member| ids.contains(&member.entry.id));
+                let alarmed =
+                    cluster.members.iter().filter(|member| ids.contains(&member.entry.id));
                 let advice = "# The check of the hashes shows which member differs. Disarm only after it was removed.";
                 let steps = alarmed.flat_map(|member| cluster.replacement(member));
                 ("the cluster refuses requests", steps.chain([advice.to_owned(), disarm]).collect())
             }
             _ => ("see the members' logs", vec![disarm]),
         };
-        results.add_finding(Critical, format!("the alarm {kind} is raised: {effect}"), evidence, remedy);
+        results.add_finding(
+            Critical,
+            format!("the alarm {kind} is raised: {effect}"),
+            evidence,
+            remedy,
+        );
     }
 }
 
@@ -78,8 +84,12 @@ fn corrupted_pages(
     let number = |name| node.last.metrics.as_ref().ok()?.number(name);
     if let Some(pages @ 1..) = number(CORRUPTED_PAGES) {
         let healthy_voters = cluster.reachable.iter().filter(|other| {
-            let corrupted_count =
-                other.last.metrics.as_ref().ok().and_then(|metrics| metrics.number(CORRUPTED_PAGES));
+            let corrupted_count = other
+                .last
+                .metrics
+                .as_ref()
+                .ok()
+                .and_then(|metrics| metrics.number(CORRUPTED_PAGES));
             !other.member.entry.is_learner && corrupted_count.unwrap_or(0) == 0
         });
         let last_resort = match healthy_voters.count() > cluster.voters().count() / 2 {
@@ -127,7 +137,10 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
     for ((compact_revision, revision), hashes) in by_range {
         let evidence = hashes.iter().map(|(id, hash)| {
-            format!("{}: {hash} at revision {revision}, compacted at {compact_revision}", cluster.name_of(*id))
+            format!(
+                "{}: {hash} at revision {revision}, compacted at {compact_revision}",
+                cluster.name_of(*id)
+            )
         });
         report_difference(cluster, &hashes, evidence, results);
     }
@@ -143,7 +156,8 @@ fn revisions_differ(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
             && node.first.revision() == node.last.revision()
     };
     let idle_nodes = cluster.reachable.iter().filter(is_idle);
-    let revisions: Vec<_> = idle_nodes.map(|idle| (idle.member.entry.id, idle.last.revision())).collect();
+    let revisions: Vec<_> =
+        idle_nodes.map(|idle| (idle.member.entry.id, idle.last.revision())).collect();
     let evidence = revisions.iter().map(|(id, revision)| {
         format!("{}: revision {revision} after entry {index}", cluster.name_of(*id))
     });
@@ -167,8 +181,11 @@ fn report_difference<T: PartialEq>(
         results.add_finding(Critical, "the members have different data", evidence, [NO_MAJORITY]);
         return true;
     };
-    let is_divergent = |id: u64| values.iter().any(|(member_id, value)| *member_id == id && value != majority_value);
-    let divergent: Vec<_> = cluster.members.iter().filter(|member| is_divergent(member.entry.id)).collect();
+    let is_divergent = |id: u64| {
+        values.iter().any(|(member_id, value)| *member_id == id && value != majority_value)
+    };
+    let divergent: Vec<_> =
+        cluster.members.iter().filter(|member| is_divergent(member.entry.id)).collect();
     let names: Vec<_> = divergent.iter().map(|member| member.name()).collect();
     results.add_finding(
         Critical,

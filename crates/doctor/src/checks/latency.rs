@@ -47,8 +47,10 @@ pub(super) fn disk(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
         super::space::disk(*node, results);
         dropped_log_lines(*node, results);
-        let slow: Vec<_> =
-            OPERATIONS.iter().filter_map(|operation| check_latency(*node, operation, results)).collect();
+        let slow: Vec<_> = OPERATIONS
+            .iter()
+            .filter_map(|operation| check_latency(*node, operation, results))
+            .collect();
         let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
         let mut remedy = vec![format!(
             "# Give {} a faster disk, or one that no other program uses; --wal-dir puts the log on its own.",
@@ -129,12 +131,15 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
     let mut evidence = Vec::new();
     // Standbys are meant to be far away, and no write waits for them.
-    let non_standbys = || cluster.reachable.iter().filter(|other| standby::is_standby(other.member) != Some(true));
+    let non_standbys =
+        || cluster.reachable.iter().filter(|other| standby::is_standby(other.member) != Some(true));
     for node in non_standbys() {
         let Some(metrics) = node.metrics(results) else { continue };
         for peer in non_standbys().filter(|peer| peer.member.entry.id != node.member.entry.id) {
             let id = format!("{:x}", peer.member.entry.id);
-            match metrics.tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |series| series.label("To") == Some(&id)) {
+            match metrics
+                .tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |series| series.label("To") == Some(&id))
+            {
                 Some(Tail { above, all }) if above >= 2 && above > all / 10 => {
                     evidence.push(format!(
                         "{above} of {all} probes from {} to {} took more than {:.0} ms",
@@ -185,7 +190,8 @@ pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let committed = cluster.reachable.iter().map(|node| node.first.status.raft_index).max().unwrap_or(0);
+    let committed =
+        cluster.reachable.iter().map(|node| node.first.status.raft_index).max().unwrap_or(0);
     for node in &cluster.reachable {
         if standby::is_standby(node.member) == Some(true) {
             standby::lag(cluster, *node, results);

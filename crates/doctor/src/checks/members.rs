@@ -68,7 +68,11 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
 fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let cluster_id = cluster.state.cluster_id;
     let identities = || {
-        cluster.state.endpoints.iter().filter_map(|endpoint| Some((&endpoint.url, *endpoint.identity.as_ref().ok()?)))
+        cluster
+            .state
+            .endpoints
+            .iter()
+            .filter_map(|endpoint| Some((&endpoint.url, *endpoint.identity.as_ref().ok()?)))
     };
     if identities().any(|(_, identity)| identity.cluster_id != cluster_id) {
         results.add_finding(

@@ -21,7 +21,8 @@ pub(super) fn check(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 fn prefixes(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResults) {
-    let all: Vec<_> = scrapes.iter().map(|(node, metrics)| (node, Quotas::read(metrics.samples()))).collect();
+    let all: Vec<_> =
+        scrapes.iter().map(|(node, metrics)| (node, Quotas::read(metrics.samples()))).collect();
     let checksum = |quotas: &Option<Quotas>| quotas.as_ref().map(|quotas| quotas.rules_checksum);
     if all.windows(2).any(|pair| checksum(&pair[0].1) != checksum(&pair[1].1)) {
         results.add_finding(
@@ -35,17 +36,21 @@ fn prefixes(scrapes: &[(Node<'_>, &Readings)], results: &mut CheckResults) {
         );
     }
     let with_quotas = all.iter().filter_map(|(node, quotas)| Some((node, quotas.as_ref()?)));
-    let fullest = with_quotas.max_by_key(|(_, quotas)| quotas.prefixes.first().map(PrefixQuota::percent));
+    let fullest =
+        with_quotas.max_by_key(|(_, quotas)| quotas.prefixes.first().map(PrefixQuota::percent));
     let Some((node, quotas)) = fullest else { return };
     let near_limit = quotas.prefixes.iter().filter(|quota| quota.percent() >= NEAR_LIMIT_PERCENT);
-    let (full, others): (Vec<_>, Vec<_>) = near_limit.partition(|quota| quota.enforced && quota.percent() >= 100);
+    let (full, others): (Vec<_>, Vec<_>) =
+        near_limit.partition(|quota| quota.enforced && quota.percent() >= 100);
     let findings = [
         (Warning, "prefixes that have reached their quota, and get no new keys", full),
         (Info, "prefixes near their quota, or beyond one that only reports", others),
     ];
     let omits = |metrics: &Readings| metrics.number("etcd_server_prefix_quota_omitted") > Some(0);
     let at_least = if scrapes.iter().any(|(_, metrics)| omits(metrics)) { "at least " } else { "" };
-    for (severity, summary, matching) in findings.into_iter().filter(|(.., matching)| !matching.is_empty()) {
+    for (severity, summary, matching) in
+        findings.into_iter().filter(|(.., matching)| !matching.is_empty())
+    {
         let more = (matching.len() > PREFIXES_MAX).then(|| "and more".to_owned());
         results.add_finding(
             severity,

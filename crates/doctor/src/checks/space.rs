@@ -66,7 +66,8 @@ pub(super) fn sizes(node: Node<'_>) -> String {
 }
 
 fn defrag(node: Node<'_>) -> String {
-    let is_etcd = node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
+    let is_etcd =
+        node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
     if is_etcd && node.member.entry.is_learner {
         return format!(
             "# A learner of etcd refuses to defragment. Stop {}, run etcdutl defrag --data-dir DATA-DIR there, and start it again.",
@@ -144,7 +145,8 @@ pub(super) fn disk_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> O
 /// already free space automatically, manual steps cannot help a member that is down.
 pub(super) fn quota_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> Vec<String> {
     // The ID 0 stands for the whole cluster.
-    let is_removed = |id: &u64| *id != 0 && cluster.members.iter().all(|member| member.entry.id != *id);
+    let is_removed =
+        |id: &u64| *id != 0 && cluster.members.iter().all(|member| member.entry.id != *id);
     if ids.iter().all(is_removed) {
         return vec![STALE_ALARM_ADVICE.to_owned()];
     }
@@ -164,10 +166,11 @@ pub(super) fn quota_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> 
 pub(super) fn quota(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let all = cluster.reachable.iter().filter_map(|node| Some((*node, quota_of(*node, results)?)));
     let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(node, _)| ignores_quota(*node));
-    let percent = |(node, quota): &(Node<'_>, i64)| {
-        node.last.status.db_size.saturating_mul(100) / quota
-    };
-    if let Some(highest) = quotas.iter().map(percent).max().filter(|highest| *highest >= QUOTA_WARNING) {
+    let percent =
+        |(node, quota): &(Node<'_>, i64)| node.last.status.db_size.saturating_mul(100) / quota;
+    if let Some(highest) =
+        quotas.iter().map(percent).max().filter(|highest| *highest >= QUOTA_WARNING)
+    {
         results.add_finding(
             if highest >= QUOTA_CRITICAL { Critical } else { Warning },
             format!("a database takes {highest}% of its quota"),
@@ -191,12 +194,7 @@ pub(super) fn quota(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 /// A standby's quota is no reason to drop the cluster's history.
-fn standby_quota(
-    node: Node<'_>,
-    quota: i64,
-    voters_quota: i64,
-    results: &mut CheckResults,
-) {
+fn standby_quota(node: Node<'_>, quota: i64, voters_quota: i64, results: &mut CheckResults) {
     let name = node.name();
     let percent = node.last.status.db_size.saturating_mul(100) / quota;
     let evidence = [
@@ -215,28 +213,31 @@ fn standby_quota(
 }
 
 pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let forecasts = cluster.reachable.iter().filter(|node| !ignores_quota(**node)).filter_map(|node| {
-        let quota = quota_of(*node, results)?;
-        let in_use = node.last.status.db_size_in_use;
-        let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
-        if growth < GROWTH_BYTES_MIN {
-            return None;
-        }
-        let rate = growth as f64 / node.elapsed.as_secs_f64();
-        let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
-        let is_compacted = node.number(COMPACTED, results)? > 0;
-        let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
-        let evidence = format!(
-            "{}; quota {}; grew by {} in {:.1} s",
-            sizes(*node),
-            size(quota),
-            size(growth),
-            node.elapsed.as_secs_f64()
-        );
-        if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
-    });
+    let forecasts =
+        cluster.reachable.iter().filter(|node| !ignores_quota(**node)).filter_map(|node| {
+            let quota = quota_of(*node, results)?;
+            let in_use = node.last.status.db_size_in_use;
+            let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
+            if growth < GROWTH_BYTES_MIN {
+                return None;
+            }
+            let rate = growth as f64 / node.elapsed.as_secs_f64();
+            let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+            let is_compacted = node.number(COMPACTED, results)? > 0;
+            let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
+            let evidence = format!(
+                "{}; quota {}; grew by {} in {:.1} s",
+                sizes(*node),
+                size(quota),
+                size(growth),
+                node.elapsed.as_secs_f64()
+            );
+            if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
+        });
     let forecasts: Vec<(i64, String)> = forecasts.collect();
-    if let Some(seconds_to_quota) = forecasts.iter().map(|(seconds_to_quota, _)| *seconds_to_quota).min() {
+    if let Some(seconds_to_quota) =
+        forecasts.iter().map(|(seconds_to_quota, _)| *seconds_to_quota).min()
+    {
         results.add_finding(
             Warning,
             format!("at its present growth, a database reaches its quota in {}", span(seconds_to_quota)),

@@ -15,8 +15,10 @@ pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys
 
 /// Reports the members that have learned of a failover from their cluster.
 pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let superseded =
-        cluster.reachable.iter().filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(knows_successor));
+    let superseded = cluster
+        .reachable
+        .iter()
+        .filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(knows_successor));
     let mut names: Vec<String> = superseded.map(|node| node.name()).collect();
     if names.is_empty() {
         let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.knows_successor);
@@ -75,8 +77,8 @@ pub(super) fn lag(cluster: &Cluster<'_>, node: Node<'_>, results: &mut CheckResu
     let time = seconds.map_or("an unknown time".to_owned(), |seconds| {
         format!("up to {}", span((seconds as i64).saturating_add(1)))
     });
-    let revisions =
-        revisions(cluster, node).map_or("an unknown number of".to_owned(), |count| count.to_string());
+    let revisions = revisions(cluster, node)
+        .map_or("an unknown number of".to_owned(), |count| count.to_string());
     let summary = format!("the standby {} is {revisions} revisions and {time} behind", node.name());
     let status = node.command("standby status");
     if let Some(shortage) = shortage(node) {
@@ -105,8 +107,7 @@ fn shortage(node: Node<'_>) -> Option<Shortage> {
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can
 /// say that there are none.
 fn revisions(cluster: &Cluster<'_>, node: Node<'_>) -> Option<i64> {
-    let revision =
-        |node: Node<'_>| node.last.status.header.map_or(0, |header| header.revision);
+    let revision = |node: Node<'_>| node.last.status.header.map_or(0, |header| header.revision);
     let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(node)));
     measured.filter(|count| *count > 0).or(value(node, REVISIONS).map(|count| count as i64))
 }

@@ -111,7 +111,8 @@ fn findings_of(state: &ClusterState) -> Vec<(&'static str, Severity)> {
 
 fn failed(state: &ClusterState) -> Vec<&'static str> {
     let not_checked = report(state).not_checked;
-    let mut checks: Vec<_> = not_checked.iter().filter(|check| !check.skipped).map(|check| check.check).collect();
+    let mut checks: Vec<_> =
+        not_checked.iter().filter(|check| !check.skipped).map(|check| check.check).collect();
     checks.dedup();
     checks
 }
@@ -157,7 +158,11 @@ fn prefix_quotas_and_low_disk_space_are_checked_and_settings_compared() {
         (disk(99), &[Critical, Warning]),
     ] {
         let expected: Vec<_> = expected.iter().map(|severity| ("quota", *severity)).collect();
-        assert_eq!(findings_of(&changed(|observation| observation.last.metrics = parse_metrics(&lines))), expected, "{lines}");
+        assert_eq!(
+            findings_of(&changed(|observation| observation.last.metrics = parse_metrics(&lines))),
+            expected,
+            "{lines}"
+        );
     }
 }
 
@@ -169,7 +174,8 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
         (1..=2).for_each(|id| member(&mut state, id).observation = Err(Failure::new("refused")));
-        let findings_of = report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
+        let findings_of =
+            report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
         assert_eq!(findings_of.expect("an alarm").remedy.contains("compaction"), compacts);
     }
 }
@@ -178,7 +184,8 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
 fn no_history_is_dropped_for_the_alarm_of_a_former_member() {
     for (alarmed, compacts) in [(&[9][..], false), (&[9, 3], true), (&[0], true)] {
         let errors = alarmed.iter().map(|id| format!("memberID:{id} alarm:NOSPACE"));
-        let state = changed(|observation| observation.last.status.errors = errors.clone().collect());
+        let state =
+            changed(|observation| observation.last.status.errors = errors.clone().collect());
         let remedy = report(&state).findings.remove(0).remedy;
         assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
         assert!(remedy.contains("alarm disarm"), "{remedy}");
@@ -200,7 +207,8 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
             observation.last.status.db_size = db_size;
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
-        let findings_of = report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
+        let findings_of =
+            report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
         let remedy = findings_of.expect("an alarm").remedy;
         let first = remedy.lines().next().expect("a line");
         assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
@@ -288,7 +296,8 @@ fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
 fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
     let with_successor = |value: u8| {
         changed(|observation| {
-            observation.last.metrics = parse_metrics(&format!("etcd_server_standby_successor_known {value}"))
+            observation.last.metrics =
+                parse_metrics(&format!("etcd_server_standby_successor_known {value}"))
         })
     };
     assert_eq!(findings_of(&with_successor(1)), [("reachability", Critical)]);
@@ -381,9 +390,13 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
     );
     corrupt(member(&mut state, 2).observation.as_mut().expect("observed"));
     assert_eq!(findings_of(&state), [("alarms", Critical); 2]);
-    assert!(report(&state).findings.iter().all(|finding| finding.remedy.contains("Remove no member")));
+    assert!(
+        report(&state).findings.iter().all(|finding| finding.remedy.contains("Remove no member"))
+    );
 
-    let state = changed(|observation| observation.last.metrics = parse_metrics("etcd_server_scrub_db_sealed 0"));
+    let state = changed(|observation| {
+        observation.last.metrics = parse_metrics("etcd_server_scrub_db_sealed 0")
+    });
     assert_eq!(findings_of(&state), [("alarms", Warning)]);
 }
 
@@ -397,7 +410,8 @@ fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot(
     }
     for state in [without_leader, alone] {
         let findings = report(&state).findings;
-        let remedy = &findings.iter().find(|finding| finding.check == "quorum").expect("a finding").remedy;
+        let remedy =
+            &findings.iter().find(|finding| finding.check == "quorum").expect("a finding").remedy;
         assert!(remedy.starts_with("# Start the stopped members"), "{remedy}");
         assert!(remedy.contains("docs/tasks/lost-quorum.md"), "{remedy}");
         assert!(findings.iter().all(|finding| !finding.remedy.contains("snapshot restore")));
@@ -417,7 +431,9 @@ fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
 fn revisions_must_be_equal_only_when_idle() {
     let lose = |sample: &mut Sample| sample.status.header.as_mut().expect("a header").revision -= 1;
     assert_eq!(findings_of(&changed(|observation| lose(&mut observation.first))), []);
-    let state = changed(|observation| [&mut observation.first, &mut observation.last].into_iter().for_each(lose));
+    let state = changed(|observation| {
+        [&mut observation.first, &mut observation.last].into_iter().for_each(lose)
+    });
     assert_eq!(findings_of(&state), [("hashes", Critical)]);
 }
 
@@ -427,7 +443,9 @@ fn a_list_that_differs_only_once_is_a_change_in_progress() {
         sample.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
     };
     assert_eq!(findings_of(&changed(|observation| drop_one(&mut observation.last))), []);
-    let state = changed(|observation| [&mut observation.first, &mut observation.last].into_iter().for_each(drop_one));
+    let state = changed(|observation| {
+        [&mut observation.first, &mut observation.last].into_iter().for_each(drop_one)
+    });
     assert_eq!(findings_of(&state), [("members", Critical); 2]);
 }
 
@@ -442,7 +460,9 @@ fn the_count_of_full_prefixes_says_when_the_metrics_omit_some() {
             r#"enforced{prefix="/a/"} 1"#,
         ];
         let lines = lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat();
-        let findings = report(&changed(|observation| observation.last.metrics = parse_metrics(&lines))).findings;
+        let findings =
+            report(&changed(|observation| observation.last.metrics = parse_metrics(&lines)))
+                .findings;
         assert!(findings.iter().any(|finding| finding.summary.ends_with(end)), "{findings:?}");
     }
 }
@@ -474,9 +494,14 @@ fn growth_between_compactions_counts_only_if_the_quota_is_near() {
     {
         let state = changed(|observation| {
             observation.first.status.db_size_in_use -= growth;
-            observation.last.metrics = parse_metrics(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
+            observation.last.metrics =
+                parse_metrics(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
         });
-        assert_eq!(findings_of(&state) == [("forecast", Warning)], is_found, "{growth} {compacted}");
+        assert_eq!(
+            findings_of(&state) == [("forecast", Warning)],
+            is_found,
+            "{growth} {compacted}"
+        );
     }
 }
 
@@ -498,7 +523,11 @@ fn a_long_history_is_reported_if_nothing_compacts_it() {
             observation.last.status.header.as_mut().expect("a header").revision = 20_000;
             observation.last.metrics = parse_metrics(&lines);
         });
-        assert_eq!(findings_of(&state), Vec::from_iter(expected.map(|severity| ("compaction", severity))), "{lines}");
+        assert_eq!(
+            findings_of(&state),
+            Vec::from_iter(expected.map(|severity| ("compaction", severity))),
+            "{lines}"
+        );
     }
 }
 
@@ -525,7 +554,8 @@ fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
 fn dropped_log_lines_are_a_warning_only_while_they_grow() {
     for (before, severity) in [(7, Info), (6, Warning)] {
         let state = changed(|observation| {
-            observation.first.metrics = parse_metrics(&format!("etcd_log_dropped_lines_total {before}\n"));
+            observation.first.metrics =
+                parse_metrics(&format!("etcd_log_dropped_lines_total {before}\n"));
             observation.last.metrics = parse_metrics("etcd_log_dropped_lines_total 7\n");
         });
         assert_eq!(findings_of(&state), [("disk", severity)]);
@@ -534,8 +564,9 @@ fn dropped_log_lines_are_a_warning_only_while_they_grow() {
 
 #[test]
 fn the_remedy_for_nospace_has_no_global_flag_no_old_revision_and_covers_learners() {
-    let mut state =
-        changed(|observation| observation.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]);
+    let mut state = changed(|observation| {
+        observation.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]
+    });
     member(&mut state, 2).entry.is_learner = true;
     let remedy = report(&state).findings.remove(0).remedy;
     assert!(!remedy.contains("etcdctl -"), "{remedy}");

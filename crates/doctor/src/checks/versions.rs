@@ -7,7 +7,8 @@ use crate::Severity::{Critical, Info, Warning};
 use crate::{Releases, observed_conditions};
 
 pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let releases = || cluster.reachable.iter().map(|node| (node, node.last.status.version.as_str()));
+    let releases =
+        || cluster.reachable.iter().map(|node| (node, node.last.status.version.as_str()));
     let evidence = || releases().map(|(node, release)| format!("{} runs {release}", node.name()));
     safety(cluster, results);
     if !cluster.state.v2_keys.is_empty() {
@@ -30,7 +31,8 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
         );
     }
     let Some(newest) = cluster.newest() else { return };
-    if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|info| info.enabled) {
+    if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|info| info.enabled)
+    {
         results.add_finding(
             Warning,
             "a downgrade is enabled, and not finished",
@@ -79,7 +81,8 @@ fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
             _ => members.push((node.name(), node.last.status.version.as_str())),
         }
     }
-    let Releases { rejected, alternatives, unknown, assumed } = Releases::evaluate(members, &conditions);
+    let Releases { rejected, alternatives, unknown, assumed } =
+        Releases::evaluate(members, &conditions);
     let is_allowed = cluster.options.allow_unsafe_release;
     if !rejected.is_empty() {
         let remedy = [

@@ -23,11 +23,17 @@ use crate::state::{Certificate, Failure, Member, Port};
 use crate::{Check, Options};
 
 const SCHEME: &str = "https://";
-const ABORT_HANDSHAKE: Error = Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
+const ABORT_HANDSHAKE: Error =
+    Error::InvalidCertificate(CertificateError::ApplicationVerificationFailure);
 
-pub(super) async fn gather(configured_urls: &[String], members: &[Member], options: &Options) -> Vec<Port> {
+pub(super) async fn gather(
+    configured_urls: &[String],
+    members: &[Member],
+    options: &Options,
+) -> Vec<Port> {
     let mut urls = BTreeSet::new();
-    let started = || members.iter().filter(|member| member.has_started()).map(|member| &member.entry);
+    let started =
+        || members.iter().filter(|member| member.has_started()).map(|member| &member.entry);
     if !options.skip.contains(&Check::Certificates) {
         let advertised = started().flat_map(|entry| entry.client_urls.iter().take(URLS_MAX));
         urls.extend(configured_urls.iter().chain(advertised).map(|url| (url.clone(), false)));

@@ -17,16 +17,22 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     if options.skip.contains(&Check::Hashes) {
         return Hashes::Skipped("left out".to_owned());
     }
-    let observed = members.iter().filter_map(|member| Some((&member.entry, member.observation.as_ref().ok()?)));
-    let max_revision = observed.clone().map(|(_, observation)| observation.first.revision()).max().unwrap_or(0);
+    let observed = members
+        .iter()
+        .filter_map(|member| Some((&member.entry, member.observation.as_ref().ok()?)));
+    let max_revision =
+        observed.clone().map(|(_, observation)| observation.first.revision()).max().unwrap_or(0);
     let mut targets: Vec<(u64, &Observation)> = observed
-        .filter(|(entry, observation)| !entry.is_learner || is_current_standby(observation, max_revision))
+        .filter(|(entry, observation)| {
+            !entry.is_learner || is_current_standby(observation, max_revision)
+        })
         .map(|(entry, observation)| (entry.id, observation))
         .collect();
     if targets.len() < 2 {
         return Hashes::Skipped("there are no two voters to compare".to_owned());
     }
-    let largest = targets.iter().map(|(_, observation)| observation.last.status.db_size_in_use).max();
+    let largest =
+        targets.iter().map(|(_, observation)| observation.last.status.db_size_in_use).max();
     let limit = i64::try_from(options.hash_bytes_max).unwrap_or(i64::MAX);
     if let Some(bytes) = largest.filter(|bytes| *bytes > limit) {
         return Hashes::Skipped(format!(
@@ -39,13 +45,16 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     let client = client.with_timeout(options.timeout.max(TIMEOUT_MIN));
     // The revision of a member without a leader may be long compacted.
     let current = targets.iter().filter(|(_, observation)| observation.last.status.leader != 0);
-    let common_revision = current.map(|(_, observation)| observation.last.revision()).min().unwrap_or(NEWEST);
+    let common_revision =
+        current.map(|(_, observation)| observation.last.revision()).min().unwrap_or(NEWEST);
     let mut responses = fetch_sequentially(&client, &targets, common_revision).await;
     if responses.iter().any(|response| shows_compacted(response, common_revision)) {
         responses = fetch_sequentially(&client, &targets, NEWEST).await;
     }
     let ids = targets.iter().map(|(id, _)| *id);
-    Hashes::Requested(ids.zip(responses.into_iter().map(|response| response.map_err(Failure::from))).collect())
+    Hashes::Requested(
+        ids.zip(responses.into_iter().map(|response| response.map_err(Failure::from))).collect(),
+    )
 }
 
 /// Whether a response shows that `revision` is compacted, which a status does not

@@ -58,7 +58,8 @@ async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -
         client.role_add(ROOT).await?;
     }
     let granted = desired.users.values().flat_map(|user| &user.roles);
-    let mut unknown = granted.filter(|role| !roles.contains(role) && !desired.roles.contains_key(*role));
+    let mut unknown =
+        granted.filter(|role| !roles.contains(role) && !desired.roles.contains_key(*role));
     if let Some(role) = unknown.next() {
         let text = format!("the role {role:?} is neither in the file nor in the cluster");
         return Err(Exit::new(INVALID_INPUT, text));
@@ -94,7 +95,11 @@ fn check_new_root(root: Option<&User>, has_certificate: bool) -> Result<(), &'st
     }
 }
 
-async fn set_permissions(client: &Client, role: &str, desired: &[Permission]) -> client::Result<()> {
+async fn set_permissions(
+    client: &Client,
+    role: &str,
+    desired: &[Permission],
+) -> client::Result<()> {
     let current = client.role_get(role).await?.perm;
     let current: Vec<Permission> = current.into_iter().map(Permission::from).collect();
     let range = |perm: &Permission| KeyRange::range(perm.key.clone(), perm.end.clone());

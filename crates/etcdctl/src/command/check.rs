@@ -34,7 +34,6 @@ const PERF_TIME: Duration = Duration::from_secs(60);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(30);
 const CLEANUP_TIMEOUT: Duration = Duration::from_secs(30);
 
-
 /// The sizes of the key-value pairs that a check writes.
 #[derive(Clone, Copy, Debug)]
 struct Sizes {

@@ -89,8 +89,9 @@ fn check_url(url: &str) -> Result<(), &'static str> {
 
 fn member_id(session: &Session) -> Result<u64, Exit> {
     session.expect_args(1, "member ID is not provided")?;
-    gotext::parse_uint(&session.arg(0), 16)
-        .map_err(|reason| Exit::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex")))
+    gotext::parse_uint(&session.arg(0), 16).map_err(|reason| {
+        Exit::arguments(format!("bad member ID arg ({reason}), expecting ID in Hex"))
+    })
 }
 
 pub(crate) fn remove(session: &mut Session) -> Result<(), Exit> {

@@ -50,7 +50,12 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
 }
 
 /// Prints a key that was just written.
-async fn print_key(session: &Session, client: &Client, key: Vec<u8>, missing_message: &str) -> Result<(), Exit> {
+async fn print_key(
+    session: &Session,
+    client: &Client,
+    key: Vec<u8>,
+    missing_message: &str,
+) -> Result<(), Exit> {
     let response = client.get(key).await?;
     if response.kvs.is_empty() && !missing_message.is_empty() {
         return Err(Exit::new(ERROR, missing_message));

@@ -147,7 +147,8 @@ fn query_each<T>(
         match response {
             Ok(response) => responses.push((endpoint, response)),
             Err(error) => {
-                let text = format!("Failed to get the {subject} of endpoint {endpoint} ({error})\n");
+                let text =
+                    format!("Failed to get the {subject} of endpoint {endpoint} ({error})\n");
                 output::stderr(&text);
                 failure = Some(error);
             }

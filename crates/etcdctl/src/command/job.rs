@@ -60,7 +60,10 @@ impl Job<'_> {
     /// # Errors
     /// If the lease was lost or about to expire. The lock must not be released then, since a
     /// process may have survived.
-    pub(super) async fn run_while_locked(&self, lease_session: &Session) -> Result<Option<Failure>, Exit> {
+    pub(super) async fn run_while_locked(
+        &self,
+        lease_session: &Session,
+    ) -> Result<Option<Failure>, Exit> {
         let lost = |consequence: &str| {
             let cause = "session expired: the lock's lease was revoked or not renewed in time";
             Err(Exit::new(ERROR, format!("{cause}, {consequence}")))

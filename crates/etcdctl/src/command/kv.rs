@@ -210,7 +210,8 @@ pub(crate) fn is_serializable(consistency: &str, reported_value: &str) -> Result
 pub(crate) fn put(session: &mut Session) -> Result<(), Exit> {
     let put = put_request(&session.input, read_value)?;
     let client = session.timed_client()?;
-    let response = session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
+    let response =
+        session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
     session.print(&CommandOutput::Put(&response))
 }
 
@@ -225,7 +226,10 @@ fn read_value() -> Vec<u8> {
 
 /// Makes a put request from flags and arguments. `read_missing_value` provides the value if there
 /// is no argument for it.
-pub(crate) fn put_request(input: &Input, read_missing_value: impl FnOnce() -> Vec<u8>) -> Result<Put, Exit> {
+pub(crate) fn put_request(
+    input: &Input,
+    read_missing_value: impl FnOnce() -> Vec<u8>,
+) -> Result<Put, Exit> {
     let usage_error =
         || Exit::arguments("put command needs 1 argument and input from stdin or 2 arguments");
     let key = input.args.first().ok_or_else(usage_error)?;
@@ -243,8 +247,9 @@ pub(crate) fn put_request(input: &Input, read_missing_value: impl FnOnce() -> Ve
             value => value,
         },
     };
-    let lease = gotext::parse_int(&input.text("lease"), 16)
-        .map_err(|reason| Exit::arguments(format!("bad lease ID ({reason}), expecting ID in Hex")))?;
+    let lease = gotext::parse_int(&input.text("lease"), 16).map_err(|reason| {
+        Exit::arguments(format!("bad lease ID ({reason}), expecting ID in Hex"))
+    })?;
     let mut put = Put::new(key.clone(), value).lease(lease);
     if input.bool("prev-kv") {
         put = put.prev_kv();
@@ -308,7 +313,8 @@ pub(crate) fn delete_request(input: &Input) -> Result<Delete, Exit> {
 
 pub(crate) fn compact(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "compaction command needs 1 argument")?;
-    let revision = gotext::parse_int(&session.arg(0), 10).map_err(|reason| Exit::new(ERROR, reason))?;
+    let revision =
+        gotext::parse_int(&session.arg(0), 10).map_err(|reason| Exit::new(ERROR, reason))?;
     let physical = session.input.bool("physical");
     let client = session.timed_client()?;
     session.rpc("KV/Compact", client.compact(revision, physical))?;

@@ -76,6 +76,7 @@ pub(crate) fn keep_alive(session: &mut Session) -> Result<(), Exit> {
 }
 
 fn id(text: &str) -> Result<i64, Exit> {
-    gotext::parse_int(text, 16)
-        .map_err(|reason| Exit::arguments(format!("bad lease ID arg ({reason}), expecting ID in Hex")))
+    gotext::parse_int(text, 16).map_err(|reason| {
+        Exit::arguments(format!("bad lease ID arg ({reason}), expecting ID in Hex"))
+    })
 }

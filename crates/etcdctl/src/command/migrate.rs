@@ -4,9 +4,9 @@
 //! Both begin with a [`members`] of the members, and compare their [`hashes`].
 
 pub(super) mod hashes;
+pub(super) mod members;
 mod plan;
 mod shadow;
-pub(super) mod members;
 
 use std::time::Duration;
 

@@ -175,13 +175,17 @@ fn check_health(
 
 fn check_health_at(session: &Session, id: u64, url: &str) -> Result<(Health, Client), Failure> {
     let client = session.client_at(url);
-    let client = client
-        .map_err(|exit| Failure::Transient(format!("{url}: {}", exit.message.unwrap_or_default())))?;
+    let client = client.map_err(|exit| {
+        Failure::Transient(format!("{url}: {}", exit.message.unwrap_or_default()))
+    })?;
     // This read is linearizable, so the member has caught up with a quorum.
     let list = session.wait(client.member_list()).map_err(|error| Failure::of(url, &error))?;
     let status = session.wait(client.status(url)).map_err(|error| Failure::of(url, &error))?;
     // A URL may be that of a service for all members.
-    if [list.header, status.header].iter().any(|header| header.is_none_or(|header| header.member_id != id)) {
+    if [list.header, status.header]
+        .iter()
+        .any(|header| header.is_none_or(|header| header.member_id != id))
+    {
         return Err(Failure::Transient(format!("another member answers at {url}")));
     }
     let alarm = status.errors.into_iter().next();

@@ -100,9 +100,12 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     if let Some(name) = names.iter().find(|name| !is_known(name)) {
         result?;
         let known_names = responses.iter().flat_map(|response| response.body.names());
-        let suggestion = cobra::closest(name, known_names.map(|known_names| (known_names, known_names)));
-        let advice =
-            suggestion.map_or_else(|| SEE_LIST.to_owned(), |suggestion| format!("did you mean {suggestion}?"));
+        let suggestion =
+            cobra::closest(name, known_names.map(|known_names| (known_names, known_names)));
+        let advice = suggestion.map_or_else(
+            || SEE_LIST.to_owned(),
+            |suggestion| format!("did you mean {suggestion}?"),
+        );
         return Err(Exit::arguments(format!("unknown setting {name:?}; {advice}")).printable());
     }
     for response in &mut responses {

@@ -83,7 +83,8 @@ struct Progress {
 
 impl Progress {
     fn new(session: &Session) -> Self {
-        let step_timeout = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
+        let step_timeout =
+            Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
         Self { step_timeout, last_step_at: Instant::now(), last_report: None, has_changes: false }
     }
 

@@ -5,10 +5,10 @@
 //! `/debug/busy`.
 
 mod busy;
-mod selection;
-mod sampler;
 mod layout;
 mod overview;
+mod sampler;
+mod selection;
 
 use std::time::Duration;
 
@@ -17,10 +17,10 @@ use cobra::{Flag, Kind};
 use jiff::tz::TimeZone;
 
 use self::busy::Report;
-use self::selection::{Selection, Screen, Sort};
-use self::sampler::Sampler;
 use self::layout::Canvas;
 use self::overview::ClusterView;
+use self::sampler::Sampler;
+use self::selection::{Screen, Selection, Sort};
 use super::concurrency::Stop;
 use super::endpoint::safe_endpoints;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
@@ -71,7 +71,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         return Err(Exit::new(BAD_FEATURE, message));
     }
     let endpoints = safe_endpoints(session).map_err(Exit::printable)?;
-    let members = endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
+    let members =
+        endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
     let top = Top { members, interval: Duration::from_nanos(interval), zone: TimeZone::system() };
     let once = session.input.bool("once");
     let is_json = format == Format::Json;
@@ -134,7 +135,11 @@ impl Top {
 
     /// Fills the terminal until the user quits. The members are sampled in tasks, so that a key
     /// acts immediately even while a member does not respond.
-    async fn interact(&self, mut display: FullScreen, mut selection: Selection) -> Result<(), Exit> {
+    async fn interact(
+        &self,
+        mut display: FullScreen,
+        mut selection: Selection,
+    ) -> Result<(), Exit> {
         let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only
         // while they are shown, since a member counts its watchers and leases for each request.

@@ -50,7 +50,8 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         let server = Server::bind(client.clone(), options).await.map_err(|error| {
             let is_port_unavailable =
                 matches!(error.kind(), ErrorKind::AddrInUse | ErrorKind::PermissionDenied);
-            let advice = if is_port_unavailable { "; choose another --port, or leave it out" } else { "" };
+            let advice =
+                if is_port_unavailable { "; choose another --port, or leave it out" } else { "" };
             Exit::new(ERROR, format!("cannot listen on 127.0.0.1:{port}: {error}{advice}"))
         })?;
         let mode = match (write, manage_users) {

@@ -57,8 +57,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 
     let bar = Progress::new("reading keys", Unit::Count);
     let progress = |done, total| bar.set(done, total);
-    let scan =
-        usage::measure(&client, session.timeout(), session.user_name(), &request, progress);
+    let scan = usage::measure(&client, session.timeout(), session.user_name(), &request, progress);
     let result = session.wait(scan);
     bar.finish();
     let usage = result.map_err(|message| Exit::new(ERROR, message).printable())?;
@@ -76,7 +75,8 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 }
 
 fn count(session: &Session, flag: &str, max: usize) -> Result<usize, Exit> {
-    let count = usize::try_from(session.input.int(flag)).ok().filter(|count| (1..=max).contains(count));
+    let count =
+        usize::try_from(session.input.int(flag)).ok().filter(|count| (1..=max).contains(count));
     count.ok_or_else(|| Exit::arguments(format!("--{flag} must be between 1 and {max}")))
 }
 

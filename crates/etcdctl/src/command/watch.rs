@@ -205,7 +205,10 @@ fn combine(raw: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Argu
 }
 
 /// Parses a `watch` line of the interactive mode.
-fn parse_watch_line(tokens: &[Vec<u8>], environment: &Environment) -> Result<(Arguments, Input), Exit> {
+fn parse_watch_line(
+    tokens: &[Vec<u8>],
+    environment: &Environment,
+) -> Result<(Arguments, Input), Exit> {
     let tokens = &tokens[1..];
     if tokens.last().is_some_and(|token| token == b"--")
         && tokens.iter().position(|w| w == b"--") == Some(tokens.len() - 1)
@@ -261,7 +264,9 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
                         Ok(watch) => {
                             let exit_tx = exit_tx.clone();
                             tokio::spawn(async move {
-                                if let Err(exit) = print_events(watch, printer, &arguments.exec).await {
+                                if let Err(exit) =
+                                    print_events(watch, printer, &arguments.exec).await
+                                {
                                     // If the receiver is gone, the process is exiting.
                                     let _ = exit_tx.send(exit);
                                 }

@@ -71,7 +71,9 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
                     .number_omitempty("alarm", alarm.alarm)
                     .end()
             };
-            with_header(output.header.as_ref()).array_omitempty("alarms", &output.alarms, alarm).end()
+            with_header(output.header.as_ref())
+                .array_omitempty("alarms", &output.alarms, alarm)
+                .end()
         }
         _ => auth(output),
     }
@@ -81,9 +83,9 @@ fn auth(output: &CommandOutput<'_>) -> String {
     let text = |text: &String| gojson::text(text);
     match *output {
         CommandOutput::Done(_, header) => only_header(header.as_ref()),
-        CommandOutput::RoleGet(_, output) => {
-            with_header(output.header.as_ref()).array_omitempty("perm", &output.perm, permission).end()
-        }
+        CommandOutput::RoleGet(_, output) => with_header(output.header.as_ref())
+            .array_omitempty("perm", &output.perm, permission)
+            .end(),
         CommandOutput::RoleList(output) => {
             with_header(output.header.as_ref()).array_omitempty("roles", &output.roles, text).end()
         }

@@ -138,8 +138,11 @@ fn a_transaction() {
 #[test]
 fn a_watch() {
     let event = Event { r#type: 1, kv: Some(kv()), prev_kv: None };
-    let watch =
-        WatchOutput { header: header().unwrap_or_default(), events: vec![event], ..WatchOutput::default() };
+    let watch = WatchOutput {
+        header: header().unwrap_or_default(),
+        events: vec![event],
+        ..WatchOutput::default()
+    };
     check(
         &CommandOutput::Watch(&watch),
         &[Format::Simple, Format::Json],

@@ -49,7 +49,10 @@ fn run(name: &str, arguments: &[&str]) -> Option<String> {
 fn check(shell: &str, line: &str, candidates: &[String], expected: &[&str]) {
     let has = |word: &&str| candidates.iter().any(|candidate| candidate == word);
     assert!(expected.iter().all(has), "{shell}: {line:?} offers {candidates:?}");
-    assert!(!expected.is_empty() || candidates.is_empty(), "{shell}: {line:?} offers {candidates:?}");
+    assert!(
+        !expected.is_empty() || candidates.is_empty(),
+        "{shell}: {line:?} offers {candidates:?}"
+    );
 }
 
 #[test]

@@ -98,7 +98,8 @@ fn a_job_ends_while_etcdctl_is_stopped() {
 #[test]
 fn no_process_of_a_job_is_left_whichever_process_is_killed() {
     let cluster = Cluster::start("lock-killed", 1, &embedded::config());
-    let start = |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job());
+    let start =
+        |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job());
     let [killed, whole_group, crashed] = ["a", "b", "c"].map(start);
     killed.etcdctl.signal(Signal::KILL).expect("a signal");
     signal_id(crashed.job, Signal::KILL).expect("a signal");

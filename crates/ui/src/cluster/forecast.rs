@@ -99,7 +99,9 @@ mod tests {
 
     #[test]
     fn there_is_no_date_without_growth_a_quota_or_enough_samples() {
-        let date = |growth: Growth, quota| growth.forecast(quota).map(|forecast| forecast.seconds_to_quota);
+        let date = |growth: Growth, quota| {
+            growth.forecast(quota).map(|forecast| forecast.seconds_to_quota)
+        };
         assert_eq!(date(growth(60, 0), Some(10_000)), Some(None));
         assert_eq!(date(growth(60, -1), Some(10_000)), Some(None));
         assert_eq!(date(growth(60, 100), None), Some(None));

@@ -34,7 +34,8 @@ pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Va
     match store.client.with_timeout(TIMEOUT).compact(request.revision, true).await {
         Ok(_) => Ok(json!({})),
         Err(error) if error.is(EtcdError::Compacted) => {
-            Err(Code::Compacted.with_message("The history up to this revision is compacted already."))
+            Err(Code::Compacted
+                .with_message("The history up to this revision is compacted already."))
         }
         Err(error) => Err(Error::of_request(error)),
     }
@@ -46,7 +47,8 @@ pub(crate) async fn defragment(
     request: MemberRequest,
 ) -> Result<Value> {
     let member = overview.members.iter().find(|member| member.id == request.member);
-    let member = member.ok_or_else(|| Code::NotFound.with_message("The cluster has no such member."))?;
+    let member =
+        member.ok_or_else(|| Code::NotFound.with_message("The cluster has no such member."))?;
     let Some(status) = &member.status else {
         return Err(Code::Unavailable.with_message(member.error.clone().unwrap_or_default()));
     };

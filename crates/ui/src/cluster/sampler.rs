@@ -108,11 +108,16 @@ impl Sampler {
     }
 
     fn summarize(&mut self, responses: &Statuses) -> Overview {
-        let members: Vec<Member> = self.members.iter().map(|member| self.member(member, responses)).collect();
+        let members: Vec<Member> =
+            self.members.iter().map(|member| self.member(member, responses)).collect();
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
         let followers = statuses().filter(|status| status.follows.is_some());
-        let leader = followers.max_by_key(|status| status.raft_term).and_then(|status| status.follows);
-        let error = match (statuses().next(), responses.values().find_map(|result| result.as_ref().err())) {
+        let leader =
+            followers.max_by_key(|status| status.raft_term).and_then(|status| status.follows);
+        let error = match (
+            statuses().next(),
+            responses.values().find_map(|result| result.as_ref().err()),
+        ) {
             (Some(_), _) if leader.is_some() => None,
             (Some(_), _) => Some(
                 "The cluster has no leader. Check that a majority of its members is running."
@@ -121,7 +126,8 @@ impl Sampler {
             (None, Some(error)) => Some(error.message.clone()),
             (None, None) => Some("The cluster does not list its members.".to_owned()),
         };
-        let alarms: BTreeSet<Alarm> = statuses().flat_map(|status| &status.alarms).cloned().collect();
+        let alarms: BTreeSet<Alarm> =
+            statuses().flat_map(|status| &status.alarms).cloned().collect();
         let database = statuses().max_by_key(|status| status.db_size).map(|largest| {
             let size = largest.db_size;
             let in_use = largest.db_size_in_use;
@@ -148,7 +154,8 @@ impl Sampler {
 
     fn member(&self, member: &client::cluster::Member, responses: &Statuses) -> Member {
         let id = Id(member.id);
-        let response = self.endpoint(member).and_then(|endpoint| responses.get_key_value(&endpoint));
+        let response =
+            self.endpoint(member).and_then(|endpoint| responses.get_key_value(&endpoint));
         let status = match response {
             Some((_, Ok(status))) if status.member == id => Ok(status.clone()),
             Some((endpoint, Ok(_))) => Err(format!("Another member answers at {endpoint}.")),

@@ -62,7 +62,8 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
         ticks.tick().await;
         let Ok(overview) = latest(&overviews).await else { return };
         let statuses = overview.members.iter().filter_map(|member| member.status.as_ref());
-        let scrapes = statuses.map(|status| async { (status.member, read(client, &status.endpoint).await) });
+        let scrapes =
+            statuses.map(|status| async { (status.member, read(client, &status.endpoint).await) });
         let mut current = BTreeMap::new();
         let mut rates = Vec::new();
         let mut error = None;
@@ -74,8 +75,9 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
                         quorate.push(id);
                     }
                     let old = previous.get(&id);
-                    rates
-                        .extend(old.and_then(|(previous_at, old)| per_second(old, &readings, at - *previous_at)));
+                    rates.extend(old.and_then(|(previous_at, old)| {
+                        per_second(old, &readings, at - *previous_at)
+                    }));
                     current.insert(id, (at, readings));
                 }
                 Err(reason) => error = Some(reason),
@@ -97,7 +99,8 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
 }
 
 async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Readings), String> {
-    let failure = |reason| format!("The member at {endpoint} does not give its metrics ({reason}).");
+    let failure =
+        |reason| format!("The member at {endpoint} does not give its metrics ({reason}).");
     let response = client.http(endpoint, "/metrics", None).await;
     let response = response.map_err(|error| failure(error.to_string()))?;
     let at = Instant::now();
@@ -154,7 +157,9 @@ mod tests {
     fn reads_add_up_writes_count_once_and_a_restart_is_left_out() {
         let before = page(100, 100, 10);
         let members = [page(110, 108, 11), page(106, 108, 13), page(900, 1, 0)];
-        let rates = members.iter().filter_map(|readings| per_second(&before, readings, Duration::from_secs(2)));
+        let rates = members
+            .iter()
+            .filter_map(|readings| per_second(&before, readings, Duration::from_secs(2)));
         let expected = Point {
             time: 7,
             reads: Some(8.0),

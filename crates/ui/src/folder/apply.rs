@@ -129,7 +129,12 @@ impl Job {
         }
     }
 
-    async fn write(&self, store: &Store, sink: &Sink, job_progress: &mut JobProgress) -> Result<(), Stop> {
+    async fn write(
+        &self,
+        store: &Store,
+        sink: &Sink,
+        job_progress: &mut JobProgress,
+    ) -> Result<(), Stop> {
         let plan = &self.plan;
         let total = self.plan.counts.total();
         let mut progress = Progress::start(sink, "write", total);
@@ -137,7 +142,9 @@ impl Job {
         while let Some(batch) = self.next(&mut walk, sink).await? {
             let keys = batch.items.len() as u64;
             match commit(&store.client, plan, &batch, self.on_conflict).await {
-                Ok(Commit::Done(revision)) => job_progress.revision = revision.or(job_progress.revision),
+                Ok(Commit::Done(revision)) => {
+                    job_progress.revision = revision.or(job_progress.revision)
+                }
                 Ok(Commit::Changed(changed)) => return Err(Stop::Changed(changed)),
                 Err(error) => {
                     job_progress.uncertain = if error.may_have_taken_effect() { keys } else { 0 };

@@ -57,7 +57,8 @@ impl TryFrom<RawEntry> for Entry {
         let key = text_or_base64("key", raw.key, raw.key_base64)?.filter(|key| !key.is_empty());
         Ok(Self {
             key: key.ok_or("an entry has no key")?,
-            value: text_or_base64("value", raw.value, raw.value_base64)?.ok_or("an entry has no value")?,
+            value: text_or_base64("value", raw.value, raw.value_base64)?
+                .ok_or("an entry has no value")?,
             mod_revision: raw.mod_revision.unwrap_or(0),
             has_lease: raw.lease.is_some(),
         })
@@ -78,7 +79,8 @@ fn text_or_base64(
 
 impl File {
     pub(super) fn parse(bytes: &[u8]) -> Result<Self> {
-        let text = stdio::encoding::decode(bytes).map_err(|error_text| import_error(&error_text))?;
+        let text =
+            stdio::encoding::decode(bytes).map_err(|error_text| import_error(&error_text))?;
         if text.trim().is_empty() {
             return Err(import_error("it is empty"));
         }
@@ -92,19 +94,27 @@ impl File {
         })?;
         if let Some(format) = raw.format.filter(|format| format != FORMAT) {
             let format = display(format.as_bytes());
-            return Err(import_error(&format!("its format is \"{format}\" instead of \"{FORMAT}\"")));
+            return Err(import_error(&format!(
+                "its format is \"{format}\" instead of \"{FORMAT}\""
+            )));
         }
-        let prefix = text_or_base64("prefix", raw.prefix, raw.prefix_base64).map_err(|reason| import_error(&reason))?;
+        let prefix = text_or_base64("prefix", raw.prefix, raw.prefix_base64)
+            .map_err(|reason| import_error(&reason))?;
         let prefix = prefix.unwrap_or_default();
         let mut entries = raw.keys;
         entries.sort_unstable_by(|a, b| a.key.cmp(&b.key));
         if let Some(pair) = entries.windows(2).find(|pair| pair[0].key == pair[1].key) {
-            return Err(import_error(&format!("it has the key \"{}\" twice", display(&pair[0].key))));
+            return Err(import_error(&format!(
+                "it has the key \"{}\" twice",
+                display(&pair[0].key)
+            )));
         }
         if let Some(entry) = entries.iter().find(|entry| !entry.key.starts_with(&prefix)) {
             let key = display(&entry.key);
             let prefix = display(&prefix);
-            return Err(import_error(&format!("its key \"{key}\" is outside its prefix \"{prefix}\"")));
+            return Err(import_error(&format!(
+                "its key \"{key}\" is outside its prefix \"{prefix}\""
+            )));
         }
         Ok(Self { cluster_id: raw.cluster_id, prefix, entries })
     }
@@ -127,7 +137,8 @@ mod tests {
             let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();
             for bytes in [text.into_bytes(), little, big] {
                 let entries = File::parse(&bytes).expect("a file").entries;
-                let pairs: Vec<_> = entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
+                let pairs: Vec<_> =
+                    entries.iter().map(|entry| (&entry.key[..], &entry.value[..])).collect();
                 assert_eq!(pairs, [(&b"\0\xff"[..], &b""[..]), (b"b", "ü😀".as_bytes())]);
             }
         }

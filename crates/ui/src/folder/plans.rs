@@ -64,12 +64,14 @@ impl Plans {
 
     pub(crate) fn start(&self, request: &ApplyRequest) -> Result<Job> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().map_err(|_| {
-            Code::Busy.with_message("Another folder operation is running. Wait for it, or cancel it.")
+            Code::Busy
+                .with_message("Another folder operation is running. Wait for it, or cancel it.")
         })?;
         let mut state = self.state.lock();
         let index = state.waiting.iter().position(|(id, _)| *id == request.plan);
         let (id, plan) = index.and_then(|index| state.waiting.remove(index)).ok_or_else(|| {
-            Code::NotFound.with_message("This preview was applied already or replaced. Make a new one.")
+            Code::NotFound
+                .with_message("This preview was applied already or replaced. Make a new one.")
         })?;
         let is_cancelled = Arc::new(AtomicBool::new(false));
         state.started = Some((id, Arc::clone(&is_cancelled)));

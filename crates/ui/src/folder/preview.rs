@@ -134,7 +134,8 @@ fn notes(plan: &Plan) -> Vec<String> {
     if plan.is_round_trip && create > 0 {
         notes.push(format!("Deleted after the export, or added to the file: {}.", keys(create)));
     }
-    let leased = plan.file.iter().flat_map(|file| &file.entries).filter(|entry| entry.has_lease).count();
+    let leased =
+        plan.file.iter().flat_map(|file| &file.entries).filter(|entry| entry.has_lease).count();
     if leased > 0 {
         let leased = keys(leased as u64);
         notes.push(format!(

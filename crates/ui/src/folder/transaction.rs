@@ -28,7 +28,8 @@ pub(super) async fn commit(
     if let Some(span) = &batch.span {
         // This fails for a key that was changed or created after the preview, but not for a deleted
         // one.
-        let is_unchanged = Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
+        let is_unchanged =
+            Compare::mod_revision(span.start.clone(), Comparison::Less, plan.revision + 1);
         let keys = Get::new(span.start.clone()).range(span.range_end()).keys_only();
         let limit = i64::try_from(batch.items.len() + LISTED_KEYS_MAX).unwrap_or(i64::MAX);
         txn = txn.when(is_unchanged.range(span.range_end())).otherwise(keys.limit(limit));

@@ -34,7 +34,8 @@ impl Guard {
     pub(super) fn check_origin(&self, headers: &HeaderMap) -> Result<()> {
         let host = headers.get(HOST).and_then(|host| host.to_str().ok()).unwrap_or_default();
         let (name, port) = host.split_once(':').unwrap_or((host, "80"));
-        let is_local_host = matches!(name, "127.0.0.1" | "localhost") && port == self.port.to_string();
+        let is_local_host =
+            matches!(name, "127.0.0.1" | "localhost") && port == self.port.to_string();
         let origin = format!("http://{host}");
         if is_local_host && headers.get_all(ORIGIN).iter().all(|value| *value == origin) {
             return Ok(());

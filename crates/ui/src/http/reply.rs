@@ -50,7 +50,10 @@ pub(super) fn streamed(
 ) -> (Sink, Response) {
     let (sender, mut receiver) = mpsc::channel(QUEUED_MAX);
     let frames = stream::poll_fn(move |context| receiver.poll_recv(context)).map_ok(Frame::data);
-    (Sink { sender, _permit: permit }, response(content_type, StreamBody::new(frames).boxed_unsync()))
+    (
+        Sink { sender, _permit: permit },
+        response(content_type, StreamBody::new(frames).boxed_unsync()),
+    )
 }
 
 /// The writing end of a streamed response. Writes are dropped once the web UI has closed the

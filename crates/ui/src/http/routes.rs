@@ -140,7 +140,10 @@ pub(super) async fn dispatch(
             cluster::change_auth(store, parse(&body)?).await?
         }
         "download" => {
-            return Ok(reply::buffered(reply::BINARY, keys::read(store, parse(&body)?).await?.value));
+            return Ok(reply::buffered(
+                reply::BINARY,
+                keys::read(store, parse(&body)?).await?.value,
+            ));
         }
         "events" => return events(app, parse(&body)?),
         "usage" => return usage(app, parse(&body)?),
@@ -217,15 +220,18 @@ fn apply(app: Arc<App>, request: &folder::ApplyRequest) -> Result<Response> {
 }
 
 async fn read(body: Incoming, bytes_max: usize) -> Result<Bytes> {
-    let too_large =
-        || Code::TooLarge.with_message(format!("The request is larger than {} MiB.", bytes_max >> 20));
+    let too_large = || {
+        Code::TooLarge.with_message(format!("The request is larger than {} MiB.", bytes_max >> 20))
+    };
     if body.size_hint().lower() > bytes_max as u64 {
         return Err(too_large());
     }
     match tokio::time::timeout(BODY_TIMEOUT, Limited::new(body, bytes_max).collect()).await {
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(too_large()),
-        _ => Err(Code::Invalid.with_message("The request did not arrive completely. Send it again.")),
+        _ => {
+            Err(Code::Invalid.with_message("The request did not arrive completely. Send it again."))
+        }
     }
 }
 

@@ -77,7 +77,10 @@ pub(crate) async fn events(
     // leader ends it.
     let client = store.client.with_watch_stream().with_require_leader();
     let span = Span::of_prefix(&request.prefix.unwrap_or_default().0);
-    let start = request.revision.filter(|revision| *revision > 0).map_or(0, |revision| revision.saturating_add(1));
+    let start = request
+        .revision
+        .filter(|revision| *revision > 0)
+        .map_or(0, |revision| revision.saturating_add(1));
     let watchers = match watch(store, &client, std::slice::from_ref(&span), start).await {
         Err(error) if error.code == Code::Denied => {
             watch(store, &client, &store.readable(&span).await?, start).await?
@@ -85,7 +88,8 @@ pub(crate) async fn events(
         watchers => watchers?,
     };
     let mut responses = stream::select_all(watchers.into_iter().map(|watcher| {
-        stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) }).boxed()
+        stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })
+            .boxed()
     }));
     let mut flush = interval(CHANGES_INTERVAL);
     let mut status = interval(STATUS_INTERVAL);

@@ -72,8 +72,10 @@ fn letters(name: &str) -> String {
 
 fn is_secret_name(name: &str) -> bool {
     let name = letters(name);
-    let has_suffix = |suffix: &&str| name.ends_with(suffix) || name.trim_end_matches('s').ends_with(suffix);
-    (SECRET_SUBSTRINGS.iter().any(|part| name.contains(part)) || SECRET_SUFFIXES.iter().any(has_suffix))
+    let has_suffix =
+        |suffix: &&str| name.ends_with(suffix) || name.trim_end_matches('s').ends_with(suffix);
+    (SECRET_SUBSTRINGS.iter().any(|part| name.contains(part))
+        || SECRET_SUFFIXES.iter().any(has_suffix))
         && !REFERENCE_SUFFIXES.iter().any(has_suffix)
 }
 
@@ -116,7 +118,10 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
                 || assigned_value(word, rest).is_some_and(|value| {
                     let is_collection = value.starts_with(['{', '[', '-']) || is_field(value);
                     let refers = is_collection && (is_reference || next() == Some("secretName"));
-                    !refers && !HARMLESS_LITERALS.iter().any(|literal| starts_with_value(value, literal))
+                    !refers
+                        && !HARMLESS_LITERALS
+                            .iter()
+                            .any(|literal| starts_with_value(value, literal))
                 })
         };
         if is_secret_name(word) && is_set() {
@@ -151,8 +156,11 @@ fn is_field(text: &str) -> bool {
 
 /// Whether the text after a URL's scheme has a user with a password.
 fn has_password(rest: &str) -> bool {
-    let authority = rest.strip_prefix("://").and_then(|rest| rest.split(['/', '"', ' ', '\n']).next());
-    authority.and_then(|authority| authority.rsplit_once('@')).is_some_and(|(user, _)| user.contains(':'))
+    let authority =
+        rest.strip_prefix("://").and_then(|rest| rest.split(['/', '"', ' ', '\n']).next());
+    authority
+        .and_then(|authority| authority.rsplit_once('@'))
+        .is_some_and(|(user, _)| user.contains(':'))
 }
 
 #[cfg(test)]

@@ -65,7 +65,8 @@ mod tests {
         let mut span = Span::of_range("d090".into(), "\0".into());
         let mut tried = Vec::new();
         while let Some(end) = end_estimator.narrow(&span).end {
-            end_estimator.record_range(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
+            end_estimator
+                .record_range(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
             tried.push(end);
         }
         assert_eq!(tried, ["d0;", "d1", "d2", "e", "f"]);

@@ -59,7 +59,16 @@ impl<'a> Scan<'a> {
         let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_VALUES };
         let spans = spans.into();
         let end_estimator = EndEstimator::default();
-        Self { store, spans, fields, revision, stream: None, limit, narrow_attempts_left: 0, end_estimator }
+        Self {
+            store,
+            spans,
+            fields,
+            revision,
+            stream: None,
+            limit,
+            narrow_attempts_left: 0,
+            end_estimator,
+        }
     }
 
     /// The smallest key that is still to be read; `None` at the end.

@@ -45,7 +45,8 @@ struct Folder {
 impl Largest {
     pub(super) fn new(request: &Request) -> Self {
         let rows_max = request.rows.clamp(1, ROWS_MAX);
-        let scores: [fn(Sums) -> u64; 3] = [|sums| sums.bytes, |sums| sums.keys, |sums| sums.writes];
+        let scores: [fn(Sums) -> u64; 3] =
+            [|sums| sums.bytes, |sums| sums.keys, |sums| sums.writes];
         Self {
             prefix_len: request.prefix.len(),
             depth: request.depth.clamp(1, DEPTH_MAX),
@@ -57,7 +58,11 @@ impl Largest {
     }
 
     pub(super) fn add(&mut self, kv: &KeyValue) {
-        while self.open.last().is_some_and(|folder| !kv.key.starts_with(&self.last_key[..folder.len])) {
+        while self
+            .open
+            .last()
+            .is_some_and(|folder| !kv.key.starts_with(&self.last_key[..folder.len]))
+        {
             self.close_folder();
         }
         self.last_key.clear();
@@ -214,7 +219,8 @@ mod tests {
                 let name = row.text();
                 let has =
                     |key: &String| if row.folder { key.starts_with(&name) } else { *key == name };
-                let sizes = keys.iter().filter(|(key, _)| has(key)).map(|(key, size)| key.len() + size);
+                let sizes =
+                    keys.iter().filter(|(key, _)| has(key)).map(|(key, size)| key.len() + size);
                 assert_eq!(row.sums.bytes, sizes.sum::<usize>() as u64, "{name}");
             }
             let outermost = all.iter().filter(|row| row.level == 0);

@@ -123,7 +123,8 @@ fn a_write_during_a_rename_is_never_lost() {
             client.put(key.clone(), "mine").await.expect("a put");
             let outcome = stream.last().await;
             assert_eq!(client.get(key.clone()).await.expect("a range").kvs[0].value, "mine");
-            let moved = contents(&client, &target).await.iter().filter(|pair| pair.1 != "mine").count();
+            let moved =
+                contents(&client, &target).await.iter().filter(|pair| pair.1 != "mine").count();
             if outcome["state"] != "done" {
                 assert_eq!(each(&outcome["changed"], "text"), json!([key]));
                 assert_eq!(outcome["done"], moved);

@@ -86,7 +86,8 @@ impl DesiredState {
     /// Reads the file. The paths of passwords are relative to its directory.
     pub(super) fn read(path: &Path) -> Result<Self, String> {
         let dir = path.parent().unwrap_or(Path::new(""));
-        Self::parse(&read_text(path)?, dir).map_err(|reason| format!("{}: {reason}", path.display()))
+        Self::parse(&read_text(path)?, dir)
+            .map_err(|reason| format!("{}: {reason}", path.display()))
     }
 
     fn parse(text: &str, dir: &Path) -> Result<Self, String> {
@@ -174,8 +175,10 @@ mod tests {
         let text = r#"{"users": {"root": {}}, "roles": {"r": [
             {"access": "read", "key": "a"}, {"access": "write", "prefix": "a"}, {"access": "readwrite", "prefix": ""}]}}"#;
         let desired = parse(text).expect("a valid file");
-        let ranges: Vec<_> =
-            desired.roles["r"].iter().map(|perm| [&perm.key[..], &perm.end[..]].join(&b' ')).collect();
+        let ranges: Vec<_> = desired.roles["r"]
+            .iter()
+            .map(|perm| [&perm.key[..], &perm.end[..]].join(&b' '))
+            .collect();
         assert_eq!(ranges, [&b"a "[..], b"a b", b"\0 \0"]);
         assert_eq!(desired.users[ROOT].roles, [ROOT]);
     }
@@ -188,7 +191,9 @@ mod tests {
             |text| text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             |text| text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ];
-        for (encode, mark) in encodings.into_iter().flat_map(|encode| [(encode, ""), (encode, "\u{feff}")]) {
+        for (encode, mark) in
+            encodings.into_iter().flat_map(|encode| [(encode, ""), (encode, "\u{feff}")])
+        {
             for (name, text) in
                 [("users", r#"{"users": {"a": {"passwordFile": "secret"}}}"#), ("secret", "süß")]
             {

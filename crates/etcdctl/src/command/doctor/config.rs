@@ -63,7 +63,8 @@ struct Problem {
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let CheckConfigOutput { starts, problems } = run_server_check(session).map_err(super::with_unknown_code)?;
+    let CheckConfigOutput { starts, problems } =
+        run_server_check(session).map_err(super::with_unknown_code)?;
     let mut findings: Vec<Finding> = problems.iter().map(finding).collect();
     findings.sort_by_key(|finding| finding.severity != Severity::Critical);
     let reason = "only a start shows whether the data, the ports, the log files and the other members can be used";
@@ -88,7 +89,12 @@ fn finding(problem: &Problem) -> Finding {
         check: CHECK,
         severity: if problem.stops_start { Severity::Critical } else { Severity::Warning },
         summary: escape(&problem.message),
-        evidence: problem.details.iter().map(|detail| escape(detail)).collect::<Vec<_>>().join("\n"),
+        evidence: problem
+            .details
+            .iter()
+            .map(|detail| escape(detail))
+            .collect::<Vec<_>>()
+            .join("\n"),
         remedy: doctor::comment(&escape(advice)),
     }
 }
@@ -102,8 +108,9 @@ fn run_server_check(session: &mut Session) -> Result<CheckConfigOutput, Exit> {
     let mut command = process::Command::new(&server);
     let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
     let output = output.map_err(|error| failed(error.to_string()))?;
-    serde_json::from_slice(&output.stdout)
-        .map_err(|_| failed(explain_missing_result(output.status.code(), &output.stderr)).printable())
+    serde_json::from_slice(&output.stdout).map_err(|_| {
+        failed(explain_missing_result(output.status.code(), &output.stderr)).printable()
+    })
 }
 
 /// Explains a run of `etcd check-config` that has printed no result. A release without that command
@@ -155,8 +162,11 @@ fn is_server_variable(variable: &std::ffi::OsStr) -> bool {
 /// upstream's.
 fn find_server(configured: &str) -> Result<PathBuf, Exit> {
     if !configured.is_empty() {
-        let invalid = || Exit::arguments(format!("--server: {configured:?} is not quorate's server"));
-        return Some(PathBuf::from(configured)).filter(|path| is_quorate_binary(path)).ok_or_else(invalid);
+        let invalid =
+            || Exit::arguments(format!("--server: {configured:?} is not quorate's server"));
+        return Some(PathBuf::from(configured))
+            .filter(|path| is_quorate_binary(path))
+            .ok_or_else(invalid);
     }
     let exe_dir = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();

@@ -43,7 +43,9 @@ fn finding_lines(finding: &Finding, paint: Paint) -> Vec<String> {
 /// them.
 fn by_reason(report: &Report, skipped: bool) -> Vec<(&str, Vec<&str>)> {
     let mut groups: Vec<(&str, Vec<&str>)> = Vec::new();
-    for not_checked in report.not_checked.iter().filter(|not_checked| not_checked.skipped == skipped) {
+    for not_checked in
+        report.not_checked.iter().filter(|not_checked| not_checked.skipped == skipped)
+    {
         match groups.iter_mut().find(|(reason, _)| *reason == not_checked.reason) {
             Some((_, checks)) => checks.push(not_checked.check),
             None => groups.push((&not_checked.reason, vec![not_checked.check])),
@@ -54,7 +56,8 @@ fn by_reason(report: &Report, skipped: bool) -> Vec<(&str, Vec<&str>)> {
 
 /// One line about a cluster.
 pub(super) fn summary(report: &Report) -> String {
-    let count = |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
+    let count =
+        |severity| report.findings.iter().filter(|finding| finding.severity == severity).count();
     let is_complete = report.not_checked.iter().all(|not_checked| not_checked.skipped);
     let counts = [Severity::Critical, Severity::Warning, Severity::Info].map(count);
     match (counts, is_complete) {

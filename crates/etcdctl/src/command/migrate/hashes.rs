@@ -59,7 +59,8 @@ pub(crate) async fn compare(
 ) -> Result<Comparison, String> {
     let mut attempts = 0;
     loop {
-        let expected = reference.hash(NEWEST).await.map_err(|error| hash_error_message(reference, &error))?;
+        let expected =
+            reference.hash(NEWEST).await.map_err(|error| hash_error_message(reference, &error))?;
         let mut results = Vec::new();
         for other in others {
             results.push(check_replica(reference, expected, *other, max_wait).await);

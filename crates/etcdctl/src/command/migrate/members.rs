@@ -182,7 +182,8 @@ impl Node {
     pub(super) async fn cluster_version(&self) -> Option<Version> {
         for url in [&self.endpoint, &self.metrics_url] {
             let Ok(response) = self.client.http(url, "/version", None).await else { continue };
-            let response: serde_json::Value = serde_json::from_slice(&response.body).unwrap_or_default();
+            let response: serde_json::Value =
+                serde_json::from_slice(&response.body).unwrap_or_default();
             if let Some(version) = response["etcdcluster"].as_str() {
                 return Version::parse(version);
             }
@@ -238,7 +239,8 @@ impl Replica for Node {
 }
 
 async fn connect_and_authenticate(session: &Session, endpoint: &str) -> Result<Client, String> {
-    let connector = session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
+    let connector =
+        session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
     let client = session.open_client(connector).await.map_err(|error| explain(&error))?;
     Ok(client.with_timeout(session.timeout()))
 }
@@ -254,7 +256,8 @@ pub(super) async fn conditions(
     for node in nodes {
         scrapes.push(node.readings().await.unwrap_or_default());
     }
-    let versions = scrapes.iter().flat_map(|metrics| metrics.texts("etcd_cluster_version", "cluster_version"));
+    let versions =
+        scrapes.iter().flat_map(|metrics| metrics.texts("etcd_cluster_version", "cluster_version"));
     let releases = nodes.iter().map(|node| node.status.version.as_str());
     let releases: Vec<&str> = releases.chain(planned.as_deref()).chain(versions).collect();
     let mut conditions = Vec::new();
@@ -273,7 +276,7 @@ pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<Str
         return None;
     }
     Some(format!(
-            "the database has {}, and etcd applies no writes while it computes a hash; --max-hash-bytes=0 accepts that",
+        "the database has {}, and etcd applies no writes while it computes a hash; --max-hash-bytes=0 accepts that",
         gotext::size(largest)
     ))
 }

@@ -21,7 +21,7 @@ use serde::Serialize;
 use self::checks::Check;
 use self::steps::{Goal, MemberServer, Server, Step};
 use super::hashes::Replica as _;
-use super::members::{self, MetricsUrls, Node, OLDEST, Membership, SHADOW_NAME};
+use super::members::{self, Membership, MetricsUrls, Node, OLDEST, SHADOW_NAME};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::printable::{escape, escape_json};
@@ -91,8 +91,9 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let spinner = terminal::spinner("Checking the members".to_owned());
     let plan = loop {
         // During an election, even authentication fails.
-        let plan = members::connect(session)
-            .and_then(|client| session.wait(Box::pin(make_plan(session, &client, &metrics_urls, goal))));
+        let plan = members::connect(session).and_then(|client| {
+            session.wait(Box::pin(make_plan(session, &client, &metrics_urls, goal)))
+        });
         let is_final = match &plan {
             Ok(plan) => plan.is_healthy,
             Err(exit) => exit.code == BAD_ARGUMENTS,
@@ -119,7 +120,9 @@ fn read_goal(session: &Session) -> Result<Goal, Exit> {
         (true, true) => Err(Exit::arguments("--back-to and --close exclude each other")),
         (true, false) => Version::parse_downgrade_target(&text)
             .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
-            .map(|minor| Goal::Rollback(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
+            .map(|minor| {
+                Goal::Rollback(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor)))
+            })
             .ok_or_else(|| {
                 let oldest = OLDEST.major_minor();
                 let newest = steps::NEWEST.major_minor();

@@ -5,15 +5,15 @@
 //! its record comes first, then the [`learner`], then the [`server`]. At the end the learner is
 //! removed first, and the directory last.
 
-mod peer_auth;
 mod dir;
 mod interrupts;
 mod learner;
 mod options;
+mod peer_auth;
 mod ranges;
 mod report;
-mod server;
 mod run;
+mod server;
 
 use std::cell::RefCell;
 use std::io::{self, Write as _};
@@ -30,9 +30,9 @@ use self::interrupts::Interrupts;
 use self::options::Options;
 use self::ranges::ShadowAuth;
 use self::report::Report;
-use self::server::Server;
 use self::run::ShadowRun;
-use super::members::{self, MetricsUrls, Node, Membership, SHADOW_NAME, label};
+use self::server::Server;
+use super::members::{self, Membership, MetricsUrls, Node, SHADOW_NAME, label};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
@@ -184,11 +184,14 @@ async fn run_shadow(
 fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Exit> {
     check_no_other_shadow(members)?;
     let url = options.peer_url.as_str();
-    if let Some(owner) = members.iter().find(|member| member.peer_urls.iter().any(|other| other == url)) {
+    if let Some(owner) =
+        members.iter().find(|member| member.peer_urls.iter().any(|other| other == url))
+    {
         let owner = label(owner);
         return Err(failure(format!("{url} belongs to {owner}; choose another --peer-url")));
     }
-    let learners: Vec<String> = members.iter().filter(|member| member.is_learner).map(label).collect();
+    let learners: Vec<String> =
+        members.iter().filter(|member| member.is_learner).map(label).collect();
     if learners.len() >= options.max_learners {
         return Err(failure(format!(
             "the cluster has no room for another learner beside {}. Promote or remove that one; or, if the members allow more, give their --max-learners",
@@ -212,7 +215,8 @@ async fn connect_to_voters(
     members: &[Member],
     metrics_urls: &MetricsUrls,
 ) -> Result<Vec<Node>, Exit> {
-    let unhealthy = |reason: &str| failure(format!("a shadow needs a healthy cluster, but {reason}"));
+    let unhealthy =
+        |reason: &str| failure(format!("a shadow needs a healthy cluster, but {reason}"));
     let mut voters = Vec::new();
     for member in members.iter().filter(|member| !member.is_learner) {
         let voter = Node::connect(session, client, member, metrics_urls).await;
@@ -254,7 +258,8 @@ async fn check_releases(
     let nodes: Vec<&Node> = voters.iter().chain(&learners).collect();
     let conditions = Box::pin(members::conditions(&nodes, None)).await.map_err(failure)?;
     let releases = nodes.iter().map(|node| (label(&node.member), node.status.version.as_str()));
-    let Releases { rejected, alternatives, unknown, assumed } = Releases::evaluate(releases, &conditions);
+    let Releases { rejected, alternatives, unknown, assumed } =
+        Releases::evaluate(releases, &conditions);
     lines.extend(rejected);
     for line in lines.iter().chain(&unknown).chain(&assumed) {
         print_line(line);

@@ -38,7 +38,8 @@ const PAGE_KEYS: i64 = 500;
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
     let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
     let voters = left_behind.iter().filter(|member| !member.is_learner);
-    let urls: Vec<&str> = voters.flat_map(|member| &member.client_urls).map(String::as_str).collect();
+    let urls: Vec<&str> =
+        voters.flat_map(|member| &member.client_urls).map(String::as_str).collect();
     // The plans of earlier releases do not record the old members.
     let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
     let args = format!("standby lost {old_cluster_id:x} {kept_revision} {source:x}");
@@ -52,18 +53,23 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let (reports, clients): (Vec<Witness>, Vec<Client>) =
         query_all(session, cluster_id)?.into_iter().unzip();
-    let assessment = Verdict::new(&reports, failover_revision, source).ok_or_else(|| failure(NO_READABLE_MEMBER))?;
+    let assessment = Verdict::new(&reports, failover_revision, source)
+        .ok_or_else(|| failure(NO_READABLE_MEMBER))?;
     let last_revision = reports[assessment.witness].revision;
     if last_revision > failover_revision {
         print_writes(session, &clients[assessment.witness], failover_revision, last_revision)?;
     }
     print_notice(&match assessment.is_proved {
-        true if last_revision > failover_revision => format!("The old cluster ends at revision {last_revision} so far"),
+        true if last_revision > failover_revision => {
+            format!("The old cluster ends at revision {last_revision} so far")
+        }
         true => format!("These members have no write after revision {failover_revision}"),
         false => format!("This command sees only the revisions up to {last_revision}"),
     });
     assessment.doubts.iter().for_each(|warning| print_notice(&format!("Warning: {warning}")));
-    print_notice("Changes of leases, users and roles have no revision, so this command does not list them");
+    print_notice(
+        "Changes of leases, users and roles have no revision, so this command does not list them",
+    );
     // An empty list with exit code 0 would imply that nothing was lost.
     if last_revision <= failover_revision && assessment.is_suspect() {
         return Err(failure("it is not known which writes are lost; the lines above say why"));
@@ -118,7 +124,9 @@ fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)
             }
             Err(exit) => {
                 let reason = exit.message.unwrap_or_default();
-                print_notice(&format!("{endpoint} gives no answer or no login, and may have more: {reason}"));
+                print_notice(&format!(
+                    "{endpoint} gives no answer or no login, and may have more: {reason}"
+                ));
             }
         }
     }
@@ -132,8 +140,16 @@ async fn read_current(client: &Client) -> Option<(i64, Vec<u64>)> {
     Some((revision, list.members.iter().map(|member| member.id).collect()))
 }
 
-fn print_writes(session: &Session, client: &Client, failover_revision: i64, last_revision: i64) -> Result<(), Exit> {
-    print_notice(&format!("Only the old members have the revisions {} to {last_revision}", failover_revision + 1));
+fn print_writes(
+    session: &Session,
+    client: &Client,
+    failover_revision: i64,
+    last_revision: i64,
+) -> Result<(), Exit> {
+    print_notice(&format!(
+        "Only the old members have the revisions {} to {last_revision}",
+        failover_revision + 1
+    ));
     if session.wait(print_events(session, client, failover_revision, last_revision))? {
         return Ok(());
     }
@@ -172,11 +188,20 @@ async fn print_events(
     Ok(true)
 }
 
-async fn print_changed_keys(client: &Client, failover_revision: i64, last_revision: i64) -> client::Result<()> {
+async fn print_changed_keys(
+    client: &Client,
+    failover_revision: i64,
+    last_revision: i64,
+) -> client::Result<()> {
     let mut from = vec![0];
     loop {
-        let page =
-            client.get(from).from_key().revision(last_revision).serializable().limit(PAGE_KEYS).await?;
+        let page = client
+            .get(from)
+            .from_key()
+            .revision(last_revision)
+            .serializable()
+            .limit(PAGE_KEYS)
+            .await?;
         page.kvs
             .iter()
             .filter(|kv| kv.mod_revision > failover_revision)

@@ -192,9 +192,10 @@ async fn execute_step(
         Step::Promote(member) => {
             (format!("Promoted {member}"), leader.member_promote(member.id).await.map(drop))
         }
-        Step::Lead(member) => {
-            (format!("Moved the leadership to {member}"), leader.move_leader(member.id).await.map(drop))
-        }
+        Step::Lead(member) => (
+            format!("Moved the leadership to {member}"),
+            leader.move_leader(member.id).await.map(drop),
+        ),
         Step::Remove(member) => {
             (format!("Removed {member}"), leader.member_remove_for_good(member.id).await.map(drop))
         }
@@ -229,11 +230,16 @@ async fn query_live_members(
     }
 }
 
-async fn query_members(site: &Site<'_>, round: &Round, members: &[Seat]) -> BTreeMap<u64, LiveMember> {
+async fn query_members(
+    site: &Site<'_>,
+    round: &Round,
+    members: &[Seat],
+) -> BTreeMap<u64, LiveMember> {
     let query = async |target: &Seat| {
         let configured_url = round.response_of(target.id).map(|response| response.endpoint.clone());
         let member = Member { client_urls: target.client_urls.clone(), ..Member::default() };
-        let mut urls: Vec<String> = configured_url.into_iter().chain(site.client.urls_of(&member)).collect();
+        let mut urls: Vec<String> =
+            configured_url.into_iter().chain(site.client.urls_of(&member)).collect();
         urls.dedup();
         for url in urls {
             if let Some(current) = query_member_at(site.session, target, &url).await {
@@ -264,7 +270,8 @@ async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<
         is_learner,
         ..Seat::default()
     };
-    let listing = Listing { id, cluster_id, members: list.members.into_iter().map(target).collect() };
+    let listing =
+        Listing { id, cluster_id, members: list.members.into_iter().map(target).collect() };
     let leader = status.leader;
     let node = Node::new(session, member, status, client, url);
     if is_same { Some(LiveMember { node, leader, listing }) } else { None }
@@ -277,7 +284,10 @@ mod tests {
     #[test]
     fn a_rejection_names_the_setting_that_can_cause_it() {
         for uses_password in [false, true] {
-            assert_eq!(explain(&Refusal::NoQuorum, uses_password).contains("--dial-timeout"), uses_password);
+            assert_eq!(
+                explain(&Refusal::NoQuorum, uses_password).contains("--dial-timeout"),
+                uses_password
+            );
             assert!(explain(&Refusal::TooFew(1), uses_password).contains("ETCDCTL_ENDPOINTS"));
         }
     }

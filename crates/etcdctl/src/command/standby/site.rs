@@ -59,7 +59,11 @@ impl<'a> Site<'a> {
         };
         let access = SecurityConfig { credentials, ..session.access().clone() };
         let client = session.connect_as(session.endpoints(), &access)?;
-        Ok(Self { session, client: client.with_timeout(session.timeout()), credentials: password_json })
+        Ok(Self {
+            session,
+            client: client.with_timeout(session.timeout()),
+            credentials: password_json,
+        })
     }
 
     pub(super) fn query_standbys(&self) -> Round {
@@ -72,15 +76,23 @@ impl<'a> Site<'a> {
     pub(super) fn query_all(&self, last: &Round) -> Round {
         let previous_urls = self.urls_to_query(last);
         let timeout_for = |url: &String| {
-            let was_unreachable = previous_urls.contains(url) && last.probes.iter().all(|probe| probe.url != *url);
-            self.session.timeout().min(if was_unreachable { UNREACHABLE_TIMEOUT } else { Duration::MAX })
+            let was_unreachable =
+                previous_urls.contains(url) && last.probes.iter().all(|probe| probe.url != *url);
+            self.session.timeout().min(if was_unreachable {
+                UNREACHABLE_TIMEOUT
+            } else {
+                Duration::MAX
+            })
         };
         let probe_url = |url: &String| self.probe(url.clone(), timeout_for(url));
         let (reports, mut probes) =
             self.session.wait(join(self.reports(), join_all(previous_urls.iter().map(probe_url))));
         let listed_urls = self.urls_to_query(&self.round(reports.clone()));
-        probes.extend(self.session.wait(join_all(listed_urls.difference(&previous_urls).map(probe_url))));
-        let probes = probes.into_iter().flatten().filter(|probe| listed_urls.contains(&probe.url)).collect();
+        probes.extend(
+            self.session.wait(join_all(listed_urls.difference(&previous_urls).map(probe_url))),
+        );
+        let probes =
+            probes.into_iter().flatten().filter(|probe| listed_urls.contains(&probe.url)).collect();
         Round { probes, ..self.round(reports) }
     }
 
@@ -130,7 +142,11 @@ impl<'a> Site<'a> {
 
     /// Submits a plan to a member, and returns its decision. After an error the member may have
     /// accepted it.
-    pub(super) fn submit_plan(&self, endpoint: &str, plan: &Plan) -> Result<Result<(), Refusal>, String> {
+    pub(super) fn submit_plan(
+        &self,
+        endpoint: &str,
+        plan: &Plan,
+    ) -> Result<Result<(), Refusal>, String> {
         self.session.wait(self.post(endpoint, json!({ "takeover": plan })))
     }
 
@@ -183,7 +199,8 @@ impl Round {
 
     /// Prints the endpoints that clients should use after this final round.
     pub(super) fn print_endpoints(&self) {
-        let endpoints: Vec<&str> = self.responses.iter().map(|response| response.endpoint.as_str()).collect();
+        let endpoints: Vec<&str> =
+            self.responses.iter().map(|response| response.endpoint.as_str()).collect();
         print_line(&format!("Give clients only these endpoints: {}", endpoints.join(",")));
     }
 

@@ -34,7 +34,10 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let seed = RandomState::new().hash_one(std::process::id());
     print_line("Asking the standbys, and looking for the first site");
     let mut round = site.query_all(&Round::default());
-    round.responses.iter().for_each(|response| print_line(&format!("  {}", status::row(response).line)));
+    round
+        .responses
+        .iter()
+        .for_each(|response| print_line(&format!("  {}", status::row(response).line)));
     round.print_failures();
     let excluded = site.session.input.list("without");
     let mut takeover = Takeover::begin(&round.site_state(), excluded, seed).map_err(unchanged)?;
@@ -123,7 +126,8 @@ fn submit_plan(
 }
 
 fn reason_to_wait(round: &Round) -> String {
-    let unresponsive: Vec<&str> = round.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
+    let unresponsive: Vec<&str> =
+        round.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
     match unresponsive.is_empty() {
         true => "the new cluster has no leader yet".to_owned(),
         false => format!(

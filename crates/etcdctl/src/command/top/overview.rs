@@ -40,7 +40,8 @@ impl ClusterView {
     pub(super) async fn update(&mut self, members: &[Member]) {
         let now = query_all(members, MemberSample::take).await;
         self.before = std::mem::replace(&mut self.now, now);
-        let has_name = |sample: &MemberSample| sample.id().is_none_or(|id| self.names.contains_key(&id));
+        let has_name =
+            |sample: &MemberSample| sample.id().is_none_or(|id| self.names.contains_key(&id));
         if self.now.iter().all(has_name) {
             return;
         }

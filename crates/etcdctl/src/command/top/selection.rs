@@ -116,7 +116,7 @@ fn position(input: &Input, flag: &str, names: &[&str]) -> Result<usize, Exit> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Selection, Screen, Sort};
+    use super::{Screen, Selection, Sort};
     use crate::terminal::Paint;
 
     #[test]

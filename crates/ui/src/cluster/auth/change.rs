@@ -155,7 +155,8 @@ impl TryFrom<Keys> for KeyRange {
                 Err(Code::Invalid.with_message("The key is empty. Enter one, or choose all keys."))
             }
             Keys::Range { key, end } if end.0 <= key.0 => {
-                Err(Code::Invalid.with_message("The end of the range must come after its first key."))
+                Err(Code::Invalid
+                    .with_message("The end of the range must come after its first key."))
             }
             Keys::Key { key } => Ok(Self::key(key.0)),
             Keys::Prefix { key } => Ok(Self::prefix(key.0)),

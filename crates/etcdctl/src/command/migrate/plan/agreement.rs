@@ -51,7 +51,8 @@ async fn check(
         let mut responses = Responses::new();
         for node in nodes {
             let name = node.name();
-            let response = read(node).await.map_err(|reason| format!("cannot ask {name}: {reason}"))?;
+            let response =
+                read(node).await.map_err(|reason| format!("cannot ask {name}: {reason}"))?;
             responses.push((name, response));
         }
         responses.sort_unstable();
@@ -61,12 +62,16 @@ async fn check(
         let mut applied = 0;
         for node in nodes {
             let status = node.current_status().await;
-            let status = status.map_err(|reason| format!("cannot ask {}: {reason}", node.name()))?;
+            let status =
+                status.map_err(|reason| format!("cannot ask {}: {reason}", node.name()))?;
             applied = applied.max(status.raft_index).max(status.raft_applied_index);
         }
         let lagging = checks::wait_for_index(nodes.iter().copied(), applied, max_wait).await;
         sleep(POLL_INTERVAL).await;
-        lagging.into_iter().next().map_or(Ok(()), |reason| Err(format!("not compared, because {reason}")))
+        lagging
+            .into_iter()
+            .next()
+            .map_or(Ok(()), |reason| Err(format!("not compared, because {reason}")))
     };
     match compare(query, catch_up).await {
         Ok(differences) => Check::of_differences(name, differences),
@@ -112,7 +117,8 @@ mod tests {
     async fn outcome(rounds: &[[&str; 2]], catches_up: bool) -> Option<Vec<String>> {
         let mut rounds = rounds.iter();
         let query = async || {
-            let facts = rounds.next().expect("a round").map(|facts| facts.chars().map(String::from));
+            let facts =
+                rounds.next().expect("a round").map(|facts| facts.chars().map(String::from));
             Ok(["a", "b"].map(String::from).into_iter().zip(facts.map(Iterator::collect)).collect())
         };
         compare(query, async || catches_up.then_some(()).ok_or_else(String::new)).await.ok()

@@ -13,7 +13,12 @@ const NAME: &str = "the releases are safe";
 
 /// Checks the members that have responded, in a cluster that meets these `conditions`. If a release
 /// is rejected and not allowed, the check's remedy names one upgrade.
-pub(super) fn check(steps: &[Step], goal: Goal, conditions: &[Condition], is_allowed: bool) -> Check {
+pub(super) fn check(
+    steps: &[Step],
+    goal: Goal,
+    conditions: &[Condition],
+    is_allowed: bool,
+) -> Check {
     let target = match goal {
         Goal::Rollback(release) => Some((release, release.to_string())),
         Goal::Migrate | Goal::Finalize => None,
@@ -31,8 +36,10 @@ pub(super) fn check(steps: &[Step], goal: Goal, conditions: &[Condition], is_all
     let is_rollback = target.is_some();
     // At the end of a rollback, no quorate member is left to diverge from etcd.
     if !is_rollback || steps.iter().any(|step| !step.done) {
-        let has_etcd = is_rollback || steps.iter().any(|step| matches!(step.server, Server::Etcd { .. }));
-        members_to_check.extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
+        let has_etcd =
+            is_rollback || steps.iter().any(|step| matches!(step.server, Server::Etcd { .. }));
+        members_to_check
+            .extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
         lines.extend(old_quorate.clone().map(|step| {
             format!(
@@ -43,11 +50,13 @@ pub(super) fn check(steps: &[Step], goal: Goal, conditions: &[Condition], is_all
         // Old quorate comes first, because it is unsafe in a mixed cluster with any etcd release.
         let order = |step: &&Step| (step.role, step.name.clone());
         let next = old_quorate.min_by_key(order);
-        let next =
-            next.or_else(|| steps.iter().filter(|step| is_old_etcd(step, conditions)).min_by_key(order));
+        let next = next.or_else(|| {
+            steps.iter().filter(|step| is_old_etcd(step, conditions)).min_by_key(order)
+        });
         remedy = remedy.or_else(|| next.map(upgrade));
     }
-    let Releases { mut rejected, alternatives, unknown, assumed } = Releases::evaluate(members_to_check, conditions);
+    let Releases { mut rejected, alternatives, unknown, assumed } =
+        Releases::evaluate(members_to_check, conditions);
     rejected.append(&mut lines);
     let check = Check { unknown, assumed, ..Check::new(NAME, []) };
     if is_allowed {
@@ -84,7 +93,8 @@ fn is_old_quorate(step: &Step) -> bool {
 }
 
 fn is_old_etcd(step: &Step, conditions: &[Condition]) -> bool {
-    !is_quorate(step) && name_and_release(step).is_some_and(|member| is_rejected(member, conditions))
+    !is_quorate(step)
+        && name_and_release(step).is_some_and(|member| is_rejected(member, conditions))
 }
 
 fn upgrade(step: &Step) -> String {
@@ -113,7 +123,12 @@ mod tests {
 
     /// Checks the members a, b and c, of which a leads. A release that begins with `q` is one of
     /// quorate, and with `o` an old one.
-    fn evaluate(releases: [&str; 3], goal: Goal, conditions: &[Condition], is_allowed: bool) -> Check {
+    fn evaluate(
+        releases: [&str; 3],
+        goal: Goal,
+        conditions: &[Condition],
+        is_allowed: bool,
+    ) -> Check {
         let member = |id, name: &str| Member { id, name: name.to_owned(), ..Member::default() };
         let members = [member(1, "a"), member(2, "b"), member(3, "c")];
         let servers = members.iter().zip(releases).map(|(member, release)| {
@@ -166,7 +181,9 @@ mod tests {
                 assert!(accepted.assumed[0].contains("authentication stays off"), "{accepted:?}");
                 let rejected = evaluate(members, goal, &[Condition::Users], false);
                 assert!(rejected.problems[0].contains("authentication is on"), "{rejected:?}");
-                assert!(rejected.remedy.is_some_and(|remedy| remedy.contains("etcdctl auth disable")));
+                assert!(
+                    rejected.remedy.is_some_and(|remedy| remedy.contains("etcdctl auth disable"))
+                );
             }
         }
     }

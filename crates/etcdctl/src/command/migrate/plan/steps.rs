@@ -69,11 +69,7 @@ pub(super) struct MemberServer<'a> {
 }
 
 /// Orders the members: those that are done come first.
-pub(super) fn order(
-    servers: Vec<MemberServer<'_>>,
-    leader: Option<u64>,
-    goal: Goal,
-) -> Vec<Step> {
+pub(super) fn order(servers: Vec<MemberServer<'_>>, leader: Option<u64>, goal: Goal) -> Vec<Step> {
     let step = |MemberServer { member, server, release }| {
         let role = match member.is_learner {
             true => Role::Learner,
@@ -81,7 +77,9 @@ pub(super) fn order(
             false => Role::Follower,
         };
         let done = match (goal, &server) {
-            (Goal::Migrate, Server::Quorate { .. }) | (Goal::Rollback(_), Server::Etcd { .. }) => true,
+            (Goal::Migrate, Server::Quorate { .. }) | (Goal::Rollback(_), Server::Etcd { .. }) => {
+                true
+            }
             (Goal::Finalize, Server::Quorate { max_cluster_version, .. }) => {
                 max_cluster_version.is_none_or(|version| version >= NEWEST)
             }
@@ -133,11 +131,15 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
     if let Goal::Rollback(release) = goal {
         text += &learner_advice(steps, release);
     }
-    if next.role != Role::Learner && steps.iter().filter(|step| step.role != Role::Learner).count() < 3
+    if next.role != Role::Learner
+        && steps.iter().filter(|step| step.role != Role::Learner).count() < 3
     {
         text += " With fewer than three voters, the cluster does not serve meanwhile.";
     }
-    if goal == Goal::Finalize && version < NEWEST && steps.iter().filter(|step| !step.done).count() == 1 {
+    if goal == Goal::Finalize
+        && version < NEWEST
+        && steps.iter().filter(|step| !step.done).count() == 1
+    {
         text += &format!(" This step closes the way back to etcd {version_text}.");
     }
     text
@@ -213,8 +215,14 @@ mod tests {
                 3 => Server::Quorate { max_cluster_version: Some(old), is_old: false },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
-            let steps =
-                order(members.iter().map(|member| MemberServer { member, server: server(member), release: None }).collect(), Some(1), goal);
+            let steps = order(
+                members
+                    .iter()
+                    .map(|member| MemberServer { member, server: server(member), release: None })
+                    .collect(),
+                Some(1),
+                goal,
+            );
             steps.into_iter().filter(|step| !step.done).map(|step| step.name).collect::<String>()
         };
         assert_eq!(names(Goal::Migrate), "dba");
@@ -234,8 +242,14 @@ mod tests {
                 false => Server::Quorate { max_cluster_version: Some(version), is_old: false },
             };
             let goal = Goal::Rollback(version);
-            let steps =
-                order(members.iter().map(|member| MemberServer { member, server: server(member), release: None }).collect(), None, goal);
+            let steps = order(
+                members
+                    .iter()
+                    .map(|member| MemberServer { member, server: server(member), release: None })
+                    .collect(),
+                None,
+                goal,
+            );
             let text = advice(&steps, steps.iter().find(|step| !step.done), version, goal);
             ["--max-learners=", "--standby"].map(|flag| text.contains(flag))
         };

@@ -55,7 +55,9 @@ impl ShadowDir {
             result => result.map_err(|error| io_failure("read", path, &error))?,
         };
         match File::options().write(true).open(path.join(LOCK)) {
-            Ok(lock) if metadata.is_dir() && is_owned_by_user(&metadata) => Self::lock(path, lock).map(Some),
+            Ok(lock) if metadata.is_dir() && is_owned_by_user(&metadata) => {
+                Self::lock(path, lock).map(Some)
+            }
             _ => Err(failure(format!(
                 "{} exists, and is not the folder of a shadow of this user; move it away, or choose another --work-dir",
                 path.display()

@@ -10,8 +10,8 @@ use client::{Client, EtcdError};
 use tokio::time::{Instant, sleep};
 
 use super::dir::{Record, ShadowDir};
-use super::{failure, cleanup_error, print_line};
-use crate::command::migrate::members::{Node, Membership, SHADOW_NAME, explain, label};
+use super::{cleanup_error, failure, print_line};
+use crate::command::migrate::members::{Membership, Node, SHADOW_NAME, explain, label};
 use crate::exit::Exit;
 
 /// How long `MemberAdd` is retried. etcd rejects it until the members have been connected for five
@@ -35,7 +35,8 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
     let error = loop {
         match client.member_add_as_learner([peer_url]).await {
             Ok(response) => {
-                let missing_member = || AddError::Indeterminate("the cluster did not name the learner".into());
+                let missing_member =
+                    || AddError::Indeterminate("the cluster did not name the learner".into());
                 return Ok((response.member.ok_or_else(missing_member)?.id, response.members));
             }
             Err(error) if is_transient(&error) && Instant::now() < deadline => {
@@ -53,7 +54,9 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
         return Err(AddError::Rejected(format!("cannot add the learner: {}", explain(&error))));
     }
     let members = client.member_list().await.map(|list| list.members).unwrap_or_default();
-    let is_shadow = |member: &&Member| member.is_learner && member.name.is_empty() && member.peer_urls == [peer_url];
+    let is_shadow = |member: &&Member| {
+        member.is_learner && member.name.is_empty() && member.peer_urls == [peer_url]
+    };
     match members.iter().find(is_shadow) {
         Some(learner) => Ok((learner.id, members)),
         None => Err(AddError::Indeterminate(format!("the learner may have been added: {error}"))),
@@ -132,7 +135,8 @@ fn find_leftover(record: &Record, membership: &Membership) -> Result<Option<u64>
     }
     let has_url = |member: &Member| member.peer_urls == [record.peer_url.as_str()];
     let Some(id) = record.member_id else {
-        let may_be_shadow = |member: &&Member| member.is_learner && member.name.is_empty() && has_url(member);
+        let may_be_shadow =
+            |member: &&Member| member.is_learner && member.name.is_empty() && has_url(member);
         return match membership.members.iter().find(may_be_shadow) {
             Some(Member { id, .. }) => Err(format!(
                 "it has not recorded its learner. That is probably {id:x} at {}. If you have not added this one yourself, run `etcdctl member remove {id:x}`, and then this command again",

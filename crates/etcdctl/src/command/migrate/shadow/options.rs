@@ -173,7 +173,9 @@ mod tests {
         for url in ["", "10.0.0.9:1", "http://10.0.0.9:0", "http://0.0.0.0:1", "unix://a:1"] {
             assert!(urls(url, "").is_err(), "{url}");
         }
-        assert!(urls("http://shadow.example:1", "").is_err_and(|reason| reason.contains("--listen")));
+        assert!(
+            urls("http://shadow.example:1", "").is_err_and(|reason| reason.contains("--listen"))
+        );
         assert!(urls("http://shadow.example:1", "http://0.0.0.0:1").is_ok());
     }
 
@@ -184,7 +186,9 @@ mod tests {
             check_server_flags(&line.split(' ').map(str::to_owned).collect::<Vec<_>>(), &url)
         };
         assert_eq!(check("--peer-cert-file=a --peer-client-cert-auth --auth-token=b"), Ok(()));
-        assert!(check("--peer-key-file=a").is_err_and(|reason| reason.contains("needs a certificate")));
+        assert!(
+            check("--peer-key-file=a").is_err_and(|reason| reason.contains("needs a certificate"))
+        );
         for flag in ["--data-dir=a", "--self-heal", "-config-file=a", "--", "a"] {
             assert!(check(&format!("--peer-auto-tls {flag}")).is_err(), "{flag}");
         }

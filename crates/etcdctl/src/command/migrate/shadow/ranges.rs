@@ -118,7 +118,8 @@ pub(super) async fn compare(
             client.get(start.clone()).from_key().limit(RANGE_KEYS).revision(revision).serializable()
         };
         let shadow_range = get(shadow).await.map_err(|error| range_error("the shadow", error))?;
-        let voter_range = get(&voter.client).await.map_err(|error| range_error(&voter.name(), error))?;
+        let voter_range =
+            get(&voter.client).await.map_err(|error| range_error(&voter.name(), error))?;
         if let Some(detail) = difference(&shadow_range, &voter_range, &start) {
             let name = voter.name();
             let text = format!("at revision {revision}, {name} and the shadow differ in {detail}");
@@ -127,7 +128,9 @@ pub(super) async fn compare(
         sampled_keys.extend(shadow_range.kvs.into_iter().map(|kv| kv.key));
         let mut random = [0; 3];
         platform::random(&mut random).map_err(|error| error.to_string())?;
-        let Some(existing_key) = sampled_keys.iter().nth(usize::from(random[0]) % sampled_keys.len().max(1)) else {
+        let Some(existing_key) =
+            sampled_keys.iter().nth(usize::from(random[0]) % sampled_keys.len().max(1))
+        else {
             break;
         };
         start = nearby_key(existing_key, random[1], random[2]);
@@ -144,7 +147,11 @@ fn nearby_key(existing_key: &[u8], cut: u8, next: u8) -> Vec<u8> {
 }
 
 /// Names the first difference. Values may be secret, and are not shown.
-fn difference(shadow_range: &GetResponse, voter_range: &GetResponse, start: &[u8]) -> Option<String> {
+fn difference(
+    shadow_range: &GetResponse,
+    voter_range: &GetResponse,
+    start: &[u8],
+) -> Option<String> {
     if let Some((a, b)) = shadow_range.kvs.iter().zip(&voter_range.kvs).find(|(a, b)| a != b) {
         return Some(if a.key != b.key {
             format!("the key {}, which only one has", quote((&a.key).min(&b.key)))
@@ -156,7 +163,12 @@ fn difference(shadow_range: &GetResponse, voter_range: &GetResponse, start: &[u8
     }
     let extent = |range: &GetResponse| (range.kvs.len(), range.count, range.more);
     (extent(shadow_range) != extent(voter_range)).then(|| {
-        format!("the number of keys from {} on: {} and {}", quote(start), voter_range.count, shadow_range.count)
+        format!(
+            "the number of keys from {} on: {} and {}",
+            quote(start),
+            voter_range.count,
+            shadow_range.count
+        )
     })
 }
 

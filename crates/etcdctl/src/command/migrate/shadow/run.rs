@@ -9,7 +9,7 @@ use gotext::std_duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::options::Options;
-use super::ranges::{self, ShadowAuth, Sample};
+use super::ranges::{self, Sample, ShadowAuth};
 use super::report::{Report, Round, Usage};
 use super::server::Server;
 use super::{failure, print_line};
@@ -55,7 +55,8 @@ impl ShadowRun<'_> {
         })?;
         report.catch_up_seconds = started_at.elapsed().as_secs_f64();
         print_line(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
-        let voters = self.voters.iter().map(|voter| Usage::new(&voter.name(), &voter.status.version));
+        let voters =
+            self.voters.iter().map(|voter| Usage::new(&voter.name(), &voter.status.version));
         report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
 
         let mut end = None;
@@ -98,7 +99,8 @@ impl ShadowRun<'_> {
             statuses.extend(status);
         }
         let committed = statuses.iter().map(|status| status.raft_index).max();
-        let revision = statuses.iter().map(|status| status.header.unwrap_or_default().revision).min();
+        let revision =
+            statuses.iter().map(|status| status.header.unwrap_or_default().revision).min();
         let (Some(committed), Some(revision)) = (committed, revision) else {
             return Err("no voter answers".to_owned());
         };

@@ -16,8 +16,8 @@ use client::cluster::Member;
 use metrics::Readings;
 use tokio::time::{sleep, timeout};
 
-use super::failure;
 use super::dir::ShadowDir;
+use super::failure;
 use super::options::Options;
 use super::ranges::ShadowAuth;
 use crate::command::migrate::POLL_INTERVAL;
@@ -54,8 +54,7 @@ impl Server {
         id: u64,
         members: &[Member],
     ) -> Result<Self, Exit> {
-        let socket =
-            |scheme: &str, name: &str| format!("{scheme}://{}", dir.file(name).display());
+        let socket = |scheme: &str, name: &str| format!("{scheme}://{}", dir.file(name).display());
         let client_url = socket(auth.scheme(), "client.sock");
         let metrics_url = socket("unix", "metrics.sock");
         let private_peer_url = socket("unix", "peer.sock");

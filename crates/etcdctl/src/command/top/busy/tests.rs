@@ -2,8 +2,8 @@ use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::{Report, view};
-use crate::command::top::selection::{Selection, Screen, Sort};
 use crate::command::top::layout::Canvas;
+use crate::command::top::selection::{Screen, Selection, Sort};
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::printable::width;
 use crate::terminal::Paint;
@@ -31,7 +31,9 @@ fn response(id: &str, name: &str, seconds: f64) -> Value {
 
 fn merged(responses: impl IntoIterator<Item = (&'static str, Result<Value, String>)>) -> Report {
     let parse = |response| serde_json::from_value(response).expect("a page");
-    Report::merge(responses.into_iter().map(|(at, response)| (at.to_owned(), response.map(parse))).collect())
+    Report::merge(
+        responses.into_iter().map(|(at, response)| (at.to_owned(), response.map(parse))).collect(),
+    )
 }
 
 /// Two members, the second URL of the first, and an endpoint without statistics.

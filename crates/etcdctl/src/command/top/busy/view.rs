@@ -8,8 +8,8 @@ use jiff::tz::TimeZone;
 use serde::Serialize;
 
 use super::{Entry, Loads, Report, SlowRequest};
-use crate::command::top::selection::{Selection, Screen, Sort};
 use crate::command::top::layout::{Canvas, Cell, UNKNOWN, duration};
+use crate::command::top::selection::{Screen, Selection, Sort};
 use crate::gojson::Object;
 use crate::log::authority;
 use crate::terminal::Style;
@@ -18,7 +18,12 @@ use crate::terminal::Style;
 type Rows = Vec<Vec<Cell>>;
 
 /// The chosen screen: a summary, a line for each member without statistics, and a table.
-pub(crate) fn text(report: &Report, selection: Selection, canvas: Canvas, zone: &TimeZone) -> String {
+pub(crate) fn text(
+    report: &Report,
+    selection: Selection,
+    canvas: Canvas,
+    zone: &TimeZone,
+) -> String {
     let (title, rows) = match selection.screen {
         Screen::Slowest => ("slowest requests of the last hour".to_owned(), slowest(report, zone)),
         Screen::Watchers => ("watchers by prefix".to_owned(), watchers(report)),
@@ -30,7 +35,8 @@ pub(crate) fn text(report: &Report, selection: Selection, canvas: Canvas, zone: 
     };
     let responding = report.responding;
     let member_count = report.responding + report.failures.len();
-    let mut out = canvas.line(Style::Plain, &format!("{title}, from {responding} of {member_count} members"));
+    let mut out =
+        canvas.line(Style::Plain, &format!("{title}, from {responding} of {member_count} members"));
     if responding > 0 && selection.screen.is_sortable() {
         let window = report.window_seconds;
         let total = report.total;

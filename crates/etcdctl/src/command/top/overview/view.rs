@@ -87,7 +87,9 @@ pub(crate) fn text(
     )];
     let numbers: Vec<&str> = RATES.iter().chain(&GAUGES).map(|column| column.title).collect();
     let mut load = vec![titles(&["MEMBER"], &numbers)];
-    let times = LATENCIES.iter().flat_map(|Column { title, .. }| [format!("{title} P50"), "P99".to_owned()]);
+    let times = LATENCIES
+        .iter()
+        .flat_map(|Column { title, .. }| [format!("{title} P50"), "P99".to_owned()]);
     let times: Vec<String> = times.collect();
     let times: Vec<&str> = times.iter().map(String::as_str).collect();
     let mut latency = vec![titles(&["MEMBER"], &times)];

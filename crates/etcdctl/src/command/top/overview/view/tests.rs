@@ -4,7 +4,7 @@ use api::etcdserverpb::{ResponseHeader, StatusResponse};
 use metrics::Readings;
 use tokio::time::Instant;
 
-use super::{Canvas, ClusterView, MemberSample, duration, json, format_number, text};
+use super::{Canvas, ClusterView, MemberSample, duration, format_number, json, text};
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::terminal::Paint;
 
@@ -130,5 +130,8 @@ fn numbers_are_short() {
     for (seconds, expected) in durations {
         assert_eq!(duration(seconds), expected);
     }
-    assert_eq!([format_number(0.0), format_number(2.25), format_number(1234.5)], ["0", "2.2", "1234"]);
+    assert_eq!(
+        [format_number(0.0), format_number(2.25), format_number(1234.5)],
+        ["0", "2.2", "1234"]
+    );
 }
