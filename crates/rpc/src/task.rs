@@ -51,7 +51,7 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A range has turned out too large for its [speculative read](Job::start_trial), or for the
+    /// A range has turned out too large for its [speculative read](Job::start_speculative), or for the
     /// free memory. It has at least `bytes`.
     LargeRange { call: CallInfo, request: Bytes, bytes: usize },
     /// Another thread has hashed or compared a password.

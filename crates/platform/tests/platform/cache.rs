@@ -132,7 +132,7 @@ fn install_filter() -> std::io::Result<()> {
 
 #[test]
 fn a_filter_is_detected_without_the_variables_of_systemd() {
-    const NAME: &str = "cache::a_filter_is_noticed_without_the_variables_of_systemd";
+    const NAME: &str = "cache::a_filter_is_detected_without_the_variables_of_systemd";
     const IS_CHILD: &str = "IS_FILTERED_CHILD";
     let program = std::env::current_exe().expect("this program");
     if std::env::var_os(IS_CHILD).is_some() {

@@ -367,7 +367,7 @@ impl EventLoop {
 
     /// Continues an RPC with a handler's decision, or with the response that it has waited for.
     /// `request` is the RPC's request if that has just left its
-    /// [location](crate::observe::RequestPlace).
+    /// [location](crate::observe::RequestLocation).
     pub(super) fn complete(
         &mut self,
         call: CallKey,

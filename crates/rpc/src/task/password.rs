@@ -16,7 +16,7 @@ pub(crate) struct AuthAttempt {
 /// Leaves out the password.
 impl std::fmt::Debug for AuthAttempt {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("LoginAttempt").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("AuthAttempt").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
