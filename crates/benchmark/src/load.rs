@@ -55,8 +55,8 @@ impl Pacer {
 pub(crate) struct ShardedRecorder(Arc<[Mutex<Recorder>]>);
 
 impl ShardedRecorder {
-    pub(crate) fn new(samples: bool) -> Self {
-        Self((0..SHARDS).map(|_| Mutex::new(Recorder::new(samples))).collect())
+    pub(crate) fn new(per_second_stats: bool) -> Self {
+        Self((0..SHARDS).map(|_| Mutex::new(Recorder::new(per_second_stats))).collect())
     }
 
     /// Gives task `number` access to its recorder.
@@ -66,13 +66,13 @@ impl ShardedRecorder {
     }
 
     /// Merges all recorders into one.
-    pub(crate) fn collect(&self, samples: bool) -> Recorder {
-        let mut all = Recorder::new(samples);
+    pub(crate) fn collect(&self, per_second_stats: bool) -> Recorder {
+        let mut merged = Recorder::new(per_second_stats);
         for shard in self.0.iter() {
             let recorder = shard.lock().unwrap_or_else(PoisonError::into_inner).clone();
-            all.merge(recorder);
+            merged.merge(recorder);
         }
-        all
+        merged
     }
 }
 
@@ -80,11 +80,11 @@ impl ShardedRecorder {
 pub(crate) async fn join_all<T: 'static>(
     mut tasks: JoinSet<client::Result<T>>,
 ) -> Result<Vec<T>, Failure> {
-    let mut all = Vec::new();
+    let mut results = Vec::new();
     while let Some(task) = tasks.join_next().await {
-        all.push(task.map_err(Failure::new)?.map_err(Failure::new)?);
+        results.push(task.map_err(Failure::new)?.map_err(Failure::new)?);
     }
-    Ok(all)
+    Ok(results)
 }
 
 /// The result of a request.
@@ -95,7 +95,7 @@ pub(crate) type RequestResult = Result<(), client::Error>;
 pub(crate) async fn run_load<F>(
     clients: &[Client],
     workload: Workload,
-    samples: bool,
+    per_second_stats: bool,
     request: impl Fn(Client, u64) -> F + Clone + Send + 'static,
 ) -> Result<Report, Failure>
 where
@@ -105,7 +105,7 @@ where
         let result = request(client, number);
         async move { (0, result.await) }
     };
-    let mut reports = run_mixed_load(clients, workload, samples, 1, with_kind).await?;
+    let mut reports = run_mixed_load(clients, workload, per_second_stats, 1, with_kind).await?;
     Ok(reports.remove(0))
 }
 
@@ -113,16 +113,16 @@ where
 pub(crate) async fn run_mixed_load<F>(
     clients: &[Client],
     workload: Workload,
-    samples: bool,
-    kinds: usize,
+    per_second_stats: bool,
+    kind_count: usize,
     request: impl Fn(Client, u64) -> F + Clone + Send + 'static,
 ) -> Result<Vec<Report>, Failure>
 where
     F: Future<Output = (usize, RequestResult)> + Send,
 {
     let recorders: Vec<ShardedRecorder> =
-        (0..kinds).map(|_| ShardedRecorder::new(samples)).collect();
-    let next = Arc::new(AtomicU64::new(0));
+        (0..kind_count).map(|_| ShardedRecorder::new(per_second_stats)).collect();
+    let next_request = Arc::new(AtomicU64::new(0));
     let progress = Progress::new(workload.total);
     let stopwatch = Stopwatch::start();
     let pacer = Pacer::new(workload.rate);
@@ -131,11 +131,11 @@ where
         let client = client.clone();
         let request = request.clone();
         let recorders = recorders.clone();
-        let next = Arc::clone(&next);
+        let next_request = Arc::clone(&next_request);
         let progress = progress.clone();
         tasks.spawn(async move {
             loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
+                let number = next_request.fetch_add(1, Ordering::Relaxed);
                 if number >= workload.total {
                     return;
                 }
@@ -156,7 +156,7 @@ where
         }
         Ok(())
     });
-    finished
-        .await
-        .map(|()| recorders.iter().map(|shards| stopwatch.stop(shards.collect(samples))).collect())
+    finished.await.map(|()| {
+        recorders.iter().map(|shards| stopwatch.stop(shards.collect(per_second_stats))).collect()
+    })
 }

@@ -55,9 +55,9 @@ fn main() -> ExitCode {
 /// Uses at most one thread per connection, since more would only wait for each other, and at most
 /// half of the machine's CPUs, since the server needs the other half.
 fn run(action: command::Action, session: Session) -> Result<(), Failure> {
-    let half = std::thread::available_parallelism().map_or(1, usize::from) / 2;
+    let half_of_cpus = std::thread::available_parallelism().map_or(1, usize::from) / 2;
     let conns = usize::try_from(session.input.uint("conns")).unwrap_or(usize::MAX);
-    let threads = half.min(conns);
+    let threads = half_of_cpus.min(conns);
     let runtime = if threads <= 1 {
         Builder::new_current_thread().enable_all().build()
     } else {

@@ -7,21 +7,21 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use hdrhistogram::Histogram;
 use serde_json::json;
 
-const BARS: usize = 10;
+const HISTOGRAM_BUCKETS: usize = 10;
 const BAR_WIDTH: u64 = 40;
 const PERCENTILES: [f64; 8] = [10.0, 25.0, 50.0, 75.0, 90.0, 95.0, 99.0, 99.9];
 /// Significant digits of the recorded latencies.
-const DIGITS: u8 = 3;
+const SIGNIFICANT_DIGITS: u8 = 3;
 
 /// The measurements. Times are in nanoseconds.
 #[derive(Clone, Debug)]
 pub(crate) struct Recorder {
-    times: Histogram<u64>,
+    latencies: Histogram<u64>,
     /// The exact sum of the latencies; those in the histogram are rounded.
     sum: u64,
     errors: BTreeMap<String, u64>,
     /// The latencies grouped by Unix time in seconds, if requested.
-    seconds: Option<BTreeMap<u64, SecondStats>>,
+    stats_by_second: Option<BTreeMap<u64, SecondStats>>,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -33,12 +33,12 @@ struct SecondStats {
 }
 
 impl Recorder {
-    pub(crate) fn new(samples: bool) -> Self {
+    pub(crate) fn new(per_second_stats: bool) -> Self {
         Self {
-            times: Histogram::new(DIGITS).expect("three digits are possible"),
+            latencies: Histogram::new(SIGNIFICANT_DIGITS).expect("three digits are possible"),
             sum: 0,
             errors: BTreeMap::new(),
-            seconds: samples.then(BTreeMap::new),
+            stats_by_second: per_second_stats.then(BTreeMap::new),
         }
     }
 
@@ -46,21 +46,21 @@ impl Recorder {
     pub(crate) fn add(&mut self, latency: Duration) {
         let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX).max(1);
         // The histogram grows as needed, so this cannot fail.
-        let _ = self.times.record(nanos);
+        let _ = self.latencies.record(nanos);
         self.sum = self.sum.saturating_add(nanos);
-        let Some(seconds) = &mut self.seconds else { return };
+        let Some(stats_by_second) = &mut self.stats_by_second else { return };
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let start_second = now.saturating_sub(latency).as_secs();
-        let second = seconds.entry(start_second).or_insert(SecondStats {
+        let stats = stats_by_second.entry(start_second).or_insert(SecondStats {
             min: nanos,
             max: nanos,
             sum: 0,
             count: 0,
         });
-        second.min = second.min.min(nanos);
-        second.max = second.max.max(nanos);
-        second.sum = second.sum.saturating_add(nanos);
-        second.count += 1;
+        stats.min = stats.min.min(nanos);
+        stats.max = stats.max.max(nanos);
+        stats.sum = stats.sum.saturating_add(nanos);
+        stats.count += 1;
     }
 
     pub(crate) fn add_error(&mut self, error: &impl ToString) {
@@ -69,25 +69,28 @@ impl Recorder {
 
     /// Adds measurements that were made at the same time.
     pub(crate) fn merge(&mut self, other: Self) {
-        let _ = self.times.add(&other.times);
+        let _ = self.latencies.add(&other.latencies);
         self.sum = self.sum.saturating_add(other.sum);
         for (error, count) in other.errors {
             *self.errors.entry(error).or_default() += count;
         }
-        let Some(seconds) = &mut self.seconds else { return };
-        for (at, other_stats) in other.seconds.unwrap_or_default() {
-            let second =
-                seconds.entry(at).or_insert(SecondStats { sum: 0, count: 0, ..other_stats });
-            second.min = second.min.min(other_stats.min);
-            second.max = second.max.max(other_stats.max);
-            second.sum = second.sum.saturating_add(other_stats.sum);
-            second.count += other_stats.count;
+        let Some(stats_by_second) = &mut self.stats_by_second else { return };
+        for (unix_second, other_stats) in other.stats_by_second.unwrap_or_default() {
+            let stats = stats_by_second.entry(unix_second).or_insert(SecondStats {
+                sum: 0,
+                count: 0,
+                ..other_stats
+            });
+            stats.min = stats.min.min(other_stats.min);
+            stats.max = stats.max.max(other_stats.max);
+            stats.sum = stats.sum.saturating_add(other_stats.sum);
+            stats.count += other_stats.count;
         }
     }
 
     /// Number of successful requests.
     pub(crate) fn count(&self) -> u64 {
-        self.times.len()
+        self.latencies.len()
     }
 }
 
@@ -103,18 +106,18 @@ pub(crate) fn cpu_time() -> Duration {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch {
     started_at: Instant,
-    cpu: Duration,
+    cpu_time: Duration,
 }
 
 impl Stopwatch {
     pub(crate) fn start() -> Self {
-        Self { started_at: Instant::now(), cpu: cpu_time() }
+        Self { started_at: Instant::now(), cpu_time: cpu_time() }
     }
 
     /// Ends the measurement and makes a report.
     pub(crate) fn stop(self, recorder: Recorder) -> Report {
-        let cpu = cpu_time().saturating_sub(self.cpu);
-        Report { recorder, total: self.started_at.elapsed(), cpu, weight: 1.0 }
+        let cpu = cpu_time().saturating_sub(self.cpu_time);
+        Report { recorder, elapsed: self.started_at.elapsed(), cpu_time: cpu, ops_per_request: 1.0 }
     }
 }
 
@@ -122,11 +125,11 @@ impl Stopwatch {
 #[derive(Clone, Debug)]
 pub(crate) struct Report {
     recorder: Recorder,
-    total: Duration,
+    elapsed: Duration,
     /// The CPU time of this process.
-    cpu: Duration,
+    cpu_time: Duration,
     /// Number of operations per request.
-    weight: f64,
+    ops_per_request: f64,
 }
 
 /// The precision of printed numbers.
@@ -139,7 +142,7 @@ pub(crate) enum Precision {
 }
 
 impl Precision {
-    fn show(self, number: f64) -> String {
+    fn format_number(self, number: f64) -> String {
         match self {
             Self::Short => format!("{number:.4}"),
             // Like Go's `%g`.
@@ -159,8 +162,8 @@ fn seconds(nanos: f64) -> f64 {
 
 impl Report {
     /// Sets the number of operations per request.
-    pub(crate) fn weighted(mut self, weight: f64) -> Self {
-        self.weight = weight;
+    pub(crate) fn weighted(mut self, ops_per_request: f64) -> Self {
+        self.ops_per_request = ops_per_request;
         self
     }
 
@@ -170,7 +173,7 @@ impl Report {
     }
 
     fn rate(&self) -> f64 {
-        self.recorder.count() as f64 * self.weight / self.total.as_secs_f64().max(1e-9)
+        self.recorder.count() as f64 * self.ops_per_request / self.elapsed.as_secs_f64().max(1e-9)
     }
 
     fn mean(&self) -> f64 {
@@ -178,35 +181,35 @@ impl Report {
     }
 
     fn cpu_per_request(&self) -> f64 {
-        self.cpu.as_secs_f64() * 1e6 / self.recorder.count().max(1) as f64
+        self.cpu_time.as_secs_f64() * 1e6 / self.recorder.count().max(1) as f64
     }
 
     /// The report in the same text form as etcd's tool, followed by the CPU time of this process.
     pub(crate) fn text(&self, precision: Precision) -> String {
         let mut text = String::new();
-        let times = &self.recorder.times;
+        let latencies = &self.recorder.latencies;
         if self.recorder.count() > 0 {
-            let secs = |nanos: f64| format!("{} secs", precision.show(seconds(nanos)));
+            let secs = |nanos: f64| format!("{} secs", precision.format_number(seconds(nanos)));
             let _ = writeln!(text, "\nSummary:");
-            let _ = writeln!(text, "  Total:\t{}.", secs(self.total.as_nanos() as f64));
-            let _ = writeln!(text, "  Slowest:\t{}.", secs(times.max() as f64));
-            let _ = writeln!(text, "  Fastest:\t{}.", secs(times.min() as f64));
+            let _ = writeln!(text, "  Total:\t{}.", secs(self.elapsed.as_nanos() as f64));
+            let _ = writeln!(text, "  Slowest:\t{}.", secs(latencies.max() as f64));
+            let _ = writeln!(text, "  Fastest:\t{}.", secs(latencies.min() as f64));
             let _ = writeln!(text, "  Average:\t{}.", secs(self.mean()));
-            let _ = writeln!(text, "  Stddev:\t{}.", secs(times.stdev()));
-            let _ = writeln!(text, "  Requests/sec:\t{}", precision.show(self.rate()));
-            self.histogram(precision, &mut text);
+            let _ = writeln!(text, "  Stddev:\t{}.", secs(latencies.stdev()));
+            let _ = writeln!(text, "  Requests/sec:\t{}", precision.format_number(self.rate()));
+            self.write_histogram(precision, &mut text);
             let _ = writeln!(text, "\nLatency distribution:");
             for percentile in PERCENTILES {
-                let time = times.value_at_percentile(percentile) as f64;
+                let time = latencies.value_at_percentile(percentile) as f64;
                 let _ = writeln!(text, "  {percentile}% in {}.", secs(time));
             }
-            let cost = self.cpu_per_request();
+            let cpu_micros = self.cpu_per_request();
             let _ = writeln!(
                 text,
-                "\nThis tool's own CPU:\t{}, {cost:.1} us a request.",
-                secs(self.cpu.as_nanos() as f64)
+                "\nThis tool's own CPU:\t{}, {cpu_micros:.1} us a request.",
+                secs(self.cpu_time.as_nanos() as f64)
             );
-            self.samples(&mut text);
+            self.write_per_second_stats(&mut text);
         }
         if !self.recorder.errors.is_empty() {
             let _ = writeln!(text, "\nError distribution:");
@@ -217,33 +220,42 @@ impl Report {
         text
     }
 
-    fn histogram(&self, precision: Precision, text: &mut String) {
-        let times = &self.recorder.times;
-        let min = times.min();
-        let max = times.max();
-        let mut below = 0;
-        let bars: Vec<(u64, u64)> = (0..=BARS)
+    fn write_histogram(&self, precision: Precision, text: &mut String) {
+        let latencies = &self.recorder.latencies;
+        let min = latencies.min();
+        let max = latencies.max();
+        let mut previous_cumulative = 0;
+        let buckets: Vec<(u64, u64)> = (0..=HISTOGRAM_BUCKETS)
             .map(|n| {
-                let bound =
-                    if n == BARS { max } else { min + (max - min) * n as u64 / BARS as u64 };
-                let up_to = times.count_between(0, bound);
-                let count = up_to - below;
-                below = up_to;
+                let bound = if n == HISTOGRAM_BUCKETS {
+                    max
+                } else {
+                    min + (max - min) * n as u64 / HISTOGRAM_BUCKETS as u64
+                };
+                let cumulative = latencies.count_between(0, bound);
+                let count = cumulative - previous_cumulative;
+                previous_cumulative = cumulative;
                 (bound, count)
             })
             .collect();
-        let highest = bars.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
+        let max_count = buckets.iter().map(|(_, count)| *count).max().unwrap_or(0).max(1);
         let _ = writeln!(text, "\nResponse time histogram:");
-        for (bound, count) in bars {
-            let bar = "∎".repeat((count * BAR_WIDTH / highest) as usize);
-            let _ = writeln!(text, "  {} [{count}]\t|{bar}", precision.show(seconds(bound as f64)));
+        for (bound, count) in buckets {
+            let bar = "∎".repeat((count * BAR_WIDTH / max_count) as usize);
+            let _ = writeln!(
+                text,
+                "  {} [{count}]\t|{bar}",
+                precision.format_number(seconds(bound as f64))
+            );
         }
     }
 
     /// Appends a line for each second, including those in which no request began.
-    fn samples(&self, text: &mut String) {
-        let Some(seconds) = &self.recorder.seconds else { return };
-        let (Some(first), Some(last)) = (seconds.keys().next(), seconds.keys().last()) else {
+    fn write_per_second_stats(&self, text: &mut String) {
+        let Some(stats_by_second) = &self.recorder.stats_by_second else { return };
+        let (Some(first), Some(last)) =
+            (stats_by_second.keys().next(), stats_by_second.keys().last())
+        else {
             return;
         };
         let _ = writeln!(text, "\nSample in one second (unix latency throughput):");
@@ -251,22 +263,29 @@ impl Report {
             text,
             "UNIX-SECOND,MIN-LATENCY-MS,AVG-LATENCY-MS,MAX-LATENCY-MS,AVG-THROUGHPUT"
         );
-        let show = |nanos: u64| gotext::std_duration(Duration::from_nanos(nanos));
-        for at in *first..=*last {
+        let format_number = |nanos: u64| gotext::std_duration(Duration::from_nanos(nanos));
+        for unix_second in *first..=*last {
             let empty = SecondStats { min: 0, max: 0, sum: 0, count: 0 };
-            let SecondStats { min, max, sum, count } = seconds.get(&at).copied().unwrap_or(empty);
+            let SecondStats { min, max, sum, count } =
+                stats_by_second.get(&unix_second).copied().unwrap_or(empty);
             let mean = sum / count.max(1);
-            let _ = writeln!(text, "{at},{},{},{},{count}", show(min), show(mean), show(max));
+            let _ = writeln!(
+                text,
+                "{unix_second},{},{},{},{count}",
+                format_number(min),
+                format_number(mean),
+                format_number(max)
+            );
         }
     }
 
     /// The report as JSON, with times in seconds.
     pub(crate) fn json(&self, operation: &str) -> serde_json::Value {
-        let times = &self.recorder.times;
+        let latencies = &self.recorder.latencies;
         let percentiles: serde_json::Map<String, serde_json::Value> = PERCENTILES
             .iter()
             .map(|percentile| {
-                let time = seconds(times.value_at_percentile(*percentile) as f64);
+                let time = seconds(latencies.value_at_percentile(*percentile) as f64);
                 (format!("p{percentile}"), json!(time))
             })
             .collect();
@@ -274,16 +293,16 @@ impl Report {
             "operation": operation,
             "requests": self.recorder.count(),
             "errors": self.recorder.errors,
-            "total": self.total.as_secs_f64(),
+            "total": self.elapsed.as_secs_f64(),
             "requests_per_second": self.rate(),
             "latency": {
-                "fastest": seconds(times.min() as f64),
-                "slowest": seconds(times.max() as f64),
+                "fastest": seconds(latencies.min() as f64),
+                "slowest": seconds(latencies.max() as f64),
                 "average": seconds(self.mean()),
-                "stddev": seconds(times.stdev()),
+                "stddev": seconds(latencies.stdev()),
                 "percentiles": percentiles,
             },
-            "own_cpu": self.cpu.as_secs_f64(),
+            "own_cpu": self.cpu_time.as_secs_f64(),
             "own_cpu_per_request": self.cpu_per_request() / 1e6,
         })
     }
@@ -292,7 +311,7 @@ impl Report {
     /// milliseconds.
     pub(crate) fn perfdash(&self, operation: &str) -> serde_json::Value {
         let millis = |percentile| {
-            let nanos = self.recorder.times.value_at_percentile(percentile) as f64;
+            let nanos = self.recorder.latencies.value_at_percentile(percentile) as f64;
             (nanos / 1e6 * 1e4).round() / 1e4
         };
         json!({
@@ -320,7 +339,7 @@ mod tests {
         recorder.merge(other);
         let total = Duration::from_secs(2);
         let cpu = Duration::from_millis(1);
-        Report { recorder, total, cpu, weight: 1.0 }
+        Report { recorder, elapsed: total, cpu_time: cpu, ops_per_request: 1.0 }
     }
 
     #[test]
@@ -350,7 +369,7 @@ Response time histogram:
     #[test]
     fn gos_shortest_numbers() {
         for (number, text) in [(0.5, "0.5"), (0.0, "0"), (0.000_05, "5e-05"), (1234.5, "1234.5")] {
-            assert_eq!(Precision::Full.show(number), text);
+            assert_eq!(Precision::Full.format_number(number), text);
         }
     }
 
@@ -373,10 +392,10 @@ Response time histogram:
         recorder.add(Duration::from_millis(10));
         recorder.add(Duration::from_millis(3010));
         let text = Stopwatch::start().stop(recorder).text(Precision::Short);
-        let (_, samples) = text.split_once("AVG-THROUGHPUT\n").expect("samples");
+        let (_, per_second_stats) = text.split_once("AVG-THROUGHPUT\n").expect("samples");
         // The last second may or may not have ended in the meantime.
-        assert!((4..=5).contains(&samples.lines().count()), "{samples}");
-        assert!(samples.contains(",3.01s,3.01s,3.01s,1\n"), "{samples}");
-        assert!(samples.contains(",0s,0s,0s,0\n"), "{samples}");
+        assert!((4..=5).contains(&per_second_stats.lines().count()), "{per_second_stats}");
+        assert!(per_second_stats.contains(",3.01s,3.01s,3.01s,1\n"), "{per_second_stats}");
+        assert!(per_second_stats.contains(",0s,0s,0s,0\n"), "{per_second_stats}");
     }
 }

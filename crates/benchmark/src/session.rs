@@ -29,6 +29,11 @@ impl fmt::Display for Failure {
     }
 }
 
+struct Credentials {
+    name: String,
+    password: String,
+}
+
 /// One run of a command.
 pub(crate) struct Session {
     pub(crate) input: Input,
@@ -79,7 +84,7 @@ impl Session {
         }
     }
 
-    pub(crate) fn samples(&self) -> bool {
+    pub(crate) fn per_second_stats(&self) -> bool {
         self.input.bool("sample")
     }
 
@@ -110,7 +115,7 @@ impl Session {
             tls.check().map_err(|error| Failure(format!("bad tls config: {error}")))?;
             config = config.tls(tls);
         }
-        if let Some((name, password)) = self.user()? {
+        if let Some(Credentials { name, password }) = self.credentials()? {
             config = config.user(name, password);
         }
         Ok(config)
@@ -135,7 +140,7 @@ impl Session {
 
     /// The name and password of `--user`. If the password is missing, the user is prompted for it
     /// once.
-    fn user(&self) -> Result<Option<(String, String)>, Failure> {
+    fn credentials(&self) -> Result<Option<Credentials>, Failure> {
         let user = self.input.text("user");
         let (name, password) = match user.split_once(':') {
             _ if user.is_empty() => return Ok(None),
@@ -143,15 +148,18 @@ impl Session {
             None => match self.password.get() {
                 Some(password) => (user, password.clone()),
                 None => {
-                    let typed = stdio::prompt::ask("Password: ");
-                    let typed =
-                        typed.map_err(|e| Failure(format!("bad user information: {user} {e}")))?;
-                    (user, self.password.get_or_init(|| typed).clone())
+                    let entered_password = stdio::prompt::ask("Password: ");
+                    let entered_password = entered_password
+                        .map_err(|e| Failure(format!("bad user information: {user} {e}")))?;
+                    (user, self.password.get_or_init(|| entered_password).clone())
                 }
             },
         };
         // As in etcd's tool, authentication requires both a name and a password.
-        Ok((!name.is_empty() && !password.is_empty()).then_some((name, password)))
+        if name.is_empty() || password.is_empty() {
+            return Ok(None);
+        }
+        Ok(Some(Credentials { name, password }))
     }
 
     /// Opens `count` connections, either round robin over the endpoints or all to the leader.
@@ -160,15 +168,15 @@ impl Session {
         if endpoints.is_empty() {
             return Err(Failure("no endpoint".to_owned()));
         }
-        let leader = if self.input.bool("target-leader") {
-            Some(self.leader(endpoints).await?)
+        let leader_urls = if self.input.bool("target-leader") {
+            Some(self.leader_urls(endpoints).await?)
         } else {
             None
         };
         let mut clients = Vec::new();
         for index in 0..count.max(1) {
             let round_robin = || vec![endpoints[index as usize % endpoints.len()].clone()];
-            let config = self.config(leader.clone().unwrap_or_else(round_robin))?;
+            let config = self.config(leader_urls.clone().unwrap_or_else(round_robin))?;
             let client = Client::connect(config).await;
             clients.push(client.map_err(|e| Failure(format!("dial error: {e}")))?);
         }
@@ -176,7 +184,7 @@ impl Session {
     }
 
     /// Returns the client URLs of the leader.
-    async fn leader(&self, endpoints: &[String]) -> Result<Vec<String>, Failure> {
+    async fn leader_urls(&self, endpoints: &[String]) -> Result<Vec<String>, Failure> {
         let client = Client::connect(self.config(endpoints.to_vec())?).await;
         let client = client.map_err(|e| Failure(format!("dial error: {e}")))?;
         let members = client.member_list().await;

@@ -49,8 +49,8 @@ pub struct Command<A: 'static> {
     pub bare_usage: bool,
     /// Whether the command is omitted from lists and suggestions.
     pub hidden: bool,
-    /// Whether etcd's tool lacks this command. It is then listed apart and found only by its full
-    /// name, so that abbreviations have the same meaning as in etcd's tool.
+    /// Whether this command is an extension, which etcd's tool lacks. It is then listed separately
+    /// and found only by its full name, so that abbreviations mean the same as in etcd's tool.
     pub extra: bool,
     /// Whether long flags may also have one dash, as in Go's `flag`.
     pub single_dash: bool,
@@ -335,15 +335,16 @@ impl<A: Copy> Program<A> {
         if let (Some(word), Outcome::Print(text)) =
             (find::unknown_subcommand(&resolved), &mut outcome)
         {
-            let line = usage::path_text(&resolved.path);
-            let unknown = format!("unknown command {} for \"{line}\"", crate::go::quote(word));
-            let advice = find::advice(&resolved.path, word);
+            let command_path = usage::path_text(&resolved.path);
+            let message =
+                format!("unknown command {} for \"{command_path}\"", crate::go::quote(word));
+            let suggestion = find::suggestion(&resolved.path, word);
             if resolved.path.iter().any(|node| node.command.extra) {
-                *text = Text::unknown_command(format!("{unknown}; {advice}"), &line);
+                *text = Text::unknown_command(format!("{message}; {suggestion}"), &command_path);
             } else {
                 // DIFF(etcd): cobra prints only the help, and succeeds. The exit code stays,
                 // because scripts read it.
-                text.stderr += &format!("Warning: {unknown}, so nothing was done; {advice}\n");
+                text.stderr += &format!("Warning: {message}, so nothing was done; {suggestion}\n");
             }
         }
         outcome
@@ -384,9 +385,13 @@ impl<A: Copy> Program<A> {
         if let Err(reason) = check_args(command, &resolved.path, &input.args) {
             return reject(&reason);
         }
-        let missing: Vec<&str> = input.missing().iter().map(|flag| flag.name).collect();
-        if !missing.is_empty() {
-            return reject(&format!("required flag(s) \"{}\" not set", missing.join("\", \"")));
+        let missing_required: Vec<&str> =
+            input.missing_required().iter().map(|flag| flag.name).collect();
+        if !missing_required.is_empty() {
+            return reject(&format!(
+                "required flag(s) \"{}\" not set",
+                missing_required.join("\", \"")
+            ));
         }
         match node_action {
             NodeAction::Action(action) => Outcome::Run(action, input),

@@ -14,8 +14,20 @@ enum Directive {
     Directories = 16,
 }
 
-struct Candidates {
-    lines: Vec<(String, String)>,
+struct Candidate {
+    word: String,
+    /// Empty if there is no description.
+    description: String,
+}
+
+impl Candidate {
+    fn new(word: impl Into<String>, description: impl Into<String>) -> Self {
+        Self { word: word.into(), description: description.into() }
+    }
+}
+
+struct Completions {
+    candidates: Vec<Candidate>,
     directive: Directive,
 }
 
@@ -26,14 +38,14 @@ pub(crate) fn complete<A: Copy>(
     args: &[Vec<u8>],
     no_descriptions: bool,
 ) -> Text {
-    let (last, before) = args.split_last().expect("checked: there is an argument");
-    let result = candidates(program, root, before, last);
+    let (to_complete, preceding_args) = args.split_last().expect("checked: there is an argument");
+    let result = find_completions(program, root, preceding_args, to_complete);
     let mut text = Text::default();
     let result = result.unwrap_or_else(|reason| {
         text.stderr = format!("[Debug] [Error] {reason}\n");
-        Candidates { lines: Vec::new(), directive: Directive::Default }
+        Completions { candidates: Vec::new(), directive: Directive::Default }
     });
-    for (word, description) in &result.lines {
+    for Candidate { word, description } in &result.candidates {
         let line = match description.as_str() {
             "" => word.clone(),
             _ if no_descriptions => word.clone(),
@@ -57,77 +69,78 @@ fn join_args(args: &[Vec<u8>]) -> String {
     args.join(" ")
 }
 
-fn candidates<A: Copy>(
+fn find_completions<A: Copy>(
     program: &Program<A>,
     root: &Node<A>,
-    before: &[Vec<u8>],
-    last: &[u8],
-) -> Result<Candidates, String> {
-    let resolved = find::find(root, before)
-        .map_err(|_| format!("unable to find a command for arguments: [{}]", join_args(before)))?;
+    preceding_args: &[Vec<u8>],
+    to_complete: &[u8],
+) -> Result<Completions, String> {
+    let resolved = find::find(root, preceding_args).map_err(|_| {
+        format!("unable to find a command for arguments: [{}]", join_args(preceding_args))
+    })?;
     let node = resolved.last();
     let mut input = program.input(&resolved.path);
-    let word_context = word_context(&input, &resolved.args, last);
+    let word_context = word_context(&input, &resolved.args, to_complete);
     // After `--`, no word is a flag. If there was a `--` already, the one added here counts as an
     // argument.
-    let count = |input: &mut Input, args: &[Vec<u8>]| {
+    let count_positionals = |input: &mut Input, args: &[Vec<u8>]| {
         let result = input.parse(args);
         result.map(|()| input.args.len())
     };
     let args = &resolved.args[..resolved.args.len() - usize::from(word_context.consumes_previous)];
     let mut probe = program.input(&resolved.path);
     let with_dashes: Vec<Vec<u8>> = args.iter().cloned().chain([b"--".to_vec()]).collect();
-    let args_after_dashes = count(&mut probe, &with_dashes).unwrap_or_default();
-    let args_without_dashes = count(&mut input, args).map_err(|reason| {
+    let args_after_dashes = count_positionals(&mut probe, &with_dashes).unwrap_or_default();
+    let args_without_dashes = count_positionals(&mut input, args).map_err(|reason| {
         format!("Error while parsing flags from args [{}]: {reason}", join_args(args))
     })?;
     let flags_allowed = args_after_dashes <= args_without_dashes;
-    if let Some(name) = &word_context.unknown
+    if let Some(name) = &word_context.unknown_flag
         && flags_allowed
     {
         let command = node.command.name();
         return Err(format!("Subcommand '{command}' does not support flag '{name}'"));
     }
     if input.changed("help") {
-        return Ok(Candidates { lines: Vec::new(), directive: Directive::NoFiles });
+        return Ok(Completions { candidates: Vec::new(), directive: Directive::NoFiles });
     }
-    let text = String::from_utf8_lossy(last);
+    let prefix = String::from_utf8_lossy(to_complete);
     let flag = if flags_allowed { word_context.flag } else { None };
-    if flag.is_none() && flags_allowed && text.starts_with('-') && !text.contains('=') {
-        let mut lines = missing_flag_names(&input, &text);
-        if lines.is_empty() {
-            lines = flag_names(&input, &text, node.command.name());
+    if flag.is_none() && flags_allowed && prefix.starts_with('-') && !prefix.contains('=') {
+        let mut candidates = missing_flag_names(&input, &prefix);
+        if candidates.is_empty() {
+            candidates = flag_names(&input, &prefix, node.command.name());
         }
-        return Ok(Candidates { lines, directive: Directive::NoFiles });
+        return Ok(Completions { candidates, directive: Directive::NoFiles });
     }
     if let Some(flag) = flag {
-        let lines = flag.choices.iter().map(|word| ((*word).to_owned(), String::new()));
+        let candidates = flag.choices.iter().map(|word| Candidate::new(*word, ""));
         let directive = if flag.is_directory { Directive::Directories } else { Directive::Default };
-        return Ok(Candidates { lines: lines.collect(), directive });
+        return Ok(Completions { candidates: candidates.collect(), directive });
     }
     if node.is_help() {
-        return Ok(topics(root, &input.args, &text));
+        return Ok(help_topics(root, &input.args, &prefix));
     }
-    Ok(argument_candidates(node, &input, &text))
+    Ok(argument_candidates(node, &input, &prefix))
 }
 
 /// The subcommands of the named command, as topics for `help`.
-fn topics<A: Copy>(root: &Node<A>, command_path: &[Vec<u8>], text: &str) -> Candidates {
-    let mut lines = Vec::new();
+fn help_topics<A: Copy>(root: &Node<A>, command_path: &[Vec<u8>], prefix: &str) -> Completions {
+    let mut candidates = Vec::new();
     if let Ok(resolved) = find::find(root, command_path) {
-        list_children(resolved.last(), text, &mut lines);
+        list_children(resolved.last(), prefix, &mut candidates);
     }
-    Candidates { lines, directive: Directive::NoFiles }
+    Completions { candidates, directive: Directive::NoFiles }
 }
 
-/// Adds the subcommands whose names begin with `text`. Returns whether there are any subcommands.
-fn list_children<A: Copy>(node: &Node<A>, text: &str, lines: &mut Vec<(String, String)>) -> bool {
+/// Adds the subcommands whose names begin with `prefix`. Returns whether there are any subcommands.
+fn list_children<A: Copy>(node: &Node<A>, prefix: &str, candidates: &mut Vec<Candidate>) -> bool {
     let mut has_any = false;
     for child in node.sorted() {
         if child.is_available() || child.is_help() {
             has_any = true;
-            if child.command.name().starts_with(text) {
-                lines.push((child.command.name().to_owned(), child.command.short.to_owned()));
+            if child.command.name().starts_with(prefix) {
+                candidates.push(Candidate::new(child.command.name(), child.command.short));
             }
         }
     }
@@ -135,55 +148,59 @@ fn list_children<A: Copy>(node: &Node<A>, text: &str, lines: &mut Vec<(String, S
 }
 
 /// The subcommands, and the words that the command accepts as arguments.
-fn argument_candidates<A: Copy>(node: &Node<A>, input: &Input, text: &str) -> Candidates {
-    let mut lines = Vec::new();
+fn argument_candidates<A: Copy>(node: &Node<A>, input: &Input, prefix: &str) -> Completions {
+    let mut candidates = Vec::new();
     let mut directive = Directive::Default;
-    let has_local_flag = input.slots.iter().any(|slot| {
-        slot.origin == Origin::Local
-            && slot.changed
-            && !node.command.persistent.iter().any(|flag| flag.name == slot.flag.name)
+    let has_local_flag = input.flag_states.iter().any(|flag_state| {
+        flag_state.origin == Origin::Local
+            && flag_state.changed
+            && !node.command.persistent.iter().any(|flag| flag.name == flag_state.flag.name)
     });
-    if input.args.is_empty() && !has_local_flag && list_children(node, text, &mut lines) {
+    if input.args.is_empty() && !has_local_flag && list_children(node, prefix, &mut candidates) {
         directive = Directive::NoFiles;
     }
-    lines.extend(missing_flag_names(input, text));
+    candidates.extend(missing_flag_names(input, prefix));
     let valid_args = usage::valid_args_of(node.command.arguments);
     if !valid_args.is_empty() && input.args.is_empty() {
         directive = Directive::NoFiles;
-        let matching = valid_args.iter().filter(|word| word.starts_with(text));
-        lines.extend(matching.map(|word| ((*word).to_owned(), String::new())));
+        let matching = valid_args.iter().filter(|word| word.starts_with(prefix));
+        candidates.extend(matching.map(|word| Candidate::new(*word, "")));
     }
-    Candidates { lines, directive }
+    Completions { candidates, directive }
 }
 
 /// The names of required flags that are not given yet. They are offered before all others.
-fn missing_flag_names(input: &Input, text: &str) -> Vec<(String, String)> {
-    let lines =
-        input.missing().into_iter().map(|flag| (format!("--{}", flag.name), flag.usage.to_owned()));
-    lines.filter(|(name, _)| name.starts_with(text)).collect()
+fn missing_flag_names(input: &Input, prefix: &str) -> Vec<Candidate> {
+    let candidates = input
+        .missing_required()
+        .into_iter()
+        .map(|flag| Candidate::new(format!("--{}", flag.name), flag.usage));
+    candidates.filter(|candidate| candidate.word.starts_with(prefix)).collect()
 }
 
 /// The names of flags that can still be given, inherited ones first.
-fn flag_names(input: &Input, text: &str, command: &str) -> Vec<(String, String)> {
-    let mut lines = Vec::new();
+fn flag_names(input: &Input, prefix: &str, command: &str) -> Vec<Candidate> {
+    let mut candidates = Vec::new();
     for origin in [Origin::Inherited, Origin::Local] {
-        let mut slots: Vec<_> = input.slots.iter().filter(|slot| slot.origin == origin).collect();
-        slots.sort_unstable_by_key(|slot| slot.flag.name);
-        for slot in slots {
-            let is_repeatable = slot.flag.kind == Kind::List;
-            if slot.flag.hidden || (slot.changed && !is_repeatable) {
+        let mut flag_states: Vec<_> =
+            input.flag_states.iter().filter(|flag_state| flag_state.origin == origin).collect();
+        flag_states.sort_unstable_by_key(|flag_state| flag_state.flag.name);
+        for flag_state in flag_states {
+            let is_repeatable = flag_state.flag.kind == Kind::List;
+            if flag_state.flag.hidden || (flag_state.changed && !is_repeatable) {
                 continue;
             }
-            let long = format!("--{}", slot.flag.name);
-            let short = slot.flag.shorthand.map(|letter| format!("-{letter}"));
+            let long = format!("--{}", flag_state.flag.name);
+            let short = flag_state.flag.shorthand.map(|letter| format!("-{letter}"));
             for name in [Some(long), short].into_iter().flatten() {
-                if name.starts_with(text) {
-                    lines.push((name, usage::flag_text(&slot.flag, command)));
+                if name.starts_with(prefix) {
+                    candidates
+                        .push(Candidate::new(name, usage::flag_text(&flag_state.flag, command)));
                 }
             }
         }
     }
-    lines
+    candidates
 }
 
 /// The role of the unfinished word.
@@ -191,23 +208,23 @@ struct WordContext {
     /// The flag of which it is the value.
     flag: Option<Flag>,
     /// An unknown flag before it.
-    unknown: Option<String>,
+    unknown_flag: Option<String>,
     /// The last finished word is the name of this flag, not an argument.
     consumes_previous: bool,
 }
 
-fn word_context(input: &Input, before: &[Vec<u8>], last: &[u8]) -> WordContext {
-    let none = WordContext { flag: None, unknown: None, consumes_previous: false };
-    let last = String::from_utf8_lossy(last);
-    let (name, with_equals) = if last.starts_with('-') {
-        let Some((head, _)) = last.split_once('=') else { return none };
+fn word_context(input: &Input, preceding_args: &[Vec<u8>], to_complete: &[u8]) -> WordContext {
+    let no_flag = WordContext { flag: None, unknown_flag: None, consumes_previous: false };
+    let to_complete = String::from_utf8_lossy(to_complete);
+    let (name, with_equals) = if to_complete.starts_with('-') {
+        let Some((head, _)) = to_complete.split_once('=') else { return no_flag };
         (flag_name(head), true)
     } else {
-        let Some(previous) = before.last() else { return none };
+        let Some(previous) = preceding_args.last() else { return no_flag };
         let previous = String::from_utf8_lossy(previous);
         let is_flag = previous.len() >= 2 && previous.starts_with('-') && previous != "--";
         if !is_flag || previous.contains('=') {
-            return none;
+            return no_flag;
         }
         (flag_name(&previous), false)
     };
@@ -215,10 +232,10 @@ fn word_context(input: &Input, before: &[Vec<u8>], last: &[u8]) -> WordContext {
         let letter = flag.shorthand.map(|letter| letter.to_string());
         flag.name == name || letter.as_deref() == Some(name.as_str())
     };
-    match input.slots.iter().map(|slot| slot.flag).find(has_name) {
-        None => WordContext { unknown: Some(name), ..none },
-        Some(flag) if !with_equals && flag.kind == Kind::Bool => none,
-        Some(flag) => WordContext { flag: Some(flag), consumes_previous: !with_equals, ..none },
+    match input.flag_states.iter().map(|flag_state| flag_state.flag).find(has_name) {
+        None => WordContext { unknown_flag: Some(name), ..no_flag },
+        Some(flag) if !with_equals && flag.kind == Kind::Bool => no_flag,
+        Some(flag) => WordContext { flag: Some(flag), consumes_previous: !with_equals, ..no_flag },
     }
 }
 

@@ -4,7 +4,7 @@
 use crate::command::{COMPLETE, COMPLETE_NO_DESC, Node, ResolvedCommand};
 use crate::flag::{Flag, Kind};
 use crate::go;
-use crate::spelling::distance;
+use crate::spelling::edit_distance;
 use crate::usage;
 
 /// Descends from the root as long as a word names a subcommand.
@@ -66,7 +66,7 @@ fn takes_next(arg: &[u8], flags: &[Flag]) -> bool {
     if !arg.starts_with(b"-") || arg.contains(&b'=') {
         return false;
     }
-    let is_switch = |resolved: Option<&Flag>| resolved.is_some_and(|flag| flag.kind == Kind::Bool);
+    let is_switch = |declared: Option<&Flag>| declared.is_some_and(|flag| flag.kind == Kind::Bool);
     match arg {
         [b'-', b'-', name @ ..] => {
             !is_switch(flags.iter().find(|flag| flag.name.as_bytes() == name))
@@ -158,17 +158,17 @@ pub(crate) fn unknown_subcommand<'f, A: Copy>(
 }
 
 /// Says what to type instead of an unknown subcommand of the last command in the path.
-pub(crate) fn advice<A: Copy>(path: &[&Node<A>], arg: &[u8]) -> String {
+pub(crate) fn suggestion<A: Copy>(path: &[&Node<A>], arg: &[u8]) -> String {
     let parent = *path.last().expect("a path has its root");
     let typed = String::from_utf8_lossy(arg);
-    let line = usage::path_text(path);
+    let command_path = usage::path_text(path);
     if let Some((_, command)) = parent.command.moved.iter().find(|(name, _)| *name == typed) {
         return format!("use `{command}`");
     }
     let names: Vec<String> =
-        similar_names(parent, &typed).map(|name| format!("`{line} {name}`")).collect();
+        similar_names(parent, &typed).map(|name| format!("`{command_path} {name}`")).collect();
     match names.is_empty() {
-        true => format!("`{line} --help` lists the commands"),
+        true => format!("`{command_path} --help` lists the commands"),
         false => format!("did you mean {}?", names.join(" or ")),
     }
 }
@@ -185,6 +185,6 @@ fn similar_names<A: Copy>(parent: &Node<A>, typed: &str) -> impl Iterator<Item =
     let available = parent.children.iter().filter(|child| child.is_available());
     available.map(|child| child.command.name()).filter(move |name| {
         let name = name.to_lowercase();
-        distance(&typed, &name) <= 2 || name.starts_with(&typed)
+        edit_distance(&typed, &name) <= 2 || name.starts_with(&typed)
     })
 }

@@ -253,7 +253,7 @@ pub(crate) enum Origin {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) struct Slot {
+pub(crate) struct FlagState {
     pub(crate) flag: Flag,
     pub(crate) origin: Origin,
     pub(crate) value: Value,
@@ -263,7 +263,7 @@ pub(crate) struct Slot {
 /// The flags and arguments that a command line gives to a command.
 #[derive(Clone, Debug, Default)]
 pub struct Input {
-    pub(crate) slots: Vec<Slot>,
+    pub(crate) flag_states: Vec<FlagState>,
     /// Whether long flags may also have one dash.
     pub(crate) single_dash: bool,
     /// The arguments that are not flags, in order.
@@ -283,7 +283,7 @@ impl fmt::Display for FlagError {
 impl Input {
     /// All flags, at their defaults.
     pub(crate) fn new(flags: impl IntoIterator<Item = (Flag, Origin)>) -> Self {
-        let slots = flags.into_iter().map(|(flag, origin)| {
+        let flag_states = flags.into_iter().map(|(flag, origin)| {
             let text = match flag.kind {
                 Kind::List => flag.default.trim_start_matches('[').trim_end_matches(']'),
                 _ => flag.default,
@@ -291,9 +291,9 @@ impl Input {
             let value = Value::read(flag.kind, text.as_bytes());
             let value =
                 value.unwrap_or_else(|reason| panic!("the default of --{}: {reason}", flag.name));
-            Slot { flag, origin, value, changed: false }
+            FlagState { flag, origin, value, changed: false }
         });
-        Self { slots: slots.collect(), ..Self::default() }
+        Self { flag_states: flag_states.collect(), ..Self::default() }
     }
 
     /// Parses the words after the command. Flags may be anywhere before `--`.
@@ -329,17 +329,18 @@ impl Input {
         if matches!(body.first(), None | Some(b'-' | b'=')) {
             return Err(FlagError(format!("bad flag syntax: {}", lossy(arg))));
         }
-        let (name, attached) = match body.iter().position(|&byte| byte == b'=') {
+        let (name, inline_value) = match body.iter().position(|&byte| byte == b'=') {
             Some(at) => (&body[..at], Some(&body[at + 1..])),
             None => (body, None),
         };
-        let Some(index) = self.slots.iter().position(|slot| slot.flag.name.as_bytes() == name)
+        let Some(index) =
+            self.flag_states.iter().position(|flag_state| flag_state.flag.name.as_bytes() == name)
         else {
             return Err(FlagError(format!("unknown flag: --{}", lossy(name))));
         };
-        let value = match attached {
+        let value = match inline_value {
             Some(value) => value,
-            None if self.slots[index].flag.kind == Kind::Bool => b"true",
+            None if self.flag_states[index].flag.kind == Kind::Bool => b"true",
             None => args
                 .next()
                 .ok_or_else(|| FlagError(format!("flag needs an argument: --{}", lossy(name))))?,
@@ -359,11 +360,12 @@ impl Input {
             let context = || {
                 format!("{} in -{}", go::quote_char(first_byte), String::from_utf8_lossy(letters))
             };
-            let has_shorthand = |slot: &Slot| slot.flag.shorthand == Some(char::from(*letter));
-            let Some(index) = self.slots.iter().position(has_shorthand) else {
+            let has_shorthand =
+                |flag_state: &FlagState| flag_state.flag.shorthand == Some(char::from(*letter));
+            let Some(index) = self.flag_states.iter().position(has_shorthand) else {
                 return Err(FlagError(format!("unknown shorthand flag: {}", context())));
             };
-            let is_switch = self.slots[index].flag.kind == Kind::Bool;
+            let is_switch = self.flag_states[index].flag.kind == Kind::Bool;
             let value = match rest {
                 [b'=', value @ ..] if !value.is_empty() => value,
                 _ if is_switch => {
@@ -382,19 +384,19 @@ impl Input {
     }
 
     fn set(&mut self, index: usize, bytes: &[u8]) -> Result<(), FlagError> {
-        let slot = &mut self.slots[index];
-        let value = Value::read(slot.flag.kind, bytes).map_err(|reason| {
-            let name = match slot.flag.shorthand {
-                Some(letter) => format!("\"-{letter}, --{}\"", slot.flag.name),
-                None => format!("\"--{}\"", slot.flag.name),
+        let flag_state = &mut self.flag_states[index];
+        let value = Value::read(flag_state.flag.kind, bytes).map_err(|reason| {
+            let name = match flag_state.flag.shorthand {
+                Some(letter) => format!("\"-{letter}, --{}\"", flag_state.flag.name),
+                None => format!("\"--{}\"", flag_state.flag.name),
             };
             FlagError(format!("invalid argument {} for {name} flag: {reason}", go::quote(bytes)))
         })?;
-        match (&mut slot.value, value) {
-            (Value::List(items), Value::List(more)) if slot.changed => items.extend(more),
+        match (&mut flag_state.value, value) {
+            (Value::List(items), Value::List(more)) if flag_state.changed => items.extend(more),
             (old, new) => *old = new,
         }
-        slot.changed = true;
+        flag_state.changed = true;
         Ok(())
     }
 
@@ -403,29 +405,34 @@ impl Input {
     /// # Errors
     /// If the string is not a valid value; the flag keeps its value.
     pub fn set_from_environment(&mut self, name: &str, text: &[u8]) -> Result<(), FlagError> {
-        let index = self.slots.iter().position(|slot| slot.flag.name == name);
+        let index = self.flag_states.iter().position(|flag_state| flag_state.flag.name == name);
         self.set(index.unwrap_or_else(|| panic!("no flag --{name} here")), text)
     }
 
     /// The inherited flags, sorted by name, with their values and whether they were set.
     #[must_use]
     pub fn inherited(&self) -> Vec<(&'static str, &Value, bool)> {
-        let inherited = self.slots.iter().filter(|slot| slot.origin == Origin::Inherited);
-        let mut all: Vec<_> =
-            inherited.map(|slot| (slot.flag.name, &slot.value, slot.changed)).collect();
-        all.sort_unstable_by_key(|&(name, ..)| name);
-        all
+        let inherited =
+            self.flag_states.iter().filter(|flag_state| flag_state.origin == Origin::Inherited);
+        let mut flags: Vec<_> = inherited
+            .map(|flag_state| (flag_state.flag.name, &flag_state.value, flag_state.changed))
+            .collect();
+        flags.sort_unstable_by_key(|&(name, ..)| name);
+        flags
     }
 
-    fn slot(&self, name: &str) -> &Slot {
-        let slot = self.slots.iter().find(|slot| slot.flag.name == name);
-        slot.unwrap_or_else(|| panic!("no flag --{name} here"))
+    fn flag_state(&self, name: &str) -> &FlagState {
+        let flag_state = self.flag_states.iter().find(|flag_state| flag_state.flag.name == name);
+        flag_state.unwrap_or_else(|| panic!("no flag --{name} here"))
     }
 
     /// The required flags that were not set, sorted by name.
-    pub(crate) fn missing(&self) -> Vec<Flag> {
-        let missing = self.slots.iter().filter(|slot| slot.flag.required && !slot.changed);
-        let mut flags: Vec<Flag> = missing.map(|slot| slot.flag).collect();
+    pub(crate) fn missing_required(&self) -> Vec<Flag> {
+        let missing_required = self
+            .flag_states
+            .iter()
+            .filter(|flag_state| flag_state.flag.required && !flag_state.changed);
+        let mut flags: Vec<Flag> = missing_required.map(|flag_state| flag_state.flag).collect();
         flags.sort_unstable_by_key(|flag| flag.name);
         flags
     }
@@ -433,19 +440,19 @@ impl Input {
     /// Whether the command has this flag.
     #[must_use]
     pub fn has(&self, name: &str) -> bool {
-        self.slots.iter().any(|slot| slot.flag.name == name)
+        self.flag_states.iter().any(|flag_state| flag_state.flag.name == name)
     }
 
     /// Whether the flag was set.
     #[must_use]
     pub fn changed(&self, name: &str) -> bool {
-        self.slot(name).changed
+        self.flag_state(name).changed
     }
 
     /// The value of a switch.
     #[must_use]
     pub fn bool(&self, name: &str) -> bool {
-        let Value::Bool(value) = self.slot(name).value else {
+        let Value::Bool(value) = self.flag_state(name).value else {
             panic!("--{name} is not a boolean flag")
         };
         value
@@ -454,7 +461,7 @@ impl Input {
     /// The value of a signed number.
     #[must_use]
     pub fn int(&self, name: &str) -> i64 {
-        let Value::Int(value) = self.slot(name).value else {
+        let Value::Int(value) = self.flag_state(name).value else {
             panic!("--{name} is not a signed integer")
         };
         value
@@ -463,7 +470,7 @@ impl Input {
     /// The value of an unsigned number.
     #[must_use]
     pub fn uint(&self, name: &str) -> u64 {
-        let Value::Uint(value) = self.slot(name).value else {
+        let Value::Uint(value) = self.flag_state(name).value else {
             panic!("--{name} is not an unsigned integer")
         };
         value
@@ -472,7 +479,7 @@ impl Input {
     /// The value of a floating-point number.
     #[must_use]
     pub fn float(&self, name: &str) -> f64 {
-        let Value::Float(value) = self.slot(name).value else {
+        let Value::Float(value) = self.flag_state(name).value else {
             panic!("--{name} is not a floating-point number")
         };
         value
@@ -481,7 +488,7 @@ impl Input {
     /// The value of a duration in nanoseconds.
     #[must_use]
     pub fn nanos(&self, name: &str) -> i64 {
-        let Value::Duration(value) = self.slot(name).value else {
+        let Value::Duration(value) = self.flag_state(name).value else {
             panic!("--{name} is not a duration")
         };
         value
@@ -490,7 +497,9 @@ impl Input {
     /// The bytes of a string flag.
     #[must_use]
     pub fn bytes(&self, name: &str) -> &[u8] {
-        let Value::Text(value) = &self.slot(name).value else { panic!("--{name} is not a string") };
+        let Value::Text(value) = &self.flag_state(name).value else {
+            panic!("--{name} is not a string")
+        };
         value
     }
 
@@ -503,7 +512,9 @@ impl Input {
     /// The words of a list flag.
     #[must_use]
     pub fn list(&self, name: &str) -> &[String] {
-        let Value::List(value) = &self.slot(name).value else { panic!("--{name} is not a list") };
+        let Value::List(value) = &self.flag_state(name).value else {
+            panic!("--{name} is not a list")
+        };
         value
     }
 }

@@ -70,7 +70,7 @@ pub fn parse<F: Flag>(
         if body.is_empty() || body.starts_with('-') || body.starts_with('=') {
             return Err(UsageError::Message(format!("bad flag syntax: {argument}")));
         }
-        let (name, attached) = match body.split_once('=') {
+        let (name, inline_value) = match body.split_once('=') {
             Some((name, value)) => (name, Some(value.to_owned())),
             None => (body, None),
         };
@@ -80,7 +80,7 @@ pub fn parse<F: Flag>(
             }
             return Err(UsageError::Message(format!("{UNDEFINED}{name}")));
         };
-        let value = match attached {
+        let value = match inline_value {
             Some(value) => value,
             None if flag.is_bool() => "true".to_owned(),
             None => arguments

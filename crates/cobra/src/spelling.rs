@@ -12,15 +12,15 @@ pub fn closest<N: AsRef<str>, T>(
     typed: &str,
     candidates: impl IntoIterator<Item = (N, T)>,
 ) -> Option<T> {
-    let limit = (typed.len() / BYTES_PER_EDIT).min(EDITS_MAX);
+    let max_edits = (typed.len() / BYTES_PER_EDIT).min(EDITS_MAX);
     let score = |(name, candidate): (N, T)| {
         let name = name.as_ref();
         // This avoids computing the edit distance for a long string.
-        if name.len().abs_diff(typed.len()) > limit {
+        if name.len().abs_diff(typed.len()) > max_edits {
             return None;
         }
-        let edits = if is_transposition(typed, name) { 1 } else { distance(typed, name) };
-        (edits <= limit).then_some((edits, candidate))
+        let edits = if is_transposition(typed, name) { 1 } else { edit_distance(typed, name) };
+        if edits <= max_edits { Some((edits, candidate)) } else { None }
     };
     let best = candidates.into_iter().filter_map(score).min_by_key(|(edits, _)| *edits);
     best.map(|(_, candidate)| candidate)
@@ -28,15 +28,15 @@ pub fn closest<N: AsRef<str>, T>(
 
 /// Whether the strings differ only by a transposition of adjacent bytes.
 fn is_transposition(left: &str, right: &str) -> bool {
-    let same = left.bytes().zip(right.bytes()).take_while(|(a, b)| a == b).count();
-    match (&left.as_bytes()[same..], &right.as_bytes()[same..]) {
+    let common_prefix_len = left.bytes().zip(right.bytes()).take_while(|(a, b)| a == b).count();
+    match (&left.as_bytes()[common_prefix_len..], &right.as_bytes()[common_prefix_len..]) {
         ([a, b, left @ ..], [c, d, right @ ..]) => a == d && b == c && left == right,
         _ => false,
     }
 }
 
 /// The Levenshtein distance in bytes.
-pub(crate) fn distance(left: &str, right: &str) -> usize {
+pub(crate) fn edit_distance(left: &str, right: &str) -> usize {
     let mut row: Vec<usize> = (0..=right.len()).collect();
     for (i, a) in left.bytes().enumerate() {
         let mut diagonal = row[0];

@@ -58,9 +58,9 @@ fn output_of(line: &str) -> String {
     match PROGRAM.interpret(&args) {
         Outcome::Run(action, input) => {
             let mut text = action.to_owned();
-            for slot in &input.slots {
-                if slot.changed {
-                    text += &format!(" {}={}", slot.flag.name, slot.value);
+            for flag_state in &input.flag_states {
+                if flag_state.changed {
+                    text += &format!(" {}={}", flag_state.flag.name, flag_state.value);
                 }
             }
             for arg in &input.args {

@@ -31,16 +31,16 @@ pub(crate) fn help<A: Copy>(program: &Program<A>, path: &[&Node<A>]) -> String {
 pub(crate) fn usage<A: Copy>(program: &Program<A>, path: &[&Node<A>]) -> String {
     let node = *path.last().expect("a path has its root");
     let command = &node.command;
-    let line = path_text(path);
+    let command_path = path_text(path);
     let mut out = "Usage:".to_owned();
     if command.action.is_some() {
-        let parent_path = line.strip_suffix(command.name()).unwrap_or_default();
+        let parent_path = command_path.strip_suffix(command.name()).unwrap_or_default();
         let flags = if command.bare_usage { "" } else { " [flags]" };
         out += &format!("\n  {parent_path}{}{flags}", command.usage);
     }
     let has_commands = node.children.iter().any(Node::is_available);
     if has_commands {
-        out += &format!("\n  {line} [command]");
+        out += &format!("\n  {command_path} [command]");
     }
     if command.name() == COMPLETE {
         out += &format!("\n\nAliases:\n  {COMPLETE}, {COMPLETE_NO_DESC}");
@@ -50,24 +50,25 @@ pub(crate) fn usage<A: Copy>(program: &Program<A>, path: &[&Node<A>]) -> String 
     }
     if has_commands {
         let groups = if path.len() == 1 { program.groups } else { &[] };
-        let (extra, upstream): (Vec<_>, Vec<_>) =
+        let (extensions, upstream): (Vec<_>, Vec<_>) =
             node.sorted().into_iter().partition(|child| child.command.extra);
         out += &list_commands("Available Commands:", &upstream, groups);
-        if extra.iter().any(|child| child.is_available()) {
-            out += &list_commands("Additional Commands:", &extra, &[]);
+        if extensions.iter().any(|child| child.is_available()) {
+            out += &list_commands("Additional Commands:", &extensions, &[]);
         }
     }
     let flags = program.flags(path);
     for (title, origin) in [("Flags", Origin::Local), ("Global Flags", Origin::Inherited)] {
         let visible = flags.iter().filter(|(_, from)| *from == origin).map(|(flag, _)| flag);
-        let text = lines(visible, command.name());
+        let text = flag_lines(visible, command.name());
         if !text.is_empty() {
             out += &format!("\n\n{title}:\n{}", text.trim_end());
         }
     }
     if has_commands {
-        out +=
-            &format!("\n\nUse \"{line} [command] --help\" for more information about a command.");
+        out += &format!(
+            "\n\nUse \"{command_path} [command] --help\" for more information about a command."
+        );
     }
     out + "\n"
 }
@@ -97,17 +98,17 @@ fn list_commands<A: Copy>(title: &str, children: &[&Node<A>], groups: &[&str]) -
 #[must_use]
 pub fn flag_usages(flags: &[Flag]) -> String {
     let visible: Vec<Flag> = flags.iter().map(|flag| Flag { hidden: false, ..*flag }).collect();
-    lines(visible.iter(), "")
+    flag_lines(visible.iter(), "")
 }
 
-fn lines<'f>(flags: impl Iterator<Item = &'f Flag>, command: &str) -> String {
+fn flag_lines<'f>(flags: impl Iterator<Item = &'f Flag>, command: &str) -> String {
     let mut flags: Vec<&Flag> = flags.filter(|flag| !flag.hidden).collect();
     flags.sort_unstable_by_key(|flag| flag.name);
-    let heads: Vec<String> = flags.iter().map(|flag| head(flag)).collect();
-    let width = heads.iter().map(String::len).max().unwrap_or_default();
+    let synopses: Vec<String> = flags.iter().map(|flag| flag_synopsis(flag)).collect();
+    let width = synopses.iter().map(String::len).max().unwrap_or_default();
     let mut out = String::new();
-    for (flag, head) in flags.iter().zip(&heads) {
-        out += &format!("{head:width$}   {}", flag_text(flag, command));
+    for (flag, flag_synopsis) in flags.iter().zip(&synopses) {
+        out += &format!("{flag_synopsis:width$}   {}", flag_text(flag, command));
         if !flag.default_is_zero() {
             out += &match flag.kind {
                 Kind::Text => format!(" (default \"{}\")", flag.default),
@@ -119,7 +120,7 @@ fn lines<'f>(flags: impl Iterator<Item = &'f Flag>, command: &str) -> String {
     out
 }
 
-fn head(flag: &Flag) -> String {
+fn flag_synopsis(flag: &Flag) -> String {
     let name = match flag.shorthand {
         Some(letter) => format!("  -{letter}, --{}", flag.name),
         None => format!("      --{}", flag.name),

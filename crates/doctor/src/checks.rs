@@ -58,8 +58,8 @@ fn check_fn(check: Check) -> fn(&Cluster<'_>, &mut CheckResults) {
         Check::Elections => latency::elections,
         Check::Lag => latency::lag,
         Check::Descriptors => availability::descriptors,
-        Check::Certificates => certificates::of_clients,
-        Check::PeerCertificates => certificates::of_peers,
+        Check::Certificates => certificates::check_client_certificates,
+        Check::PeerCertificates => certificates::check_peer_certificates,
     }
 }
 
@@ -106,14 +106,14 @@ impl<'a> Cluster<'a> {
     }
 
     /// The voter with the highest applied index.
-    fn newest(&self) -> Option<Node<'a>> {
+    fn most_applied(&self) -> Option<Node<'a>> {
         let voters = self.reachable.iter().filter(|node| !node.member.entry.is_learner);
         voters.max_by_key(|node| node.last.status.raft_applied_index).copied()
     }
 
     /// An `etcdctl` command for the cluster as a whole.
     fn command(&self, args: &str) -> String {
-        self.newest().map_or_else(|| format!("etcdctl {args}"), |node| node.command(args))
+        self.most_applied().map_or_else(|| format!("etcdctl {args}"), |node| node.command(args))
     }
 
     /// Like [`Self::command`], for a time when the members with these IDs have been removed.
@@ -126,15 +126,15 @@ impl<'a> Cluster<'a> {
     /// The steps that replace a member's data with that of the others. None are suggested in a
     /// mixed-version cluster, where the others may all have applied a write wrongly and this member
     /// may have the only good copy.
-    fn replacement(&self, member: &Member) -> Vec<String> {
+    fn replacement_steps(&self, member: &Member) -> Vec<String> {
         let target = self.reachable.iter().find(|node| node.member.entry.id == member.entry.id);
-        let save =
+        let save_command =
             target.map(|node| node.command(&format!("snapshot save {:x}.db", member.entry.id)));
         let caution = format!(
             "# {} may be the one that is right, above all if the cluster has had members of both etcd and quorate. Save its data, and compare its keys with the others':",
             member.name()
         );
-        let mut steps: Vec<String> = [caution].into_iter().chain(save).collect();
+        let mut steps: Vec<String> = [caution].into_iter().chain(save_command).collect();
         if self
             .reachable
             .windows(2)
@@ -143,18 +143,18 @@ impl<'a> Cluster<'a> {
             steps.push("# The members run different releases, so the majority proves nothing. Follow the section 'When members differ' in docs/tasks/migration.md.".to_owned());
             return steps;
         }
-        let other = self
+        let other_voter = self
             .reachable
             .iter()
             .find(|node| node.member.entry.id != member.entry.id && !node.member.entry.is_learner);
-        let Some(other) = other else {
+        let Some(other_voter) = other_voter else {
             return vec![
                 "# No other voter answers. Restore a snapshot with etcdutl snapshot restore."
                     .to_owned(),
             ];
         };
         let peer_urls = shell::word(&member.entry.peer_urls.join(","));
-        let start = match standby::is_standby(member) {
+        let start_step = match standby::is_standby(member) {
             Some(true) => "# Start it with the variables that this prints, and --standby.",
             _ => {
                 "# Start it with the variables that this prints. The doctor then prints the command that promotes it."
@@ -165,12 +165,12 @@ impl<'a> Cluster<'a> {
                 "# If the others are right, stop {}, and move its data directory aside.",
                 member.name()
             ),
-            other.command(&format!("member remove {:x}", member.entry.id)),
-            other.command(&format!(
+            other_voter.command(&format!("member remove {:x}", member.entry.id)),
+            other_voter.command(&format!(
                 "member add --learner --peer-urls={peer_urls} -- {}",
                 shell::word(&member.name())
             )),
-            start.to_owned(),
+            start_step.to_owned(),
         ]);
         steps
     }

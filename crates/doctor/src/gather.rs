@@ -16,7 +16,7 @@ use metrics::Readings;
 
 use crate::Options;
 use crate::state::{
-    ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, knows_successor,
+    ClusterState, Endpoint, Failure, Identity, Member, Observation, Sample, is_superseded,
 };
 
 /// The maximum number of members, and of URLs per member, that are contacted. This bounds the
@@ -33,8 +33,8 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let mut statuses = fetch_statuses(client, configured_urls.iter().cloned().collect()).await;
     let endpoints =
         join_all(configured_urls.iter().map(|url| endpoint(client, url, &statuses[url]))).await;
-    let first = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
-    let cluster_id = first.map_or(0, |identity| identity.cluster_id);
+    let first_identity = endpoints.iter().find_map(|endpoint| endpoint.identity.as_ref().ok());
+    let cluster_id = first_identity.map_or(0, |identity| identity.cluster_id);
     let members = match newest_member_list(client, &statuses, cluster_id).await {
         Ok(entries) => {
             let advertised = entries.iter().flat_map(|entry| client_urls(client, entry));
@@ -47,16 +47,16 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     };
     let member_list = members.as_deref().unwrap_or_default();
     let hashes = hashes::gather(client, member_list, options).await;
-    let ports = certificates::gather(&configured_urls, member_list, options).await;
+    let tls_listeners = certificates::gather(&configured_urls, member_list, options).await;
     let v2_keys = join_all(member_list.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
-    let users = users(client, member_list).await;
-    ClusterState { endpoints, cluster_id, members, hashes, ports, v2_keys, users }
+    let auth_condition = auth_condition(client, member_list).await;
+    ClusterState { endpoints, cluster_id, members, hashes, tls_listeners, v2_keys, auth_condition }
 }
 
 /// Queries a voter that has served a linearizable read. Without one there is no quorum, which
 /// another check reports.
-async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>, String> {
+async fn auth_condition(client: &Client, members: &[Member]) -> Result<Option<Condition>, String> {
     let mut releases = Vec::new();
     let mut url = None;
     for member in members {
@@ -65,7 +65,7 @@ async fn users(client: &Client, members: &[Member]) -> Result<Option<Condition>,
         if let Ok(metrics) = &observation.last.metrics {
             releases.extend(metrics.texts("etcd_cluster_version", "cluster_version"));
         }
-        let has_quorum = match &observation.last.read {
+        let has_quorum = match &observation.last.linearizable_read {
             Some(Ok(())) => true,
             Some(Err(failure)) => failure.is_denied,
             None => false,
@@ -124,7 +124,7 @@ async fn endpoint(
         url: url.to_owned(),
         identity,
         lacks_leader: is_denied && has_leader == Some(0),
-        knows_successor: readings.as_ref().is_some_and(knows_successor),
+        is_superseded: readings.as_ref().is_some_and(is_superseded),
     }
 }
 
@@ -142,9 +142,9 @@ async fn newest_member_list(
         // Only a standby serves this request.
         Some((url, status)) if status.is_learner => {
             let text = "a learner does not list the members; give the endpoint of a voter";
-            list(&client.with_endpoint(url)?).await.map_err(|_| Failure::new(text))
+            fetch_member_list(&client.with_endpoint(url)?).await.map_err(|_| Failure::new(text))
         }
-        Some((url, _)) => list(&client.with_endpoint(url)?).await,
+        Some((url, _)) => fetch_member_list(&client.with_endpoint(url)?).await,
         None => {
             let mut failures = statuses.values().filter_map(|status| status.as_ref().err());
             let denial = failures.find(|failure| failure.is_denied).cloned();
@@ -153,7 +153,7 @@ async fn newest_member_list(
     }
 }
 
-async fn list(member: &Client) -> Result<Vec<Entry>, Failure> {
+async fn fetch_member_list(member: &Client) -> Result<Vec<Entry>, Failure> {
     let entries = member.member_list_serializable().await?.members;
     match entries.len() {
         1..=MEMBERS_MAX => Ok(entries),
@@ -169,7 +169,7 @@ fn client_urls(client: &Client, entry: &Entry) -> Vec<String> {
 /// A member, and where it responds.
 struct LocatedMember {
     entry: Entry,
-    wrong_urls: Vec<(String, Identity)>,
+    misrouted_urls: Vec<(String, Identity)>,
     url: Result<String, Failure>,
 }
 
@@ -186,7 +186,7 @@ fn locate_member(
     let identity = |url: &String| statuses.get(url)?.as_ref().ok().map(Identity::of);
     let advertised = client_urls(client, &entry);
     let identities = advertised.iter().filter_map(|url| Some((url.clone(), identity(url)?)));
-    let wrong_urls = identities.filter(|(_, actual)| *actual != expected).collect();
+    let misrouted_urls = identities.filter(|(_, actual)| *actual != expected).collect();
     let url = advertised.iter().chain(&configured_urls).find(|url| identity(url) == Some(expected));
     let url = url.cloned().ok_or_else(|| match advertised.first() {
         Some(url) => match &statuses[url] {
@@ -195,7 +195,7 @@ fn locate_member(
         },
         None => Failure::new("it advertises no URL that can be used from here"),
     });
-    LocatedMember { entry, wrong_urls, url }
+    LocatedMember { entry, misrouted_urls, url }
 }
 
 /// Samples all members, waits, and samples them again.
@@ -206,13 +206,13 @@ async fn observe(client: &Client, located: Vec<LocatedMember>, options: &Options
     .await;
     tokio::time::sleep(options.observation).await;
     let finish = |(located, first): (LocatedMember, Result<(Instant, Sample), Failure>)| async move {
-        let LocatedMember { entry, wrong_urls, url } = located;
+        let LocatedMember { entry, misrouted_urls, url } = located;
         let observation = async {
             let (started_at, first) = first?;
             let (ended_at, last) = sample_member(client, entry.id, url.clone()).await?;
             Ok(Observation { url: url?, first, last, elapsed: ended_at - started_at })
         };
-        Member { observation: observation.await, entry, wrong_urls }
+        Member { observation: observation.await, entry, misrouted_urls }
     };
     join_all(located.into_iter().zip(first_samples).map(finish)).await
 }
@@ -225,26 +225,32 @@ async fn sample_member(
 ) -> Result<(Instant, Sample), Failure> {
     let url = url?;
     let status = client.status(&url).await?;
-    let time = Instant::now();
+    let sampled_at = Instant::now();
     if Identity::of(&status).member_id != id {
         return Err(Failure::new(format!("different members answer at {url} in turn")));
     }
-    let member = client.with_endpoint(&url)?;
-    let mut sample =
-        Sample { status, metrics: metrics(client, &url).await, list: None, read: None };
+    let member_client = client.with_endpoint(&url)?;
+    let mut sample = Sample {
+        status,
+        metrics: metrics(client, &url).await,
+        member_list: None,
+        linearizable_read: None,
+    };
     if !sample.status.is_learner {
         // The read comes first, so that the list is up to date after it.
         if sample.status.leader != 0 {
-            sample.read = Some(member.member_list().await.map(drop).map_err(Failure::from));
+            sample.linearizable_read =
+                Some(member_client.member_list().await.map(drop).map_err(Failure::from));
         }
-        sample.list = Some(list(&member).await);
+        sample.member_list = Some(fetch_member_list(&member_client).await);
     }
-    Ok((time, sample))
+    Ok((sampled_at, sample))
 }
 
 pub(crate) async fn metrics(client: &Client, url: &str) -> Result<Readings, Failure> {
-    let missing = |reason: String| Failure::new(format!("no metrics at {url}/metrics: {reason}"));
+    let to_failure =
+        |reason: String| Failure::new(format!("no metrics at {url}/metrics: {reason}"));
     let response = client.http(url, "/metrics", None).await;
-    let response = response.map_err(|error| missing(Failure::from(error).text))?;
-    Readings::from_response(response.status, &response.body).map_err(missing)
+    let response = response.map_err(|error| to_failure(Failure::from(error).text))?;
+    Readings::from_response(response.status, &response.body).map_err(to_failure)
 }

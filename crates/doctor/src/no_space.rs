@@ -62,12 +62,12 @@ pub fn alarm_cause(
     } else {
         size(status.db_size)
     };
-    let database = format!("the database of {name} has reached its quota ({sizes})");
-    let disk = format!("the disk of {name} is full ({} free)", size(free.unwrap_or(0)));
+    let quota_cause = format!("the database of {name} has reached its quota ({sizes})");
+    let disk_cause = format!("the disk of {name} is full ({} free)", size(free.unwrap_or(0)));
     match (is_at_quota, is_disk_full) {
-        (true, true) => format!("{database}, and {disk}"),
-        (true, false) => database,
-        (false, true) => disk,
+        (true, true) => format!("{quota_cause}, and {disk_cause}"),
+        (true, false) => quota_cause,
+        (false, true) => disk_cause,
         (false, false) => {
             format!("the database of {name} now has {sizes}, but its alarm is not disarmed")
         }
@@ -122,23 +122,23 @@ pub async fn no_space_causes(client: &Client) -> Vec<String> {
         Some(member) if !member.name.is_empty() => member.name.clone(),
         _ => format!("{id:x}"),
     };
-    let mut alarmed = BTreeSet::new();
+    let mut alarmed_ids = BTreeSet::new();
     for status in responses.iter().filter_map(|response| response.status.as_ref()) {
         for error in &status.errors {
             if let Some(("NOSPACE", id)) = parse_alarm(error) {
-                alarmed.insert(id);
+                alarmed_ids.insert(id);
             }
         }
     }
     let mut causes = Vec::new();
-    if alarmed.is_empty() {
+    if alarmed_ids.is_empty() {
         for response in &responses {
             let Some(metrics) = &response.metrics else { continue };
             let name = response.id().map_or_else(|| response.url.clone(), name);
             causes.extend(prefix_causes(&name, metrics));
         }
     }
-    for id in alarmed.into_iter().take(REPORTED_MAX) {
+    for id in alarmed_ids.into_iter().take(REPORTED_MAX) {
         if responses.iter().all(|response| response.id() != Some(id))
             && let Some(url) =
                 member(id).and_then(|member| client.urls_of(member).into_iter().next())

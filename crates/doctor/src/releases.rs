@@ -10,8 +10,8 @@ use metrics::Readings;
 
 use crate::state::Failure;
 
-const DISABLE: &str = "If authentication was turned on by mistake, `etcdctl auth disable` as the user root also lets you go on.";
-const STOP_ALL: &str =
+const DISABLE_AUTH_ADVICE: &str = "If authentication was turned on by mistake, `etcdctl auth disable` as the user root also lets you go on.";
+const OFFLINE_MIGRATION_ADVICE: &str =
     "With all members stopped, any release from 3.4 on will do: see docs/tasks/move-stopped.md.";
 
 /// The results of checking the members' releases. Each line about a release begins with the names
@@ -66,10 +66,10 @@ impl Releases {
                     true => String::new(),
                     false => format!("because {}, ", Condition::facts(&causes)),
                 };
-                let old = UnsafeRelease::of(version);
-                self.rejected.extend(old.map(|old| format!("{names}: {because}{old}")));
+                let unsafe_release = UnsafeRelease::of(version);
+                self.rejected.extend(unsafe_release.map(|unsafe_release| format!("{names}: {because}{unsafe_release}")));
                 self.rejected.extend(rules.iter().map(|rule| format!("etcd {version} {}", rule.old_rule)));
-                let alternative = if causes == [Condition::Users] { DISABLE } else { STOP_ALL };
+                let alternative = if causes == [Condition::Users] { DISABLE_AUTH_ADVICE } else { OFFLINE_MIGRATION_ADVICE };
                 if !self.alternatives.contains(&alternative) {
                     self.alternatives.push(alternative);
                 }
@@ -104,7 +104,8 @@ pub async fn query_auth_condition(
         return Ok(None);
     }
     match voter.auth_status().await.map_err(Failure::from) {
-        Ok(status) => Ok(status.enabled.then_some(Condition::Users)),
+        Ok(status) if status.enabled => Ok(Some(Condition::Users)),
+        Ok(_) => Ok(None),
         // Without authentication, no user is rejected.
         Err(failure) if failure.is_denied => Ok(Some(Condition::Users)),
         Err(failure) => Err(format!("cannot read whether authentication is on: {}", failure.text)),
@@ -114,10 +115,10 @@ pub async fn query_auth_condition(
 /// Whether the auth status request is needed. Fails if it is, and a member may run etcd 3.4, which
 /// would crash on applying its Raft entry.
 fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
-    let matters = |release: &&str| {
+    let depends_on_auth = |release: &&str| {
         parse(release).is_some_and(|version| Verdict::depends_on(version, Condition::Users))
     };
-    if !releases.iter().any(matters) {
+    if !releases.iter().any(depends_on_auth) {
         return Ok(false);
     }
     let mut minors = releases.iter().copied().filter_map(Version::parse_downgrade_target);
@@ -133,11 +134,11 @@ fn may_query_auth(releases: &[&str]) -> Result<bool, String> {
 /// sees them, in the Raft log.
 #[must_use]
 pub fn observed_conditions(metrics: &Readings) -> Vec<Condition> {
-    let is_noticed = |condition: &Condition| {
+    let is_observed = |condition: &Condition| {
         let mut labels = metrics.texts("etcd_server_unsafe_peers_by_condition", "condition");
         labels.any(|label| label == condition.label())
     };
-    Condition::ALL.into_iter().filter(is_noticed).collect()
+    Condition::ALL.into_iter().filter(is_observed).collect()
 }
 
 #[cfg(test)]
@@ -165,7 +166,7 @@ mod tests {
         assert!(old.starts_with("a, c: because authentication is on, etcd 3.6.8"), "{old}");
         assert!(old.contains("3.6.14"), "{old}");
         assert!(rule.ends_with(PUT_UNCHECKED.old_rule), "{rule}");
-        assert_eq!(releases.alternatives, [DISABLE]);
+        assert_eq!(releases.alternatives, [DISABLE_AUTH_ADVICE]);
         let [assumed] = &releases.assumed[..] else { panic!("{releases:?}") };
         assert!(assumed.starts_with("e: ") && assumed.contains("nested transaction"), "{assumed}");
     }

@@ -17,11 +17,11 @@ pub(crate) struct ClusterState {
     /// The members in the most recent list, or why no endpoint has given one.
     pub(crate) members: Result<Vec<Member>, Failure>,
     pub(crate) hashes: Hashes,
-    pub(crate) ports: Vec<Port>,
+    pub(crate) tls_listeners: Vec<TlsListener>,
     /// A message for each member that has v2 keys.
     pub(crate) v2_keys: Vec<String>,
     /// The result of [`crate::query_auth_condition`].
-    pub(crate) users: Result<Option<Condition>, String>,
+    pub(crate) auth_condition: Result<Option<Condition>, String>,
 }
 
 /// Why a request failed.
@@ -45,18 +45,18 @@ pub(crate) struct Endpoint {
     /// Whether the metrics show no leader. They need no authentication, and count only if the
     /// status was rejected.
     pub(crate) lacks_leader: bool,
-    /// Whether the metrics show a successor of its cluster. They are also read for this if the
+    /// Whether the metrics show a failover to another cluster. They are also read for this if the
     /// status has errors, because a member that is fenced does not serve the member list.
-    pub(crate) knows_successor: bool,
+    pub(crate) is_superseded: bool,
 }
 
 /// The metrics of a standby's lag, and of its `--standby-max-staleness`.
-pub(crate) const LAG_SECONDS: &str = "etcd_server_standby_lag_seconds";
-pub(crate) const LAG_BOUND: &str = "etcd_server_standby_max_staleness_seconds";
+pub(crate) const LAG_SECONDS_METRIC: &str = "etcd_server_standby_lag_seconds";
+pub(crate) const MAX_STALENESS_METRIC: &str = "etcd_server_standby_max_staleness_seconds";
 
 /// Whether these metrics show that the member has learned of a failover from its cluster to
 /// another.
-pub(crate) fn knows_successor(metrics: &Readings) -> bool {
+pub(crate) fn is_superseded(metrics: &Readings) -> bool {
     metrics.number("etcd_server_standby_successor_known") == Some(1)
 }
 
@@ -90,7 +90,7 @@ impl Identity {
 pub(crate) struct Member {
     pub(crate) entry: Entry,
     /// Its client URLs at which another member has responded.
-    pub(crate) wrong_urls: Vec<(String, Identity)>,
+    pub(crate) misrouted_urls: Vec<(String, Identity)>,
     pub(crate) observation: Result<Observation, Failure>,
 }
 
@@ -126,9 +126,9 @@ pub(crate) struct Sample {
     pub(crate) status: StatusResponse,
     pub(crate) metrics: Result<Readings, Failure>,
     /// This member's view of the membership. `None` for a learner, which does not serve it.
-    pub(crate) list: Option<Result<Vec<Entry>, Failure>>,
+    pub(crate) member_list: Option<Result<Vec<Entry>, Failure>>,
     /// The result of a linearizable read. `None` for a learner, and for a member without a leader.
-    pub(crate) read: Option<Result<(), Failure>>,
+    pub(crate) linearizable_read: Option<Result<(), Failure>>,
 }
 
 impl Sample {
@@ -145,11 +145,11 @@ pub(crate) enum Hashes {
     Requested(Vec<(u64, Result<Hash, Failure>)>),
 }
 
-/// A port with TLS.
+/// A client or peer listener that serves TLS.
 #[derive(Clone, Debug)]
-pub(crate) struct Port {
+pub(crate) struct TlsListener {
     pub(crate) url: String,
-    pub(crate) is_for_peers: bool,
+    pub(crate) is_peer_listener: bool,
     /// The certificate chain that it presents, leaf first.
     pub(crate) chain: Result<Vec<Certificate>, Failure>,
 }

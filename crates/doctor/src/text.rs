@@ -36,7 +36,7 @@ pub(crate) fn size(bytes: i64) -> String {
 }
 
 /// Formats a duration in seconds, using the largest unit in which it is at least two.
-pub(crate) fn span(seconds: i64) -> String {
+pub(crate) fn format_duration(seconds: i64) -> String {
     let units = [(DAY, "days"), (HOUR, "hours"), (MINUTE, "minutes")];
     match units.into_iter().find(|(unit, _)| seconds >= 2 * unit) {
         Some((unit, name)) => format!("{} {name}", seconds / unit),

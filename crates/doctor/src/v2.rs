@@ -9,7 +9,9 @@ const REMOVED_IN: Version = Version::new(3, 6, 0);
 /// A message about the member at `url`, if it serves the v2 API and has or may have keys there.
 /// `release` is that of its status.
 pub async fn v2_keys(client: &Client, name: &str, url: &str, release: &str) -> Option<String> {
-    Version::parse(release).filter(|release| *release < REMOVED_IN)?;
+    if Version::parse(release)? >= REMOVED_IN {
+        return None;
+    }
     let root = client.http(url, "/v2/keys/", None).await.ok()?;
     match root.status {
         // Only a directory with children has this field.

@@ -17,10 +17,11 @@ pub(crate) async fn keepalive(session: &Session) -> Result<(), Failure> {
         leases.push(client.lease_grant(TTL_S).await.map_err(Failure::new)?.id);
     }
     let leases = Arc::new(leases);
-    let report = run_load(&clients, workload, session.samples(), move |client: Client, number| {
-        let lease = leases[number as usize % leases.len()];
-        async move { client.lease_keep_alive_once(lease).await.map(drop) }
-    });
+    let report =
+        run_load(&clients, workload, session.per_second_stats(), move |client: Client, number| {
+            let lease = leases[number as usize % leases.len()];
+            async move { client.lease_keep_alive_once(lease).await.map(drop) }
+        });
     session.report("", "lease-keepalive", &report.await?);
     Ok(())
 }

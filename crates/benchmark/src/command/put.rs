@@ -21,15 +21,16 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     let is_sequential = session.input.bool("sequential-keys");
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let compacting = compact(session, clients.first())?;
-    let load = run_load(&clients, workload, session.samples(), move |client: Client, number| {
-        let key = keys::key(keys::pick(number, key_space, is_sequential), key_size);
-        let put = client.put(key, value.clone());
-        async move { put.await.map(drop) }
-    });
+    let compaction_loop = compact_periodically(session, clients.first())?;
+    let load =
+        run_load(&clients, workload, session.per_second_stats(), move |client: Client, number| {
+            let key = keys::key(keys::pick(number, key_space, is_sequential), key_size);
+            let put = client.put(key, value.clone());
+            async move { put.await.map(drop) }
+        });
     let report = tokio::select! {
         report = load => report?,
-        Err(error) = compacting => return Err(error),
+        Err(error) = compaction_loop => return Err(error),
     };
     session.report("", "put", &report);
     if session.input.bool("check-hashkv") {
@@ -39,7 +40,7 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
 }
 
 /// Compacts periodically, if the flags enable it. The future completes only with an error.
-fn compact(
+fn compact_periodically(
     session: &Session,
     client: Option<&Client>,
 ) -> Result<impl Future<Output = Result<(), Failure>> + use<>, Failure> {
@@ -93,22 +94,23 @@ pub(crate) async fn txn_put(session: &Session) -> Result<(), Failure> {
     let key_size = session.size("key-size")?;
     let value = session.size("val-size")?;
     let value = keys::random(value);
-    let ops = session.number("txn-ops")?;
-    if ops > key_space {
+    let ops_per_txn = session.number("txn-ops")?;
+    if ops_per_txn > key_space {
         return Err(Failure::new(format!(
-            "expected --txn-ops no larger than --key-space-size, got txn-ops({ops}) key-space-size({key_space})"
+            "expected --txn-ops no larger than --key-space-size, got txn-ops({ops_per_txn}) key-space-size({key_space})"
         )));
     }
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let report = run_load(&clients, workload, session.samples(), move |client: Client, number| {
-        let puts = (0..ops).map(|n| {
-            let key = keys::key((number * ops + n) % key_space, key_size);
-            Put::new(key, value.clone())
+    let report =
+        run_load(&clients, workload, session.per_second_stats(), move |client: Client, number| {
+            let puts = (0..ops_per_txn).map(|n| {
+                let key = keys::key((number * ops_per_txn + n) % key_space, key_size);
+                Put::new(key, value.clone())
+            });
+            let txn = puts.fold(client.txn(), |txn, put| txn.then(put));
+            async move { txn.await.map(drop) }
         });
-        let txn = puts.fold(client.txn(), |txn, put| txn.then(put));
-        async move { txn.await.map(drop) }
-    });
     session.report("", "txn-put", &report.await?);
     Ok(())
 }

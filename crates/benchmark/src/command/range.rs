@@ -10,7 +10,7 @@ use crate::session::{Failure, Session, print};
 #[derive(Clone, Debug)]
 struct RangeOptions {
     key: Vec<u8>,
-    end: Vec<u8>,
+    range_end: Vec<u8>,
     limit: i64,
     is_prefix: bool,
     is_serializable: bool,
@@ -23,10 +23,10 @@ struct RangeOptions {
 impl RangeOptions {
     fn get(&self, client: &Client, key: Vec<u8>) -> Get<Client> {
         let mut get = client.get(key).limit(self.limit);
-        if self.is_prefix && self.end.is_empty() {
+        if self.is_prefix && self.range_end.is_empty() {
             get = get.range(client::prefix_end(&self.key));
-        } else if !self.end.is_empty() {
-            get = get.range(self.end.clone());
+        } else if !self.range_end.is_empty() {
+            get = get.range(self.range_end.clone());
         }
         if self.is_serializable {
             get = get.serializable();
@@ -44,22 +44,22 @@ impl RangeOptions {
         let mut key = self.key.clone();
         loop {
             let get = self.get(&client, key);
-            let mut last = None;
+            let mut last_key = None;
             let mut has_more = false;
             if self.is_streamed {
                 let mut stream = get.stream().await?;
                 while let Some(chunk) = stream.next().await? {
-                    last = chunk.kvs.last().map(|kv| kv.key.clone()).or(last);
+                    last_key = chunk.kvs.last().map(|kv| kv.key.clone()).or(last_key);
                     has_more = chunk.more;
                 }
             } else {
                 let response = get.await?;
-                last = response.kvs.last().map(|kv| kv.key.clone());
+                last_key = response.kvs.last().map(|kv| kv.key.clone());
                 has_more = response.more;
             }
-            match last {
-                Some(last) if self.is_paginated && has_more => {
-                    key = [&last[..], &[0]].concat();
+            match last_key {
+                Some(last_key) if self.is_paginated && has_more => {
+                    key = [&last_key[..], &[0]].concat();
                 }
                 _ => return Ok(()),
             }
@@ -68,9 +68,9 @@ impl RangeOptions {
 }
 
 pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
-    let (key, end) = match session.input.args.as_slice() {
+    let (key, range_end) = match session.input.args.as_slice() {
         [key] => (key.clone(), Vec::new()),
-        [key, end] => (key.clone(), end.clone()),
+        [key, range_end] => (key.clone(), range_end.clone()),
         args => {
             let count = args.len();
             return Err(Failure::new(format!(
@@ -80,7 +80,7 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
     };
     let options = RangeOptions {
         key,
-        end,
+        range_end,
         limit: session.input.int("limit"),
         is_prefix: session.input.bool("prefix"),
         is_serializable: session.is_serializable()?,
@@ -94,7 +94,7 @@ pub(crate) async fn range(session: &Session) -> Result<(), Failure> {
     }
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let report = run_load(&clients, workload, session.samples(), move |client, _| {
+    let report = run_load(&clients, workload, session.per_second_stats(), move |client, _| {
         options.clone().run(client)
     });
     session.report("", "range", &report.await?);
@@ -110,7 +110,7 @@ pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
     let value = session.size("val-size")?;
     let value = keys::random(value);
     let is_serializable = session.is_serializable()?;
-    let end = session.input.bytes("end-key").to_vec();
+    let range_end = session.input.bytes("end-key").to_vec();
     let limit = session.input.int("limit");
     let ratio = session.input.float("rw-ratio").max(0.0);
     let workload = session.workload("total", "rate")?;
@@ -118,10 +118,10 @@ pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
     let request = move |client: Client, number| {
         let is_read = fastrand::f64() < ratio / (1.0 + ratio);
         let txn = if is_read {
-            let mut get = if end.is_empty() {
+            let mut get = if range_end.is_empty() {
                 Get::new("").prefix()
             } else {
-                Get::new("").range(end.clone())
+                Get::new("").range(range_end.clone())
             };
             get = get.limit(limit);
             client.txn().then(if is_serializable { get.serializable() } else { get })
@@ -131,7 +131,8 @@ pub(crate) async fn txn_mixed(session: &Session) -> Result<(), Failure> {
         };
         async move { (if is_read { READ } else { WRITE }, txn.await.map(drop)) }
     };
-    let reports = run_mixed_load(&clients, workload, session.samples(), 2, request).await?;
+    let reports =
+        run_mixed_load(&clients, workload, session.per_second_stats(), 2, request).await?;
     for (kind, name) in [(READ, "Read"), (WRITE, "Write")] {
         let report = &reports[kind];
         if !session.input.bool("json") {

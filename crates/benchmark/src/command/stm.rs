@@ -13,6 +13,13 @@ use crate::session::{self, Failure};
 const LOCK: &str = "stmlock";
 const KEY_SIZE: usize = 16;
 
+/// Whether the client library or the server's lock service implements the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum LockKind {
+    Client,
+    Rpc,
+}
+
 /// How a client acquires the lock.
 #[derive(Debug)]
 enum Lock {
@@ -26,27 +33,27 @@ enum Lock {
 struct Locks(Arc<Mutex<Vec<Lock>>>);
 
 impl Locks {
-    async fn new(clients: &[Client], is_rpc: bool) -> client::Result<Self> {
-        let mut free = Vec::new();
+    async fn new(clients: &[Client], kind: LockKind) -> client::Result<Self> {
+        let mut idle_locks = Vec::new();
         for client in clients {
             let session = client.session().await?;
-            free.push(if is_rpc {
+            idle_locks.push(if kind == LockKind::Rpc {
                 Lock::Rpc(session)
             } else {
                 Lock::Client(concurrency::Mutex::new(&session, LOCK))
             });
         }
-        Ok(Self(Arc::new(Mutex::new(free))))
+        Ok(Self(Arc::new(Mutex::new(idle_locks))))
     }
 
-    fn free(&self) -> std::sync::MutexGuard<'_, Vec<Lock>> {
+    fn idle_locks(&self) -> std::sync::MutexGuard<'_, Vec<Lock>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn with_lock(&self, run: impl Future<Output = client::Result<()>>) -> client::Result<()> {
-        let mut lock = self.free().pop().expect("no more requests at a time than clients");
+        let mut lock = self.idle_locks().pop().expect("no more requests at a time than clients");
         let result = lock.run_locked(run).await;
-        self.free().push(lock);
+        self.idle_locks().push(lock);
         result
     }
 }
@@ -74,15 +81,17 @@ impl Lock {
 
 pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
     let key_space = session.positive("keys")?;
-    let per_txn = session.number("keys-per-txn")?;
-    if per_txn > key_space {
+    let keys_per_txn = session.number("keys-per-txn")?;
+    if keys_per_txn > key_space {
         return Err(Failure::new(format!(
-            "expected --keys-per-txn between 0 and {key_space}, got ({per_txn})"
+            "expected --keys-per-txn between 0 and {key_space}, got ({keys_per_txn})"
         )));
     }
-    let percent = session.number("txn-wr-percent")?;
-    if percent > 100 {
-        return Err(Failure::new(format!("expected [0, 100] --txn-wr-percent, got ({percent})")));
+    let write_percent = session.number("txn-wr-percent")?;
+    if write_percent > 100 {
+        return Err(Failure::new(format!(
+            "expected [0, 100] --txn-wr-percent, got ({write_percent})"
+        )));
     }
     let isolation = match session.input.text("isolation").as_str() {
         "c" => Isolation::ReadCommitted,
@@ -91,25 +100,25 @@ pub(crate) async fn stm(session: &session::Session) -> Result<(), Failure> {
         "ss" => Isolation::SerializableSnapshot,
         other => return Err(Failure::new(format!("unknown --isolation {other:?}"))),
     };
-    let is_rpc = match session.input.text("stm-locker").as_str() {
+    let lock_kind = match session.input.text("stm-locker").as_str() {
         "stm" => None,
-        "lock-client" => Some(false),
-        "lock-rpc" => Some(true),
+        "lock-client" => Some(LockKind::Client),
+        "lock-rpc" => Some(LockKind::Rpc),
         other => return Err(Failure::new(format!("unexpected stm locker {other:?}"))),
     };
-    let size = session.size("val-size")?;
+    let value_size = session.size("val-size")?;
     let workload = session.workload("total", "rate")?;
     let clients = session.clients().await?;
-    let writes = per_txn * percent / 100;
-    let locks = match is_rpc {
-        Some(is_rpc) => Some(Locks::new(&clients, is_rpc).await.map_err(Failure::new)?),
+    let writes = keys_per_txn * write_percent / 100;
+    let locks = match lock_kind {
+        Some(kind) => Some(Locks::new(&clients, kind).await.map_err(Failure::new)?),
         None => None,
     };
-    let report = run_load(&clients, workload, session.samples(), move |client, _| {
-        let keys = choose_keys(key_space, per_txn);
+    let report = run_load(&clients, workload, session.per_second_stats(), move |client, _| {
+        let keys = choose_keys(key_space, keys_per_txn);
         let locks = locks.clone();
         async move {
-            let run = transaction(&client, isolation, keys, writes, size);
+            let run = transaction(&client, isolation, keys, writes, value_size);
             match locks {
                 Some(locks) => locks.with_lock(run).await,
                 None => run.await,
@@ -133,7 +142,7 @@ async fn transaction(
     isolation: Isolation,
     keys: Vec<Vec<u8>>,
     writes: u64,
-    size: usize,
+    value_size: usize,
 ) -> client::Result<()> {
     let keys = Arc::new(keys);
     let apply = |txn: concurrency::StmTxn| {
@@ -142,7 +151,7 @@ async fn transaction(
             for (key, number) in keys.iter().zip(0..) {
                 txn.get(key.clone()).await?;
                 if number < writes {
-                    txn.put(key.clone(), keys::random(size));
+                    txn.put(key.clone(), keys::random(value_size));
                 }
             }
             Ok(())

@@ -44,8 +44,8 @@ impl Bench {
         if self.backend.wants_commit(self.started_at.elapsed())
             && let Some(batch) = self.backend.freeze()
         {
-            let done = self.committer.commit(batch).map_err(Failure::new)?;
-            self.backend.handle_committed(done);
+            let committed = self.committer.commit(batch).map_err(Failure::new)?;
+            self.backend.handle_committed(committed);
         }
         Ok(())
     }
@@ -72,7 +72,7 @@ pub(crate) async fn put(session: &Session) -> Result<(), Failure> {
     let ops = if session.input.bool("txn") { session.positive("txn-ops")? } else { 1 };
     let total = session.number("total")?;
     let mut bench = Bench::open(options)?;
-    let mut recorder = Recorder::new(session.samples());
+    let mut recorder = Recorder::new(session.per_second_stats());
     let stopwatch = Stopwatch::start();
     for _ in 0..total {
         let pairs: Vec<_> =

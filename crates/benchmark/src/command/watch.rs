@@ -25,19 +25,19 @@ pub(crate) async fn watch(session: &Session) -> Result<(), Failure> {
         .collect();
     let watched_keys = Arc::new(watched_keys);
     let clients = session.clients().await?;
-    let watchers = create(session, &clients, &watched_keys).await?;
-    events(session, &clients, &watched_keys, watchers).await
+    let watchers = create_watchers(session, &clients, &watched_keys).await?;
+    measure_events(session, &clients, &watched_keys, watchers).await
 }
 
 /// Creates all watchers. Those of one stream are created one after the other.
-async fn create(
+async fn create_watchers(
     session: &Session,
     clients: &[Client],
     watched_keys: &Arc<Vec<Vec<u8>>>,
 ) -> Result<Vec<KeyWatcher>, Failure> {
     let streams = session.number("streams")?;
     let per_stream = session.number("watch-per-stream")?;
-    let recorder = ShardedRecorder::new(session.samples());
+    let recorder = ShardedRecorder::new(session.per_second_stats());
     let progress = Progress::new(streams * per_stream);
     let stopwatch = Stopwatch::start();
     let mut tasks = JoinSet::new();
@@ -49,24 +49,24 @@ async fn create(
         tasks.spawn(async move {
             let mut watchers = Vec::new();
             for number in 0..per_stream as usize {
-                let key = (stream * per_stream as usize + number) % watched_keys.len();
+                let key_index = (stream * per_stream as usize + number) % watched_keys.len();
                 let started_at = Instant::now();
-                let watcher = client.watch(watched_keys[key].clone()).await?;
+                let watcher = client.watch(watched_keys[key_index].clone()).await?;
                 recorder.with(stream, |recorder| recorder.add(started_at.elapsed()));
-                watchers.push((watcher, key));
+                watchers.push((watcher, key_index));
                 progress.add(1);
             }
             Ok::<_, client::Error>(watchers)
         });
     }
-    let all = progress.until(join_all(tasks)).await?;
-    let report = stopwatch.stop(recorder.collect(session.samples()));
+    let watchers_by_stream = progress.until(join_all(tasks)).await?;
+    let report = stopwatch.stop(recorder.collect(session.per_second_stats()));
     session.report("Watch creation summary:\n", "watch-create", &report);
-    Ok(all.into_iter().flatten().collect())
+    Ok(watchers_by_stream.into_iter().flatten().collect())
 }
 
 /// Puts to the keys until every watcher has received all events of its key.
-async fn events(
+async fn measure_events(
     session: &Session,
     clients: &[Client],
     watched_keys: &Arc<Vec<Vec<u8>>>,
@@ -76,23 +76,25 @@ async fn events(
     let rate = session.number("put-rate")?;
     // Watched keys may be equal, so a watcher also receives the puts to other entries with the same
     // key.
-    let puts_to = |key: usize| {
-        let same =
-            (0..watched_keys.len()).filter(|other| watched_keys[*other] == watched_keys[key]);
-        same.map(|other| {
-            (total + watched_keys.len() as u64 - 1 - other as u64) / watched_keys.len() as u64
-        })
-        .sum::<u64>()
+    let puts_to = |key_index: usize| {
+        let duplicates =
+            (0..watched_keys.len()).filter(|other| watched_keys[*other] == watched_keys[key_index]);
+        duplicates
+            .map(|other| {
+                (total + watched_keys.len() as u64 - 1 - other as u64) / watched_keys.len() as u64
+            })
+            .sum::<u64>()
     };
-    let expected: Vec<u64> = (0..watched_keys.len()).map(puts_to).collect();
-    let recorder = ShardedRecorder::new(session.samples());
-    let progress = Progress::new(watchers.iter().map(|(_, key)| expected[*key]).sum());
+    let expected_events: Vec<u64> = (0..watched_keys.len()).map(puts_to).collect();
+    let recorder = ShardedRecorder::new(session.per_second_stats());
+    let progress =
+        Progress::new(watchers.iter().map(|(_, key_index)| expected_events[*key_index]).sum());
     let stopwatch = Stopwatch::start();
     let mut tasks = JoinSet::new();
-    for (number, (mut watcher, key)) in watchers.into_iter().enumerate() {
+    for (number, (mut watcher, key_index)) in watchers.into_iter().enumerate() {
         let recorder = recorder.clone();
         let progress = progress.clone();
-        let mut remaining = expected[key];
+        let mut remaining = expected_events[key_index];
         tasks.spawn(async move {
             while remaining > 0 {
                 let Some(response) = watcher.next().await else { break };
@@ -107,26 +109,26 @@ async fn events(
             Ok::<_, client::Error>(())
         });
     }
-    let next = Arc::new(AtomicU64::new(0));
+    let next_request = Arc::new(AtomicU64::new(0));
     let pacer = Pacer::new(rate);
     for client in clients {
         let client = client.clone();
-        let next = Arc::clone(&next);
+        let next_request = Arc::clone(&next_request);
         let watched_keys = Arc::clone(watched_keys);
         tasks.spawn(async move {
             loop {
-                let number = next.fetch_add(1, Ordering::Relaxed);
+                let number = next_request.fetch_add(1, Ordering::Relaxed);
                 if number >= total {
                     return Ok(());
                 }
                 pacer.wait(number).await;
-                let key = watched_keys[number as usize % watched_keys.len()].clone();
-                client.put(key, "data").await?;
+                let key_index = watched_keys[number as usize % watched_keys.len()].clone();
+                client.put(key_index, "data").await?;
             }
         });
     }
     progress.until(join_all(tasks)).await?;
-    let report = stopwatch.stop(recorder.collect(session.samples()));
+    let report = stopwatch.stop(recorder.collect(session.per_second_stats()));
     session.report("Watch events received summary:\n", "watch-events", &report);
     Ok(())
 }

@@ -45,8 +45,8 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
             Ok::<_, client::Error>(received_at)
         });
     }
-    let mut puts = Recorder::new(session.samples());
-    let mut events = Recorder::new(session.samples());
+    let mut put_latencies = Recorder::new(session.per_second_stats());
+    let mut event_latencies = Recorder::new(session.per_second_stats());
     let stopwatch = Stopwatch::start();
     let work = async {
         let mut put_at = Vec::new();
@@ -57,7 +57,7 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
             put_client.put(key.clone(), value.clone()).await.map_err(|e| {
                 Failure::new(format!("Failed to Put for watch latency benchmark: {e}"))
             })?;
-            puts.add(started_at.elapsed());
+            put_latencies.add(started_at.elapsed());
             put_at.push(Instant::now());
         }
         Ok::<_, Failure>((put_at, join_all(tasks).await?))
@@ -68,9 +68,9 @@ pub(crate) async fn watch_latency(session: &Session) -> Result<(), Failure> {
         event_times
             .iter()
             .zip(&put_at)
-            .for_each(|(event, put)| events.add(event.duration_since(*put)));
+            .for_each(|(event, put)| event_latencies.add(event.duration_since(*put)));
     }
-    session.report("\nPut summary:\n", "watch-latency-put", &stopwatch.stop(puts));
-    session.report("\nWatch events summary:\n", "watch-latency", &stopwatch.stop(events));
+    session.report("\nPut summary:\n", "watch-latency-put", &stopwatch.stop(put_latencies));
+    session.report("\nWatch events summary:\n", "watch-latency", &stopwatch.stop(event_latencies));
     Ok(())
 }

@@ -5,30 +5,31 @@ use crate::Severity::{Critical, Warning};
 use crate::state::{Failure, Member};
 
 /// The thresholds for open file descriptors, as percentages of the limit.
-const DESCRIPTORS_WARNING: i64 = 80;
-const DESCRIPTORS_CRITICAL: i64 = 95;
+const FD_WARNING_PERCENT: i64 = 80;
+const FD_CRITICAL_PERCENT: i64 = 95;
 
-const LOST_QUORUM: [&str; 2] = [
+const LOST_QUORUM_REMEDY: [&str; 2] = [
     "# Start the stopped members with their data directories, or repair the network between the peer URLs.",
     "# Only if a majority is lost for good, follow docs/tasks/lost-quorum.md. A surviving member may have writes that a snapshot lacks.",
 ];
 
 pub(super) fn reachability(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    standby::successor(cluster, results);
+    standby::check_superseded(cluster, results);
     unreachable_endpoints(cluster, results);
     for member in cluster.members.iter().filter(|member| member.has_started()) {
-        match (member.wrong_urls.first(), &member.observation) {
+        match (member.misrouted_urls.first(), &member.observation) {
             // A failover keeps the IDs of the members.
-            (Some((url, other)), _) if other.member_id == member.entry.id => results.add_finding(
-                Critical,
-                format!("{} has left for another cluster, as in a takeover", member.name()),
-                [format!("it answers at {url} in the cluster {:x}", other.cluster_id)],
-                [standby::AFTER_TAKEOVER],
-            ),
-            (Some((url, other)), _) => results.add_finding(
+            (Some((url, responder)), _) if responder.member_id == member.entry.id => results
+                .add_finding(
+                    Critical,
+                    format!("{} has left for another cluster, as in a takeover", member.name()),
+                    [format!("it answers at {url} in the cluster {:x}", responder.cluster_id)],
+                    [standby::FAILOVER_ADVICE],
+                ),
+            (Some((url, responder)), _) => results.add_finding(
                 Warning,
                 format!("{} advertises a client URL that leads to another member", member.name()),
-                [format!("{} answers at {url}", cluster.name_of(other.member_id))],
+                [format!("{} answers at {url}", cluster.name_of(responder.member_id))],
                 [format!(
                     "# Restart {} with an address of its own in --advertise-client-urls.",
                     member.name()
@@ -84,20 +85,20 @@ fn unreachable_member(
 ) {
     let urls = member.entry.client_urls.join(",");
     // A learner rejects the read that `endpoint health` makes.
-    let check = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
+    let check_command = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
     results.add_finding(
         Warning,
         format!("{} does not answer", member.name()),
         [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
         [
             format!("# Start {}, or open the way to it from this machine. Then:", member.name()),
-            command_at(&urls, &cluster.options.variables, check),
+            command_at(&urls, &cluster.options.variables, check_command),
         ],
     );
 }
 
 pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    if standby::lost_site(cluster, results) {
+    if standby::check_primary_site_lost(cluster, results) {
         return;
     }
     let leaderless = cluster.state.endpoints.iter().filter(|endpoint| endpoint.lacks_leader);
@@ -105,23 +106,30 @@ pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
         .map(|endpoint| format!("{}: etcd_server_has_leader is 0", endpoint.url))
         .collect();
     if !evidence.is_empty() {
-        results.add_finding(Critical, "a member has no leader", evidence, LOST_QUORUM);
+        results.add_finding(Critical, "a member has no leader", evidence, LOST_QUORUM_REMEDY);
     }
     let isolated: Vec<(Node<'_>, String)> = cluster
         .reachable
         .iter()
         .filter_map(|node| Some((*node, no_quorum_reason(*node, results)?)))
         .collect();
-    let voters = cluster.reachable.iter().filter(|node| !node.member.entry.is_learner).count();
+    let reachable_voters =
+        cluster.reachable.iter().filter(|node| !node.member.entry.is_learner).count();
     let isolated_voters = isolated.iter().filter(|(node, _)| !node.member.entry.is_learner).count();
-    if voters > 0 && isolated_voters == voters {
+    if reachable_voters > 0 && isolated_voters == reachable_voters {
         let voter_count = cluster.voters().count();
-        let count = format!(
-            "{voters} of {voter_count} voters answer, and a quorum is {}",
+        let quorum_summary = format!(
+            "{reachable_voters} of {voter_count} voters answer, and a quorum is {}",
             voter_count / 2 + 1
         );
-        let evidence = std::iter::once(count).chain(isolated.into_iter().map(|(_, reason)| reason));
-        results.add_finding(Critical, "no member that answers has a quorum", evidence, LOST_QUORUM);
+        let evidence =
+            std::iter::once(quorum_summary).chain(isolated.into_iter().map(|(_, reason)| reason));
+        results.add_finding(
+            Critical,
+            "no member that answers has a quorum",
+            evidence,
+            LOST_QUORUM_REMEDY,
+        );
         return;
     }
     for (node, reason) in isolated {
@@ -141,7 +149,7 @@ pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 fn no_quorum_reason(node: Node<'_>, results: &mut CheckResults) -> Option<String> {
-    match &node.last.read {
+    match &node.last.linearizable_read {
         _ if node.last.status.leader == 0 => Some(format!("{} has no leader", node.name())),
         Some(Err(failure)) if failure.is_denied => {
             results.fail_for(node.member, &failure.text);
@@ -154,17 +162,17 @@ fn no_quorum_reason(node: Node<'_>, results: &mut CheckResults) -> Option<String
 
 pub(super) fn descriptors(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
-        let Some(open) = node.number("process_open_fds", results) else { continue };
-        let Some(limit) = node.number("process_max_fds", results) else { continue };
-        let severity = match open.saturating_mul(100) / limit.max(1) {
-            DESCRIPTORS_CRITICAL.. => Critical,
-            DESCRIPTORS_WARNING.. => Warning,
+        let Some(open_fds) = node.number("process_open_fds", results) else { continue };
+        let Some(max_fds) = node.number("process_max_fds", results) else { continue };
+        let severity = match open_fds.saturating_mul(100) / max_fds.max(1) {
+            FD_CRITICAL_PERCENT.. => Critical,
+            FD_WARNING_PERCENT.. => Warning,
             _ => continue,
         };
         results.add_finding(
             severity,
             format!("{} is running out of file descriptors", node.name()),
-            [format!("{open} of {limit} are open")],
+            [format!("{open_fds} of {max_fds} are open")],
             ["# Look for a client that leaks connections. Raise LimitNOFILE in the member's unit, or its ulimit -n."],
         );
     }

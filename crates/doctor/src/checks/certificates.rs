@@ -6,7 +6,7 @@ use x509::Validity;
 
 use super::{CheckResults, Cluster};
 use crate::Severity::{Critical, Warning};
-use crate::text::{DAY, date, span};
+use crate::text::{DAY, date, format_duration};
 
 /// A certificate is reported when it has this little time left. For a short-lived one, which is
 /// rotated automatically, the limits are a quarter and a tenth of its lifetime.
@@ -26,7 +26,7 @@ struct CertificateId {
     name: String,
 }
 
-/// Where a certificate was seen.
+/// What is known about a certificate.
 #[derive(Default)]
 struct CertificateInfo {
     /// Known only if a listener presents the certificate.
@@ -34,14 +34,16 @@ struct CertificateInfo {
     /// Whether it is a member's leaf certificate. Others may be left over in a CA bundle after
     /// rotation.
     is_leaf: bool,
-    locations: Vec<String>,
+    /// One line of evidence for each listener or file in which it was found.
+    sources: Vec<String>,
 }
 
-pub(super) fn of_clients(cluster: &Cluster<'_>, results: &mut CheckResults) {
+pub(super) fn check_client_certificates(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut inventory = presented_certificates(cluster, false, results);
-    let peer_ports = cluster.state.ports.iter().filter(|port| port.is_for_peers);
+    let peer_listeners =
+        cluster.state.tls_listeners.iter().filter(|listener| listener.is_peer_listener);
     let peer_certs: Vec<_> =
-        peer_ports.filter_map(|port| port.chain.as_ref().ok()).flatten().collect();
+        peer_listeners.filter_map(|listener| listener.chain.as_ref().ok()).flatten().collect();
     for node in &cluster.reachable {
         let Ok(metrics) = &node.last.metrics else { continue };
         for (series, expiry) in metrics.series(EXPIRY_METRIC) {
@@ -54,14 +56,14 @@ pub(super) fn of_clients(cluster: &Cluster<'_>, results: &mut CheckResults) {
             if inventory.contains_key(&key) || !is_peer_cert {
                 let entry = inventory.entry(key).or_default();
                 entry.is_leaf |= label("kind") == "own";
-                entry.locations.push(format!("{} has it in {}", node.name(), label("file")));
+                entry.sources.push(format!("{} has it in {}", node.name(), label("file")));
             }
         }
     }
     check_validity(inventory, cluster.now, results);
 }
 
-pub(super) fn of_peers(cluster: &Cluster<'_>, results: &mut CheckResults) {
+pub(super) fn check_peer_certificates(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let inventory = presented_certificates(cluster, true, results);
     check_validity(inventory, cluster.now, results);
 }
@@ -69,13 +71,18 @@ pub(super) fn of_peers(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// The certificates that the client or peer listeners present.
 fn presented_certificates(
     cluster: &Cluster<'_>,
-    is_for_peers: bool,
+    is_peer_listener: bool,
     results: &mut CheckResults,
 ) -> Inventory {
     let mut inventory = Inventory::new();
-    for port in cluster.state.ports.iter().filter(|port| port.is_for_peers == is_for_peers) {
-        let chain = port.chain.as_deref().unwrap_or_else(|failure| {
-            results.fail(&format!("{}: {}", port.url, failure.text));
+    for listener in cluster
+        .state
+        .tls_listeners
+        .iter()
+        .filter(|listener| listener.is_peer_listener == is_peer_listener)
+    {
+        let chain = listener.chain.as_deref().unwrap_or_else(|failure| {
+            results.fail(&format!("{}: {}", listener.url, failure.text));
             &[]
         });
         for (position, certificate) in chain.iter().enumerate() {
@@ -84,7 +91,7 @@ fn presented_certificates(
             let entry = inventory.entry(id).or_default();
             entry.not_before = Some(not_before);
             entry.is_leaf |= position == 0;
-            entry.locations.push(format!("{} shows it", port.url));
+            entry.sources.push(format!("{} shows it", listener.url));
         }
     }
     inventory
@@ -94,17 +101,17 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
     if inventory.is_empty() {
         results.skip("no URL has TLS");
     }
-    for (CertificateId { not_after, name }, CertificateInfo { not_before, is_leaf, locations }) in
+    for (CertificateId { not_after, name }, CertificateInfo { not_before, is_leaf, sources }) in
         inventory
     {
-        let remaining = not_after.saturating_sub(now);
+        let seconds_to_expiry = not_after.saturating_sub(now);
         let lifetime = not_before.map_or(i64::MAX, |start| not_after.saturating_sub(start));
-        let (state, is_urgent) = match not_before {
+        let (problem, is_urgent) = match not_before {
             Some(start) if start > now => (format!("is not valid before {}", date(start)), true),
-            _ if remaining < 0 => ("has expired".to_owned(), true),
-            _ if remaining < WARNING_SECONDS.min(lifetime / 4) => (
-                format!("expires in {}", span(remaining)),
-                remaining < CRITICAL_SECONDS.min(lifetime / 10),
+            _ if seconds_to_expiry < 0 => ("has expired".to_owned(), true),
+            _ if seconds_to_expiry < WARNING_SECONDS.min(lifetime / 4) => (
+                format!("expires in {}", format_duration(seconds_to_expiry)),
+                seconds_to_expiry < CRITICAL_SECONDS.min(lifetime / 10),
             ),
             _ => continue,
         };
@@ -118,8 +125,8 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
         };
         results.add_finding(
             if is_urgent && is_leaf { Critical } else { Warning },
-            format!("the certificate {name:?} {state}"),
-            std::iter::once(format!("it is valid until {}", date(not_after))).chain(locations),
+            format!("the certificate {name:?} {problem}"),
+            std::iter::once(format!("it is valid until {}", date(not_after))).chain(sources),
             [remedy, "# With kubeadm: kubeadm certs renew all"],
         );
     }

@@ -11,8 +11,8 @@ use crate::state::{Hashes, parse_alarm};
 
 /// The status error that the quorum check reports.
 const NO_LEADER: &str = "etcdserver: no leader";
-const CORRUPTED_PAGES: &str = "etcd_server_scrub_damaged_pages";
-const NO_MAJORITY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with etcdutl snapshot restore.";
+const CORRUPTED_PAGES_METRIC: &str = "etcd_server_scrub_damaged_pages";
+const NO_MAJORITY_REMEDY: &str = "# No majority agrees. Save a snapshot of each member, choose the right one, and restore it with etcdutl snapshot restore.";
 
 pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut alarms: BTreeMap<&str, BTreeSet<u64>> = BTreeMap::new();
@@ -30,31 +30,32 @@ pub(super) fn alarms(cluster: &Cluster<'_>, results: &mut CheckResults) {
             results.add_finding(Warning, title, [error], [node.command("endpoint status")]);
         }
     }
-    for (kind, ids) in alarms {
-        let mut evidence: Vec<String> = ids
+    for (kind, member_ids) in alarms {
+        let mut evidence: Vec<String> = member_ids
             .iter()
             .map(|&id| match id {
                 0 => "raised for the cluster as a whole".to_owned(),
                 id => format!("raised for {}", cluster.name_of(id)),
             })
             .collect();
-        let disarm = cluster.command_without(&ids, "alarm disarm");
+        let disarm = cluster.command_without(&member_ids, "alarm disarm");
         let (effect, remedy) = match kind {
             "NOSPACE" => {
-                evidence.extend(ids.iter().filter_map(|id| no_space_cause(cluster, *id)));
-                evidence.extend(cluster.reachable.iter().map(|node| space::sizes(*node)));
-                let remedy = space::disk_alarm_remedy(cluster, &ids).unwrap_or_else(|| {
-                    let mut steps = space::quota_alarm_remedy(cluster, &ids);
+                evidence.extend(member_ids.iter().filter_map(|id| no_space_cause(cluster, *id)));
+                evidence
+                    .extend(cluster.reachable.iter().map(|node| space::describe_db_size(*node)));
+                let remedy = space::disk_alarm_remedy(cluster, &member_ids).unwrap_or_else(|| {
+                    let mut steps = space::quota_alarm_remedy(cluster, &member_ids);
                     steps.push(disarm);
                     steps
                 });
                 ("the cluster refuses writes that need space", remedy)
             }
             "CORRUPT" => {
-                let alarmed =
-                    cluster.members.iter().filter(|member| ids.contains(&member.entry.id));
+                let alarmed_members =
+                    cluster.members.iter().filter(|member| member_ids.contains(&member.entry.id));
                 let advice = "# The check of the hashes shows which member differs. Disarm only after it was removed.";
-                let steps = alarmed.flat_map(|member| cluster.replacement(member));
+                let steps = alarmed_members.flat_map(|member| cluster.replacement_steps(member));
                 ("the cluster refuses requests", steps.chain([advice.to_owned(), disarm]).collect())
             }
             _ => ("see the members' logs", vec![disarm]),
@@ -81,15 +82,15 @@ fn corrupted_pages(
     errors: &mut Vec<String>,
     results: &mut CheckResults,
 ) {
-    let number = |name| node.last.metrics.as_ref().ok()?.number(name);
-    if let Some(pages @ 1..) = number(CORRUPTED_PAGES) {
+    let metric = |name| node.last.metrics.as_ref().ok()?.number(name);
+    if let Some(pages @ 1..) = metric(CORRUPTED_PAGES_METRIC) {
         let healthy_voters = cluster.reachable.iter().filter(|other| {
             let corrupted_count = other
                 .last
                 .metrics
                 .as_ref()
                 .ok()
-                .and_then(|metrics| metrics.number(CORRUPTED_PAGES));
+                .and_then(|metrics| metrics.number(CORRUPTED_PAGES_METRIC));
             !other.member.entry.is_learner && corrupted_count.unwrap_or(0) == 0
         });
         let last_resort = match healthy_voters.count() > cluster.voters().count() / 2 {
@@ -107,7 +108,7 @@ fn corrupted_pages(
             ],
         );
     }
-    if number("etcd_server_scrub_db_sealed") == Some(0) {
+    if metric("etcd_server_scrub_db_sealed") == Some(0) {
         results.add_finding(
             Warning,
             format!("the database of {} has no checksums", node.name()),
@@ -125,17 +126,19 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
         Hashes::Skipped(reason) => return results.skip(reason),
         Hashes::Requested(responses) => responses,
     };
-    let mut by_range: BTreeMap<(i64, i64), Vec<(u64, u32)>> = BTreeMap::new();
+    let mut hashes_by_revision_range: BTreeMap<(i64, i64), Vec<(u64, u32)>> = BTreeMap::new();
     for (id, response) in responses {
         match response {
-            Ok(hash) => by_range.entry(hash.range()).or_default().push((*id, hash.value)),
+            Ok(hash) => {
+                hashes_by_revision_range.entry(hash.range()).or_default().push((*id, hash.value))
+            }
             Err(failure) => results.fail(&format!("{}: {}", cluster.name_of(*id), failure.text)),
         }
     }
-    if by_range.len() > 1 {
+    if hashes_by_revision_range.len() > 1 {
         results.fail("the members have hashed different revisions; one lags, or a compaction came in between");
     }
-    for ((compact_revision, revision), hashes) in by_range {
+    for ((compact_revision, revision), hashes) in hashes_by_revision_range {
         let evidence = hashes.iter().map(|(id, hash)| {
             format!(
                 "{}: {hash} at revision {revision}, compacted at {compact_revision}",
@@ -149,17 +152,19 @@ pub(super) fn hashes(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// Members that have applied the same entries must have the same revision. This needs no hashes,
 /// but an idle cluster, because a status does not read both numbers at the same instant.
 fn revisions_differ(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
-    let Some(newest) = cluster.newest() else { return false };
-    let index = newest.last.status.raft_applied_index;
+    let Some(most_applied) = cluster.most_applied() else { return false };
+    let applied_index = most_applied.last.status.raft_applied_index;
     let is_idle = |node: &&Node<'_>| {
-        [&node.first, &node.last].iter().all(|sample| sample.status.raft_applied_index == index)
+        [&node.first, &node.last]
+            .iter()
+            .all(|sample| sample.status.raft_applied_index == applied_index)
             && node.first.revision() == node.last.revision()
     };
     let idle_nodes = cluster.reachable.iter().filter(is_idle);
     let revisions: Vec<_> =
         idle_nodes.map(|idle| (idle.member.entry.id, idle.last.revision())).collect();
     let evidence = revisions.iter().map(|(id, revision)| {
-        format!("{}: revision {revision} after entry {index}", cluster.name_of(*id))
+        format!("{}: revision {revision} after entry {applied_index}", cluster.name_of(*id))
     });
     report_difference(cluster, &revisions, evidence, results)
 }
@@ -172,13 +177,18 @@ fn report_difference<T: PartialEq>(
     evidence: impl Iterator<Item = String>,
     results: &mut CheckResults,
 ) -> bool {
-    if values.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+    if values.windows(2).all(|pair| matches!(pair, [(_, left), (_, right)] if left == right)) {
         return false;
     }
     let is_voter = |id: u64| cluster.voters().any(|voter| voter.entry.id == id);
     let votes = values.iter().filter(|(id, _)| is_voter(*id)).map(|(id, value)| (*id, value));
     let Some(majority_value) = majority(votes, cluster.voters().count()) else {
-        results.add_finding(Critical, "the members have different data", evidence, [NO_MAJORITY]);
+        results.add_finding(
+            Critical,
+            "the members have different data",
+            evidence,
+            [NO_MAJORITY_REMEDY],
+        );
         return true;
     };
     let is_divergent = |id: u64| {
@@ -191,7 +201,7 @@ fn report_difference<T: PartialEq>(
         Critical,
         format!("the data of {} differs from that of the majority", names.join(" and ")),
         evidence,
-        divergent.iter().flat_map(|member| cluster.replacement(member)),
+        divergent.iter().flat_map(|member| cluster.replacement_steps(member)),
     );
     true
 }

@@ -4,37 +4,37 @@ use metrics::Tail;
 
 use super::{CheckResults, Cluster, Node, standby};
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::text::{HOUR, span};
+use crate::text::{HOUR, format_duration};
 
 /// A disk latency histogram. The thresholds are bucket bounds, in seconds.
-struct Operation {
+struct DiskOperation {
     histogram: &'static str,
     name: &'static str,
-    slow: f64,
+    slow_seconds: f64,
 }
 
 /// An fsync is slow if it exceeds the default heartbeat interval.
-const OPERATIONS: [Operation; 2] = [
-    Operation {
+const DISK_OPERATIONS: [DiskOperation; 2] = [
+    DiskOperation {
         histogram: "etcd_disk_wal_fsync_duration_seconds",
         name: "syncs of the log",
-        slow: 0.128,
+        slow_seconds: 0.128,
     },
-    Operation {
+    DiskOperation {
         histogram: "etcd_disk_backend_commit_duration_seconds",
         name: "commits of the database",
-        slow: 0.256,
+        slow_seconds: 0.256,
     },
 ];
 /// An operation that exceeds the default election timeout can cause a leader election.
-const STALLED: f64 = 1.024;
+const STALL_SECONDS: f64 = 1.024;
 /// A disk is slow if more than one in a hundred operations are, and at least this many.
 const SLOW_OPERATIONS_MIN: u64 = 5;
 
-const ROUND_TRIPS: &str = "etcd_network_peer_round_trip_time_seconds";
+const PEER_RTT_METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
 /// The bucket nearest to the default heartbeat interval. A link is slow if more than one in ten
 /// probes take longer.
-const SLOW_ROUND_TRIP: f64 = 0.1024;
+const SLOW_RTT_SECONDS: f64 = 0.1024;
 
 /// The leader changes too often if it has changed this many times, and more than once in an hour on
 /// average.
@@ -47,24 +47,31 @@ pub(super) fn disk(cluster: &Cluster<'_>, results: &mut CheckResults) {
     for node in &cluster.reachable {
         super::space::disk(*node, results);
         dropped_log_lines(*node, results);
-        let slow: Vec<_> = OPERATIONS
+        let slow_operations: Vec<_> = DISK_OPERATIONS
             .iter()
             .filter_map(|operation| check_latency(*node, operation, results))
             .collect();
-        let Some(severity) = slow.iter().map(|(severity, _)| *severity).max() else { continue };
+        let Some(severity) = slow_operations.iter().map(|(severity, _)| *severity).max() else {
+            continue;
+        };
         let mut remedy = vec![format!(
             "# Give {} a faster disk, or one that no other program uses; --wal-dir puts the log on its own.",
             node.name()
         )];
         let id = node.member.entry.id;
         if node.last.status.leader == id
-            && let Some(fast) = fast_voter(cluster, results)
+            && let Some(transferee) = fast_voter(cluster, results)
         {
-            remedy.push(format!("# It leads. Until then, hand over to {}:", fast.name()));
-            remedy.push(node.command(&format!("move-leader {:x}", fast.member.entry.id)));
+            remedy.push(format!("# It leads. Until then, hand over to {}:", transferee.name()));
+            remedy.push(node.command(&format!("move-leader {:x}", transferee.member.entry.id)));
         }
         let summary = format!("the disk of {} is slow", node.name());
-        results.add_finding(severity, summary, slow.iter().map(|(_, evidence)| evidence), remedy);
+        results.add_finding(
+            severity,
+            summary,
+            slow_operations.iter().map(|(_, evidence)| evidence),
+            remedy,
+        );
     }
 }
 
@@ -73,7 +80,9 @@ fn fast_voter<'a>(cluster: &Cluster<'a>, results: &mut CheckResults) -> Option<N
     cluster.reachable.iter().copied().find(|node| {
         !node.member.entry.is_learner
             && node.last.metrics.is_ok()
-            && OPERATIONS.iter().all(|operation| check_latency(*node, operation, results).is_none())
+            && DISK_OPERATIONS
+                .iter()
+                .all(|operation| check_latency(*node, operation, results).is_none())
     })
 }
 
@@ -95,25 +104,26 @@ fn dropped_log_lines(node: Node<'_>, results: &mut CheckResults) {
 /// slowdown.
 fn check_latency(
     node: Node<'_>,
-    operation: &Operation,
+    operation: &DiskOperation,
     results: &mut CheckResults,
 ) -> Option<(Severity, String)> {
-    let Operation { histogram, name, slow } = *operation;
-    let last = node.metrics(results)?;
-    let total = |bound| last.tail(histogram, bound, |_| true);
-    match total(slow) {
+    let DiskOperation { histogram, name, slow_seconds } = *operation;
+    let last_metrics = node.metrics(results)?;
+    let since_startup = |bound| last_metrics.tail(histogram, bound, |_| true);
+    match since_startup(slow_seconds) {
         None => results.fail_for(node.member, &format!("it has no metric {histogram}")),
         Some(Tail { all: 0, .. }) => {
             results.skip(&format!("{} has measured no {name}", node.name()))
         }
         Some(_) => {}
     }
-    let first = |bound| node.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
-    let recent = |bound| total(bound)?.since(first(bound)?);
+    let at_first_sample =
+        |bound| node.first.metrics.as_ref().ok()?.tail(histogram, bound, |_| true);
+    let during_observation = |bound| since_startup(bound)?.since(at_first_sample(bound)?);
     let cases = [
-        (Critical, STALLED, recent(STALLED), "during the observation"),
-        (Warning, slow, recent(slow), "during the observation"),
-        (Warning, slow, total(slow), "since its start"),
+        (Critical, STALL_SECONDS, during_observation(STALL_SECONDS), "during the observation"),
+        (Warning, slow_seconds, during_observation(slow_seconds), "during the observation"),
+        (Warning, slow_seconds, since_startup(slow_seconds), "since its start"),
     ];
     cases.into_iter().find_map(|(severity, bound, tail, when)| {
         let Tail { above, all } = tail?;
@@ -138,14 +148,14 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
         for peer in non_standbys().filter(|peer| peer.member.entry.id != node.member.entry.id) {
             let id = format!("{:x}", peer.member.entry.id);
             match metrics
-                .tail(ROUND_TRIPS, SLOW_ROUND_TRIP, |series| series.label("To") == Some(&id))
+                .tail(PEER_RTT_METRIC, SLOW_RTT_SECONDS, |series| series.label("To") == Some(&id))
             {
                 Some(Tail { above, all }) if above >= 2 && above > all / 10 => {
                     evidence.push(format!(
                         "{above} of {all} probes from {} to {} took more than {:.0} ms",
                         node.name(),
                         peer.name(),
-                        SLOW_ROUND_TRIP * 1e3
+                        SLOW_RTT_SECONDS * 1e3
                     ))
                 }
                 Some(Tail { all: 1.., .. }) => {}
@@ -169,14 +179,18 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
 pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let evidence = cluster.reachable.iter().filter_map(|node| {
         // The first leader after startup counts as a change.
-        let changes =
+        let leader_changes =
             node.number("etcd_server_leader_changes_seen_total", results)?.saturating_sub(1);
-        if changes < LEADER_CHANGES_MIN {
+        if leader_changes < LEADER_CHANGES_MIN {
             return None;
         }
         let uptime = node.uptime(cluster.now, results)?;
-        let evidence = format!("{} has seen {changes} changes in {}", node.name(), span(uptime));
-        if changes > uptime / HOUR { Some(evidence) } else { None }
+        let evidence = format!(
+            "{} has seen {leader_changes} changes in {}",
+            node.name(),
+            format_duration(uptime)
+        );
+        if leader_changes > uptime / HOUR { Some(evidence) } else { None }
     });
     let evidence: Vec<String> = evidence.collect();
     if !evidence.is_empty() {
@@ -190,21 +204,21 @@ pub(super) fn elections(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let committed =
+    let commit_index =
         cluster.reachable.iter().map(|node| node.first.status.raft_index).max().unwrap_or(0);
     for node in &cluster.reachable {
         if standby::is_standby(node.member) == Some(true) {
             standby::lag(cluster, *node, results);
             continue;
         }
-        let applied = node.last.status.raft_applied_index;
-        let missing = committed.saturating_sub(applied);
-        if missing >= LAG_ENTRIES_MIN {
+        let applied_index = node.last.status.raft_applied_index;
+        let entries_behind = commit_index.saturating_sub(applied_index);
+        if entries_behind >= LAG_ENTRIES_MIN {
             results.add_finding(
                 Warning,
-                format!("{} is at least {missing} entries behind", node.name()),
+                format!("{} is at least {entries_behind} entries behind", node.name()),
                 [format!(
-                    "it has applied entry {applied}, and entry {committed} was committed {:.1} s before",
+                    "it has applied entry {applied_index}, and entry {commit_index} was committed {:.1} s before",
                     node.elapsed.as_secs_f64()
                 )],
                 [

@@ -49,12 +49,12 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
     let voters = cluster.voters().count();
     if voters > 0 && voters.is_multiple_of(2) && cluster.voters().all(|voter| voter.has_started()) {
-        let failures = voters / 2 - 1;
+        let tolerated_failures = voters / 2 - 1;
         results.add_finding(
             Warning,
             format!("the number of voters is even: {voters}"),
             [format!(
-                "the cluster survives the loss of {failures}, as it would with one voter less"
+                "the cluster survives the loss of {tolerated_failures}, as it would with one voter less"
             )],
             [
                 "# Add a member and promote it, or remove one:".to_owned(),
@@ -80,7 +80,7 @@ fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
             "the endpoints belong to different clusters",
             identities().map(|(url, identity)| format!("{url}: cluster {:x}", identity.cluster_id)),
             [
-                standby::AFTER_TAKEOVER.to_owned(),
+                standby::FAILOVER_ADVICE.to_owned(),
                 format!("# Only cluster {cluster_id:x} was examined. Give clients only the endpoints of the right one."),
                 "# If there was no takeover, a member that has founded a cluster by mistake must be emptied, and added with etcdctl member add.".to_owned(),
             ],
@@ -102,31 +102,33 @@ fn foreign_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// Compares each voter's list with the newest. A difference must appear in both samples, since a
 /// change takes a moment.
 fn compare_member_lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let Some(newest) = cluster.newest() else { return };
+    let Some(most_applied) = cluster.most_applied() else { return };
     for node in &cluster.reachable {
-        if let Some(Err(failure)) = &node.last.list {
+        if let Some(Err(failure)) = &node.last.member_list {
             results.fail_for(node.member, &failure.text);
         }
-        let differs = |local, other| match (member_lines(local), member_lines(other)) {
-            (Some(local), Some(other)) if local != other => Some((local, other)),
+        let differs = |local, remote| match (member_lines(local), member_lines(remote)) {
+            (Some(local), Some(remote)) if local != remote => Some((local, remote)),
             _ => None,
         };
-        let Some((local, other)) = differs(&node.last, &newest.last) else { continue };
-        if differs(&node.first, &newest.first).is_none() {
+        let Some((local, remote)) = differs(&node.last, &most_applied.last) else { continue };
+        if differs(&node.first, &most_applied.first).is_none() {
             continue;
         }
-        let only = |owner: Node<'_>, line| format!("only {} lists {line}", owner.name());
-        let extra = local.difference(&other).map(|line| only(*node, line));
-        let missing = other.difference(&local).map(|line| only(newest, line));
+        let describe_difference =
+            |owner: Node<'_>, line| format!("only {} lists {line}", owner.name());
+        let only_local = local.difference(&remote).map(|line| describe_difference(*node, line));
+        let only_remote =
+            remote.difference(&local).map(|line| describe_difference(most_applied, line));
         results.add_finding(
             Critical,
-            format!("{} and {} list different members", node.name(), newest.name()),
-            extra.chain(missing),
+            format!("{} and {} list different members", node.name(), most_applied.name()),
+            only_local.chain(only_remote),
             [
                 format!("# If {} is cut off or lags, repair that first.", node.name()),
                 "# If the lists differ only about a learner, remove that. Otherwise replace the member whose list is wrong. Compare:".to_owned(),
                 node.command("member list --consistency=s"),
-                newest.command("member list --consistency=s"),
+                most_applied.command("member list --consistency=s"),
             ],
         );
     }
@@ -134,5 +136,5 @@ fn compare_member_lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// The member list in a sample.
 fn member_lines(sample: &Sample) -> Option<BTreeSet<String>> {
-    Some(sample.list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
+    Some(sample.member_list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
 }

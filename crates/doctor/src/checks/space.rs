@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use super::quotas::retention;
-use super::standby::ignores_quota;
+use super::standby::is_quota_exempt_standby;
 use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
 use crate::no_space::SpaceStatus;
-use crate::text::{DAY, MINUTE, size, span};
+use crate::text::{DAY, MINUTE, format_duration, size};
 
 /// The percentages of the quota at which a database is too large.
-const QUOTA_WARNING: i64 = 80;
-const QUOTA_CRITICAL: i64 = 95;
+const QUOTA_WARNING_PERCENT: i64 = 80;
+const QUOTA_CRITICAL_PERCENT: i64 = 95;
 
 /// Less growth during the observation is noise: the bytes in use vary by some pages with each
 /// commit.
@@ -29,14 +29,14 @@ const FREE_BYTES_MIN: i64 = 100 << 20;
 const DISK_SPACE_MIN: i64 = 48_000_000;
 
 /// A shorter history is not worth a compaction.
-const HISTORY_MIN: i64 = 10_000;
+const HISTORY_REVISIONS_MIN: i64 = 10_000;
 /// Compaction is considered stalled if none has run for this long.
 const COMPACTION_AGE_MAX: i64 = 7 * DAY;
 /// The revisions that a suggested compaction keeps, for watchers that are a little behind.
 const RETAINED_REVISIONS: i64 = 1000;
-const COMPACTED: &str = "etcd_debugging_mvcc_compact_revision";
+const COMPACT_REVISION_METRIC: &str = "etcd_debugging_mvcc_compact_revision";
 
-const QUOTA: &str = "etcd_server_quota_backend_bytes";
+const QUOTA_METRIC: &str = "etcd_server_quota_backend_bytes";
 
 const QUOTA_ADVICE: &str = "# Delete the keys that are not needed, or raise --quota-backend-bytes. This drops all history:";
 const STALE_ALARM_ADVICE: &str = "# The alarm is left over from a former member, as after a restore. If it returns, run the doctor again.";
@@ -49,13 +49,13 @@ const DEFRAG_ADVICE: &str = "# One member at a time: etcd serves no requests whi
 fn quota_of(node: Node<'_>, results: &mut CheckResults) -> Option<i64> {
     // The status has it from 3.6 on, and in some releases only if it was set.
     let quota = match node.last.status.db_size_quota {
-        0 => node.number(QUOTA, results)?,
+        0 => node.number(QUOTA_METRIC, results)?,
         quota => quota,
     };
     if quota > 0 { Some(quota) } else { None }
 }
 
-pub(super) fn sizes(node: Node<'_>) -> String {
+pub(super) fn describe_db_size(node: Node<'_>) -> String {
     let status = &node.last.status;
     format!(
         "{}: {}, of which {} in use",
@@ -65,7 +65,7 @@ pub(super) fn sizes(node: Node<'_>) -> String {
     )
 }
 
-fn defrag(node: Node<'_>) -> String {
+fn defrag_command(node: Node<'_>) -> String {
     let is_etcd =
         node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
     if is_etcd && node.member.entry.is_learner {
@@ -79,37 +79,37 @@ fn defrag(node: Node<'_>) -> String {
 
 /// Drops all history. The command fetches the revision when it runs, so that it also covers keys
 /// that were deleted after the report.
-fn compact_all(node: Node<'_>) -> String {
-    let read = node.command("get any-key");
+fn compact_all_command(node: Node<'_>) -> String {
+    let get_command = node.command("get any-key");
     node.slow_command(&format!(
-        r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {read} | sed -n 's/^"Revision" : //p')""#
+        r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {get_command} | sed -n 's/^"Revision" : //p')""#
     ))
 }
 
 /// The steps that make all databases as small as they can be, after a line of advice.
 fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     let mut steps = vec![advice.to_owned(), PASSWORD_ADVICE.to_owned()];
-    steps.extend(cluster.newest().map(compact_all));
+    steps.extend(cluster.most_applied().map(compact_all_command));
     steps.push("# If that revision has been compacted already, there is no history to drop. Go on, but if no file shrinks, only deleting keys or a higher quota helps: see docs/tasks/nospace.md.".to_owned());
     steps.push(DEFRAG_ADVICE.to_owned());
     let mut members = cluster.reachable.clone();
     members.sort_by_key(|node| node.last.status.leader == node.member.entry.id);
-    steps.extend(members.into_iter().map(defrag));
+    steps.extend(members.into_iter().map(defrag_command));
     steps
 }
 
 /// The free bytes of a member's disk, if it is full.
-fn full_disk(node: Node<'_>) -> Option<i64> {
+fn free_bytes_if_disk_full(node: Node<'_>) -> Option<i64> {
     let space = SpaceStatus::of(&node.last.status, node.last.metrics.as_ref().ok());
     if space.is_disk_full { space.free } else { None }
 }
 
 pub(super) fn disk(node: Node<'_>, results: &mut CheckResults) {
-    if let Some(free) = full_disk(node) {
+    if let Some(free) = free_bytes_if_disk_full(node) {
         results.add_finding(
             Critical,
             format!("the disk of {} is full", node.name()),
-            [format!("{} are free", size(free)), sizes(node)],
+            [format!("{} are free", size(free)), describe_db_size(node)],
             ["# Enlarge the disk, or delete other files from it."],
         );
     }
@@ -121,7 +121,7 @@ pub(super) fn disk_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> O
     let mut steps = Vec::new();
     let mut can_compaction_help = false;
     for node in cluster.reachable.iter().filter(|node| ids.contains(&node.member.entry.id)) {
-        let Some(free) = full_disk(*node) else { continue };
+        let Some(free) = free_bytes_if_disk_full(*node) else { continue };
         steps.push(format!(
             "# The disk of {} has only {} free. Enlarge it, or delete other files from it. A higher quota does not help.",
             node.name(),
@@ -150,45 +150,49 @@ pub(super) fn quota_alarm_remedy(cluster: &Cluster<'_>, ids: &BTreeSet<u64>) -> 
     if ids.iter().all(is_removed) {
         return vec![STALE_ALARM_ADVICE.to_owned()];
     }
-    let frees_space = |node: &Node<'_>| {
+    let has_auto_free = |node: &Node<'_>| {
         node.last.metrics.as_ref().is_ok_and(|metrics| retention(metrics).is_some())
     };
-    if !cluster.reachable.iter().all(frees_space) {
+    if !cluster.reachable.iter().all(has_auto_free) {
         return steps_to_free_space(cluster, QUOTA_ADVICE);
     }
     if !cluster.reachable.iter().any(|node| ids.contains(&node.member.entry.id)) {
         return vec!["# Only members that do not answer have it. Start them with --auto-free-retention, or remove them. To write until then:".to_owned()];
     }
-    let wait = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
-    [wait.to_owned()].into_iter().chain(steps_to_free_space(cluster, QUOTA_ADVICE)).collect()
+    let wait_advice = "# The members free space by themselves, and their logs say what is in the way. If that takes too long:";
+    [wait_advice.to_owned()].into_iter().chain(steps_to_free_space(cluster, QUOTA_ADVICE)).collect()
 }
 
 pub(super) fn quota(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let all = cluster.reachable.iter().filter_map(|node| Some((*node, quota_of(*node, results)?)));
-    let (standbys, quotas): (Vec<_>, Vec<_>) = all.partition(|(node, _)| ignores_quota(*node));
+    let member_quotas =
+        cluster.reachable.iter().filter_map(|node| Some((*node, quota_of(*node, results)?)));
+    let (standbys, quotas): (Vec<_>, Vec<_>) =
+        member_quotas.partition(|(node, _)| is_quota_exempt_standby(*node));
     let percent =
         |(node, quota): &(Node<'_>, i64)| node.last.status.db_size.saturating_mul(100) / quota;
-    if let Some(highest) =
-        quotas.iter().map(percent).max().filter(|highest| *highest >= QUOTA_WARNING)
+    if let Some(max_percent) =
+        quotas.iter().map(percent).max().filter(|max_percent| *max_percent >= QUOTA_WARNING_PERCENT)
     {
         results.add_finding(
-            if highest >= QUOTA_CRITICAL { Critical } else { Warning },
-            format!("a database takes {highest}% of its quota"),
-            quotas.iter().map(|(node, quota)| format!("{}; quota {}", sizes(*node), size(*quota))),
+            if max_percent >= QUOTA_CRITICAL_PERCENT { Critical } else { Warning },
+            format!("a database takes {max_percent}% of its quota"),
+            quotas.iter().map(|(node, quota)| {
+                format!("{}; quota {}", describe_db_size(*node), size(*quota))
+            }),
             steps_to_free_space(cluster, QUOTA_ADVICE),
         );
     }
-    let largest = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();
-    if quotas.iter().any(|(_, quota)| *quota != largest) {
+    let max_quota = quotas.iter().map(|(_, quota)| *quota).max().unwrap_or_default();
+    if quotas.iter().any(|(_, quota)| *quota != max_quota) {
         results.add_finding(
             Warning,
             "the members have different quotas, and the smallest stops writes for all",
             quotas.iter().map(|(node, quota)| format!("{}: {quota} bytes", node.name())),
-            [format!("# Give each member --quota-backend-bytes={largest}.")],
+            [format!("# Give each member --quota-backend-bytes={max_quota}.")],
         );
     }
     for (node, quota) in standbys {
-        standby_quota(node, quota, largest, results);
+        standby_quota(node, quota, max_quota, results);
     }
     super::quotas::check(cluster, results);
 }
@@ -198,49 +202,51 @@ fn standby_quota(node: Node<'_>, quota: i64, voters_quota: i64, results: &mut Ch
     let name = node.name();
     let percent = node.last.status.db_size.saturating_mul(100) / quota;
     let evidence = [
-        format!("{}; quota {}", sizes(node), size(quota)),
+        format!("{}; quota {}", describe_db_size(node), size(quota)),
         "this quota stops no writes until a move or a takeover".to_owned(),
     ];
     if quota < voters_quota {
         let summary = format!("the standby {name} has a smaller quota than the voters");
         let advice = format!("# Give {name} --quota-backend-bytes={voters_quota}.");
         results.add_finding(Warning, summary, evidence, [advice]);
-    } else if percent >= QUOTA_WARNING {
+    } else if percent >= QUOTA_WARNING_PERCENT {
         let summary = format!("the database of the standby {name} takes {percent}% of its quota");
         let advice = format!("# Raise --quota-backend-bytes on {name}, or defragment it:");
-        results.add_finding(Warning, summary, evidence, [advice, defrag(node)]);
+        results.add_finding(Warning, summary, evidence, [advice, defrag_command(node)]);
     }
 }
 
 pub(super) fn forecast(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let forecasts =
-        cluster.reachable.iter().filter(|node| !ignores_quota(**node)).filter_map(|node| {
-            let quota = quota_of(*node, results)?;
-            let in_use = node.last.status.db_size_in_use;
-            let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
-            if growth < GROWTH_BYTES_MIN {
-                return None;
-            }
-            let rate = growth as f64 / node.elapsed.as_secs_f64();
-            let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
-            let is_compacted = node.number(COMPACTED, results)? > 0;
-            let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
-            let evidence = format!(
-                "{}; quota {}; grew by {} in {:.1} s",
-                sizes(*node),
-                size(quota),
-                size(growth),
-                node.elapsed.as_secs_f64()
-            );
-            if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
-        });
+        cluster.reachable.iter().filter(|node| !is_quota_exempt_standby(**node)).filter_map(
+            |node| {
+                let quota = quota_of(*node, results)?;
+                let in_use = node.last.status.db_size_in_use;
+                let growth = in_use.saturating_sub(node.first.status.db_size_in_use);
+                if growth < GROWTH_BYTES_MIN {
+                    return None;
+                }
+                let rate = growth as f64 / node.elapsed.as_secs_f64();
+                let seconds_to_quota = (quota.saturating_sub(in_use).max(0) as f64 / rate) as i64;
+                let is_compacted = node.number(COMPACT_REVISION_METRIC, results)? > 0;
+                let horizon = if is_compacted { HORIZON_WITH_COMPACTIONS } else { HORIZON };
+                let evidence = format!(
+                    "{}; quota {}; grew by {} in {:.1} s",
+                    describe_db_size(*node),
+                    size(quota),
+                    size(growth),
+                    node.elapsed.as_secs_f64()
+                );
+                if seconds_to_quota < horizon { Some((seconds_to_quota, evidence)) } else { None }
+            },
+        );
     let forecasts: Vec<(i64, String)> = forecasts.collect();
     if let Some(seconds_to_quota) =
         forecasts.iter().map(|(seconds_to_quota, _)| *seconds_to_quota).min()
     {
         results.add_finding(
             Warning,
-            format!("at its present growth, a database reaches its quota in {}", span(seconds_to_quota)),
+            format!("at its present growth, a database reaches its quota in {}", format_duration(seconds_to_quota)),
             forecasts.iter().map(|(_, evidence)| evidence),
             [
                 "# Stop the writer, compact more often, or raise --quota-backend-bytes. To see what fills it:".to_owned(),
@@ -263,30 +269,30 @@ pub(super) fn fragmentation(cluster: &Cluster<'_>, results: &mut CheckResults) {
             results.add_finding(
                 Warning,
                 format!("most of the database of {} is free space", node.name()),
-                [sizes(*node)],
-                [DEFRAG_ADVICE.to_owned(), defrag(*node)],
+                [describe_db_size(*node)],
+                [DEFRAG_ADVICE.to_owned(), defrag_command(*node)],
             );
         }
     }
 }
 
 pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
-    let Some(node) = cluster.newest() else { return };
-    let Some(compacted) = node.number(COMPACTED, results) else { return };
-    let Some(keys) = node.number("etcd_debugging_mvcc_keys_total", results) else { return };
+    let Some(node) = cluster.most_applied() else { return };
+    let Some(compact_revision) = node.number(COMPACT_REVISION_METRIC, results) else { return };
+    let Some(key_count) = node.number("etcd_debugging_mvcc_keys_total", results) else { return };
     let revision = node.last.revision();
-    let history = revision.saturating_sub(compacted.max(0));
-    if history < HISTORY_MIN.max(keys.saturating_mul(2)) {
+    let history_revisions = revision.saturating_sub(compact_revision.max(0));
+    if history_revisions < HISTORY_REVISIONS_MIN.max(key_count.saturating_mul(2)) {
         return;
     }
     let Some(uptime) = node.uptime(cluster.now, results) else { return };
-    let (severity, summary) = if compacted <= 0 {
+    let (severity, summary) = if compact_revision <= 0 {
         // The first automatic compaction of a new cluster may still come.
         (if uptime < DAY { Info } else { Warning }, "the history was never compacted".to_owned())
     } else {
         match time_without_compaction(node, uptime, cluster.now) {
             Some(age @ COMPACTION_AGE_MAX..) => {
-                (Warning, format!("the history was not compacted for {}", span(age)))
+                (Warning, format!("the history was not compacted for {}", format_duration(age)))
             }
             _ => return,
         }
@@ -294,7 +300,7 @@ pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
     results.add_finding(
         severity,
         summary,
-        [format!("{history} revisions are kept for {keys} keys"), sizes(node)],
+        [format!("{history_revisions} revisions are kept for {key_count} keys"), describe_db_size(node)],
         [
             "# Start each member with --auto-compaction-retention=1h, unless a client compacts, as Kubernetes does. For now:".to_owned(),
             node.command(&format!("compaction {}", revision - RETAINED_REVISIONS)),
@@ -306,11 +312,11 @@ pub(super) fn compaction(cluster: &Cluster<'_>, results: &mut CheckResults) {
 /// reports only the latter.
 fn time_without_compaction(node: Node<'_>, uptime: i64, now: i64) -> Option<i64> {
     let metrics = node.last.metrics.as_ref().ok()?;
-    let count =
+    let compaction_count =
         metrics.number("etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count");
     match metrics.number("etcd_debugging_mvcc_db_compaction_last") {
-        Some(last @ 1..) => Some(now.saturating_sub(last)),
-        _ if count == Some(0) => Some(uptime),
+        Some(last_compacted_at @ 1..) => Some(now.saturating_sub(last_compacted_at)),
+        _ if compaction_count == Some(0) => Some(uptime),
         _ => None,
     }
 }

@@ -4,24 +4,24 @@ use cluster::standby::Shortage;
 
 use super::{CheckResults, Cluster, Node};
 use crate::Severity::{Critical, Info, Warning};
-use crate::state::{LAG_BOUND, LAG_SECONDS, Member, knows_successor};
-use crate::text::span;
+use crate::state::{LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, is_superseded};
+use crate::text::format_duration;
 
-const REVISIONS: &str = "etcd_server_standby_lag_revisions";
+const LAG_REVISIONS_METRIC: &str = "etcd_server_standby_lag_revisions";
 
 /// The first advice wherever two clusters are found, since the one that was examined may be the
 /// outdated one.
-pub(super) const AFTER_TAKEOVER: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
+pub(super) const FAILOVER_ADVICE: &str = "# After a takeover, the former standbys have the live data. Change nothing before you have asked them with etcdctl standby status; see docs/tasks/standby.md.";
 
 /// Reports the members that have learned of a failover from their cluster.
-pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
+pub(super) fn check_superseded(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let superseded = cluster
         .reachable
         .iter()
-        .filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(knows_successor));
+        .filter(|candidate| candidate.last.metrics.as_ref().is_ok_and(is_superseded));
     let mut names: Vec<String> = superseded.map(|node| node.name()).collect();
     if names.is_empty() {
-        let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.knows_successor);
+        let superseded = cluster.state.endpoints.iter().filter(|endpoint| endpoint.is_superseded);
         names.extend(superseded.map(|endpoint| endpoint.url.clone()));
     }
     if !names.is_empty() {
@@ -30,7 +30,7 @@ pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
             "another cluster has taken over from this one",
             names.iter().map(|name| format!("{name} has learned of it, and its log has the new cluster's id")),
             [
-                AFTER_TAKEOVER,
+                FAILOVER_ADVICE,
                 "# Keep clients away from these members. After a drill, stop the members of the other cluster, and remove them from this one.",
             ],
         );
@@ -39,12 +39,13 @@ pub(super) fn successor(cluster: &Cluster<'_>, results: &mut CheckResults) {
 
 /// Reports the loss of the primary site: only standbys respond, and none of them is current.
 /// Returns whether that is so.
-pub(super) fn lost_site(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
-    let is_cut_off = |node: &Node<'_>| {
+pub(super) fn check_primary_site_lost(cluster: &Cluster<'_>, results: &mut CheckResults) -> bool {
+    let is_isolated_standby = |node: &Node<'_>| {
         is_standby(node.member) == Some(true)
-            && (node.last.status.leader == 0 || value(*node, REVISIONS).is_none())
+            && (node.last.status.leader == 0 || value(*node, LAG_REVISIONS_METRIC).is_none())
     };
-    let is_lost = !cluster.reachable.is_empty() && cluster.reachable.iter().all(is_cut_off);
+    let is_lost =
+        !cluster.reachable.is_empty() && cluster.reachable.iter().all(is_isolated_standby);
     if is_lost {
         results.add_finding(
             Critical,
@@ -62,39 +63,40 @@ pub(super) fn is_standby(member: &Member) -> Option<bool> {
         return Some(false);
     }
     let metrics = member.observation.as_ref().ok()?.last.metrics.as_ref().ok()?;
-    Some(metrics.number(LAG_SECONDS).is_some())
+    Some(metrics.number(LAG_SECONDS_METRIC).is_some())
 }
 
 /// Whether a member is a standby that raises no NOSPACE. Those of earlier releases do, and lack
 /// this metric.
-pub(super) fn ignores_quota(node: Node<'_>) -> bool {
+pub(super) fn is_quota_exempt_standby(node: Node<'_>) -> bool {
     let Ok(metrics) = &node.last.metrics else { return false };
     is_standby(node.member) == Some(true) && metrics.series(Shortage::METRIC).next().is_some()
 }
 
 pub(super) fn lag(cluster: &Cluster<'_>, node: Node<'_>, results: &mut CheckResults) {
-    let seconds = value(node, LAG_SECONDS);
-    let time = seconds.map_or("an unknown time".to_owned(), |seconds| {
-        format!("up to {}", span((seconds as i64).saturating_add(1)))
+    let lag_seconds = value(node, LAG_SECONDS_METRIC);
+    let lag_time = lag_seconds.map_or("an unknown time".to_owned(), |lag_seconds| {
+        format!("up to {}", format_duration((lag_seconds as i64).saturating_add(1)))
     });
-    let revisions = revisions(cluster, node)
+    let lag_revisions = lag_revisions(cluster, node)
         .map_or("an unknown number of".to_owned(), |count| count.to_string());
-    let summary = format!("the standby {} is {revisions} revisions and {time} behind", node.name());
-    let status = node.command("standby status");
+    let summary =
+        format!("the standby {} is {lag_revisions} revisions and {lag_time} behind", node.name());
+    let status_command = node.command("standby status");
     if let Some(shortage) = shortage(node) {
         let advice = format!("# {}. To check it:", shortage.advice());
         let title = format!("the standby {} has no space", node.name());
-        results.add_finding(Warning, title, [shortage.to_string()], [&advice, &status]);
+        results.add_finding(Warning, title, [shortage.to_string()], [&advice, &status_command]);
     }
-    if seconds.is_some() && seconds <= value(node, LAG_BOUND) {
+    if lag_seconds.is_some() && lag_seconds <= value(node, MAX_STALENESS_METRIC) {
         let evidence = ["it is within --standby-max-staleness"];
-        return results.add_finding(Info, summary, evidence, ["# To follow it:", &status]);
+        return results.add_finding(Info, summary, evidence, ["# To follow it:", &status_command]);
     }
     results.add_finding(
         Warning,
         summary,
         ["it refuses to answer from its own data, and a takeover would lose what it lacks"],
-        ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status],
+        ["# Check its link to the voters, and its disk. If the first site is gone, see docs/tasks/standby.md.", &status_command],
     );
 }
 
@@ -106,10 +108,14 @@ fn shortage(node: Node<'_>) -> Option<Shortage> {
 
 /// The revisions that the standby lacks. Without a voter that is ahead of it, only the standby can
 /// say that there are none.
-fn revisions(cluster: &Cluster<'_>, node: Node<'_>) -> Option<i64> {
+fn lag_revisions(cluster: &Cluster<'_>, node: Node<'_>) -> Option<i64> {
     let revision = |node: Node<'_>| node.last.status.header.map_or(0, |header| header.revision);
-    let measured = cluster.newest().map(|voter| revision(voter).saturating_sub(revision(node)));
-    measured.filter(|count| *count > 0).or(value(node, REVISIONS).map(|count| count as i64))
+    if let Some(voter) = cluster.most_applied()
+        && revision(voter) > revision(node)
+    {
+        return Some(revision(voter).saturating_sub(revision(node)));
+    }
+    value(node, LAG_REVISIONS_METRIC).map(|count| count as i64)
 }
 
 fn value(node: Node<'_>, name: &str) -> Option<f64> {

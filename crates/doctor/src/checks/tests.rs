@@ -7,7 +7,7 @@ use cluster::releases::Condition;
 
 use super::*;
 use crate::Severity::{self, Critical, Info, Warning};
-use crate::state::{Certificate, Endpoint, Failure, Hashes, Identity, Port, Sample};
+use crate::state::{Certificate, Endpoint, Failure, Hashes, Identity, Sample, TlsListener};
 use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
@@ -60,26 +60,31 @@ fn healthy() -> ClusterState {
             ..StatusResponse::default()
         };
         let list = Some(Ok([1, 2, 3].map(entry).to_vec()));
-        let first = Sample { status, metrics: parse_metrics(""), list, read: Some(Ok(())) };
+        let first = Sample {
+            status,
+            metrics: parse_metrics(""),
+            member_list: list,
+            linearizable_read: Some(Ok(())),
+        };
         let url = format!("http://m{id}:2379");
         let observation =
             Observation { url, last: first.clone(), first, elapsed: Duration::from_secs(3) };
-        Member { entry: entry(id), wrong_urls: Vec::new(), observation: Ok(observation) }
+        Member { entry: entry(id), misrouted_urls: Vec::new(), observation: Ok(observation) }
     };
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     ClusterState {
         v2_keys: Vec::new(),
-        users: Ok(None),
+        auth_condition: Ok(None),
         endpoints: vec![Endpoint {
             url: "m1:2379".to_owned(),
             identity,
             lacks_leader: false,
-            knows_successor: false,
+            is_superseded: false,
         }],
         cluster_id: 7,
         members: Ok([1, 2, 3].map(member).to_vec()),
         hashes: hashes([(5, 50); 3]),
-        ports: Vec::new(),
+        tls_listeners: Vec::new(),
     }
 }
 
@@ -303,7 +308,7 @@ fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
     assert_eq!(findings_of(&with_successor(1)), [("reachability", Critical)]);
     assert!(findings_of(&with_successor(0)).is_empty());
     let mut unlisted = ClusterState { members: Err(Failure::new("refused")), ..healthy() };
-    unlisted.endpoints[0].knows_successor = true;
+    unlisted.endpoints[0].is_superseded = true;
     assert!(findings_of(&unlisted).contains(&("reachability", Critical)));
 }
 
@@ -336,13 +341,14 @@ fn release_safety_depends_on_authentication_unless_unsafe_releases_are_allowed()
         ("new", Some(Critical), Some(Critical)),
     ] {
         for (users, expected) in [(None, without_users), (Some(Condition::Users), with_users)] {
-            let state = ClusterState { users: Ok(users), ..with_release(release) };
+            let state = ClusterState { auth_condition: Ok(users), ..with_release(release) };
             let findings_of = about_release(&state, &Options::default());
             assert_eq!(findings_of, Vec::from_iter(expected), "{release} {users:?}");
             assert_eq!(about_release(&state, &allowing), Vec::from_iter(expected.map(|_| Info)));
         }
     }
-    let unreachable = ClusterState { users: Err("no answer".to_owned()), ..with_release("3.6.8") };
+    let unreachable =
+        ClusterState { auth_condition: Err("no answer".to_owned()), ..with_release("3.6.8") };
     assert!(failed(&unreachable).contains(&"versions"));
 }
 
@@ -440,7 +446,7 @@ fn revisions_must_be_equal_only_when_idle() {
 #[test]
 fn a_list_that_differs_only_once_is_a_change_in_progress() {
     let drop_one = |sample: &mut Sample| {
-        sample.list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
+        sample.member_list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
     };
     assert_eq!(findings_of(&changed(|observation| drop_one(&mut observation.last))), []);
     let state = changed(|observation| {
@@ -587,9 +593,14 @@ fn short_lived_certificates_get_less_notice() {
     ] {
         let validity = x509::Validity { not_before: NOW - age, not_after: NOW + left };
         let chain = Ok(vec![Certificate { common_name: "m".to_owned(), validity }]);
-        let ports = vec![Port { url: "https://m1:2379".to_owned(), is_for_peers: false, chain }];
+        let tls_listeners =
+            vec![TlsListener { url: "https://m1:2379".to_owned(), is_peer_listener: false, chain }];
         let expected = Vec::from_iter(expected.map(|severity| ("certificates", severity)));
-        assert_eq!(findings_of(&ClusterState { ports, ..healthy() }), expected, "{age} {left}");
+        assert_eq!(
+            findings_of(&ClusterState { tls_listeners, ..healthy() }),
+            expected,
+            "{age} {left}"
+        );
     }
 }
 
@@ -644,7 +655,7 @@ fn a_shadow_and_keys_of_the_old_api_are_named() {
     let observation = Err(Failure::new("it advertises no URL"));
     state.members.as_mut().expect("members").push(Member {
         entry,
-        wrong_urls: Vec::new(),
+        misrouted_urls: Vec::new(),
         observation,
     });
     assert_eq!(findings_of(&state), [("members", Info)]);

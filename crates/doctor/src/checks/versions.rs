@@ -10,7 +10,7 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let releases =
         || cluster.reachable.iter().map(|node| (node, node.last.status.version.as_str()));
     let evidence = || releases().map(|(node, release)| format!("{} runs {release}", node.name()));
-    safety(cluster, results);
+    check_release_safety(cluster, results);
     if !cluster.state.v2_keys.is_empty() {
         results.add_finding(
             Warning,
@@ -20,18 +20,19 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
         );
     }
     let voters = releases().filter(|(node, _)| !node.member.entry.is_learner);
-    let distinct: BTreeSet<&str> = voters.map(|(_, release)| release).collect();
-    let minors: BTreeSet<_> = distinct.iter().map(|release| minor(release)).collect();
-    if distinct.len() > 1 {
+    let voter_releases: BTreeSet<&str> = voters.map(|(_, release)| release).collect();
+    let minor_versions: BTreeSet<_> = voter_releases.iter().map(|release| minor(release)).collect();
+    if voter_releases.len() > 1 {
         results.add_finding(
-            if minors.len() > 1 { Warning } else { Info },
+            if minor_versions.len() > 1 { Warning } else { Info },
             "the voters run different releases",
             evidence(),
             ["# Finish the upgrade or the rollback, one member at a time."],
         );
     }
-    let Some(newest) = cluster.newest() else { return };
-    if let Some(downgrade) = newest.last.status.downgrade_info.as_ref().filter(|info| info.enabled)
+    let Some(most_applied) = cluster.most_applied() else { return };
+    if let Some(downgrade) =
+        most_applied.last.status.downgrade_info.as_ref().filter(|info| info.enabled)
     {
         results.add_finding(
             Warning,
@@ -39,17 +40,17 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
             [format!("its target is {}", downgrade.target_version)],
             [
                 "# Replace each member by that release, or else:".to_owned(),
-                newest.command("downgrade cancel"),
+                most_applied.command("downgrade cancel"),
             ],
         );
         return;
     }
-    let Some(metrics) = newest.metrics(results) else { return };
+    let Some(metrics) = most_applied.metrics(results) else { return };
     let Some(version) = metrics.texts("etcd_cluster_version", "cluster_version").next() else {
         // If etcd 3.5 or 3.6 joined from a snapshot, it lacks this metric until it restarts. It
         // cannot pin the cluster version.
         if metrics.is_quorate() != Some(false) {
-            results.fail_for(newest.member, "it reports no version of the cluster");
+            results.fail_for(most_applied.member, "it reports no version of the cluster");
         }
         return;
     };
@@ -66,23 +67,23 @@ pub(super) fn versions(cluster: &Cluster<'_>, results: &mut CheckResults) {
 }
 
 /// Checks the members' releases against the features that the cluster is seen to use.
-fn safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
+fn check_release_safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let mut conditions = Vec::new();
-    match &cluster.state.users {
-        Ok(users) => conditions.extend(*users),
+    match &cluster.state.auth_condition {
+        Ok(auth_condition) => conditions.extend(*auth_condition),
         Err(reason) => results.fail(reason),
     }
-    let mut members = Vec::new();
+    let mut etcd_members = Vec::new();
     for node in &cluster.reachable {
         match &node.last.metrics {
             Ok(metrics) if metrics.is_quorate() == Some(true) => {
                 conditions.extend(observed_conditions(metrics));
             }
-            _ => members.push((node.name(), node.last.status.version.as_str())),
+            _ => etcd_members.push((node.name(), node.last.status.version.as_str())),
         }
     }
     let Releases { rejected, alternatives, unknown, assumed } =
-        Releases::evaluate(members, &conditions);
+        Releases::evaluate(etcd_members, &conditions);
     let is_allowed = cluster.options.allow_unsafe_release;
     if !rejected.is_empty() {
         let remedy = [

@@ -19,7 +19,7 @@ use rustls::{
 use tokio_rustls::TlsConnector;
 
 use super::URLS_MAX;
-use crate::state::{Certificate, Failure, Member, Port};
+use crate::state::{Certificate, Failure, Member, TlsListener};
 use crate::{Check, Options};
 
 const SCHEME: &str = "https://";
@@ -30,25 +30,30 @@ pub(super) async fn gather(
     configured_urls: &[String],
     members: &[Member],
     options: &Options,
-) -> Vec<Port> {
+) -> Vec<TlsListener> {
     let mut urls = BTreeSet::new();
-    let started =
+    let started_members =
         || members.iter().filter(|member| member.has_started()).map(|member| &member.entry);
     if !options.skip.contains(&Check::Certificates) {
-        let advertised = started().flat_map(|entry| entry.client_urls.iter().take(URLS_MAX));
+        let advertised =
+            started_members().flat_map(|entry| entry.client_urls.iter().take(URLS_MAX));
         urls.extend(configured_urls.iter().chain(advertised).map(|url| (url.clone(), false)));
     }
     if !options.skip.contains(&Check::PeerCertificates) {
-        let advertised = started().flat_map(|entry| entry.peer_urls.iter().take(URLS_MAX));
+        let advertised = started_members().flat_map(|entry| entry.peer_urls.iter().take(URLS_MAX));
         urls.extend(advertised.map(|url| (url.clone(), true)));
     }
     urls.retain(|(url, _)| url.starts_with(SCHEME));
-    let port = |(url, is_for_peers): (String, bool)| async move {
+    let probe_listener = |(url, is_peer_listener): (String, bool)| async move {
         let chain = tokio::time::timeout(options.timeout, chain(&url, options.timeout)).await;
         let chain = chain.unwrap_or_else(|_| Err(io::Error::other("no answer in time")));
-        Port { chain: chain.map_err(|error| Failure::new(error.to_string())), url, is_for_peers }
+        TlsListener {
+            chain: chain.map_err(|error| Failure::new(error.to_string())),
+            url,
+            is_peer_listener,
+        }
     };
-    join_all(urls.into_iter().map(port)).await
+    join_all(urls.into_iter().map(probe_listener)).await
 }
 
 /// The common name in the certificate that the listener at an `https` URL presents. It is not
@@ -68,7 +73,7 @@ async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
     // No SNI is sent for an IP address.
     let name = ServerName::try_from(host.to_owned());
     let name = name.or_else(|_| socket.peer_addr().map(|peer| peer.ip().into()))?;
-    let recorder = Arc::new(Recorder::default());
+    let recorder = Arc::new(RecordingVerifier::default());
     let mut provider = default_provider();
     // The first group gets the key share. A member would request this one in a second round trip.
     provider.kx_groups.sort_by_key(|group| group.name() != NamedGroup::X25519MLKEM768);
@@ -94,9 +99,9 @@ async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
 
 /// Keeps a server's certificates, and rejects the server.
 #[derive(Debug, Default)]
-struct Recorder(OnceLock<Vec<Vec<u8>>>);
+struct RecordingVerifier(OnceLock<Vec<Vec<u8>>>);
 
-impl ServerCertVerifier for Recorder {
+impl ServerCertVerifier for RecordingVerifier {
     fn verify_server_cert(
         &self,
         leaf: &CertificateDer<'_>,

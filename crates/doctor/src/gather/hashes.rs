@@ -6,7 +6,9 @@ use std::time::Duration;
 use client::{Client, EtcdError};
 use cluster::hashes::{Hash, NEWEST, hashed_revision, revision_to_ask};
 
-use crate::state::{Failure, Hashes, LAG_BOUND, LAG_SECONDS, Member, Observation, knows_successor};
+use crate::state::{
+    Failure, Hashes, LAG_SECONDS_METRIC, MAX_STALENESS_METRIC, Member, Observation, is_superseded,
+};
 use crate::text::size;
 use crate::{Check, Options};
 
@@ -31,10 +33,10 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     if targets.len() < 2 {
         return Hashes::Skipped("there are no two voters to compare".to_owned());
     }
-    let largest =
+    let max_db_size =
         targets.iter().map(|(_, observation)| observation.last.status.db_size_in_use).max();
     let limit = i64::try_from(options.hash_bytes_max).unwrap_or(i64::MAX);
-    if let Some(bytes) = largest.filter(|bytes| *bytes > limit) {
+    if let Some(bytes) = max_db_size.filter(|bytes| *bytes > limit) {
         return Hashes::Skipped(format!(
             "a database holds {}, more than the {} of --max-hash-bytes",
             size(bytes),
@@ -44,9 +46,9 @@ pub(super) async fn gather(client: &Client, members: &[Member], options: &Option
     targets.sort_by_key(|(id, observation)| observation.last.status.leader == *id);
     let client = client.with_timeout(options.timeout.max(TIMEOUT_MIN));
     // The revision of a member without a leader may be long compacted.
-    let current = targets.iter().filter(|(_, observation)| observation.last.status.leader != 0);
+    let with_leader = targets.iter().filter(|(_, observation)| observation.last.status.leader != 0);
     let common_revision =
-        current.map(|(_, observation)| observation.last.revision()).min().unwrap_or(NEWEST);
+        with_leader.map(|(_, observation)| observation.last.revision()).min().unwrap_or(NEWEST);
     let mut responses = fetch_sequentially(&client, &targets, common_revision).await;
     if responses.iter().any(|response| shows_compacted(response, common_revision)) {
         responses = fetch_sequentially(&client, &targets, NEWEST).await;
@@ -71,9 +73,9 @@ fn shows_compacted(response: &client::Result<Hash>, revision: i64) -> bool {
 /// delay the comparison of the voters.
 fn is_current_standby(observation: &Observation, revision: i64) -> bool {
     let Ok(metrics) = &observation.last.metrics else { return false };
-    let Some(lag) = metrics.value(LAG_SECONDS) else { return false };
-    Some(lag) <= metrics.value(LAG_BOUND)
-        && !knows_successor(metrics)
+    let Some(lag) = metrics.value(LAG_SECONDS_METRIC) else { return false };
+    Some(lag) <= metrics.value(MAX_STALENESS_METRIC)
+        && !is_superseded(metrics)
         && observation.last.revision() >= revision
 }
 
