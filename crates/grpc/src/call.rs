@@ -62,7 +62,7 @@ pub(crate) struct Call {
     /// Flow-control credit, in bytes, that is withheld until the caller consumes more messages.
     pub(crate) withheld_credit: usize,
     /// The bytes of the response body that have arrived.
-    pub(crate) received: u64,
+    pub(crate) received_bytes: u64,
     /// The response headers have arrived, or the call has ended.
     pub(crate) response_started: bool,
     pub(crate) end: Option<End>,
@@ -77,7 +77,7 @@ impl Call {
             messages: VecDeque::new(),
             buffered_bytes: 0,
             withheld_credit: 0,
-            received: 0,
+            received_bytes: 0,
             response_started: false,
             end: None,
         }
@@ -88,7 +88,7 @@ impl Call {
     /// # Errors
     /// The status with which the call must end, because its messages can't be read.
     pub(crate) fn on_data(&mut self, mut data: &[u8]) -> Result<(), Status> {
-        self.received += data.len() as u64;
+        self.received_bytes += data.len() as u64;
         while let Some(message) = self.reassembler.read_message(&mut data, self.length_max)? {
             if self.kind == Kind::Unary && !self.messages.is_empty() {
                 return Err(Status::fixed(

@@ -260,7 +260,7 @@ impl Connection {
                             self.http2.release(stream, credit);
                         }
                     }
-                    if call.received >= u64::from(INITIAL_WINDOW_BYTES)
+                    if call.received_bytes >= u64::from(INITIAL_WINDOW_BYTES)
                         && call.buffered_bytes() <= UNTAKEN_MAX
                     {
                         self.http2.widen_window(stream, LARGE_WINDOW_BYTES);
@@ -316,16 +316,16 @@ impl Connection {
     /// Ends the connection: all calls fail with [`Code::Unavailable`] and this reason. Returns
     /// these calls.
     pub fn close(&mut self, reason: &str) -> Vec<CallId> {
-        let mut ended: Vec<CallId> = self.calls.keys().copied().collect();
-        ended.sort_unstable();
-        for id in &ended {
+        let mut call_ids: Vec<CallId> = self.calls.keys().copied().collect();
+        call_ids.sort_unstable();
+        for id in &call_ids {
             let is_unsent = self.http2.is_unsent(id.0);
             if let Some(call) = self.calls.get_mut(id) {
                 call.finish(End::new(Status::new(Code::Unavailable, reason.to_owned()), is_unsent));
             }
         }
         self.http2.go_away(ErrorCode::NO_ERROR, b"");
-        ended
+        call_ids
     }
 
     /// Whether the server's HTTP/2 SETTINGS have arrived.

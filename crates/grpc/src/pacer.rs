@@ -19,7 +19,7 @@ const IN_FLIGHT_BYTES_MAX: usize = 64 << 20;
 /// The maximum charge for one response, so that a huge one does not block all others.
 const CHARGE_BYTES_MAX: usize = IN_FLIGHT_BYTES_MAX / 4;
 
-/// The large responses of a connection, each with its counted bytes.
+/// The large responses of a connection, each with the bytes that it is charged.
 #[derive(Debug, Default)]
 pub(crate) struct Pacer {
     waiting: BTreeMap<StreamId, usize>,

@@ -89,7 +89,7 @@ fn http_text(status: u16) -> &'static str {
 
 /// The status of a call whose stream was reset with this code.
 pub(crate) fn from_reset(code: ErrorCode) -> Status {
-    let status = match code {
+    let grpc_code = match code {
         ErrorCode::REFUSED_STREAM => Code::Unavailable,
         ErrorCode::CANCEL => Code::Canceled,
         ErrorCode::ENHANCE_YOUR_CALM => Code::ResourceExhausted,
@@ -115,10 +115,10 @@ pub(crate) fn from_reset(code: ErrorCode) -> Status {
             let message = format!(
                 "stream terminated by RST_STREAM with error code: unknown error code {other:#x}"
             );
-            return Status::new(status, message);
+            return Status::new(grpc_code, message);
         }
     };
-    Status::new(status, format!("stream terminated by RST_STREAM with error code: {name}"))
+    Status::new(grpc_code, format!("stream terminated by RST_STREAM with error code: {name}"))
 }
 
 /// Percent-decodes `grpc-message`; malformed escapes are kept as they are.

@@ -17,24 +17,25 @@ struct Pair {
     client: Connection,
     server: Server,
     /// How many bytes are transferred at a time.
-    cut: usize,
+    chunk_len: usize,
 }
 
 impl Pair {
-    fn new(config: &Config, cut: usize) -> Self {
-        let mut pair = Self { client: Connection::new("name"), server: Server::new(config), cut };
-        pair.settle();
+    fn new(config: &Config, chunk_len: usize) -> Self {
+        let mut pair =
+            Self { client: Connection::new("name"), server: Server::new(config), chunk_len };
+        pair.run_until_idle();
         assert!(pair.client.is_established());
         pair
     }
 
     /// Transfers bytes in both directions until neither side has output. Returns the server's
     /// events as text.
-    fn settle(&mut self) -> Vec<String> {
+    fn run_until_idle(&mut self) -> Vec<String> {
         let mut received = Vec::new();
         loop {
-            let there = cut_off(self.client.output(), self.cut);
-            let mut input = &there[..];
+            let to_server = take_bytes(self.client.output(), self.chunk_len);
+            let mut input = &to_server[..];
             while let Some(event) = self.server.receive(0, &mut input).expect("we keep the rules") {
                 received.push(match event {
                     Event::Headers { stream, head, .. } => {
@@ -47,10 +48,10 @@ impl Pair {
                     _ => continue,
                 });
             }
-            let back = cut_off(self.server.output(), self.cut);
-            let mut input = &back[..];
+            let to_client = take_bytes(self.server.output(), self.chunk_len);
+            let mut input = &to_client[..];
             while self.client.receive(0, &mut input).expect("we keep the rules").is_some() {}
-            if there.is_empty() && back.is_empty() {
+            if to_server.is_empty() && to_client.is_empty() {
                 return received;
             }
         }
@@ -59,18 +60,18 @@ impl Pair {
     fn start(&mut self, kind: Kind) -> (CallId, StreamId) {
         let call = self.client.start("/a.B/C", &REQUIRED_FIELDS, kind, 1000).expect("room");
         self.client.send(call, &request(), true);
-        let received = self.settle();
+        let received = self.run_until_idle();
         let stream = received.first().and_then(|line| line.split(' ').next()?.parse().ok());
         (call, StreamId(stream.expect("a stream")))
     }
 
-    fn answer(&mut self, stream: StreamId, messages: &[&[u8]], trailers: &[Field<'_>]) {
+    fn respond(&mut self, stream: StreamId, messages: &[&[u8]], trailers: &[Field<'_>]) {
         self.server.send_headers(stream, 200, &HEAD, false);
         for message in messages {
             self.server.send_data(stream, &framed(message), false);
         }
         self.server.send_trailers(stream, trailers);
-        self.settle();
+        self.run_until_idle();
     }
 
     fn end(&mut self, call: CallId) -> End {
@@ -81,8 +82,8 @@ impl Pair {
     }
 }
 
-fn cut_off(output: &mut grpc::Output, max_seen: usize) -> Vec<u8> {
-    let count = output.remaining().min(max_seen);
+fn take_bytes(output: &mut grpc::Output, max_len: usize) -> Vec<u8> {
+    let count = output.remaining().min(max_len);
     output.copy_to_bytes(count).to_vec()
 }
 
@@ -106,13 +107,13 @@ proptest! {
     #[test]
     fn messages_come_as_they_were_sent(
         messages in vec(vec(any::<u8>(), 0..900), 0..20),
-        cut in prop_oneof![1usize..20, 1usize..5000],
+        chunk_len in prop_oneof![1usize..20, 1usize..5000],
     ) {
-        let mut pair = Pair::new(&Config::default(), cut);
+        let mut pair = Pair::new(&Config::default(), chunk_len);
         let (call, stream) = pair.start(Kind::Streaming);
         prop_assert!(!pair.client.has_begun(call));
         let parts: Vec<&[u8]> = messages.iter().map(Vec::as_slice).collect();
-        pair.answer(stream, &parts, &[OK]);
+        pair.respond(stream, &parts, &[OK]);
         prop_assert!(pair.client.has_begun(call));
         for message in &messages {
             prop_assert_eq!(pair.client.next(call), Next::Message(message.clone().into()));
@@ -123,13 +124,13 @@ proptest! {
     }
 
     #[test]
-    fn any_body_is_messages_or_a_status(body in vec(any::<u8>(), 0..60), cut in 1usize..60) {
-        let mut pair = Pair::new(&Config::default(), cut);
+    fn any_body_is_messages_or_a_status(body in vec(any::<u8>(), 0..60), chunk_len in 1usize..60) {
+        let mut pair = Pair::new(&Config::default(), chunk_len);
         let (call, stream) = pair.start(Kind::Streaming);
         pair.server.send_headers(stream, 200, &HEAD, false);
         pair.server.send_data(stream, &body, false);
         pair.server.send_trailers(stream, &[OK]);
-        pair.settle();
+        pair.run_until_idle();
         while let Next::Message(_) = pair.client.next(call) {}
         prop_assert!(pair.client.is_idle());
     }
@@ -141,11 +142,11 @@ fn a_unary_call() {
     let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, 1000).expect("room");
     pair.client.send(call, &request(), true);
     let length = frame::PREFIX_BYTES + request().encoded_len();
-    let received = pair.settle();
+    let received = pair.run_until_idle();
     assert_eq!(received.first().map(String::as_str), Some("1 /a.B/C"));
     let sizes = received.iter().skip(1).map(|line| line.split(' ').nth(1).expect("a size"));
     assert_eq!(sizes.map(|size| size.parse::<usize>().expect("a number")).sum::<usize>(), length);
-    pair.answer(StreamId(1), &[b"answer"], &[OK]);
+    pair.respond(StreamId(1), &[b"answer"], &[OK]);
     assert_eq!(pair.client.next(call), Next::Message("answer".into()));
     assert_eq!(pair.end(call).status, Status::OK);
 }
@@ -158,10 +159,10 @@ fn the_details_of_an_error_are_kept() {
         let mut pair = Pair::new(&Config::default(), 7);
         let (call, stream) = pair.start(Kind::Unary);
         if has_head {
-            pair.answer(stream, &[], &trailers);
+            pair.respond(stream, &[], &trailers);
         } else {
             pair.server.send_headers(stream, 200, &[&HEAD[..], &trailers].concat(), true);
-            pair.settle();
+            pair.run_until_idle();
         }
         let end = pair.end(call);
         assert_eq!((end.status.code, &*end.details), (Code::ResourceExhausted, &b"CAg"[..]));
@@ -188,7 +189,7 @@ fn statuses() {
     ] {
         let mut pair = Pair::new(&Config::default(), 1 << 20);
         let (call, stream) = pair.start(Kind::Unary);
-        pair.answer(stream, messages, &trailers);
+        pair.respond(stream, messages, &trailers);
         assert_eq!(pair.end(call), want);
         assert!(pair.client.is_idle());
     }
@@ -221,7 +222,7 @@ fn responses_that_are_not_grpc() {
             let mut pair = Pair::new(&Config::default(), 1 << 20);
             let (call, stream) = pair.start(Kind::Unary);
             pair.server.send_headers(stream, http_status, &fields, end);
-            pair.settle();
+            pair.run_until_idle();
             assert_eq!(pair.end(call), ended(code, message));
         }
     }
@@ -243,7 +244,7 @@ fn the_grpc_status_overrides_the_http_status() {
             let mut pair = Pair::new(&Config::default(), 1 << 20);
             let (call, stream) = pair.start(Kind::Unary);
             pair.server.send_headers(stream, 503, &fields, end);
-            pair.settle();
+            pair.run_until_idle();
             assert_eq!(pair.end(call), ended(code, message));
         }
     }
@@ -270,7 +271,7 @@ fn bodies_that_are_not_grpc() {
         pair.server.send_headers(stream, 200, &HEAD, false);
         pair.server.send_data(stream, body, false);
         pair.server.send_trailers(stream, &[OK]);
-        pair.settle();
+        pair.run_until_idle();
         assert_eq!(pair.client.take_failure(call), Some(ended(code, message)));
     }
 }
@@ -284,7 +285,7 @@ fn unprocessed_calls_can_be_retried() {
     assert_eq!(pair.client.can_start(), Err(Unopened::Full));
     pair.server.reset(stream, ErrorCode::REFUSED_STREAM);
     pair.server.reset(other, ErrorCode::CANCEL);
-    pair.settle();
+    pair.run_until_idle();
     let text = "stream terminated by RST_STREAM with error code: REFUSED_STREAM";
     let rejected = End::new(Status::fixed(Code::Unavailable, text), true);
     assert_eq!(pair.end(first), rejected);
@@ -304,10 +305,10 @@ fn a_server_that_goes_away_completes_open_calls() {
     let mut pair = Pair::new(&Config::default(), 1 << 20);
     let (call, stream) = pair.start(Kind::Unary);
     pair.server.drain();
-    pair.settle();
+    pair.run_until_idle();
     assert!(pair.client.is_going_away() && !pair.client.wants_close());
     assert_eq!(pair.client.can_start(), Err(Unopened::Ending));
-    pair.answer(stream, &[b"last"], &[OK]);
+    pair.respond(stream, &[b"last"], &[OK]);
     assert_eq!(pair.client.next(call), Next::Message("last".into()));
     assert!(pair.client.wants_close());
 }
@@ -317,10 +318,10 @@ fn a_call_that_is_cancelled_is_reset() {
     let mut pair = Pair::new(&Config::default(), 1 << 20);
     let (call, stream) = pair.start(Kind::Streaming);
     pair.client.cancel(call);
-    assert_eq!(pair.settle(), [format!("{} reset 8", stream.0)]);
+    assert_eq!(pair.run_until_idle(), [format!("{} reset 8", stream.0)]);
     assert_eq!(pair.client.next(call), Next::Pending);
     pair.client.send(call, &request(), false);
-    assert!(pair.settle().is_empty());
+    assert!(pair.run_until_idle().is_empty());
 }
 
 #[test]
@@ -331,22 +332,22 @@ fn unread_messages_apply_back_pressure_to_the_server() {
         pair.server.send_headers(stream, 200, &HEAD, false);
         let many = framed(&vec![7; length]).repeat(count);
         pair.server.send_bytes(stream, [many.into()], false);
-        pair.settle();
+        pair.run_until_idle();
         assert!(pair.server.unsent(stream) > 0, "it may not send all");
-        let mut taken = 0;
+        let mut received_count = 0;
         while let Next::Message(message) = pair.client.next(call) {
             assert_eq!(message.len(), length);
-            taken += 1;
-            if taken % 1000 == 0 {
-                pair.settle();
+            received_count += 1;
+            if received_count % 1000 == 0 {
+                pair.run_until_idle();
             }
         }
         // These messages were still in transit when the last one was taken.
-        pair.settle();
+        pair.run_until_idle();
         while let Next::Message(_) = pair.client.next(call) {
-            taken += 1;
+            received_count += 1;
         }
-        assert_eq!((taken, pair.server.unsent(stream)), (count, 0));
+        assert_eq!((received_count, pair.server.unsent(stream)), (count, 0));
     }
 }
 
@@ -358,27 +359,27 @@ fn a_large_response_takes_few_round_trips() {
         let mut pair = Pair::new(&Config::default(), usize::MAX);
         let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, kind, length).expect("room");
         pair.client.send(call, &request(), true);
-        pair.settle();
+        pair.run_until_idle();
         let stream = StreamId(1);
         pair.server.send_headers(stream, 200, &HEAD, false);
         pair.server.send_bytes(stream, [framed(&vec![7; length]).repeat(count).into()], false);
         pair.server.send_trailers(stream, &[OK]);
-        let mut taken = 0;
+        let mut received_count = 0;
         // The first window, three wide ones, and one round trip for the rest.
         for _ in 0..5 {
             while pair.server.output().has_remaining() {
-                let back = cut_off(pair.server.output(), MIB / 4);
-                let mut input = &back[..];
+                let to_client = take_bytes(pair.server.output(), MIB / 4);
+                let mut input = &to_client[..];
                 while pair.client.receive(0, &mut input).expect("we keep the rules").is_some() {}
                 while let Next::Message(_) = pair.client.next(call) {
-                    taken += 1;
+                    received_count += 1;
                 }
             }
-            let there = cut_off(pair.client.output(), usize::MAX);
-            let mut input = &there[..];
+            let to_server = take_bytes(pair.client.output(), usize::MAX);
+            let mut input = &to_server[..];
             while pair.server.receive(0, &mut input).expect("we keep the rules").is_some() {}
         }
-        assert_eq!(taken, count, "{kind:?}");
+        assert_eq!(received_count, count, "{kind:?}");
     }
 }
 
@@ -386,30 +387,31 @@ fn a_large_response_takes_few_round_trips() {
 fn a_paced_connection_receives_few_large_responses_at_a_time_and_small_ones_at_once() {
     const LARGE: usize = 1 << 30;
     let server = Server::new(&Config::default());
-    let mut pair = Pair { client: Connection::paced("name"), server, cut: 1 << 20 };
-    pair.settle();
+    let mut pair = Pair { client: Connection::paced("name"), server, chunk_len: 1 << 20 };
+    pair.run_until_idle();
     // Begins a response of this length with 100 kB of it.
-    let begin = |pair: &mut Pair, length: usize| {
+    let start_response = |pair: &mut Pair, length: usize| {
         let call = pair.client.start("/a.B/C", &REQUIRED_FIELDS, Kind::Unary, LARGE).expect("room");
         pair.client.send(call, &request(), true);
-        let id = pair.settle().first().and_then(|line| line.split(' ').next()?.parse().ok());
+        let id =
+            pair.run_until_idle().first().and_then(|line| line.split(' ').next()?.parse().ok());
         let stream = StreamId(id.expect("a stream"));
         pair.server.send_headers(stream, 200, &HEAD, false);
         pair.server.send_data(stream, &frame::prefix(length).expect("a valid length"), false);
         pair.server.send_data(stream, &vec![0; 100_000], false);
-        pair.settle();
+        pair.run_until_idle();
         (call, stream)
     };
-    let large: Vec<_> = (0..20).map(|_| begin(&mut pair, LARGE)).collect();
+    let large: Vec<_> = (0..20).map(|_| start_response(&mut pair, LARGE)).collect();
     let arriving = |pair: &Pair| {
         let is_arriving = |stream| pair.server.is_open(stream) && pair.server.unsent(stream) == 0;
         Vec::from_iter((0..large.len()).filter(|index| is_arriving(large[*index].1)))
     };
     assert_eq!(arriving(&pair), [0, 1, 2, 3]);
 
-    let (small, stream) = begin(&mut pair, 100_000);
+    let (small, stream) = start_response(&mut pair, 100_000);
     pair.server.send_trailers(stream, &[OK]);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(pair.client.next(small), Next::Message(vec![0; 100_000].into()));
 
     // However a call ends, it gives its place to the oldest that still waits.
@@ -417,6 +419,6 @@ fn a_paced_connection_receives_few_large_responses_at_a_time_and_small_ones_at_o
     pair.client.cancel(large[0].0);
     pair.server.reset(large[1].1, ErrorCode::CANCEL);
     pair.server.send_trailers(large[2].1, &[OK]);
-    pair.settle();
+    pair.run_until_idle();
     assert_eq!(arriving(&pair), [3, 5, 6, 7]);
 }

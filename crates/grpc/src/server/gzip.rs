@@ -28,9 +28,9 @@ pub fn compress<'a>(chunks: impl IntoIterator<Item = &'a [u8]>) -> Option<Vec<u8
 
 /// Decompresses a message into an empty buffer. Reads at most `max + 1` decompressed bytes, which
 /// is enough to detect an oversized message without inflating it (zip bomb).
-pub(super) fn inflate(message: &[u8], into: &mut Vec<u8>, max: usize) -> Result<(), Status> {
-    let limit = max as u64 + 1;
-    let read = MultiGzDecoder::new(message).take(limit).read_to_end(into);
+pub(super) fn inflate(message: &[u8], out: &mut Vec<u8>, max_len: usize) -> Result<(), Status> {
+    let limit = max_len as u64 + 1;
+    let read = MultiGzDecoder::new(message).take(limit).read_to_end(out);
     if let Err(err) = read {
         let reason = if err.kind() == io::ErrorKind::UnexpectedEof {
             "unexpected EOF".to_owned()
@@ -41,8 +41,8 @@ pub(super) fn inflate(message: &[u8], into: &mut Vec<u8>, max: usize) -> Result<
         };
         return Err(transport::failed_to_decompress(&reason));
     }
-    if into.len() > max {
-        return Err(transport::decompressed_message_larger_than_max(limit, max as u64));
+    if out.len() > max_len {
+        return Err(transport::decompressed_message_larger_than_max(limit, max_len as u64));
     }
     Ok(())
 }

@@ -70,10 +70,10 @@ const REFLECTION_ALPHA: &[u8] = b"/grpc.reflection.v1alpha.ServerReflection/Serv
 /// The response with which the request is rejected.
 #[inline]
 pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head, Refusal> {
-    let hosts = head.fields().filter(|(name, ..)| *name == Name::Host).count();
-    if hosts > 1 {
-        let authorities = usize::from(head.has_authority());
-        return Err(Refusal::new(400, transport::too_many_hosts(authorities, hosts)));
+    let host_count = head.fields().filter(|(name, ..)| *name == Name::Host).count();
+    if host_count > 1 {
+        let authority_count = usize::from(head.has_authority());
+        return Err(Refusal::new(400, transport::too_many_hosts(authority_count, host_count)));
     }
     let content_type = head.get(Name::ContentType).unwrap_or_default();
     let Some(subtype) = content_subtype(content_type) else {
@@ -88,7 +88,7 @@ pub fn accept(head: &HeaderList, is_served: impl Fn(Rpc) -> bool) -> Result<Head
         Some(Err(reason)) => return Err(Refusal::new(400, transport::malformed_timeout(&reason))),
     };
     metadata::check(head).map_err(|status| Refusal::new(400, status))?;
-    if hosts == 0 && !head.has_authority() {
+    if host_count == 0 && !head.has_authority() {
         return Err(Refusal::new(400, transport::no_authority()));
     }
     if head.method() != b"POST" {

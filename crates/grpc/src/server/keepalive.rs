@@ -27,12 +27,12 @@ pub struct Keepalive<Time> {
     /// When the server's own PING was sent, if no byte of the client has arrived since.
     pinged_at: Option<Time>,
     /// Whether the caller has polled since that PING.
-    has_waited: bool,
+    has_polled_since_ping: bool,
     last_client_ping: Option<Time>,
     strikes: u32,
     /// Whether something was sent since the client's last PING, which makes the next one
     /// legitimate.
-    has_sent: bool,
+    has_sent_since_ping: bool,
 }
 
 /// What the policy demands of the connection.
@@ -53,10 +53,10 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
         Self {
             last_read: now,
             pinged_at: None,
-            has_waited: false,
+            has_polled_since_ping: false,
             last_client_ping: None,
             strikes: 0,
-            has_sent: false,
+            has_sent_since_ping: false,
         }
     }
 
@@ -68,19 +68,19 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
 
     /// Records that headers or data were sent.
     pub fn on_send(&mut self) {
-        self.has_sent = true;
+        self.has_sent_since_ping = true;
     }
 
     /// Records a PING from the client. Returns whether too many came too early, so that the client
     /// must be disconnected.
     pub fn on_ping(&mut self, now: Time, has_calls: bool, policy: &KeepalivePolicy) -> bool {
-        let last = self.last_client_ping.replace(now);
-        if std::mem::take(&mut self.has_sent) {
+        let previous_ping = self.last_client_ping.replace(now);
+        if std::mem::take(&mut self.has_sent_since_ping) {
             self.strikes = 0;
             return false;
         }
-        let min = if has_calls { policy.min_time } else { IDLE_PING_MIN };
-        if last.is_some_and(|last| now < last + min) {
+        let min_interval = if has_calls { policy.min_time } else { IDLE_PING_MIN };
+        if previous_ping.is_some_and(|previous_ping| now < previous_ping + min_interval) {
             self.strikes += 1;
         }
         self.strikes > STRIKES_MAX
@@ -92,18 +92,18 @@ impl<Time: Copy + Ord + Add<Duration, Output = Time>> Keepalive<Time> {
             return KeepaliveAction::None;
         }
         match self.pinged_at {
-            Some(pinged_at) if self.has_waited && now >= pinged_at + policy.timeout => {
+            Some(pinged_at) if self.has_polled_since_ping && now >= pinged_at + policy.timeout => {
                 KeepaliveAction::Close
             }
             // The first check never closes: the server itself may have stalled, and not have read
             // the ack yet.
             Some(_) => {
-                self.has_waited = true;
+                self.has_polled_since_ping = true;
                 KeepaliveAction::None
             }
             None if now >= self.last_read + policy.interval => {
                 self.pinged_at = Some(now);
-                self.has_waited = false;
+                self.has_polled_since_ping = false;
                 KeepaliveAction::Ping
             }
             None => KeepaliveAction::None,
@@ -171,10 +171,10 @@ mod tests {
         assert_eq!(keepalive.next_action(at(7199), &POLICY), KeepaliveAction::None);
         assert_eq!(keepalive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
         assert_eq!(keepalive.next_action(at(7219), &POLICY), KeepaliveAction::None);
-        let mut heard = Keepalive::new(at(0));
-        assert_eq!(heard.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
-        heard.on_read(at(7210));
-        assert_eq!(heard.next_action(at(7220), &POLICY), KeepaliveAction::None);
+        let mut responsive = Keepalive::new(at(0));
+        assert_eq!(responsive.next_action(at(7200), &POLICY), KeepaliveAction::Ping);
+        responsive.on_read(at(7210));
+        assert_eq!(responsive.next_action(at(7220), &POLICY), KeepaliveAction::None);
         assert_eq!(keepalive.next_action(at(7220), &POLICY), KeepaliveAction::Close);
     }
 }

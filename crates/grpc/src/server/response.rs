@@ -68,7 +68,8 @@ impl StatusFields {
     pub fn fields(&self) -> impl Iterator<Item = Field<'_>> {
         let code = Field::indexed("grpc-status", self.code.digits().as_bytes());
         let text = Field::literal("grpc-message", self.message.as_bytes());
-        [Some(code), (!self.message.is_empty()).then_some(text)].into_iter().flatten()
+        let message = if self.message.is_empty() { None } else { Some(text) };
+        [Some(code), message].into_iter().flatten()
     }
 }
 
