@@ -15,8 +15,11 @@ pub(crate) fn truncate_name(name: &[u8]) -> &[u8] {
 pub fn prefix(key: &[u8]) -> &[u8] {
     let key = truncate_name(key);
     let slashes = (1..).zip(key).filter(|(_, byte)| **byte == b'/');
-    let count = if key.starts_with(b"/") { 3 } else { 2 };
-    &key[..slashes.take(count).last().map_or(0, |(end, _)| end)]
+    let slash_count = if key.starts_with(b"/") { 3 } else { 2 };
+    match slashes.take(slash_count).last() {
+        Some((end, _)) => &key[..end],
+        None => &[],
+    }
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 /// Up to this many requests a second, all are counted.
-const EXACT_RATE: f64 = 500.0;
+const UNSAMPLED_RATE_MAX: f64 = 500.0;
 /// The maximum number of samples per second. A minute of these is just enough to rank the ten
 /// busiest of a million keys reliably.
 const SAMPLE_RATE_MAX: f64 = 3600.0;
@@ -89,8 +89,9 @@ impl Sampler {
         // A short burst must not look like a high rate, or too few of the following requests would
         // be sampled.
         let rate = self.requests as f64 / elapsed.max(PERIOD).as_secs_f64();
-        let interval =
-            (rate / EXACT_RATE).min(self.cost.target_interval()).max(rate / SAMPLE_RATE_MAX);
+        let interval = (rate / UNSAMPLED_RATE_MAX)
+            .min(self.cost.target_interval())
+            .max(rate / SAMPLE_RATE_MAX);
         self.interval = (interval.round() as u64).max(1);
         self.countdown = self.countdown.min(2 * self.interval - 1);
         self.requests = 0;
@@ -104,9 +105,9 @@ mod tests {
 
     /// The number of samples and the sum of their weights in one second.
     fn second(sampler: &mut Sampler, number: u64, rate: u32) -> (u64, u64) {
-        let begin = Duration::from_secs(number);
-        sampler.adapt(begin);
-        let times = (0..rate).map(|request| begin + Duration::from_secs(1) * request / rate);
+        let start = Duration::from_secs(number);
+        sampler.adapt(start);
+        let times = (0..rate).map(|request| start + Duration::from_secs(1) * request / rate);
         let weights =
             times.filter_map(|now| if sampler.skip() { None } else { sampler.sample(|| now) });
         weights.fold((0, 0), |(samples, sum), weight| (samples + 1, sum + weight))

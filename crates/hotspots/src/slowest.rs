@@ -14,11 +14,11 @@ const SLICE_SECONDS: u64 = 300;
 #[derive(Clone, Debug)]
 pub struct Slowest<T> {
     /// In the order of their slices.
-    requests: Vec<Request<T>>,
+    requests: Vec<SlowRequest<T>>,
 }
 
 #[derive(Clone, Debug)]
-struct Request<T> {
+struct SlowRequest<T> {
     ended_at: Duration,
     latency: Duration,
     description: T,
@@ -49,7 +49,7 @@ impl<T> Slowest<T> {
 
     /// Adds a request that has ended at `now`, if it is slow enough. `now` must never go back.
     pub fn add(&mut self, now: Duration, latency: Duration, description: T) {
-        let request = Request { ended_at: now, latency, description };
+        let request = SlowRequest { ended_at: now, latency, description };
         match self.eviction_candidate(now) {
             Some(index) if self.requests[index].latency < latency => self.requests[index] = request,
             Some(_) => {}

@@ -32,10 +32,10 @@ pub struct Summary {
 #[derive(Clone, Debug, Default)]
 pub struct Window {
     /// The finished slices with their indices, the oldest first.
-    finished: VecDeque<(u64, Arc<Summary>)>,
-    current: Summary,
+    finished_slices: VecDeque<(u64, Arc<Summary>)>,
+    current_slice: Summary,
     current_index: u64,
-    /// Samples of the current slice that are not in `current` yet.
+    /// Samples of the current slice that are not in `current_slice` yet.
     batch: Batch,
 }
 
@@ -88,19 +88,19 @@ impl Window {
     }
 
     fn flush_batch(&mut self) {
-        self.batch.add_to(&mut self.current);
+        self.batch.add_to(&mut self.current_slice);
         self.batch.names.clear();
         self.batch.samples.clear();
     }
 
     fn start_slice(&mut self, now: Duration) {
         self.flush_batch();
-        let mut slice = std::mem::take(&mut self.current);
+        let mut slice = std::mem::take(&mut self.current_slice);
         for sketch in [&mut slice.keys, &mut slice.prefixes, &mut slice.clients] {
             sketch.finish();
         }
-        self.finished.push_back((self.current_index, Arc::new(slice)));
-        self.finished.retain(|(index, _)| *index >= oldest_slice(now));
+        self.finished_slices.push_back((self.current_index, Arc::new(slice)));
+        self.finished_slices.retain(|(index, _)| *index >= oldest_slice(now));
         self.current_index = slice_at(now);
     }
 
@@ -125,10 +125,11 @@ impl Summary {
     pub fn of(windows: &[Window], now: Duration) -> Self {
         let mut sum = Self::default();
         for window in windows {
-            let finished = window.finished.iter().map(|(index, slice)| (*index, &**slice));
+            let finished = window.finished_slices.iter().map(|(index, slice)| (*index, &**slice));
             let mut batch = Self::default();
             window.batch.add_to(&mut batch);
-            let current = [&window.current, &batch].map(|slice| (window.current_index, slice));
+            let current =
+                [&window.current_slice, &batch].map(|slice| (window.current_index, slice));
             let slices = finished.chain(current);
             for (_, slice) in slices.filter(|(index, _)| *index >= oldest_slice(now)) {
                 sum.total += slice.total;
@@ -154,7 +155,7 @@ mod tests {
             windows[0].add(at(second), b"/a/b/c", b"ann", Load::of_sample(10, 1, 1));
             windows[1].add(at(second), b"", b"bob", Load::of_sample(1, 1, 2));
         }
-        assert!(windows[0].finished.len() < SLICES as usize);
+        assert!(windows[0].finished_slices.len() < SLICES as usize);
         assert_eq!(Window::length(at(199)), at(59));
         let summary = Summary::of(&windows, at(199));
         let ann = Load::of_sample(10, 1, 60);
