@@ -13,11 +13,11 @@ use crate::family::Descriptor;
 
 /// The number of methods that are counted.
 const RPC_COUNT: usize = METHODS.len();
-const CODES: usize = Code::ALL.len();
+const CODE_COUNT: usize = Code::ALL.len();
 
-/// The row of a method in the counters.
+/// The index of a method's counters.
 #[inline]
-fn row(rpc: Rpc) -> usize {
+fn method_index(rpc: Rpc) -> usize {
     rpc as usize
 }
 
@@ -38,46 +38,48 @@ impl SingleWriterCounter {
 }
 
 #[derive(Debug, Default)]
-struct Row {
+struct MethodCounters {
     started: SingleWriterCounter,
     received: SingleWriterCounter,
     sent: SingleWriterCounter,
-    handled: [SingleWriterCounter; CODES],
+    handled: [SingleWriterCounter; CODE_COUNT],
 }
 
 /// One reactor's RPC counters. Only that reactor's thread may write.
 #[derive(Debug)]
 pub struct CallCounters {
-    rows: Vec<Row>,
+    by_method: Vec<MethodCounters>,
 }
 
 impl CallCounters {
     pub(crate) fn new() -> Self {
-        Self { rows: std::iter::repeat_with(Row::default).take(RPC_COUNT).collect() }
+        Self {
+            by_method: std::iter::repeat_with(MethodCounters::default).take(RPC_COUNT).collect(),
+        }
     }
 
     /// Counts a call that has started.
     #[inline]
     pub fn started(&self, rpc: Rpc) {
-        self.rows[row(rpc)].started.add(1);
+        self.by_method[method_index(rpc)].started.add(1);
     }
 
     /// Counts a message that was received.
     #[inline]
     pub fn received(&self, rpc: Rpc) {
-        self.rows[row(rpc)].received.add(1);
+        self.by_method[method_index(rpc)].received.add(1);
     }
 
     /// Counts a message that was queued for sending.
     #[inline]
     pub fn sent(&self, rpc: Rpc) {
-        self.rows[row(rpc)].sent.add(1);
+        self.by_method[method_index(rpc)].sent.add(1);
     }
 
     /// Counts a call that has ended with this code.
     #[inline]
     pub fn handled(&self, rpc: Rpc, code: Code) {
-        self.rows[row(rpc)].handled[code as usize].add(1);
+        self.by_method[method_index(rpc)].handled[code as usize].add(1);
     }
 }
 
@@ -125,19 +127,25 @@ impl prometheus::core::Collector for Collector {
 
     fn collect(&self) -> Vec<MetricFamily> {
         let reactors = self.reactors.lock().clone();
-        let family = |descriptor: Descriptor, count: fn(&Row) -> u64| {
+        let family = |descriptor: Descriptor, count: fn(&MethodCounters) -> u64| {
             let metrics = METHODS.iter().filter_map(|method| {
-                let total =
-                    reactors.iter().map(|reactor| count(&reactor.rows[row(method.rpc)])).sum();
-                is_exported(method, total).then(|| metric(labels(method, None), total))
+                let total = reactors
+                    .iter()
+                    .map(|reactor| count(&reactor.by_method[method_index(method.rpc)]))
+                    .sum();
+                if is_exported(method, total) {
+                    Some(metric(labels(method, None), total))
+                } else {
+                    None
+                }
             });
             descriptor.family(metrics.collect())
         };
-        let mut handled = Vec::with_capacity(RPC_COUNT * CODES);
+        let mut handled = Vec::with_capacity(RPC_COUNT * CODE_COUNT);
         for method in &METHODS {
             for code in Code::ALL {
                 let count = |reactor: &Arc<CallCounters>| {
-                    reactor.rows[row(method.rpc)].handled[code as usize].get()
+                    reactor.by_method[method_index(method.rpc)].handled[code as usize].get()
                 };
                 let total = reactors.iter().map(count).sum();
                 if is_exported(method, total) {
@@ -146,9 +154,9 @@ impl prometheus::core::Collector for Collector {
             }
         }
         vec![
-            family(STARTED, |row| row.started.get()),
-            family(RECEIVED, |row| row.received.get()),
-            family(SENT, |row| row.sent.get()),
+            family(STARTED, |counters| counters.started.get()),
+            family(RECEIVED, |counters| counters.received.get()),
+            family(SENT, |counters| counters.sent.get()),
             HANDLED.family(handled),
         ]
     }

@@ -13,20 +13,20 @@ use tls::InUse;
 pub struct ExpiryCollector {
     certificates: InUse,
     /// Has no series. It holds the description.
-    empty: IntGaugeVec,
+    template: IntGaugeVec,
 }
 
 impl ExpiryCollector {
     /// A collector for these certificates.
     #[must_use]
     pub fn new(certificates: InUse) -> Self {
-        Self { certificates, empty: gauges() }
+        Self { certificates, template: gauges() }
     }
 }
 
 impl Collector for ExpiryCollector {
     fn desc(&self) -> Vec<&Desc> {
-        self.empty.desc()
+        self.template.desc()
     }
 
     fn collect(&self) -> Vec<MetricFamily> {

@@ -8,7 +8,7 @@ use prometheus::proto::{Metric, MetricFamily, MetricType, Quantile, Summary};
 use crate::family::Descriptor;
 use crate::process::Source;
 
-pub(crate) const PAUSES: Descriptor = Descriptor {
+pub(crate) const GC_PAUSES: Descriptor = Descriptor {
     name: "go_gc_duration_seconds",
     help: "A summary of the wall-time pause (stop-the-world) duration in garbage collection cycles.",
     kind: MetricType::SUMMARY,
@@ -46,7 +46,7 @@ pub(crate) const VALUES: [(Source, Descriptor); 27] = [
 ];
 
 /// An empty summary with the same quantiles as Go's.
-pub(crate) fn pauses() -> MetricFamily {
+pub(crate) fn gc_pauses() -> MetricFamily {
     let quantiles = [0.0, 0.25, 0.5, 0.75, 1.0].map(|at| {
         let mut quantile = Quantile::default();
         quantile.set_quantile(at);
@@ -56,5 +56,5 @@ pub(crate) fn pauses() -> MetricFamily {
     summary.set_quantile(quantiles.into());
     let mut metric = Metric::default();
     metric.set_summary(summary);
-    PAUSES.family(vec![metric])
+    GC_PAUSES.family(vec![metric])
 }

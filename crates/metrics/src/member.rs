@@ -22,9 +22,9 @@ macro_rules! metrics {
         #[derive(Debug)]
         pub struct Metrics {
             registry: Registry,
-            calls: Arc<Mutex<Vec<Arc<CallCounters>>>>,
+            call_counters: Arc<Mutex<Vec<Arc<CallCounters>>>>,
             /// `grpc_server_handling_seconds`, if it is enabled.
-            handling: OnceLock<HistogramVec>,
+            latency_histogram: OnceLock<HistogramVec>,
             $($(#[doc = concat!("`", $prefix, stringify!($field), "`: ", $help)] pub $field: $kind,)+)+
         }
 
@@ -38,7 +38,7 @@ macro_rules! metrics {
                     let $field = metrics!(@make $kind $args, concat!($prefix, stringify!($field)), $help);
                     registry.register(Box::new($field.clone()))?;
                 )+)+
-                Ok(Self { registry, calls, handling: OnceLock::new(), $($($field,)+)+ })
+                Ok(Self { registry, call_counters: calls, latency_histogram: OnceLock::new(), $($($field,)+)+ })
             }
         }
     };
@@ -262,27 +262,27 @@ impl Metrics {
     /// # Panics
     /// If a metric of that name is registered.
     pub fn measure_calls(&self) {
-        self.handling.get_or_init(|| {
+        self.latency_histogram.get_or_init(|| {
             let options = HistogramOpts::new(
                 "grpc_server_handling_seconds",
                 "Histogram of response latency (seconds) of gRPC that had been application-level handled by the server.",
             );
             let labels = ["grpc_method", "grpc_service", "grpc_type"];
-            let handling = HistogramVec::new(options, &labels).expect("a fixed description");
+            let latency_histogram = HistogramVec::new(options, &labels).expect("a fixed description");
             for method in METHODS.iter().filter(|method| !calls::is_lazily_exported(method)) {
-                handling.with_label_values(&calls::call_labels(method));
+                latency_histogram.with_label_values(&calls::call_labels(method));
             }
-            self.registry.register(Box::new(handling.clone())).expect("the histogram is registered only once");
-            handling
+            self.registry.register(Box::new(latency_histogram.clone())).expect("the histogram is registered only once");
+            latency_histogram
         });
     }
 
     /// Records an RPC's latency, if the histogram is enabled.
     #[inline]
-    pub fn call_took(&self, rpc: Rpc, took: Duration) {
-        if let Some(handling) = self.handling.get() {
+    pub fn call_took(&self, rpc: Rpc, latency: Duration) {
+        if let Some(latency_histogram) = self.latency_histogram.get() {
             let labels = calls::call_labels(rpc.method());
-            handling.with_label_values(&labels).observe(took.as_secs_f64());
+            latency_histogram.with_label_values(&labels).observe(latency.as_secs_f64());
         }
     }
 
@@ -296,7 +296,7 @@ impl Metrics {
     #[must_use]
     pub fn reactor(&self) -> Arc<CallCounters> {
         let counters = Arc::new(CallCounters::new());
-        self.calls.lock().push(Arc::clone(&counters));
+        self.call_counters.lock().push(Arc::clone(&counters));
         counters
     }
 }

@@ -51,7 +51,7 @@ impl ProcessCollector {
     /// Describes the metrics, for a registry.
     pub fn new() -> Result<Self, prometheus::Error> {
         let values = VALUES.iter().chain(&go::VALUES).map(|(_, descriptor)| descriptor);
-        let descs = values.chain([&go::PAUSES]).map(|descriptor| descriptor.desc(&[]));
+        let descs = values.chain([&go::GC_PAUSES]).map(|descriptor| descriptor.desc(&[]));
         Ok(Self { descs: descs.collect::<Result<_, _>>()? })
     }
 }
@@ -86,7 +86,7 @@ impl prometheus::core::Collector for ProcessCollector {
         let values = VALUES.iter().chain(&go::VALUES);
         values
             .map(|(source, descriptor)| descriptor.value(value(*source)))
-            .chain([go::pauses()])
+            .chain([go::gc_pauses()])
             .collect()
     }
 }

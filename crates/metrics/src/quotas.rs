@@ -116,12 +116,12 @@ impl Quotas {
     fn exported(&self) -> Vec<&PrefixQuota> {
         let mut quotas: Vec<_> = self.prefixes.iter().collect();
         quotas.sort_by_cached_key(|quota| Reverse(quota.percent()));
-        let mut rounds: BTreeMap<&str, usize> = BTreeMap::new();
+        let mut counts_by_parent: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ranked = Vec::new();
         for quota in quotas {
-            let round = rounds.entry(quota.parent()).or_default();
-            *round += 1;
-            ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *round), quota));
+            let rank_in_parent = counts_by_parent.entry(quota.parent()).or_default();
+            *rank_in_parent += 1;
+            ranked.push(((quota.label_bytes() > SHORT_LABEL_BYTES_MAX, *rank_in_parent), quota));
         }
         ranked.sort_by_key(|(rank, _)| *rank);
         let mut bytes = 0;
@@ -145,7 +145,7 @@ impl Quotas {
         let limit = gauge("limit", "The limit of a prefix.", &labels);
         let enforced = gauge("enforced", "0 if the limits only report.", &["prefix"]);
         let help = "The total number of requests that this member has refused for a quota.";
-        let refused =
+        let rejected =
             CounterVec::new(options("refused_total", help), &["prefix"]).expect(VALID_DESCRIPTOR);
         let exported = self.exported();
         let omitted = gauge("omitted", "The prefixes for which this page has no room.", &[]);
@@ -159,7 +159,7 @@ impl Quotas {
                 }
             }
             enforced.with_label_values(&[prefix]).set(quota.enforced.into());
-            refused.with_label_values(&[prefix]).inc_by(quota.refused as f64);
+            rejected.with_label_values(&[prefix]).inc_by(quota.refused as f64);
         }
         let checksum = gauge("rules_checksum", "The same on members with the same rules.", &[]);
         checksum.with_label_values::<&str>(&[]).set(self.rules_checksum.into());
@@ -167,7 +167,7 @@ impl Quotas {
         counting.with_label_values::<&str>(&[]).set(self.counting.into());
         let gauges = [used, limit, enforced, checksum, counting, omitted];
         let gauges = gauges.into_iter().map(|gauge| Box::new(gauge) as Box<dyn Collector>);
-        gauges.chain([Box::new(refused) as _]).collect()
+        gauges.chain([Box::new(rejected) as _]).collect()
     }
 
     /// Finds the quotas among the samples of a scrape; `None` if the member has none.
@@ -227,8 +227,9 @@ mod tests {
             PrefixQuota { prefix, bytes: usage, keys: usage, written: usage, ..Default::default() }
         };
         for (name, count) in [(r"\xff".repeat(250), 4096), ("n".repeat(200), 8192)] {
-            let crowd = (0..count).map(|number| quota(format!("/j/{name}{number}/"), u64::MAX / 3));
-            let mut prefixes: Vec<_> = crowd.collect();
+            let large_tenant =
+                (0..count).map(|number| quota(format!("/j/{name}{number}/"), u64::MAX / 3));
+            let mut prefixes: Vec<_> = large_tenant.collect();
             prefixes.push(quota("/t/a/".to_owned(), 0));
             prefixes.push(quota("/t/b/".to_owned(), 0));
             let quotas = Quotas { prefixes, ..Quotas::default() };

@@ -5,7 +5,7 @@ use std::time::Duration;
 use crate::text::{self, Series};
 
 /// Series that no tool reads begin with this. They are most of a scrape, so they are not kept.
-const UNUSED: &str = "grpc_";
+const IGNORED_PREFIX: &str = "grpc_";
 
 /// A member's metrics at one moment. A method returns `None` if the scrape lacks the metric that it
 /// needs.
@@ -53,7 +53,8 @@ impl Readings {
     /// Parses a scrape, and skips the lines that are not samples.
     #[must_use]
     pub fn parse(scrape: &str) -> Self {
-        let samples = text::samples(scrape).filter(|(series, _)| !series.0.starts_with(UNUSED));
+        let samples =
+            text::samples(scrape).filter(|(series, _)| !series.0.starts_with(IGNORED_PREFIX));
         Self(samples.map(|(series, value)| (series.0.to_owned(), value)).collect())
     }
 
@@ -143,7 +144,7 @@ impl Readings {
     /// `None` if there were no observations.
     #[must_use]
     pub fn quantile(&self, name: &str, before: Option<&Self>, quantile: f64) -> Option<f64> {
-        let now = self.summed_buckets(name);
+        let current_buckets = self.summed_buckets(name);
         let before = before.map(|before| before.summed_buckets(name)).unwrap_or_default();
         let count = |bucket: &Bucket| {
             let old = before.iter().find(|old| old.bound == bucket.bound);
@@ -151,20 +152,20 @@ impl Readings {
             let increase = bucket.count - old.map_or(0.0, |old| old.count);
             if increase < 0.0 { bucket.count } else { increase }
         };
-        let total = now.last().map(count).filter(|total| *total > 0.0)?;
-        let mut low = 0.0;
-        let mut below = 0.0;
-        for bucket in &now {
+        let total = current_buckets.last().map(count).filter(|total| *total > 0.0)?;
+        let mut lower_bound = 0.0;
+        let mut count_below = 0.0;
+        for bucket in &current_buckets {
             let cumulative = count(bucket);
             if cumulative >= quantile * total {
                 if bucket.bound.is_infinite() {
-                    return Some(low);
+                    return Some(lower_bound);
                 }
-                let fraction = (quantile * total - below) / (cumulative - below);
-                return Some(low + (bucket.bound - low) * fraction);
+                let fraction = (quantile * total - count_below) / (cumulative - count_below);
+                return Some(lower_bound + (bucket.bound - lower_bound) * fraction);
             }
-            low = bucket.bound;
-            below = cumulative;
+            lower_bound = bucket.bound;
+            count_below = cumulative;
         }
         None
     }
@@ -196,7 +197,7 @@ impl Readings {
 mod tests {
     use super::*;
 
-    const PAGE: &str = "# HELP a A.\n# TYPE a counter\na 3\nb{x=\"1\"} 2\nb{x=\"2\"} 1.5e3\nodd\nno number x\n\
+    const SCRAPE: &str = "# HELP a A.\n# TYPE a counter\na 3\nb{x=\"1\"} 2\nb{x=\"2\"} 1.5e3\nodd\nno number x\n\
         h_bucket{t=\"p\",le=\"0.001\"} 0\nh_bucket{t=\"p\",le=\"0.002\"} 50\nh_bucket{t=\"p\",le=\"+Inf\"} 100\n\
         h_bucket{t=\"q\",le=\"0.001\"} 0\nh_bucket{t=\"q\",le=\"0.002\"} 50\nh_bucket{t=\"q\",le=\"+Inf\"} 50\n\
         h_sum{t=\"p\"} 1\nh_count{t=\"p\"} 100\n";
@@ -211,7 +212,7 @@ mod tests {
 
     #[test]
     fn labels_are_added_up() {
-        let readings = Readings::parse(PAGE);
+        let readings = Readings::parse(SCRAPE);
         assert_eq!(readings.sum("a"), Some(3.0));
         assert_eq!(readings.sum("b"), Some(1502.0));
         assert_eq!(readings.sum("h_count"), Some(100.0));
@@ -243,12 +244,12 @@ mod tests {
         };
         assert_eq!(is_quorate("go1.16.3"), Some(false));
         assert_eq!(is_quorate("rust1.90.0"), Some(true));
-        assert_eq!(Readings::parse(PAGE).is_quorate(), None);
+        assert_eq!(Readings::parse(SCRAPE).is_quorate(), None);
     }
 
     #[test]
     fn a_rate_needs_time_to_pass_and_no_restart() {
-        let now = Readings::parse(PAGE);
+        let now = Readings::parse(SCRAPE);
         let before = Readings::parse("a 4\nb{x=\"1\"} 2\n");
         let rate = |name, seconds| now.rate(name, &before, Duration::from_secs(seconds));
         assert_eq!(rate("b", 2), Some(750.0));
@@ -260,7 +261,7 @@ mod tests {
 
     #[test]
     fn a_tail_is_that_of_the_matching_series() {
-        let readings = Readings::parse(PAGE);
+        let readings = Readings::parse(SCRAPE);
         let tail = |bound, t| readings.tail("h", bound, |bucket| bucket.label("t") == Some(t));
         let later = Tail { above: 50, all: 100 };
         let earlier = Tail { above: 0, all: 50 };
@@ -274,7 +275,7 @@ mod tests {
 
     #[test]
     fn quantiles_are_those_of_the_interval() {
-        let readings = Readings::parse(PAGE);
+        let readings = Readings::parse(SCRAPE);
         let half = readings.quantile("h", None, 1.0 / 3.0).expect("observed");
         assert!((half - 0.0015).abs() < 1e-9, "{half}");
         assert_eq!(readings.quantile("h", None, 0.99), Some(0.002), "no more is known");

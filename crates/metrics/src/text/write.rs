@@ -34,9 +34,9 @@ fn type_name(kind: MetricType) -> &'static str {
 #[expect(clippy::cast_precision_loss, reason = "Prometheus counts in floating point")]
 fn write_samples(text: &mut String, name: &str, kind: MetricType, metric: &Metric) {
     let labels = metric.get_label();
-    let mut sample = |suffix: &str, extra: Option<(&str, f64)>, value: f64| {
+    let mut sample = |suffix: &str, extra_label: Option<(&str, f64)>, value: f64| {
         let _ = write!(text, "{name}{suffix}");
-        write_labels(text, labels, extra);
+        write_labels(text, labels, extra_label);
         let _ = writeln!(text, " {}", GoFloat(value));
     };
     match kind {
@@ -68,13 +68,13 @@ fn write_samples(text: &mut String, name: &str, kind: MetricType, metric: &Metri
     }
 }
 
-fn write_labels(text: &mut String, labels: &[LabelPair], extra: Option<(&str, f64)>) {
+fn write_labels(text: &mut String, labels: &[LabelPair], extra_label: Option<(&str, f64)>) {
     let mut separator = '{';
     for label in labels {
         let _ = write!(text, "{separator}{}=\"{}\"", label.name(), Escaped::label(label.value()));
         separator = ',';
     }
-    if let Some((name, value)) = extra {
+    if let Some((name, value)) = extra_label {
         let _ = write!(text, "{separator}{name}=\"{}\"", GoFloat(value));
         separator = ',';
     }
