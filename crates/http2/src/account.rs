@@ -23,13 +23,13 @@ impl Account {
 
 /// The unsent bytes of a connection.
 #[derive(Debug, Default)]
-pub(crate) struct Unsent {
+pub(crate) struct UnsentBytes {
     total: usize,
     events: usize,
     bulk: usize,
 }
 
-impl Unsent {
+impl UnsentBytes {
     pub(crate) fn add(&mut self, account: Account, bytes: usize) {
         self.total += bytes;
         match account {

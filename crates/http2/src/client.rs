@@ -1,4 +1,4 @@
-//! The client role: sends requests, receives responses, and reports which requests the server has
+//! The client side: sends requests, receives responses, and reports which requests the server has
 //! not processed.
 
 mod block_cache;
@@ -6,7 +6,7 @@ mod block_cache;
 use crate::{
     Config, Connection, Error, ErrorCode, Field, Indexing, StreamId,
     connection::{
-        FrameEvent, FrameResult, Pending, RECEIVED_FRAME_REFUND, Role, protocol_error,
+        FrameEvent, FrameResult, PendingEvent, RECEIVED_FRAME_REFUND, Side, protocol_error,
         put_header_block,
     },
     flow::WINDOW_MAX,
@@ -22,7 +22,7 @@ const STREAM_ID_MAX: u32 = WINDOW_MAX;
 /// The client's side of one connection.
 pub type Client = Connection<ClientHalf>;
 
-/// The state that only the client role of a connection has.
+/// The state that only the client side of a connection has.
 #[derive(Debug)]
 pub struct ClientHalf {
     /// Number of streams that the server allows to be open at a time.
@@ -75,12 +75,12 @@ impl Connection<ClientHalf> {
     /// Creates a connection; the preface, SETTINGS and the connection's window are queued in the
     /// output at once. Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
-        let role = ClientHalf {
+        let side = ClientHalf {
             streams_max: u32::MAX,
             goaway_last_stream: None,
             block_cache: HeaderBlockCache::default(),
         };
-        let mut client = Self::with_role(config, role);
+        let mut client = Self::with_side(config, side);
         client.output.buffer().extend_from_slice(frame::PREFACE);
         client.put_settings(setting::ENABLE_PUSH, 0, 1);
         client
@@ -94,20 +94,20 @@ impl Connection<ClientHalf> {
     /// Why no stream can be opened. Nothing is queued then.
     pub fn open(&mut self, request: &Request<'_>, end: bool) -> Result<StreamId, Unopened> {
         self.can_open()?;
-        let id = if self.last_stream == 0 { 1 } else { self.last_stream + 2 };
-        self.last_stream = id;
+        let id = if self.last_stream_id == 0 { 1 } else { self.last_stream_id + 2 };
+        self.last_stream_id = id;
         let mut stream = self.new_stream(id);
         stream.headers_sent = true;
-        stream.opened_at = self.output.end();
+        stream.first_frame_offset = self.output.end();
         if end {
             stream.queue.end = End::Sent;
         }
         self.streams.insert(stream);
         // The server may reset each request once, so each one refills the token bucket for resets.
-        self.resets.refund(1);
+        self.reset_tokens.refund(1);
         let frame_max = self.peer.max_frame_size;
         put_header_block(self.output.buffer(), id, end, frame_max, |out| {
-            self.role.block_cache.encode(out, &mut self.encoder, request.all_fields());
+            self.side.block_cache.encode(out, &mut self.encoder, request.all_fields());
         });
         Ok(StreamId(id))
     }
@@ -118,12 +118,12 @@ impl Connection<ClientHalf> {
     /// As [`Self::open`].
     pub fn can_open(&self) -> Result<(), Unopened> {
         if self.is_closed()
-            || self.role.goaway_last_stream.is_some()
-            || self.last_stream >= STREAM_ID_MAX
+            || self.side.goaway_last_stream.is_some()
+            || self.last_stream_id >= STREAM_ID_MAX
         {
             return Err(Unopened::Ending);
         }
-        if self.streams.len() >= self.role.streams_max as usize {
+        if self.streams.len() >= self.side.streams_max as usize {
             return Err(Unopened::Full);
         }
         Ok(())
@@ -137,7 +137,9 @@ impl Connection<ClientHalf> {
     /// Whether no byte of the request was taken from the output yet, so that the server cannot have
     /// seen it.
     pub fn is_unsent(&self, stream: StreamId) -> bool {
-        self.streams.get(stream.0).is_some_and(|stream| stream.opened_at >= self.output.consumed())
+        self.streams
+            .get(stream.0)
+            .is_some_and(|stream| stream.first_frame_offset >= self.output.consumed())
     }
 
     /// Handles the header block of a response.
@@ -156,7 +158,7 @@ impl Connection<ClientHalf> {
             None if is_interim => self.charge_non_data_frames(1)?,
             None => {
                 stream.set_headers_received(end, length);
-                self.non_data_frames.refund(RECEIVED_FRAME_REFUND);
+                self.non_data_frame_tokens.refund(RECEIVED_FRAME_REFUND);
                 if end {
                     ClientHalf::on_end_received(self, id);
                 }
@@ -167,7 +169,7 @@ impl Connection<ClientHalf> {
     }
 }
 
-impl Role for ClientHalf {
+impl Side for ClientHalf {
     const PEER_PREFACE: &'static [u8] = b"";
 
     fn on_header_block<'i>(
@@ -176,7 +178,7 @@ impl Role for ClientHalf {
         end: bool,
         block: &[u8],
     ) -> FrameResult<'i> {
-        if id > client.last_stream {
+        if id > client.last_stream_id {
             return Err(protocol_error("HEADERS on a stream that was never opened"));
         }
         if client.streams.get(id).is_some_and(|stream| !stream.headers_received) {
@@ -218,15 +220,15 @@ impl Role for ClientHalf {
 
     /// Reports the streams after `last` as refused, because the server does not process them.
     fn on_go_away(client: &mut Client, last: u32) {
-        let last = client.role.goaway_last_stream.map_or(last, |previous| previous.min(last));
-        client.role.goaway_last_stream = Some(last);
+        let last = client.side.goaway_last_stream.map_or(last, |previous| previous.min(last));
+        client.side.goaway_last_stream = Some(last);
         let mut refused: Vec<u32> = client.streams.iter_mut().map(|stream| stream.id).collect();
         refused.retain(|id| *id > last);
         refused.sort_unstable();
         for stream in refused {
             client.close_stream(stream, CloseCause::Local);
             let code = ErrorCode::REFUSED_STREAM;
-            client.pending.push_back(Pending::Reset { stream, code, by_peer: true });
+            client.pending_events.push_back(PendingEvent::Reset { stream, code, by_peer: true });
         }
     }
 
@@ -242,12 +244,12 @@ impl Role for ClientHalf {
     }
 
     /// The server opens no streams.
-    fn last_stream(_: &Client) -> u32 {
+    fn last_stream_id(_: &Client) -> u32 {
         0
     }
 
     fn is_done(client: &Client) -> bool {
-        client.role.goaway_last_stream.is_some() && client.streams.is_empty()
+        client.side.goaway_last_stream.is_some() && client.streams.is_empty()
     }
 
     fn memory(&self) -> usize {

@@ -1,5 +1,5 @@
-//! The state and methods that both roles of a connection share. Sending on streams is in `send`,
-//! receiving in `receive`. The roles implement [`Role`] for what differs.
+//! The state and methods that both sides of a connection share. Sending on streams is in `send`,
+//! receiving in `receive`. The sides implement [`Side`] for what differs.
 
 mod receive;
 mod send;
@@ -27,7 +27,7 @@ pub(crate) use send::{encode_all, put_header_block};
 /// be sent on.
 #[derive(Debug)]
 pub struct Connection<H> {
-    pub(crate) role: H,
+    pub(crate) side: H,
     pub(crate) config: Config,
     /// The receiving side: partial frames, the header decoder, the last headers and trailers.
     pub(crate) inbound: Inbound,
@@ -36,20 +36,20 @@ pub struct Connection<H> {
     pub(crate) streams: Streams,
     /// What the peer may still send on the whole connection, and what this side may.
     recv_window: RecvWindow,
-    window: Window,
+    send_window: Window,
     pub(crate) peer: PeerSettings,
     /// The peer has acknowledged this side's SETTINGS and keeps to them from then on.
     settings_acked: bool,
     /// The highest stream ID opened so far. Only clients open streams, so it is odd, or 0.
-    pub(crate) last_stream: u32,
+    pub(crate) last_stream_id: u32,
     /// The last GOAWAY is queued. Input is dropped; write the output and close.
     is_closed: bool,
     /// Events that do not belong to the current frame; they are delivered first.
-    pub(crate) pending: VecDeque<Pending>,
-    pub(crate) resets: TokenBucket,
-    pub(crate) non_data_frames: TokenBucket,
+    pub(crate) pending_events: VecDeque<PendingEvent>,
+    pub(crate) reset_tokens: TokenBucket,
+    pub(crate) non_data_frame_tokens: TokenBucket,
     /// Frames that the peer made this side queue since the output was last empty.
-    control_queued: u32,
+    queued_control_frames: u32,
     pub(crate) now_ms: u64,
 }
 
@@ -60,14 +60,14 @@ pub(crate) struct PeerSettings {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Pending {
+pub(crate) enum PendingEvent {
     Reset { stream: u32, code: ErrorCode, by_peer: bool },
     Writable { stream: u32 },
     Drained,
 }
 
-/// The differences between the server and client roles.
-pub(crate) trait Role: Debug + Sized {
+/// The differences between the server and client sides.
+pub(crate) trait Side: Debug + Sized {
     /// What the peer sends before its first frame.
     const PEER_PREFACE: &'static [u8];
 
@@ -94,64 +94,64 @@ pub(crate) trait Role: Debug + Sized {
     /// How a closed stream ended.
     fn close_cause(connection: &Connection<Self>, id: u32) -> CloseCause;
 
-    /// Handles the acknowledgement of a PING; true if this role had sent the PING for itself.
+    /// Handles the acknowledgement of a PING; true if this side had sent the PING for itself.
     fn on_ping_ack(connection: &mut Connection<Self>, opaque: [u8; 8]) -> bool;
 
     /// Handles a GOAWAY: the peer will not process streams after `last`.
     fn on_go_away(connection: &mut Connection<Self>, last: u32);
 
-    /// Handles a parameter of the peer's SETTINGS that concerns only one role.
+    /// Handles a parameter of the peer's SETTINGS that concerns only one side.
     fn on_setting(&mut self, key: u16, value: u32) -> Result<(), Error>;
 
     /// The last stream ID for this side's GOAWAY.
-    fn last_stream(connection: &Connection<Self>) -> u32;
+    fn last_stream_id(connection: &Connection<Self>) -> u32;
 
     /// Whether no stream is open and none will be opened.
     fn is_done(connection: &Connection<Self>) -> bool;
 
-    /// Bytes of memory held in addition to the role itself.
+    /// Bytes of memory held in addition to the side itself.
     fn memory(&self) -> usize;
 }
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
-    /// Creates a connection; the role queues its first frames. Limits that the protocol does not
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
+    /// Creates a connection; the side queues its first frames. Limits that the protocol does not
     /// allow are adjusted.
-    pub(crate) fn with_role(config: &Config, role: H) -> Self {
+    pub(crate) fn with_side(config: &Config, side: H) -> Self {
         let mut config = config.clone();
         config.initial_window = config.initial_window.clamp(1, WINDOW_MAX);
         config.connection_window = config.connection_window.clamp(WINDOW_DEFAULT, WINDOW_MAX);
         config.max_frame_size = config.max_frame_size.clamp(FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX);
         config.output_mark = config.output_mark.max(1);
         Self {
-            role,
+            side,
             inbound: Inbound::new(&config, H::PEER_PREFACE.len()),
             encoder: Encoder::new(),
             output: Output::default(),
             streams: Streams::default(),
             recv_window: RecvWindow::new(config.connection_window),
-            window: Window::new(WINDOW_DEFAULT),
+            send_window: Window::new(WINDOW_DEFAULT),
             peer: PeerSettings {
                 initial_window: WINDOW_DEFAULT,
                 max_frame_size: FRAME_SIZE_DEFAULT as usize,
             },
             settings_acked: false,
-            last_stream: 0,
+            last_stream_id: 0,
             is_closed: false,
-            pending: VecDeque::new(),
-            resets: TokenBucket::new(config.reset_burst, config.resets_per_second),
-            non_data_frames: TokenBucket::new(
+            pending_events: VecDeque::new(),
+            reset_tokens: TokenBucket::new(config.reset_burst, config.resets_per_second),
+            non_data_frame_tokens: TokenBucket::new(
                 config.idle_frame_burst,
                 config.idle_frames_per_second,
             ),
-            control_queued: 0,
+            queued_control_frames: 0,
             now_ms: 0,
             config,
         }
     }
 
     /// Queues the SETTINGS that differ from the protocol's defaults, and the connection's window.
-    /// `key`, `value` and `default` describe the one setting that is specific to this role.
+    /// `key`, `value` and `default` describe the one setting that is specific to this side.
     pub(crate) fn put_settings(&mut self, key: u16, value: u32, default: u32) {
         let config = &self.config;
         let mut parameters = Vec::with_capacity(5);
@@ -211,11 +211,13 @@ impl<H: Role> Connection<H> {
     /// Raises this stream's receive window to `size` bytes, so that more can be in flight over a
     /// high-latency link. The window never shrinks.
     pub fn widen_window(&mut self, stream: StreamId, size: u32) {
-        let extra = size.min(WINDOW_MAX).saturating_sub(self.initial_recv_window());
-        let state = self.streams.get_mut(stream.0).filter(|state| state.receiving);
-        if let Some(update) = state.and_then(|state| state.recv_window.widen(extra)) {
+        let extra_bytes = size.min(WINDOW_MAX).saturating_sub(self.initial_recv_window());
+        if let Some(state) = self.streams.get_mut(stream.0)
+            && state.receiving
+            && let Some(update) = state.recv_window.widen(extra_bytes)
+        {
             frame::put_window_update(self.output.buffer(), stream.0, update);
-            self.count_control();
+            self.count_control_frame();
         }
     }
 
@@ -286,12 +288,12 @@ impl<H: Role> Connection<H> {
             return;
         }
         let debug = debug.get(..1024).unwrap_or(debug);
-        let last = H::last_stream(self);
+        let last = H::last_stream_id(self);
         frame::put_go_away(self.output.buffer(), last, code, debug);
         self.is_closed = true;
         self.inbound.drop_block();
         self.streams = Streams::default();
-        self.pending.clear();
+        self.pending_events.clear();
     }
 
     /// Whether the last GOAWAY is queued.
@@ -305,7 +307,7 @@ impl<H: Role> Connection<H> {
     #[inline]
     pub fn output(&mut self) -> &mut Output {
         if !self.output.has_remaining() {
-            self.control_queued = 0;
+            self.queued_control_frames = 0;
         }
         self.fill_output();
         &mut self.output
@@ -327,11 +329,11 @@ impl<H: Role> Connection<H> {
     pub fn memory(&self) -> usize {
         size_of::<Self>()
             + self.inbound.memory()
-            + self.role.memory()
+            + self.side.memory()
             + self.encoder.memory()
             + self.output.memory()
             + self.streams.memory()
-            + self.pending.capacity() * size_of::<Pending>()
+            + self.pending_events.capacity() * size_of::<PendingEvent>()
     }
 
     /// The initial stream window that the peer may use. Until it acknowledges this side's SETTINGS,
@@ -363,7 +365,7 @@ impl<H: Role> Connection<H> {
     /// Resets a stream because of the peer's error, which costs the peer one of its allowed resets.
     pub(crate) fn fail_stream(&mut self, id: u32, code: ErrorCode) -> Result<(), Error> {
         self.charge_reset()?;
-        self.count_control();
+        self.count_control_frame();
         frame::put_reset(self.output.buffer(), id, code);
         if self.streams.find(id).is_none() {
             self.streams.record_closed(id, CloseCause::Local);
@@ -371,7 +373,11 @@ impl<H: Role> Connection<H> {
             let should_notify = !self.lingers(id);
             self.close_stream(id, CloseCause::Local);
             if should_notify {
-                self.pending.push_back(Pending::Reset { stream: id, code, by_peer: false });
+                self.pending_events.push_back(PendingEvent::Reset {
+                    stream: id,
+                    code,
+                    by_peer: false,
+                });
             }
         }
         Ok(())
@@ -393,36 +399,36 @@ impl<H: Role> Connection<H> {
         }
         if let Some(update) = stream.recv_window.release(bytes, size) {
             frame::put_window_update(self.output.buffer(), id, update);
-            self.count_control();
+            self.count_control_frame();
         }
     }
 
     pub(crate) fn release_connection(&mut self, bytes: u32) {
         if let Some(update) = self.recv_window.release(bytes, self.config.connection_window) {
             frame::put_window_update(self.output.buffer(), 0, update);
-            self.count_control();
+            self.count_control_frame();
         }
     }
 
     /// Counts a frame that the peer made this side queue.
-    fn count_control(&mut self) {
-        self.control_queued = self.control_queued.saturating_add(1);
+    fn count_control_frame(&mut self) {
+        self.queued_control_frames = self.queued_control_frames.saturating_add(1);
     }
 
     pub(crate) fn charge_reset(&mut self) -> Result<(), Error> {
-        self.resets
+        self.reset_tokens
             .take(1)
             .map_err(|Exhausted| Error::new(ErrorCode::ENHANCE_YOUR_CALM, "too many resets"))
     }
 
     pub(crate) fn charge_non_data_frames(&mut self, count: u32) -> Result<(), Error> {
-        self.non_data_frames.take(count).map_err(|Exhausted| {
+        self.non_data_frame_tokens.take(count).map_err(|Exhausted| {
             Error::new(ErrorCode::ENHANCE_YOUR_CALM, "too many frames that make no progress")
         })
     }
 }
 
-impl Pending {
+impl PendingEvent {
     fn event<'s, 'i>(self) -> Event<'s, 'i> {
         match self {
             Self::Reset { stream, code, by_peer } => {

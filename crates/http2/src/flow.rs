@@ -1,4 +1,4 @@
-//! Flow-control windows (RFC 9113 5.2, 6.9), for either role.
+//! Flow-control windows (RFC 9113 5.2, 6.9), for either side.
 
 /// The largest window that the protocol allows.
 pub(crate) const WINDOW_MAX: u32 = (1 << 31) - 1;
@@ -50,14 +50,14 @@ impl Window {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RecvWindow {
     window: Window,
-    unannounced: u32,
+    unannounced_bytes: u32,
     /// How much the window was widened beyond the configured size.
-    extra: u32,
+    extra_bytes: u32,
 }
 
 impl RecvWindow {
     pub(crate) fn new(size: u32) -> Self {
-        Self { window: Window::new(size), unannounced: 0, extra: 0 }
+        Self { window: Window::new(size), unannounced_bytes: 0, extra_bytes: 0 }
     }
 
     /// Charges `bytes` that the peer sent.
@@ -71,26 +71,29 @@ impl RecvWindow {
         let _ = self.window.adjust(delta);
     }
 
-    /// Makes the window `extra` bytes larger than its configured size. Returns the WINDOW_UPDATE to
-    /// send, unless it is as wide already.
-    pub(crate) fn widen(&mut self, extra: u32) -> Option<u32> {
-        let update = extra.checked_sub(self.extra).filter(|update| *update > 0)?;
+    /// Makes the window `extra_bytes` bytes larger than its configured size. Returns the
+    /// WINDOW_UPDATE to send, unless it is as wide already.
+    pub(crate) fn widen(&mut self, extra_bytes: u32) -> Option<u32> {
+        if extra_bytes <= self.extra_bytes {
+            return None;
+        }
+        let update = extra_bytes - self.extra_bytes;
         self.window.adjust(i64::from(update)).ok()?;
-        self.extra = extra;
+        self.extra_bytes = extra_bytes;
         Some(update)
     }
 
     /// Releases `bytes`. Returns the WINDOW_UPDATE to send, once half of `size` is released.
     pub(crate) fn release(&mut self, bytes: u32, size: u32) -> Option<u32> {
-        self.unannounced = self.unannounced.saturating_add(bytes);
-        if self.unannounced == 0 || self.unannounced < size / 2 {
+        self.unannounced_bytes = self.unannounced_bytes.saturating_add(bytes);
+        if self.unannounced_bytes == 0 || self.unannounced_bytes < size / 2 {
             return None;
         }
-        let update = std::mem::take(&mut self.unannounced);
+        let update = std::mem::take(&mut self.unannounced_bytes);
         let adjusted = self.window.adjust(i64::from(update));
         // Until the peer acknowledges a smaller window, it may use the default one.
         let is_within_limit =
-            self.window.available() <= (size.max(WINDOW_DEFAULT) + self.extra) as usize;
+            self.window.available() <= (size.max(WINDOW_DEFAULT) + self.extra_bytes) as usize;
         assert!(
             adjusted.is_ok() && is_within_limit,
             "only what the peer has sent is returned to it"

@@ -1,4 +1,4 @@
-//! The frame layer (RFC 9113 4, 6), for either role: headers, payload layouts, and functions that
+//! The frame layer (RFC 9113 4, 6), for either side: headers, payload layouts, and functions that
 //! write frames.
 
 pub mod codes;
@@ -115,9 +115,9 @@ pub(crate) fn put_reset(out: &mut Vec<u8>, stream: u32, code: ErrorCode) {
     out.extend_from_slice(&code.0.to_be_bytes());
 }
 
-pub(crate) fn put_go_away(out: &mut Vec<u8>, last_stream: u32, code: ErrorCode, debug: &[u8]) {
+pub(crate) fn put_go_away(out: &mut Vec<u8>, last_stream_id: u32, code: ErrorCode, debug: &[u8]) {
     put_header(out, 8 + debug.len(), kind::GOAWAY, 0, 0);
-    out.extend_from_slice(&last_stream.to_be_bytes());
+    out.extend_from_slice(&last_stream_id.to_be_bytes());
     out.extend_from_slice(&code.0.to_be_bytes());
     out.extend_from_slice(debug);
 }

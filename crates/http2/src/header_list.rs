@@ -162,14 +162,14 @@ pub(crate) struct ListBuilder<'a> {
     kind: ListKind,
     /// What is left of the limit on the list's size, in bytes.
     bytes_remaining: usize,
-    saw_regular: bool,
+    saw_regular_field: bool,
     error: Option<ListError>,
 }
 
 impl<'a> ListBuilder<'a> {
     pub(crate) fn new(head: &'a mut HeaderList, kind: ListKind, list_max: usize) -> Self {
         head.clear();
-        Self { head, kind, bytes_remaining: list_max, saw_regular: false, error: None }
+        Self { head, kind, bytes_remaining: list_max, saw_regular_field: false, error: None }
     }
 
     pub(crate) fn add(&mut self, field: FieldRef<'_>) {
@@ -190,16 +190,17 @@ impl<'a> ListBuilder<'a> {
     }
 
     /// Returns the result of the checks, after the last field.
-    pub(crate) fn finish(mut self) -> Result<(), ListError> {
+    pub(crate) fn finish(self) -> Result<(), ListError> {
         let is_complete = match self.kind {
             ListKind::Request => self.is_request_complete(),
             ListKind::Response => self.head.status.is_some(),
             ListKind::Trailers => true,
         };
-        if !is_complete {
-            self.error = self.error.or(Some(ListError::Malformed));
+        match self.error {
+            Some(error) => Err(error),
+            None if !is_complete => Err(ListError::Malformed),
+            None => Ok(()),
         }
-        self.error.map_or(Ok(()), Err)
     }
 
     /// Checks and stores a field; `None` if it makes the list malformed.
@@ -213,7 +214,7 @@ impl<'a> ListBuilder<'a> {
         if !field.name_allowed {
             return None;
         }
-        self.saw_regular = true;
+        self.saw_regular_field = true;
         match field.name {
             Name::Te if field.value != b"trailers" => return None,
             Name::ContentLength => {
@@ -237,7 +238,7 @@ impl<'a> ListBuilder<'a> {
     /// Stores a pseudo-header. They come first, each at most once, and only those of this kind of
     /// list (RFC 9113 8.3).
     fn accept_pseudo(&mut self, field: FieldRef<'_>) -> Option<()> {
-        if self.saw_regular || self.kind == ListKind::Trailers {
+        if self.saw_regular_field || self.kind == ListKind::Trailers {
             return None;
         }
         if self.kind == ListKind::Response {
@@ -255,7 +256,8 @@ impl<'a> ListBuilder<'a> {
             Name::Path => &mut self.head.path,
             _ => return None,
         };
-        slot.replace(value).is_none().then_some(())
+        let is_duplicate = slot.replace(value).is_some();
+        if is_duplicate { None } else { Some(()) }
     }
 
     fn is_request_complete(&self) -> bool {
@@ -272,7 +274,7 @@ impl<'a> ListBuilder<'a> {
 fn parse_status(text: &[u8]) -> Option<u16> {
     let digits = <[u8; 3]>::try_from(text).ok()?;
     let status = parse_decimal(&digits).and_then(|status| u16::try_from(status).ok())?;
-    (status >= 100 && status != 101).then_some(status)
+    if status >= 100 && status != 101 { Some(status) } else { None }
 }
 
 fn parse_decimal(text: &[u8]) -> Option<u64> {

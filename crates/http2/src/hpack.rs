@@ -1,4 +1,4 @@
-//! HPACK (RFC 7541), for either role: a decoder for untrusted input, and an encoder that indexes
+//! HPACK (RFC 7541), for either side: a decoder for untrusted input, and an encoder that indexes
 //! the fields marked for it.
 
 mod decoder;

@@ -56,7 +56,7 @@
 //! on two token buckets, one for resets and one for non-data frames; time and useful frames refill
 //! them. A flood ends in GOAWAY(ENHANCE_YOUR_CALM).
 //!
-//! Both roles are a [`Connection`], which has the frames, tables, windows, queues and rate limits.
+//! Both sides are a [`Connection`], which has the frames, tables, windows, queues and rate limits.
 //! The modules `server` and `client` contain the differences: who opens streams, how headers are
 //! handled, when a stream is closed, and how a connection ends.
 //!

@@ -12,9 +12,9 @@ const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 /// are shared buffers between them. Read and `advance` it as a [`Buf`].
 #[derive(Debug, Default)]
 pub struct Output {
-    /// All copied bytes; those before `read` are written already.
+    /// All copied bytes; those before `read_offset` are written already.
     buffer: Vec<u8>,
-    read: usize,
+    read_offset: usize,
     /// Shared chunks, each with the position in `buffer` before which it is written.
     chunks: VecDeque<(usize, Bytes)>,
     chunk_bytes: usize,
@@ -64,29 +64,31 @@ impl Output {
     /// The unwritten small bytes before the first chunk.
     fn contiguous_prefix(&self) -> &[u8] {
         let end = self.chunks.front().map_or(self.buffer.len(), |(offset, _)| *offset);
-        self.buffer.get(self.read..end).unwrap_or_default()
+        self.buffer.get(self.read_offset..end).unwrap_or_default()
     }
 
     /// Frees the space of written bytes: at once if nothing is left, otherwise once they outweigh
     /// the rest.
     fn reclaim(&mut self) {
-        if self.read == self.buffer.len() && self.chunks.is_empty() {
+        if self.read_offset == self.buffer.len() && self.chunks.is_empty() {
             self.buffer.clear();
             self.buffer.shrink_to(RETAINED_CAPACITY_MAX);
-            self.read = 0;
-        } else if self.read > RETAINED_CAPACITY_MAX && self.read > self.buffer.len() / 2 {
-            self.buffer.drain(..self.read);
+            self.read_offset = 0;
+        } else if self.read_offset > RETAINED_CAPACITY_MAX
+            && self.read_offset > self.buffer.len() / 2
+        {
+            self.buffer.drain(..self.read_offset);
             for (offset, _) in &mut self.chunks {
-                *offset -= self.read;
+                *offset -= self.read_offset;
             }
-            self.read = 0;
+            self.read_offset = 0;
         }
     }
 }
 
 impl Buf for Output {
     fn remaining(&self) -> usize {
-        self.buffer.len() - self.read + self.chunk_bytes
+        self.buffer.len() - self.read_offset + self.chunk_bytes
     }
 
     fn chunk(&self) -> &[u8] {
@@ -104,7 +106,7 @@ impl Buf for Output {
                 filled += 1;
             }
         };
-        let mut from = self.read;
+        let mut from = self.read_offset;
         for (offset, chunk) in &self.chunks {
             put(self.buffer.get(from..*offset).unwrap_or_default());
             put(chunk);
@@ -119,9 +121,9 @@ impl Buf for Output {
         self.consumed += count as u64;
         let mut remaining = count;
         loop {
-            let run = self.contiguous_prefix().len().min(remaining);
-            self.read += run;
-            remaining -= run;
+            let prefix_len = self.contiguous_prefix().len().min(remaining);
+            self.read_offset += prefix_len;
+            remaining -= prefix_len;
             if remaining == 0 {
                 break;
             }
@@ -163,11 +165,11 @@ mod tests {
                 }
                 let mut slices = [IoSlice::new(&[]); 64];
                 let filled = output.chunks_vectored(&mut slices);
-                let whole: Vec<u8> = slices.iter().take(filled).flat_map(|s| s.to_vec()).collect();
-                prop_assert_eq!(whole.len(), output.remaining());
-                prop_assert!(whole.starts_with(output.chunk()) && !output.chunk().is_empty());
-                let count = whole.len().min(*step);
-                got.extend(whole.into_iter().take(count));
+                let all_bytes: Vec<u8> = slices.iter().take(filled).flat_map(|s| s.to_vec()).collect();
+                prop_assert_eq!(all_bytes.len(), output.remaining());
+                prop_assert!(all_bytes.starts_with(output.chunk()) && !output.chunk().is_empty());
+                let count = all_bytes.len().min(*step);
+                got.extend(all_bytes.into_iter().take(count));
                 output.advance(count);
             }
             prop_assert_eq!(got, want);

@@ -1,12 +1,12 @@
-//! The server role: receives requests, sends responses, and shuts down gracefully.
+//! The server side: receives requests, sends responses, and shuts down gracefully.
 
 use std::collections::VecDeque;
 
 use crate::{
     Config, Connection, Error, ErrorCode, Field, StreamId,
     connection::{
-        FrameEvent, FrameResult, Pending, RECEIVED_FRAME_REFUND, Role, encode_all, protocol_error,
-        put_header_block,
+        FrameEvent, FrameResult, PendingEvent, RECEIVED_FRAME_REFUND, Side, encode_all,
+        protocol_error, put_header_block,
     },
     frame::{self, setting},
     header_list::{ListKind, header_error},
@@ -23,22 +23,28 @@ const STREAM_ID_MAX: u32 = (1 << 31) - 1;
 /// The server's side of one connection.
 pub type Server = Connection<ServerHalf>;
 
-/// The state that only the server role of a connection has.
+/// The state that only the server side of a connection has.
 #[derive(Debug)]
 pub struct ServerHalf {
     drain: Drain,
     /// Number of streams that may be open, if it is lower than the announced limit.
     streams_max: usize,
-    /// Deadlines and IDs of the streams that linger, oldest first. Some of them may have ended
-    /// already.
-    lingering: VecDeque<(u64, u32)>,
+    /// The streams that linger, oldest first. Some of them may have ended already.
+    lingering: VecDeque<LingeringStream>,
+}
+
+/// A stream whose response is complete, and which is reset unless its request ends by the deadline.
+#[derive(Clone, Copy, Debug)]
+struct LingeringStream {
+    deadline_ms: u64,
+    id: u32,
 }
 
 /// The progress of a graceful drain.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Drain {
     #[default]
-    No,
+    NotStarted,
     /// The first GOAWAY is sent; new streams are still accepted.
     Announced,
     /// The final GOAWAY is sent: streams after `last` are ignored.
@@ -49,9 +55,13 @@ impl Connection<ServerHalf> {
     /// Creates a connection; SETTINGS and the connection's window are queued in the output at once.
     /// Limits that the protocol does not allow are adjusted.
     pub fn new(config: &Config) -> Self {
-        let mut server = Self::with_role(
+        let mut server = Self::with_side(
             config,
-            ServerHalf { drain: Drain::No, streams_max: usize::MAX, lingering: VecDeque::new() },
+            ServerHalf {
+                drain: Drain::NotStarted,
+                streams_max: usize::MAX,
+                lingering: VecDeque::new(),
+            },
         );
         let streams_max = server.config.max_concurrent_streams;
         server.put_settings(setting::MAX_CONCURRENT_STREAMS, streams_max, u32::MAX);
@@ -81,28 +91,28 @@ impl Connection<ServerHalf> {
     /// Refuses new streams while `max` are open, whatever limit was announced; for an owner that
     /// runs short of memory.
     pub fn limit_streams(&mut self, max: usize) {
-        self.role.streams_max = max;
+        self.side.streams_max = max;
     }
 
     /// Starts a graceful shutdown as grpc-go does: GOAWAY with the largest stream ID and a PING,
     /// and the final GOAWAY when the PING is acknowledged. [`crate::Event::Drained`] follows when
     /// the streams opened until then are closed.
     pub fn drain(&mut self) {
-        if self.role.drain == Drain::No && !self.is_closed() {
+        if self.side.drain == Drain::NotStarted && !self.is_closed() {
             let out = self.output.buffer();
             frame::put_go_away(out, STREAM_ID_MAX, ErrorCode::NO_ERROR, b"");
             frame::put_ping(out, 0, DRAIN_PING);
-            self.role.drain = Drain::Announced;
+            self.side.drain = Drain::Announced;
         }
     }
 
     /// Sends the final GOAWAY of a drain now, for a peer that does not acknowledge the PING
     /// (grpc-go waits a minute).
     pub fn drain_now(&mut self) {
-        if matches!(self.role.drain, Drain::No | Drain::Announced) && !self.is_closed() {
-            let last = self.last_stream;
+        if matches!(self.side.drain, Drain::NotStarted | Drain::Announced) && !self.is_closed() {
+            let last = self.last_stream_id;
             frame::put_go_away(self.output.buffer(), last, ErrorCode::NO_ERROR, b"");
-            self.role.drain = Drain::Final { last };
+            self.side.drain = Drain::Final { last };
             self.end_lingering(|_, _| true);
             ServerHalf::on_stream_closed(self);
         }
@@ -111,10 +121,10 @@ impl Connection<ServerHalf> {
     /// Resets lingering streams, oldest first, while `is_due` returns true for the oldest deadline
     /// and the number of such streams.
     fn end_lingering(&mut self, is_due: impl Fn(u64, usize) -> bool) {
-        while let Some(&(deadline, id)) = self.role.lingering.front()
-            && is_due(deadline, self.role.lingering.len())
+        while let Some(&LingeringStream { deadline_ms, id }) = self.side.lingering.front()
+            && is_due(deadline_ms, self.side.lingering.len())
         {
-            self.role.lingering.pop_front();
+            self.side.lingering.pop_front();
             if self.lingers(id) {
                 self.reset(StreamId(id), ErrorCode::NO_ERROR);
             }
@@ -124,8 +134,8 @@ impl Connection<ServerHalf> {
     /// Handles the header block of a new request.
     fn handle_request<'i>(&mut self, id: u32, end: bool, block: &[u8]) -> FrameResult<'i> {
         let validity = self.decode(ListKind::Request, block)?;
-        self.last_stream = id;
-        if matches!(self.role.drain, Drain::Final { .. }) {
+        self.last_stream_id = id;
+        if matches!(self.side.drain, Drain::Final { .. }) {
             self.charge_reset()?;
             return Ok(None);
         }
@@ -137,7 +147,7 @@ impl Connection<ServerHalf> {
                 let mut stream = self.new_stream(id);
                 stream.set_headers_received(end, length);
                 self.streams.insert(stream);
-                self.non_data_frames.refund(RECEIVED_FRAME_REFUND);
+                self.non_data_frame_tokens.refund(RECEIVED_FRAME_REFUND);
                 return Ok(Some(FrameEvent::Headers { stream: id, end }));
             }
         }
@@ -146,12 +156,12 @@ impl Connection<ServerHalf> {
 
     fn is_full(&self) -> bool {
         let open = self.streams.len();
-        open >= self.role.streams_max.min(self.config.max_concurrent_streams as usize)
+        open >= self.side.streams_max.min(self.config.max_concurrent_streams as usize)
             || open.saturating_mul(size_of::<Stream>()) >= self.config.stream_memory_max
     }
 }
 
-impl Role for ServerHalf {
+impl Side for ServerHalf {
     const PEER_PREFACE: &'static [u8] = frame::PREFACE;
 
     fn on_header_block<'i>(
@@ -160,7 +170,7 @@ impl Role for ServerHalf {
         end: bool,
         block: &[u8],
     ) -> FrameResult<'i> {
-        if id > server.last_stream {
+        if id > server.last_stream_id {
             return server.handle_request(id, end, block);
         }
         server.handle_trailers(id, end, block)
@@ -170,7 +180,7 @@ impl Role for ServerHalf {
     /// to finish it. After an immediate reset, the frames in flight would have to be ignored (RFC
     /// 9113 5.1), and a client that breaks the rules would not be told.
     fn on_end_sent(server: &mut Server, slot: Slot) {
-        server.resets.refund(1);
+        server.reset_tokens.refund(1);
         let stream = server.streams.at(slot);
         let id = stream.id;
         if !stream.receiving {
@@ -180,11 +190,11 @@ impl Role for ServerHalf {
         let held_bytes = std::mem::take(&mut stream.held_bytes);
         server.release_connection(held_bytes);
         let now = server.now_ms;
-        let linger = server.config.linger_ms;
-        server.role.lingering.push_back((now.saturating_add(linger), id));
-        let max = match server.role.drain {
+        let deadline_ms = now.saturating_add(server.config.linger_ms);
+        server.side.lingering.push_back(LingeringStream { deadline_ms, id });
+        let max = match server.side.drain {
             Drain::Final { .. } => 0,
-            Drain::No | Drain::Announced => LINGERING_MAX,
+            Drain::NotStarted | Drain::Announced => LINGERING_MAX,
         };
         server.end_lingering(|deadline, count| deadline <= now || count > max);
     }
@@ -201,15 +211,15 @@ impl Role for ServerHalf {
     }
 
     fn on_stream_closed(server: &mut Server) {
-        if matches!(server.role.drain, Drain::Final { .. }) && server.streams.is_empty() {
-            server.pending.push_back(Pending::Drained);
+        if matches!(server.side.drain, Drain::Final { .. }) && server.streams.is_empty() {
+            server.pending_events.push_back(PendingEvent::Drained);
         }
     }
 
     fn close_cause(server: &Server, id: u32) -> CloseCause {
         match server.streams.close_cause(id) {
             // The stream was opened after the final GOAWAY.
-            CloseCause::Unknown if matches!(server.role.drain, Drain::Final { last } if id > last) => {
+            CloseCause::Unknown if matches!(server.side.drain, Drain::Final { last } if id > last) => {
                 CloseCause::Local
             }
             cause => cause,
@@ -217,7 +227,7 @@ impl Role for ServerHalf {
     }
 
     fn on_ping_ack(server: &mut Server, opaque: [u8; 8]) -> bool {
-        let is_internal = opaque == DRAIN_PING && server.role.drain == Drain::Announced;
+        let is_internal = opaque == DRAIN_PING && server.side.drain == Drain::Announced;
         if is_internal {
             server.drain_now();
         }
@@ -233,15 +243,15 @@ impl Role for ServerHalf {
         Ok(())
     }
 
-    fn last_stream(server: &Server) -> u32 {
-        match server.role.drain {
+    fn last_stream_id(server: &Server) -> u32 {
+        match server.side.drain {
             Drain::Final { last } => last,
-            Drain::No | Drain::Announced => server.last_stream,
+            Drain::NotStarted | Drain::Announced => server.last_stream_id,
         }
     }
 
     fn is_done(server: &Server) -> bool {
-        matches!(server.role.drain, Drain::Final { .. }) && server.streams.is_empty()
+        matches!(server.side.drain, Drain::Final { .. }) && server.streams.is_empty()
     }
 
     fn memory(&self) -> usize {

@@ -1,4 +1,4 @@
-//! The open streams of a connection, for either role: a slab, an index over it, and the data that
+//! The open streams of a connection, for either side: a slab, an index over it, and the data that
 //! they have to send.
 
 use std::{
@@ -10,7 +10,7 @@ use bytes::{Buf, Bytes};
 
 use crate::{
     Account, Field, Indexing, Output,
-    account::Unsent,
+    account::UnsentBytes,
     flow::{RecvWindow, Window},
     schedule::Scheduler,
 };
@@ -41,9 +41,9 @@ pub(crate) struct Stream {
     pub(crate) content_length_remaining: Option<u64>,
     /// Position in the output at which the stream's first frame begins, if this side opened the
     /// stream.
-    pub(crate) opened_at: u64,
+    pub(crate) first_frame_offset: u64,
     pub(crate) recv_window: RecvWindow,
-    pub(crate) window: Window,
+    pub(crate) send_window: Window,
     pub(crate) queue: SendQueue,
     /// The queue was above the mark, so an `Event::Writable` is due when it is short again.
     pub(crate) above_watermark: bool,
@@ -51,7 +51,7 @@ pub(crate) struct Stream {
     /// The queue has been long since it was last empty.
     is_long: bool,
     /// Invariant: whether the stream is in [`Scheduler`].
-    ready: bool,
+    is_scheduled: bool,
 }
 
 impl Stream {
@@ -66,14 +66,14 @@ impl Stream {
             is_window_fixed: false,
             held_bytes: 0,
             content_length_remaining: None,
-            opened_at: 0,
+            first_frame_offset: 0,
             recv_window,
-            window,
+            send_window: window,
             queue: SendQueue::default(),
             above_watermark: false,
             account: Account::default(),
             is_long: false,
-            ready: false,
+            is_scheduled: false,
         }
     }
 
@@ -85,7 +85,7 @@ impl Stream {
     }
 
     fn can_send(&self) -> bool {
-        self.queue.bytes > 0 && self.window.available() > 0
+        self.queue.bytes > 0 && self.send_window.available() > 0
     }
 }
 
@@ -198,14 +198,14 @@ pub(crate) enum CloseCause {
 #[derive(Debug, Default)]
 pub(crate) struct Streams {
     slab: Vec<Option<Stream>>,
-    free: Vec<Slot>,
+    free_slots: Vec<Slot>,
     index: HashMap<u32, Slot, BuildHasherDefault<IdHasher>>,
     schedule: Scheduler,
     closed_locally: VecDeque<u32>,
     closed_remotely: [u32; REMOTE_CLOSE_HISTORY],
     closed_remotely_cursor: usize,
     /// Invariant: the sums of the queues' bytes.
-    unsent: Unsent,
+    unsent: UnsentBytes,
 }
 
 impl Streams {
@@ -233,7 +233,7 @@ impl Streams {
     pub(crate) fn memory(&self) -> usize {
         self.slab.capacity() * size_of::<Option<Stream>>()
             + self.index.capacity() * 9
-            + (self.free.capacity() + self.closed_locally.capacity()) * 4
+            + (self.free_slots.capacity() + self.closed_locally.capacity()) * 4
             + self.schedule.memory()
             + self.unsent.up_to(Account::Bulk)
     }
@@ -266,7 +266,7 @@ impl Streams {
 
     pub(crate) fn insert(&mut self, stream: Stream) {
         let id = stream.id;
-        let slot = match self.free.pop() {
+        let slot = match self.free_slots.pop() {
             Some(slot) => slot,
             None => {
                 self.slab.push(None);
@@ -283,10 +283,10 @@ impl Streams {
     pub(crate) fn remove(&mut self, id: u32, cause: CloseCause) -> Option<Stream> {
         let slot = self.index.remove(&id)?;
         let stream = self.slab.get_mut(slot as usize)?.take()?;
-        self.free.push(slot);
+        self.free_slots.push(slot);
         self.unsent.subtract(stream.account, stream.queue.bytes);
         self.record_closed(id, cause);
-        if stream.ready {
+        if stream.is_scheduled {
             self.schedule.on_closed(|id| self.index.contains_key(id));
         }
         Some(stream)
@@ -348,8 +348,8 @@ impl Streams {
     /// Schedules a stream if it has data and send window, and is not scheduled yet.
     pub(crate) fn wake(&mut self, slot: Slot) {
         let stream = self.at(slot);
-        if stream.can_send() && !stream.ready {
-            stream.ready = true;
+        if stream.can_send() && !stream.is_scheduled {
+            stream.is_scheduled = true;
             let Stream { id, is_long, .. } = *stream;
             self.schedule.push(id, is_long);
         }
@@ -377,7 +377,7 @@ impl Streams {
                 continue;
             };
             let stream = self.at(slot);
-            stream.ready = false;
+            stream.is_scheduled = false;
             if stream.can_send() {
                 return Some(slot);
             }

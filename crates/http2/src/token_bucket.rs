@@ -4,8 +4,8 @@
 pub(crate) struct TokenBucket {
     /// In thousandths of a token, so that refills at a slow rate add up.
     millitokens: u64,
-    burst: u64,
-    per_ms: u64,
+    burst_millitokens: u64,
+    millitokens_per_ms: u64,
 }
 
 /// The bucket has too few tokens.
@@ -15,7 +15,11 @@ pub(crate) struct Exhausted;
 impl TokenBucket {
     pub(crate) fn new(burst: u32, per_second: u32) -> Self {
         let burst = u64::from(burst) * 1000;
-        Self { millitokens: burst, burst, per_ms: u64::from(per_second) }
+        Self {
+            millitokens: burst,
+            burst_millitokens: burst,
+            millitokens_per_ms: u64::from(per_second),
+        }
     }
 
     pub(crate) fn take(&mut self, count: u32) -> Result<(), Exhausted> {
@@ -25,12 +29,14 @@ impl TokenBucket {
     }
 
     pub(crate) fn refund(&mut self, count: u32) {
-        self.millitokens = (self.millitokens + u64::from(count) * 1000).min(self.burst);
+        self.millitokens = (self.millitokens + u64::from(count) * 1000).min(self.burst_millitokens);
     }
 
     pub(crate) fn refill(&mut self, elapsed_ms: u64) {
-        self.millitokens =
-            self.millitokens.saturating_add(elapsed_ms.saturating_mul(self.per_ms)).min(self.burst);
+        self.millitokens = self
+            .millitokens
+            .saturating_add(elapsed_ms.saturating_mul(self.millitokens_per_ms))
+            .min(self.burst_millitokens);
     }
 }
 

@@ -7,7 +7,7 @@ mod headers;
 
 use self::data::{DataFrame, DataStep};
 use self::headers::Continuation;
-use super::{Connection, Pending, Role};
+use super::{Connection, PendingEvent, Side};
 use crate::{
     Config, Error, ErrorCode, Event, HeaderList, StreamId,
     frame::{self, FRAME_SIZE_DEFAULT, FrameHeader, HEADER_LEN, flag, kind},
@@ -29,7 +29,7 @@ pub(crate) struct Inbound {
     preface_remaining: usize,
     settings_seen: bool,
     /// An incomplete frame: its header and payload so far. Of a DATA frame, only the header.
-    partial: Vec<u8>,
+    partial_frame: Vec<u8>,
     /// The DATA frame that is being delivered.
     data: Option<DataFrame>,
     /// The header block that is waiting for CONTINUATION frames.
@@ -67,7 +67,7 @@ impl Inbound {
         Self {
             preface_remaining,
             settings_seen: false,
-            partial: Vec::new(),
+            partial_frame: Vec::new(),
             data: None,
             continuation: None,
             block: Vec::new(),
@@ -85,7 +85,7 @@ impl Inbound {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.partial.capacity()
+        self.partial_frame.capacity()
             + self.block.capacity()
             + self.decoder.memory()
             + self.head.memory()
@@ -95,7 +95,7 @@ impl Inbound {
 
     /// Length of a header block that is not complete yet.
     pub(super) fn unfinished_block(&self) -> usize {
-        self.continuation.map_or(0, |_| self.block.len())
+        if self.continuation.is_some() { self.block.len() } else { 0 }
     }
 
     /// Drops an incomplete header block, because the connection has ended.
@@ -117,8 +117,8 @@ impl Inbound {
     }
 }
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
     /// Reads from the front of `input` (any fragments, including the preface) up to the next event.
     /// `Ok(None)` means that `input` is used up. With an empty `input`, it returns events with
     /// other causes (`Writable`, `Drained`). `now_ms` can count from any origin; it refills the
@@ -137,13 +137,13 @@ impl<H: Role> Connection<H> {
         if now_ms > self.now_ms {
             let elapsed_ms = now_ms - self.now_ms;
             self.now_ms = now_ms;
-            self.resets.refill(elapsed_ms);
-            self.non_data_frames.refill(elapsed_ms);
+            self.reset_tokens.refill(elapsed_ms);
+            self.non_data_frame_tokens.refill(elapsed_ms);
             H::on_time_passed(self);
         }
         match self.next_frame_event(input) {
             Ok(Some(event)) => Ok(Some(self.event(event))),
-            Ok(None) => Ok(self.pending.pop_front().map(Pending::event)),
+            Ok(None) => Ok(self.pending_events.pop_front().map(PendingEvent::event)),
             Err(error) => {
                 *input = &[];
                 self.go_away(error.code, error.reason.as_bytes());
@@ -176,14 +176,14 @@ impl<H: Role> Connection<H> {
     /// input is used up.
     fn next_frame_event<'i>(&mut self, input: &mut &'i [u8]) -> FrameResult<'i> {
         loop {
-            if !self.pending.is_empty() {
+            if !self.pending_events.is_empty() {
                 return Ok(None);
             }
             if self.is_closed {
                 *input = &[];
                 return Ok(None);
             }
-            if self.control_queued > self.config.control_queue_max {
+            if self.queued_control_frames > self.config.control_queue_max {
                 return Err(Error::new(
                     ErrorCode::ENHANCE_YOUR_CALM,
                     "too many unread responses to control frames",
@@ -203,7 +203,7 @@ impl<H: Role> Connection<H> {
                 self.read_preface(input)?;
                 continue;
             }
-            if !self.inbound.partial.is_empty() {
+            if !self.inbound.partial_frame.is_empty() {
                 if let Some(event) = self.complete_partial(input)? {
                     return Ok(Some(event));
                 }
@@ -244,7 +244,7 @@ impl<H: Role> Connection<H> {
     }
 
     fn buffer_partial(&mut self, input: &mut &[u8]) {
-        self.inbound.partial.extend_from_slice(input);
+        self.inbound.partial_frame.extend_from_slice(input);
         *input = &[];
     }
 
@@ -257,25 +257,25 @@ impl<H: Role> Connection<H> {
             *input = rest;
             partial.len() >= length
         };
-        if !fill_to(&mut self.inbound.partial, HEADER_LEN) {
+        if !fill_to(&mut self.inbound.partial_frame, HEADER_LEN) {
             return Ok(None);
         }
-        let Some(header) = self.inbound.partial.first_chunk().map(FrameHeader::parse) else {
+        let Some(header) = self.inbound.partial_frame.first_chunk().map(FrameHeader::parse) else {
             return Ok(None);
         };
         self.check_frame(&header)?;
         if header.kind == kind::DATA {
-            self.inbound.partial.clear();
+            self.inbound.partial_frame.clear();
             return self.start_data(&header).map(|()| None);
         }
-        if !fill_to(&mut self.inbound.partial, HEADER_LEN + header.length) {
+        if !fill_to(&mut self.inbound.partial_frame, HEADER_LEN + header.length) {
             return Ok(None);
         }
-        let mut partial = std::mem::take(&mut self.inbound.partial);
+        let mut partial = std::mem::take(&mut self.inbound.partial_frame);
         let event = self.handle_frame(&header, partial.get(HEADER_LEN..).unwrap_or_default());
         partial.clear();
         partial.shrink_to(FRAME_SIZE_DEFAULT as usize);
-        self.inbound.partial = partial;
+        self.inbound.partial_frame = partial;
         event
     }
 
@@ -287,9 +287,12 @@ impl<H: Role> Connection<H> {
         if !self.inbound.settings_seen && (header.kind != kind::SETTINGS || header.has(flag::ACK)) {
             return Err(protocol_error("the first frame is not SETTINGS"));
         }
-        let expected = self.inbound.continuation.map(|continuation| continuation.stream);
-        let continues = (header.kind == kind::CONTINUATION).then_some(header.stream);
-        if expected != continues {
+        let is_continuation = header.kind == kind::CONTINUATION;
+        let is_in_sequence = match self.inbound.continuation {
+            Some(expected) => is_continuation && header.stream == expected.stream,
+            None => !is_continuation,
+        };
+        if !is_in_sequence {
             return Err(protocol_error("CONTINUATION missing or misplaced"));
         }
         Ok(())

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::{Connection, Pending, Role};
+use super::{Connection, PendingEvent, Side};
 use crate::{
     Client, Field, Output, Server, StreamId,
     frame::{self, HEADER_LEN, flag, kind},
@@ -17,8 +17,8 @@ pub(super) const DATA_FRAME_MAX: usize = 16_384;
 /// follow it with two WINDOW_UPDATEs and a PING that measures the RTT.
 const SENT_DATA_REFUND: u32 = 4;
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
     /// Queues a copy of a chunk of the body. For small chunks.
     pub fn send_data(&mut self, stream: StreamId, data: &[u8], end: bool) {
         let Some(slot) = self.find_open(stream) else { return };
@@ -89,20 +89,20 @@ impl<H: Role> Connection<H> {
             return false;
         }
         let length = data.len();
-        let fits = is_uncontended && length <= frame_max && length <= self.window.available();
-        if length > 0 && (!fits || length > stream.window.available()) {
+        let fits = is_uncontended && length <= frame_max && length <= self.send_window.available();
+        if length > 0 && (!fits || length > stream.send_window.available()) {
             return false;
         }
         if length == 0 && !end {
             return true;
         }
         let id = stream.id;
-        let consumed = stream.window.consume(length).and(self.window.consume(length));
+        let consumed = stream.send_window.consume(length).and(self.send_window.consume(length));
         assert!(consumed.is_ok(), "both windows were checked");
         let out = self.output.buffer();
         frame::put_header(out, length, kind::DATA, end_flag(end), id);
         out.extend_from_slice(data);
-        self.non_data_frames.refund(SENT_DATA_REFUND);
+        self.non_data_frame_tokens.refund(SENT_DATA_REFUND);
         if end {
             self.finish_sending(slot);
         }
@@ -129,7 +129,8 @@ impl<H: Role> Connection<H> {
     /// reached or the connection's window is used up.
     pub(super) fn fill_output(&mut self) {
         let frame_max = self.data_frame_max();
-        while self.window.available() > 0 && self.output.remaining() < self.config.output_mark {
+        while self.send_window.available() > 0 && self.output.remaining() < self.config.output_mark
+        {
             let Some(slot) = self.streams.next_ready() else { break };
             self.put_queued(slot, frame_max);
         }
@@ -142,20 +143,20 @@ impl<H: Role> Connection<H> {
             .queue
             .len()
             .min(frame_max)
-            .min(stream.window.available())
-            .min(self.window.available());
-        let consumed = stream.window.consume(length).and(self.window.consume(length));
+            .min(stream.send_window.available())
+            .min(self.send_window.available());
+        let consumed = stream.send_window.consume(length).and(self.send_window.consume(length));
         assert!(consumed.is_ok(), "the frame was cut to both windows");
         let id = stream.id;
         let last = length == stream.queue.len();
         let end = last && matches!(stream.queue.end, End::Data);
         frame::put_header(self.output.buffer(), length, kind::DATA, end_flag(end), id);
         self.streams.pop_to(slot, length, &mut self.output);
-        self.non_data_frames.refund(SENT_DATA_REFUND);
+        self.non_data_frame_tokens.refund(SENT_DATA_REFUND);
         let stream = self.streams.at(slot);
         if stream.above_watermark && stream.queue.len() <= self.config.writable_mark {
             stream.above_watermark = false;
-            self.pending.push_back(Pending::Writable { stream: id });
+            self.pending_events.push_back(PendingEvent::Writable { stream: id });
         }
         if !last {
             self.streams.wake(slot);

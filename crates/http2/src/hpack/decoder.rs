@@ -337,7 +337,7 @@ mod tests {
 
     #[test]
     fn bad_blocks_are_rejected() {
-        for (block, why) in [
+        for (block, reason) in [
             ("80", "index outside the tables"),
             ("be", "index outside the tables"),
             ("7f 80 80 80 80 80 80 00", "integer too long"),
@@ -350,7 +350,7 @@ mod tests {
         ] {
             assert_eq!(
                 decode(&mut Decoder::new(4096), &hex(block)),
-                Err(DecodeError(why)),
+                Err(DecodeError(reason)),
                 "{block}"
             );
         }

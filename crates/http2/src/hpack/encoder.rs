@@ -13,7 +13,7 @@ pub(crate) struct Encoder {
     size_max: usize,
     /// The smallest table size set since the last block, if it changed. The next block begins with
     /// it (RFC 7541 4.2).
-    update: Option<usize>,
+    pending_size_update: Option<usize>,
     generation: u64,
 }
 
@@ -29,7 +29,7 @@ impl Encoder {
             entries: VecDeque::new(),
             size: 0,
             size_max: TABLE_SIZE_DEFAULT as usize,
-            update: None,
+            pending_size_update: None,
             generation: 0,
         }
     }
@@ -47,7 +47,8 @@ impl Encoder {
         }
         self.generation += 1;
         self.size_max = size_max;
-        self.update = Some(self.update.map_or(size_max, |smallest| smallest.min(size_max)));
+        self.pending_size_update =
+            Some(self.pending_size_update.map_or(size_max, |smallest| smallest.min(size_max)));
         self.evict_to(size_max);
     }
 
@@ -58,7 +59,7 @@ impl Encoder {
     /// Appends the start of a block, which is a table size update if the size changed. The fields
     /// follow.
     pub(crate) fn start_block(&mut self, out: &mut Vec<u8>) {
-        if let Some(smallest) = self.update.take() {
+        if let Some(smallest) = self.pending_size_update.take() {
             self.generation += 1;
             if smallest < self.size_max {
                 encode_integer(out, 0x20, 5, smallest);
@@ -148,9 +149,9 @@ impl Encoder {
 
 /// Appends a string literal, Huffman-coded if that is shorter.
 fn encode_string(out: &mut Vec<u8>, text: &[u8]) {
-    let coded = huffman::encoded_len(text);
-    if coded < text.len() {
-        encode_integer(out, 0x80, 7, coded);
+    let huffman_len = huffman::encoded_len(text);
+    if huffman_len < text.len() {
+        encode_integer(out, 0x80, 7, huffman_len);
         huffman::encode(text, out);
     } else {
         encode_integer(out, 0, 7, text.len());
@@ -221,8 +222,8 @@ mod tests {
                 let mut out = Vec::new();
                 encoder.set_size_limit(size);
                 encoder.start_block(&mut out);
-                for (name, value, how) in list {
-                    let indexing = [Indexing::Index, Indexing::Literal, Indexing::Never][usize::from(*how)];
+                for (name, value, indexing_index) in list {
+                    let indexing = [Indexing::Index, Indexing::Literal, Indexing::Never][usize::from(*indexing_index)];
                     encoder.encode(&mut out, &Field { name, value: value.as_bytes(), indexing });
                 }
                 let want: Vec<_> = list

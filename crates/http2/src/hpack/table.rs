@@ -53,7 +53,7 @@ pub(super) fn static_entry(index: usize) -> Option<FieldRef<'static>> {
 pub(super) struct DynamicTable {
     bytes: Vec<u8>,
     /// Position of `bytes[0]`, counted over all bytes ever appended.
-    base: u64,
+    base_offset: u64,
     entries: VecDeque<Entry>,
     /// Invariant: the sum of the entries' sizes, at most `size_max`.
     size: usize,
@@ -98,7 +98,7 @@ impl DynamicTable {
     pub(super) fn new(size_max: usize) -> Self {
         Self {
             bytes: Vec::new(),
-            base: 0,
+            base_offset: 0,
             entries: VecDeque::new(),
             size: 0,
             size_max,
@@ -158,7 +158,7 @@ impl DynamicTable {
                 (old.name_len, Some(self.offset(old)))
             }
         };
-        let start = self.base + self.bytes.len() as u64;
+        let start = self.base_offset + self.bytes.len() as u64;
         let entry = Entry { start, name_len, value_len: value.len(), info };
         if entry.size() > self.size_max {
             self.evict_to(0);
@@ -181,7 +181,7 @@ impl DynamicTable {
     }
 
     fn offset(&self, entry: &Entry) -> usize {
-        (entry.start - self.base) as usize
+        (entry.start - self.base_offset) as usize
     }
 
     fn evict_to(&mut self, size: usize) {
@@ -193,12 +193,12 @@ impl DynamicTable {
 
     /// Removes evicted bytes once there are as many as the table's maximum size.
     fn compact(&mut self) {
-        let end = self.base + self.bytes.len() as u64;
+        let end = self.base_offset + self.bytes.len() as u64;
         let live_start = self.entries.front().map_or(end, |oldest| oldest.start);
-        let dead = (live_start - self.base) as usize;
-        if dead > 0 && dead >= self.size_max {
-            self.bytes.drain(..dead);
-            self.base = live_start;
+        let evicted_bytes = (live_start - self.base_offset) as usize;
+        if evicted_bytes > 0 && evicted_bytes >= self.size_max {
+            self.bytes.drain(..evicted_bytes);
+            self.base_offset = live_start;
         }
     }
 }

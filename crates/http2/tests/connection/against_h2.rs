@@ -15,14 +15,14 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 #[derive(Clone, Debug)]
 struct Call {
     /// Length of the request's body, and of the chunks in which it is sent.
-    sent: usize,
-    piece: usize,
+    request_len: usize,
+    chunk_len: usize,
     /// The request ends with trailers.
     trailers: bool,
     /// What the server responds with, in addition to the length of the request's body.
-    answer: Answer,
+    response_kind: ResponseKind,
     /// Length of the response's body.
-    length: usize,
+    response_len: usize,
     /// The server returns the request's window itself.
     hold: bool,
     /// The client cancels the call when it has the response's headers.
@@ -30,7 +30,7 @@ struct Call {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Answer {
+enum ResponseKind {
     /// One copied chunk.
     Data,
     /// Shared chunks.
@@ -42,27 +42,27 @@ enum Answer {
     /// RST_STREAM after the headers.
     Reset,
     /// The response is sent before the request is read.
-    Early,
+    BeforeRequestEnd,
 }
 
 fn any_call() -> impl Strategy<Value = Call> {
     let length = || prop_oneof![Just(0usize), 1usize..300, 1usize..20_000, 60_000usize..200_000];
     let response = prop_oneof![
-        4 => Just(Answer::Data),
-        4 => Just(Answer::Bytes),
-        3 => Just(Answer::Stream),
-        1 => Just(Answer::TrailersOnly),
-        1 => Just(Answer::Reset),
-        1 => Just(Answer::Early),
+        4 => Just(ResponseKind::Data),
+        4 => Just(ResponseKind::Bytes),
+        3 => Just(ResponseKind::Stream),
+        1 => Just(ResponseKind::TrailersOnly),
+        1 => Just(ResponseKind::Reset),
+        1 => Just(ResponseKind::BeforeRequestEnd),
     ];
     let weights = (prop::bool::weighted(0.2), prop::bool::weighted(0.3), prop::bool::weighted(0.1));
     (length(), 1usize..40_000, response, length(), weights).prop_map(
         |(sent, chunk, response, length, (trailers, hold, cancel))| Call {
-            sent,
-            piece: chunk,
+            request_len: sent,
+            chunk_len: chunk,
             trailers,
-            answer: response,
-            length,
+            response_kind: response,
+            response_len: length,
             hold,
             cancel,
         },
@@ -90,8 +90,8 @@ fn any_scenario() -> impl Strategy<Value = Scenario> {
             // With a window of a few bytes, every few bytes are a frame, so the bodies are kept
             // short.
             for call in &mut calls {
-                call.sent = call.sent.min(server.0 as usize * 2000);
-                call.length = call.length.min(client.0 as usize * 2000);
+                call.request_len = call.request_len.min(server.0 as usize * 2000);
+                call.response_len = call.response_len.min(client.0 as usize * 2000);
             }
             let config = Config {
                 initial_window: server.0,
@@ -130,9 +130,9 @@ fn is_body(bytes: &[u8]) -> bool {
 }
 
 /// A call from the server's point of view.
-struct Served {
-    answer: u8,
-    length: usize,
+struct ServerCall {
+    response_kind: u8,
+    response_len: usize,
     hold: bool,
     received: Vec<u8>,
     /// The part of a `Stream` response that is not sent yet.
@@ -140,8 +140,8 @@ struct Served {
 }
 
 struct Application {
-    calls: HashMap<StreamId, Served>,
-    heads_seen: usize,
+    calls: HashMap<StreamId, ServerCall>,
+    request_count: usize,
 }
 
 const TRAILER: Field<'static> = Field::indexed("grpc-status", b"0");
@@ -159,19 +159,19 @@ impl Application {
         let length = number();
         let hold = number() == 1;
         assert_eq!(head.find("x-length"), Some(length.to_string().as_bytes()));
-        let served = Served {
-            answer: response,
-            length,
+        let served = ServerCall {
+            response_kind: response,
+            response_len: length,
             hold,
             received: Vec::new(),
             rest: Bytes::from(body(length)),
         };
         self.calls.insert(stream, served);
-        self.heads_seen += 1;
+        self.request_count += 1;
         hold
     }
 
-    fn answer(&mut self, server: &mut Server, stream: StreamId) {
+    fn respond(&mut self, server: &mut Server, stream: StreamId) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         assert!(is_body(&call.received));
         let sum = call.received.len().to_string();
@@ -179,21 +179,23 @@ impl Application {
             Field::indexed("content-type", b"application/grpc"),
             Field::literal("x-sum", sum.as_bytes()),
         ];
-        let end = call.answer == Answer::TrailersOnly as u8;
+        let end = call.response_kind == ResponseKind::TrailersOnly as u8;
         server.send_headers(stream, 200, &head, end);
-        match call.answer {
-            response if response == Answer::Data as u8 => {
-                server.send_data(stream, &body(call.length), false);
+        match call.response_kind {
+            response if response == ResponseKind::Data as u8 => {
+                server.send_data(stream, &body(call.response_len), false);
                 server.send_trailers(stream, &[TRAILER, Field::literal("x-t", b"1")]);
             }
-            response if response == Answer::Stream as u8 => {
-                self.stream_on(server, stream);
+            response if response == ResponseKind::Stream as u8 => {
+                self.continue_stream(server, stream);
                 return;
             }
-            response if response == Answer::TrailersOnly as u8 => {}
-            response if response == Answer::Reset as u8 => server.reset(stream, ErrorCode::CANCEL),
+            response if response == ResponseKind::TrailersOnly as u8 => {}
+            response if response == ResponseKind::Reset as u8 => {
+                server.reset(stream, ErrorCode::CANCEL)
+            }
             _ => {
-                let complete = Bytes::from(body(call.length));
+                let complete = Bytes::from(body(call.response_len));
                 let third = complete.len() / 3;
                 server.send_bytes(
                     stream,
@@ -206,7 +208,7 @@ impl Application {
         self.calls.remove(&stream);
     }
 
-    fn stream_on(&mut self, server: &mut Server, stream: StreamId) {
+    fn continue_stream(&mut self, server: &mut Server, stream: StreamId) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
         while !call.rest.is_empty() {
             let chunk = call.rest.split_to(call.rest.len().min(700));
@@ -220,18 +222,18 @@ impl Application {
     }
 }
 
-enum Todo {
+enum NextStep {
     Nothing,
     Hold(StreamId, bool),
     Release(StreamId, usize),
-    Answer(StreamId),
+    Respond(StreamId),
     Stream(StreamId),
 }
 
 /// Serves one connection until the client closes it.
 async fn serve(mut pipe: DuplexStream, config: Config, read: usize) -> usize {
     let mut server = Server::new(&config);
-    let mut application = Application { calls: HashMap::new(), heads_seen: 0 };
+    let mut application = Application { calls: HashMap::new(), request_count: 0 };
     let mut buffer = vec![0; read];
     loop {
         let mut input = &[][..];
@@ -241,13 +243,15 @@ async fn serve(mut pipe: DuplexStream, config: Config, read: usize) -> usize {
             if !output.has_remaining() {
                 break;
             }
-            let Ok(count) = pipe.write(output.chunk()).await else { return application.heads_seen };
+            let Ok(count) = pipe.write(output.chunk()).await else {
+                return application.request_count;
+            };
             server.output().advance(count);
             while exchange(&mut server, &mut application, &mut input) {}
         }
         let count = pipe.read(&mut buffer).await.unwrap_or(0);
         if count == 0 {
-            return application.heads_seen;
+            return application.request_count;
         }
         let mut input = buffer.get(..count).unwrap_or_default();
         while exchange(&mut server, &mut application, &mut input) {}
@@ -257,95 +261,102 @@ async fn serve(mut pipe: DuplexStream, config: Config, read: usize) -> usize {
 /// Handles one event; false if no event is pending.
 fn exchange(server: &mut Server, application: &mut Application, input: &mut &[u8]) -> bool {
     let event = server.receive(0, input).expect("h2 keeps to the protocol");
-    let todo = match event {
+    let next_step = match event {
         None => return false,
         Some(Event::Headers { stream, head, end }) => {
             let hold = application.open(head, stream);
-            let early =
-                application.calls.get(&stream).is_some_and(|c| c.answer == Answer::Early as u8);
-            if end || early { Todo::Answer(stream) } else { Todo::Hold(stream, hold) }
+            let responds_early = application
+                .calls
+                .get(&stream)
+                .is_some_and(|c| c.response_kind == ResponseKind::BeforeRequestEnd as u8);
+            if end || responds_early {
+                NextStep::Respond(stream)
+            } else {
+                NextStep::Hold(stream, hold)
+            }
         }
         Some(Event::Data { stream, data, end }) => match application.calls.get_mut(&stream) {
             Some(call) => {
                 call.received.extend(data);
                 match (end, call.hold) {
-                    (true, _) => Todo::Answer(stream),
-                    (false, true) => Todo::Release(stream, data.len()),
-                    (false, false) => Todo::Nothing,
+                    (true, _) => NextStep::Respond(stream),
+                    (false, true) => NextStep::Release(stream, data.len()),
+                    (false, false) => NextStep::Nothing,
                 }
             }
-            None => Todo::Nothing,
+            None => NextStep::Nothing,
         },
         Some(Event::Trailers { stream, trailers }) => {
             assert_eq!(trailers.find("x-end"), Some(&b"yes"[..]));
-            Todo::Answer(stream)
+            NextStep::Respond(stream)
         }
-        Some(Event::Writable { stream }) => Todo::Stream(stream),
+        Some(Event::Writable { stream }) => NextStep::Stream(stream),
         Some(Event::Reset { stream, by_peer, .. }) => {
             assert!(by_peer, "h2 breaks no rule");
             application.calls.remove(&stream);
-            Todo::Nothing
+            NextStep::Nothing
         }
-        Some(_) => Todo::Nothing,
+        Some(_) => NextStep::Nothing,
     };
-    match todo {
-        Todo::Nothing => {}
-        Todo::Hold(stream, true) => server.hold_window(stream),
-        Todo::Hold(_, false) => {}
-        Todo::Release(stream, bytes) => server.release(stream, bytes),
-        Todo::Answer(stream) => application.answer(server, stream),
-        Todo::Stream(stream) => application.stream_on(server, stream),
+    match next_step {
+        NextStep::Nothing => {}
+        NextStep::Hold(stream, true) => server.hold_window(stream),
+        NextStep::Hold(_, false) => {}
+        NextStep::Release(stream, bytes) => server.release(stream, bytes),
+        NextStep::Respond(stream) => application.respond(server, stream),
+        NextStep::Stream(stream) => application.continue_stream(server, stream),
     }
     true
 }
 
 /// Makes one call and checks the response.
-async fn make(mut h2: client::SendRequest<Bytes>, call: Call) {
+async fn make_call(mut h2: client::SendRequest<Bytes>, call: Call) {
     poll_fn(|cx| h2.poll_ready(cx)).await.expect("ready");
-    let path = format!("/{}/{}/{}", call.answer as u8, call.length, u8::from(call.hold));
+    let path =
+        format!("/{}/{}/{}", call.response_kind as u8, call.response_len, u8::from(call.hold));
     let request = Request::post(format!("http://pipe{path}"))
         .header("te", "trailers")
-        .header("x-length", call.length.to_string())
+        .header("x-length", call.response_len.to_string())
         .body(())
         .expect("a good request");
-    let empty = call.sent == 0 && !call.trailers;
+    let empty = call.request_len == 0 && !call.trailers;
     let (response, mut send) = h2.send_request(request, empty).expect("room for a stream");
-    let early = call.answer == Answer::Early;
+    let responds_early = call.response_kind == ResponseKind::BeforeRequestEnd;
     if !empty {
-        let mut rest = Bytes::from(body(call.sent));
+        let mut rest = Bytes::from(body(call.request_len));
         while !rest.is_empty() {
-            send.reserve_capacity(rest.len().min(call.piece));
+            send.reserve_capacity(rest.len().min(call.chunk_len));
             let capacity = match poll_fn(|cx| send.poll_capacity(cx)).await {
                 Some(Ok(capacity)) => capacity,
                 // The server has answered and closed the stream, so the rest of the body is not
                 // needed.
-                _ if early => break,
+                _ if responds_early => break,
                 other => panic!("no capacity: {other:?}"),
             };
             let end = capacity >= rest.len() && !call.trailers;
             let chunk = rest.split_to(capacity.min(rest.len()));
             let sent = send.send_data(chunk, end);
-            assert!(sent.is_ok() || early, "{sent:?}");
+            assert!(sent.is_ok() || responds_early, "{sent:?}");
         }
-        if call.trailers && (rest.is_empty() || early) {
+        if call.trailers && (rest.is_empty() || responds_early) {
             let mut trailers = http::HeaderMap::new();
             trailers.insert("x-end", http::HeaderValue::from_static("yes"));
             let sent = send.send_trailers(trailers);
-            assert!(sent.is_ok() || early, "{sent:?}");
+            assert!(sent.is_ok() || responds_early, "{sent:?}");
         }
     }
     let response = match response.await {
         Ok(response) => response,
         Err(error) => {
-            assert!(call.answer == Answer::Reset, "{call:?}: {error}");
+            assert!(call.response_kind == ResponseKind::Reset, "{call:?}: {error}");
             assert_eq!(error.reason(), Some(h2::Reason::CANCEL));
             return;
         }
     };
     assert_eq!(response.status(), StatusCode::OK);
     let sum = response.headers().get("x-sum").expect("a sum").to_str().expect("ascii");
-    if !early {
-        assert_eq!(sum, call.sent.to_string());
+    if !responds_early {
+        assert_eq!(sum, call.request_len.to_string());
     }
     if call.cancel {
         return;
@@ -362,21 +373,22 @@ async fn read_response(mut response: h2::RecvStream, call: &Call) {
                 received.extend(chunk);
             }
             Err(error) => {
-                assert_eq!(call.answer, Answer::Reset, "{error}");
+                assert_eq!(call.response_kind, ResponseKind::Reset, "{error}");
                 return;
             }
         }
     }
-    let expected = if call.answer == Answer::TrailersOnly { 0 } else { call.length };
+    let expected =
+        if call.response_kind == ResponseKind::TrailersOnly { 0 } else { call.response_len };
     assert_eq!(received.len(), expected, "{call:?}");
     assert!(is_body(&received));
-    if call.answer != Answer::TrailersOnly {
+    if call.response_kind != ResponseKind::TrailersOnly {
         let trailers = response.trailers().await.expect("no reset").expect("trailers");
         assert_eq!(trailers.get("grpc-status").map(http::HeaderValue::as_bytes), Some(&b"0"[..]));
     }
 }
 
-async fn play(scenario: Scenario) {
+async fn run_scenario(scenario: Scenario) {
     let (local, remote) = tokio::io::duplex(scenario.pipe);
     let served = tokio::spawn(serve(local, scenario.config.clone(), scenario.read));
     let (h2, mut connection) = client::Builder::new()
@@ -389,8 +401,11 @@ async fn play(scenario: Scenario) {
         .expect("a handshake");
     let mut ping_pong = connection.ping_pong().expect("the first to ask");
     let driver = tokio::spawn(async move { connection.await.expect("no connection error") });
-    let calls: Vec<_> =
-        scenario.calls.iter().map(|call| tokio::spawn(make(h2.clone(), call.clone()))).collect();
+    let calls: Vec<_> = scenario
+        .calls
+        .iter()
+        .map(|call| tokio::spawn(make_call(h2.clone(), call.clone())))
+        .collect();
     ping_pong.ping(Ping::opaque()).await.expect("an answer to a ping");
     for call in calls {
         call.await.expect("a call went as it should");
@@ -402,31 +417,35 @@ async fn play(scenario: Scenario) {
 
 fn run(scenario: Scenario) {
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    runtime.block_on(play(scenario));
+    runtime.block_on(run_scenario(scenario));
 }
 
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
 
     #[test]
-    fn random_calls(scene in any_scenario()) {
-        run(scene);
+    fn random_calls(scenario in any_scenario()) {
+        run(scenario);
     }
 }
 
 #[test]
 fn windows_of_one_byte() {
     let call = |response| Call {
-        sent: 300,
-        piece: 7,
+        request_len: 300,
+        chunk_len: 7,
         trailers: true,
-        answer: response,
-        length: 300,
+        response_kind: response,
+        response_len: 300,
         hold: true,
         cancel: false,
     };
     run(Scenario {
-        calls: vec![call(Answer::Data), call(Answer::Stream), call(Answer::Bytes)],
+        calls: vec![
+            call(ResponseKind::Data),
+            call(ResponseKind::Stream),
+            call(ResponseKind::Bytes),
+        ],
         client_window: 1,
         client_connection_window: 65_535,
         client_frame: 16_384,

@@ -29,7 +29,7 @@ fn client(streams: usize) -> Client {
 }
 
 /// The first frames of a server.
-fn greeting(settings: &[(u16, u32)]) -> Vec<u8> {
+fn server_preface(settings: &[(u16, u32)]) -> Vec<u8> {
     [frame(SETTINGS, 0, 0, &parameters(settings)), frame(SETTINGS, ACK, 0, &[])].concat()
 }
 
@@ -48,7 +48,7 @@ fn go_away(last: u32, code: u32) -> Vec<u8> {
 #[track_caller]
 fn check(bytes: &[Vec<u8>], want: &[&str]) {
     let mut client = client(3);
-    let events = feed(&mut client, 0, &[&greeting(&[]), &bytes.concat()[..]].concat());
+    let events = feed(&mut client, 0, &[&server_preface(&[]), &bytes.concat()[..]].concat());
     let frames = written(&mut client);
     let got: Vec<&str> =
         events.lines().chain(frames.lines()).filter(|line| *line != "< SETTINGS 0 ACK").collect();
@@ -124,7 +124,7 @@ fn malformed_responses_end_their_stream_alone() {
         (window_update(3, 0x7fff_ffff), 3),
     ] {
         let mut client = client(3);
-        let events = feed(&mut client, 0, &[greeting(&[]), bytes.clone()].concat());
+        let events = feed(&mut client, 0, &[server_preface(&[]), bytes.clone()].concat());
         assert!(events.ends_with(&format!("> reset 3 {code} by us")), "{bytes:?}: {events}");
         assert!(written(&mut client).ends_with(&format!("< RST_STREAM 3 {code}")));
         assert_eq!(client.open_streams(), 2);
@@ -137,7 +137,7 @@ fn a_header_list_beyond_the_limit() {
     let mut client = Client::new(&config);
     client.open(&REQUEST, true).expect("room");
     let list = [OK, ("a", "b"), ("c", "d"), ("e", "f")];
-    let events = feed(&mut client, 0, &[greeting(&[]), head(1, 0, &list)].concat());
+    let events = feed(&mut client, 0, &[server_preface(&[]), head(1, 0, &list)].concat());
     assert_eq!(events, "> reset 1 6 by us");
 }
 
@@ -161,7 +161,7 @@ fn what_a_server_may_not_do_ends_the_connection() {
         ),
     ] {
         let mut client = client(3);
-        let events = feed(&mut client, 0, &[greeting(&[]), bytes].concat());
+        let events = feed(&mut client, 0, &[server_preface(&[]), bytes].concat());
         assert_eq!(events.lines().last(), Some(&*format!("! {code} {reason}")));
         assert!(client.wants_close());
         assert_eq!(client.open(&REQUEST, true), Err(Unopened::Ending));
@@ -179,14 +179,14 @@ fn the_first_frame_is_settings() {
     let ping = frame(PING, 0, 0, b"12345678");
     assert_eq!(feed(&mut other, 0, &ping), "! 1 the first frame is not SETTINGS");
     let mut good = self::client(1);
-    feed(&mut good, 0, &greeting(&[]));
+    feed(&mut good, 0, &server_preface(&[]));
     assert!(good.is_established());
 }
 
 #[test]
 fn no_more_streams_are_opened_than_the_server_allows() {
     let mut client = client(1);
-    feed(&mut client, 0, &greeting(&[(3, 2)]));
+    feed(&mut client, 0, &server_preface(&[(3, 2)]));
     assert_eq!(client.open(&REQUEST, true), Ok(StreamId(3)));
     assert_eq!(client.open(&REQUEST, true), Err(Unopened::Full));
     feed(&mut client, 0, &head(1, END_STREAM, &[OK]));
@@ -196,7 +196,7 @@ fn no_more_streams_are_opened_than_the_server_allows() {
 #[test]
 fn goaway_reports_unprocessed_requests() {
     let mut client = client(3);
-    feed(&mut client, 0, &greeting(&[]));
+    feed(&mut client, 0, &server_preface(&[]));
     let events = feed(&mut client, 0, &go_away(0x7fff_ffff, 0));
     assert_eq!(events, "> go-away 0");
     assert_eq!(client.open(&REQUEST, true), Err(Unopened::Ending));
@@ -215,7 +215,7 @@ fn the_end_of_the_response_is_the_end_of_the_request() {
     let stream = client.open(&REQUEST, false).expect("room");
     client.send_data(stream, b"part", false);
     take(&mut client);
-    feed(&mut client, 0, &greeting(&[]));
+    feed(&mut client, 0, &server_preface(&[]));
     feed(&mut client, 0, &head(1, END_STREAM, &[OK]));
     assert!(!client.is_open(stream));
     client.send_data(stream, b"more", true);
@@ -226,7 +226,7 @@ fn the_end_of_the_response_is_the_end_of_the_request() {
 #[test]
 fn responses_to_many_cancelled_calls_are_not_errors() {
     let mut client = client(1000);
-    feed(&mut client, 0, &greeting(&[]));
+    feed(&mut client, 0, &server_preface(&[]));
     for stream in (1..2000).step_by(2) {
         client.reset(StreamId(stream), ErrorCode::CANCEL);
     }
@@ -261,7 +261,7 @@ fn floods_of_a_server_end_the_connection() {
         frame(99, 0, 0, &[]),
     ] {
         let mut client = client(1);
-        feed(&mut client, 0, &greeting(&[]));
+        feed(&mut client, 0, &server_preface(&[]));
         let flood = bytes.repeat(20_000);
         let mut input = &flood[..];
         let error = loop {
@@ -307,7 +307,7 @@ fn any_frame() -> impl Strategy<Value = Vec<u8>> {
 
 /// What the application does after each chunk of input.
 #[derive(Clone, Copy, Debug)]
-enum Act {
+enum Action {
     Open(bool),
     Data(u32, usize, bool),
     Trailers(u32),
@@ -317,30 +317,30 @@ enum Act {
     Write(usize),
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     let id = || (0u32..6).prop_map(|n| n * 2 + 1);
     prop_oneof![
-        4 => any::<bool>().prop_map(Act::Open),
-        3 => (id(), 0usize..30_000, any::<bool>()).prop_map(|(id, n, end)| Act::Data(id, n, end)),
-        1 => id().prop_map(Act::Trailers),
-        1 => id().prop_map(Act::Reset),
-        2 => id().prop_map(Act::Hold),
-        2 => (id(), 0usize..500).prop_map(|(id, n)| Act::Release(id, n)),
-        3 => (0usize..100_000).prop_map(Act::Write),
+        4 => any::<bool>().prop_map(Action::Open),
+        3 => (id(), 0usize..30_000, any::<bool>()).prop_map(|(id, n, end)| Action::Data(id, n, end)),
+        1 => id().prop_map(Action::Trailers),
+        1 => id().prop_map(Action::Reset),
+        2 => id().prop_map(Action::Hold),
+        2 => (id(), 0usize..500).prop_map(|(id, n)| Action::Release(id, n)),
+        3 => (0usize..100_000).prop_map(Action::Write),
     ]
 }
 
-fn act(client: &mut Client, act: Act) {
+fn act(client: &mut Client, act: Action) {
     match act {
-        Act::Open(end) => {
+        Action::Open(end) => {
             let _ = client.open(&REQUEST, end);
         }
-        Act::Data(id, length, end) => client.send_data(StreamId(id), &vec![b'd'; length], end),
-        Act::Trailers(id) => client.send_trailers(StreamId(id), &[Field::literal("a", b"b")]),
-        Act::Reset(id) => client.reset(StreamId(id), ErrorCode::CANCEL),
-        Act::Hold(id) => client.hold_window(StreamId(id)),
-        Act::Release(id, bytes) => client.release(StreamId(id), bytes),
-        Act::Write(count) => {
+        Action::Data(id, length, end) => client.send_data(StreamId(id), &vec![b'd'; length], end),
+        Action::Trailers(id) => client.send_trailers(StreamId(id), &[Field::literal("a", b"b")]),
+        Action::Reset(id) => client.reset(StreamId(id), ErrorCode::CANCEL),
+        Action::Hold(id) => client.hold_window(StreamId(id)),
+        Action::Release(id, bytes) => client.release(StreamId(id), bytes),
+        Action::Write(count) => {
             let output = client.output();
             output.advance(count.min(output.remaining()));
         }
@@ -352,7 +352,7 @@ proptest! {
 
     #[test]
     fn splitting_the_input_does_not_change_the_result(frames in vec(any_frame(), 0..30), cuts in vec(0usize..3000, 0..20)) {
-        let bytes = [greeting(&[]), frames.concat()].concat();
+        let bytes = [server_preface(&[]), frames.concat()].concat();
         let mut cuts: Vec<usize> = cuts.into_iter().filter(|cut| *cut < bytes.len()).collect();
         cuts.extend([0, bytes.len()]);
         cuts.sort_unstable();
@@ -364,20 +364,20 @@ proptest! {
     #[test]
     fn any_server_breaks_nothing(
         chunks in vec(prop_oneof![4 => any_frame(), 1 => vec(any::<u8>(), 0..300)], 0..60),
-        acts in vec(any_act(), 0..120),
-        shaken in prop::bool::weighted(0.9),
+        actions in vec(any_action(), 0..120),
+        with_handshake in prop::bool::weighted(0.9),
     ) {
         let mut client = client(2);
-        let mut acts = acts.into_iter();
-        if shaken {
-            feed(&mut client, 0, &greeting(&[]));
+        let mut actions = actions.into_iter();
+        if with_handshake {
+            feed(&mut client, 0, &server_preface(&[]));
         }
         for (now_ms, chunk) in chunks.iter().enumerate() {
             let mut input = &chunk[..];
             while let Ok(Some(event)) = client.receive(now_ms as u64, &mut input) {
                 let _ = crate::wire::render_event(&event);
             }
-            for next in acts.by_ref().take(2) {
+            for next in actions.by_ref().take(2) {
                 act(&mut client, next);
             }
         }

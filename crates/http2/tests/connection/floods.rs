@@ -22,13 +22,13 @@ fn config() -> Config {
 /// Feeds similar input `times` times. Returns how often it was accepted, and the error that ended
 /// the connection.
 fn flood(peer: &mut Peer, times: u32, mut bytes: impl FnMut(u32) -> Vec<u8>) -> (u32, String) {
-    for exchange in 0..times {
-        let text = peer.feed(&bytes(exchange));
+    for iteration in 0..times {
+        let text = peer.feed(&bytes(iteration));
         peer.take();
         assert!(peer.server.memory() < 300 << 10, "memory {}", peer.server.memory());
         if let Some(error) = text.lines().find(|line| line.starts_with('!')) {
             assert!(peer.server.wants_close());
-            return (exchange, error.to_owned());
+            return (iteration, error.to_owned());
         }
     }
     (times, String::new())
@@ -40,23 +40,23 @@ const IDLE: &str = "! 11 too many frames that make no progress";
 #[test]
 fn rapid_reset() {
     let mut peer = Peer::new(&config(), &[]);
-    let (taken, error) = flood(&mut peer, 10_000, |exchange| {
-        [call(exchange * 2 + 1, END_STREAM), reset(exchange * 2 + 1, 8)].concat()
+    let (accepted, error) = flood(&mut peer, 10_000, |iteration| {
+        [call(iteration * 2 + 1, END_STREAM), reset(iteration * 2 + 1, 8)].concat()
     });
-    assert_eq!((taken, error.as_str()), (100, RESETS));
+    assert_eq!((accepted, error.as_str()), (100, RESETS));
 }
 
 #[test]
 fn resets_at_the_allowed_rate_go_on_for_ever() {
     let mut peer = Peer::new(&config(), &[]);
-    let (taken, _) = flood(&mut peer, 5000, |exchange| {
-        [call(exchange * 2 + 1, END_STREAM), reset(exchange * 2 + 1, 8)].concat()
+    let (accepted, _) = flood(&mut peer, 5000, |iteration| {
+        [call(iteration * 2 + 1, END_STREAM), reset(iteration * 2 + 1, 8)].concat()
     });
-    assert_eq!(taken, 100);
+    assert_eq!(accepted, 100);
     let mut peer = Peer::new(&config(), &[]);
-    for exchange in 0..5000 {
+    for iteration in 0..5000 {
         peer.now_ms += 100;
-        let text = peer.feed(&[call(exchange * 2 + 1, 0), reset(exchange * 2 + 1, 8)].concat());
+        let text = peer.feed(&[call(iteration * 2 + 1, 0), reset(iteration * 2 + 1, 8)].concat());
         assert!(!text.contains('!'), "{text}");
     }
 }
@@ -64,12 +64,12 @@ fn resets_at_the_allowed_rate_go_on_for_ever() {
 #[test]
 fn completed_streams_refund_reset_tokens() {
     let mut peer = Peer::new(&config(), &[]);
-    for exchange in 0..5000 {
-        let answered = exchange * 4 + 1;
-        let cancelled = exchange * 4 + 3;
-        let input = [call(answered, END_STREAM), call(cancelled, END_STREAM)].concat();
+    for iteration in 0..5000 {
+        let completed = iteration * 4 + 1;
+        let cancelled = iteration * 4 + 3;
+        let input = [call(completed, END_STREAM), call(cancelled, END_STREAM)].concat();
         assert!(!peer.feed(&input).contains('!'));
-        peer.server.send_headers(StreamId(answered), 200, &[], true);
+        peer.server.send_headers(StreamId(completed), 200, &[], true);
         assert!(!peer.feed(&reset(cancelled, 8)).contains('!'));
         peer.take();
     }
@@ -86,8 +86,8 @@ fn resets_that_the_peer_provokes() {
     ];
     for provoke in provocations {
         let mut peer = Peer::new(&config(), &[]);
-        let (taken, error) = flood(&mut peer, 10_000, |exchange| provoke(exchange * 2 + 1));
-        assert_eq!((taken, error.as_str()), (100, RESETS));
+        let (accepted, error) = flood(&mut peer, 10_000, |iteration| provoke(iteration * 2 + 1));
+        assert_eq!((accepted, error.as_str()), (100, RESETS));
     }
 }
 
@@ -95,17 +95,17 @@ fn resets_that_the_peer_provokes() {
 fn refused_streams() {
     let config = Config { max_concurrent_streams: 1, ..config() };
     let mut peer = Peer::new(&config, &[]);
-    let (taken, error) = flood(&mut peer, 10_000, |exchange| call(exchange * 2 + 1, 0));
-    assert_eq!((taken, error.as_str()), (101, RESETS));
+    let (accepted, error) = flood(&mut peer, 10_000, |iteration| call(iteration * 2 + 1, 0));
+    assert_eq!((accepted, error.as_str()), (101, RESETS));
 }
 
 #[test]
 fn memory_of_open_streams_is_bounded() {
     let config = Config { stream_memory_max: 64 << 10, ..config() };
     let mut peer = Peer::new(&config, &[]);
-    let (taken, error) = flood(&mut peer, 100_000, |exchange| call(exchange * 2 + 1, 0));
+    let (accepted, error) = flood(&mut peer, 100_000, |iteration| call(iteration * 2 + 1, 0));
     assert_eq!(error, RESETS);
-    assert!((200..1000).contains(&taken), "{taken}");
+    assert!((200..1000).contains(&accepted), "{accepted}");
 }
 
 #[test]
@@ -126,9 +126,9 @@ fn floods_of_frames_that_make_no_progress() {
     for bytes in floods {
         let mut peer = Peer::new(&config(), &[]);
         peer.feed(&[call(1, 0), call(3, 0), reset(3, 8)].concat());
-        let (taken, error) = flood(&mut peer, 10_000, bytes);
+        let (accepted, error) = flood(&mut peer, 10_000, bytes);
         assert_eq!(error, IDLE);
-        assert!((60..=210).contains(&taken), "{taken} of {:?}", bytes(0));
+        assert!((60..=210).contains(&accepted), "{accepted} of {:?}", bytes(0));
     }
 }
 
@@ -137,9 +137,9 @@ fn continuation_without_end() {
     for part in [&[][..], &[0], &[0; 1000]] {
         let mut peer = Peer::new(&config(), &[]);
         peer.feed(&frame(HEADERS, 0, 1, &[]));
-        let (taken, error) = flood(&mut peer, 10_000, |_| frame(CONTINUATION, 0, 1, part));
+        let (accepted, error) = flood(&mut peer, 10_000, |_| frame(CONTINUATION, 0, 1, part));
         assert!(error == IDLE || error == "! 11 header block too long", "{error}");
-        assert!(taken <= 200, "{taken}");
+        assert!(accepted <= 200, "{accepted}");
     }
 }
 
@@ -168,18 +168,18 @@ fn a_peer_that_sends_requests_and_does_not_read() {
 #[test]
 fn many_settings_in_one_frame_cost_one_pass() {
     let mut peer = Peer::new(&config(), &[]);
-    for exchange in 0..90u32 {
-        peer.feed(&call(exchange * 2 + 1, 0));
+    for iteration in 0..90u32 {
+        peer.feed(&call(iteration * 2 + 1, 0));
     }
-    let many: Vec<(u16, u32)> = (0..2700).map(|exchange| (4, exchange % 2 * 1000)).collect();
+    let many: Vec<(u16, u32)> = (0..2700).map(|iteration| (4, iteration % 2 * 1000)).collect();
     assert_eq!(peer.exchange(&frame(SETTINGS, 0, 0, &parameters(&many))), "< SETTINGS 0 ACK");
 }
 
 #[test]
 fn pings_with_data_beside_them_are_no_flood() {
     let mut peer = Peer::new(&config(), &[]);
-    for exchange in 0..10_000 {
-        let id = exchange * 2 + 1;
+    for iteration in 0..10_000 {
+        let id = iteration * 2 + 1;
         let input =
             [call(id, 0), data(id, END_STREAM, b"body"), frame(PING, 0, 0, b"bdp-ping")].concat();
         let mut input = &input[..];

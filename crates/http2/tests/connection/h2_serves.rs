@@ -102,13 +102,13 @@ struct Caller {
     client: Client,
     waiting: Vec<(usize, bool)>,
     open: HashMap<StreamId, (usize, bool, Vec<u8>)>,
-    answered: usize,
+    finished_count: usize,
 }
 
 impl Caller {
     /// Opens waiting calls as long as there is capacity.
     fn open(&mut self) {
-        while let Some((length, is_given_up)) = self.waiting.pop() {
+        while let Some((length, is_cancelled)) = self.waiting.pop() {
             let fields = [Field::indexed("te", b"trailers")];
             let request = Request {
                 method: "POST",
@@ -118,53 +118,53 @@ impl Caller {
                 fields: &fields,
             };
             let Ok(stream) = self.client.open(&request, length == 0) else {
-                self.waiting.push((length, is_given_up));
+                self.waiting.push((length, is_cancelled));
                 return;
             };
             if length > 0 {
                 self.client.send_bytes(stream, [Bytes::from(body(length))], true);
             }
-            self.open.insert(stream, (length, is_given_up, Vec::new()));
+            self.open.insert(stream, (length, is_cancelled, Vec::new()));
         }
     }
 
     fn receive(&mut self, mut input: &[u8]) {
         loop {
-            let given_up = match self.client.receive(0, &mut input).expect("h2 keeps to the rules")
-            {
-                None => return,
-                Some(Event::Headers { stream, head, .. }) => {
-                    assert_eq!((head.status(), head.find("x-a")), (200, Some(&b"b"[..])));
-                    self.open[&stream].1.then_some(stream)
-                }
-                Some(Event::Data { stream, data, .. }) => {
-                    self.open.get_mut(&stream).expect("a call").2.extend(data);
-                    None
-                }
-                Some(Event::Trailers { stream, .. }) => {
-                    let (length, _, received) = self.open.remove(&stream).expect("a call");
-                    assert_eq!(received, body(length));
-                    self.answered += 1;
-                    None
-                }
-                Some(Event::Reset { stream, code, by_peer }) => {
-                    assert!(by_peer && code == ErrorCode::REFUSED_STREAM, "{code:?}");
-                    let (length, is_given_up, _) = self.open.remove(&stream).expect("a call");
-                    self.waiting.push((length, is_given_up));
-                    None
-                }
-                Some(_) => None,
-            };
-            if let Some(stream) = given_up {
+            let stream_to_cancel =
+                match self.client.receive(0, &mut input).expect("h2 keeps to the rules") {
+                    None => return,
+                    Some(Event::Headers { stream, head, .. }) => {
+                        assert_eq!((head.status(), head.find("x-a")), (200, Some(&b"b"[..])));
+                        self.open[&stream].1.then_some(stream)
+                    }
+                    Some(Event::Data { stream, data, .. }) => {
+                        self.open.get_mut(&stream).expect("a call").2.extend(data);
+                        None
+                    }
+                    Some(Event::Trailers { stream, .. }) => {
+                        let (length, _, received) = self.open.remove(&stream).expect("a call");
+                        assert_eq!(received, body(length));
+                        self.finished_count += 1;
+                        None
+                    }
+                    Some(Event::Reset { stream, code, by_peer }) => {
+                        assert!(by_peer && code == ErrorCode::REFUSED_STREAM, "{code:?}");
+                        let (length, is_cancelled, _) = self.open.remove(&stream).expect("a call");
+                        self.waiting.push((length, is_cancelled));
+                        None
+                    }
+                    Some(_) => None,
+                };
+            if let Some(stream) = stream_to_cancel {
                 self.client.reset(stream, ErrorCode::CANCEL);
                 self.open.remove(&stream);
-                self.answered += 1;
+                self.finished_count += 1;
             }
         }
     }
 }
 
-async fn play(scenario: Scenario) {
+async fn run_scenario(scenario: Scenario) {
     let (pipe, remote) = tokio::io::duplex(scenario.pipe);
     let (mut from_server, mut to_server) = tokio::io::split(pipe);
     let served = tokio::spawn(serve(remote, scenario.clone()));
@@ -172,10 +172,10 @@ async fn play(scenario: Scenario) {
         client: Client::new(&scenario.config),
         waiting: scenario.calls.clone(),
         open: HashMap::new(),
-        answered: 0,
+        finished_count: 0,
     };
     let mut buffer = vec![0; scenario.read];
-    while caller.answered < scenario.calls.len() {
+    while caller.finished_count < scenario.calls.len() {
         // If the server's window is smaller than the default, calls start only after its SETTINGS
         // have arrived. `h2` may never return window for data that came before (its threshold is
         // half of the larger window), and then both sides would wait.
@@ -210,8 +210,8 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(40))]
 
     #[test]
-    fn random_calls(scene in any_scenario()) {
+    fn random_calls(scenario in any_scenario()) {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        runtime.block_on(play(scene));
+        runtime.block_on(run_scenario(scenario));
     }
 }

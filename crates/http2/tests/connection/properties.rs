@@ -55,7 +55,7 @@ fn outcome(parts: &[&[u8]]) -> (Vec<String>, Vec<Frame>) {
 
 /// What an application might do at any time.
 #[derive(Clone, Debug)]
-enum Act {
+enum Action {
     Head(u32, bool),
     Data(u32, usize, bool),
     Bytes(u32, usize, bool),
@@ -70,73 +70,73 @@ enum Act {
     DrainNow,
 }
 
-fn any_act() -> impl Strategy<Value = Act> {
+fn any_action() -> impl Strategy<Value = Action> {
     let id = || (0u32..8).prop_map(|n| n * 2 + 1);
     prop_oneof![
-        4 => (id(), any::<bool>()).prop_map(|(id, end)| Act::Head(id, end)),
-        3 => (id(), 0usize..300, any::<bool>()).prop_map(|(id, n, end)| Act::Data(id, n, end)),
-        3 => (id(), 0usize..90_000, any::<bool>()).prop_map(|(id, n, end)| Act::Bytes(id, n, end)),
-        2 => id().prop_map(Act::Trailers),
-        1 => id().prop_map(Act::Reset),
-        2 => id().prop_map(Act::Hold),
-        2 => (id(), 0usize..500).prop_map(|(id, n)| Act::Release(id, n)),
-        1 => id().prop_map(Act::Own),
-        3 => (0usize..100_000).prop_map(Act::Write),
-        1 => Just(Act::Ping),
-        1 => prop_oneof![9 => Just(Act::Ping), 1 => Just(Act::Drain), 1 => Just(Act::DrainNow)],
+        4 => (id(), any::<bool>()).prop_map(|(id, end)| Action::Head(id, end)),
+        3 => (id(), 0usize..300, any::<bool>()).prop_map(|(id, n, end)| Action::Data(id, n, end)),
+        3 => (id(), 0usize..90_000, any::<bool>()).prop_map(|(id, n, end)| Action::Bytes(id, n, end)),
+        2 => id().prop_map(Action::Trailers),
+        1 => id().prop_map(Action::Reset),
+        2 => id().prop_map(Action::Hold),
+        2 => (id(), 0usize..500).prop_map(|(id, n)| Action::Release(id, n)),
+        1 => id().prop_map(Action::Own),
+        3 => (0usize..100_000).prop_map(Action::Write),
+        1 => Just(Action::Ping),
+        1 => prop_oneof![9 => Just(Action::Ping), 1 => Just(Action::Drain), 1 => Just(Action::DrainNow)],
     ]
 }
 
 /// Performs the action within the rules for callers: first the headers, once, and then the rest.
-fn act(server: &mut Server, heads: &mut Vec<u32>, act: &Act) {
+fn act(server: &mut Server, heads: &mut Vec<u32>, act: &Action) {
     let fields = [Field::indexed("grpc-status", b"0"), Field::literal("grpc-message", b"a b")];
     match *act {
-        Act::Head(id, end) if server.is_open(StreamId(id)) && !heads.contains(&id) => {
+        Action::Head(id, end) if server.is_open(StreamId(id)) && !heads.contains(&id) => {
             heads.push(id);
             server.send_headers(StreamId(id), 200, &fields, end);
         }
-        Act::Data(id, length, end) if heads.contains(&id) => {
+        Action::Data(id, length, end) if heads.contains(&id) => {
             server.send_data(StreamId(id), &vec![b'd'; length], end);
         }
-        Act::Bytes(id, length, end) if heads.contains(&id) => {
+        Action::Bytes(id, length, end) if heads.contains(&id) => {
             let small = Bytes::from(vec![1; length / 100]);
             let large = Bytes::from(vec![2; length]);
             server.send_bytes(StreamId(id), [small, large], end);
         }
-        Act::Trailers(id) if heads.contains(&id) => server.send_trailers(StreamId(id), &fields),
-        Act::Reset(id) => server.reset(StreamId(id), ErrorCode::CANCEL),
-        Act::Hold(id) => server.hold_window(StreamId(id)),
-        Act::Release(id, bytes) => server.release(StreamId(id), bytes),
-        Act::Own(id) => server.own_unwritten([StreamId(id)]),
-        Act::Write(count) => {
+        Action::Trailers(id) if heads.contains(&id) => server.send_trailers(StreamId(id), &fields),
+        Action::Reset(id) => server.reset(StreamId(id), ErrorCode::CANCEL),
+        Action::Hold(id) => server.hold_window(StreamId(id)),
+        Action::Release(id, bytes) => server.release(StreamId(id), bytes),
+        Action::Own(id) => server.own_unwritten([StreamId(id)]),
+        Action::Write(count) => {
             let output = server.output();
             output.advance(count.min(output.remaining()));
         }
-        Act::Ping => server.ping(*b"ours----"),
-        Act::Drain => server.drain(),
-        Act::DrainNow => server.drain_now(),
+        Action::Ping => server.ping(*b"ours----"),
+        Action::Drain => server.drain(),
+        Action::DrainNow => server.drain_now(),
         _ => {}
     }
 }
 
-fn drive(chunks: &[Vec<u8>], acts: &[Act]) -> Server {
+fn drive(chunks: &[Vec<u8>], actions: &[Action]) -> Server {
     let config = Config { connection_window: 65_535, ..Config::default() };
     let mut server = Server::new(&config);
     let mut heads = Vec::new();
-    let mut acts = acts.iter();
+    let mut actions = actions.iter();
     for (now_ms, chunk) in chunks.iter().enumerate() {
         let mut input = &chunk[..];
         while let Ok(Some(event)) = server.receive(now_ms as u64, &mut input) {
             let _ = render_event(&event);
-            if let Some(next) = acts.next() {
+            if let Some(next) = actions.next() {
                 act(&mut server, &mut heads, next);
             }
         }
-        for next in acts.by_ref().take(2) {
+        for next in actions.by_ref().take(2) {
             act(&mut server, &mut heads, next);
         }
     }
-    for next in acts {
+    for next in actions {
         act(&mut server, &mut heads, next);
     }
     server
@@ -165,13 +165,13 @@ proptest! {
     }
 
     #[test]
-    fn any_frames_and_acts_break_nothing(
+    fn any_frames_and_actions_break_nothing(
         frames in vec(any_frame(), 0..60),
-        acts in vec(any_act(), 0..120),
+        actions in vec(any_action(), 0..120),
     ) {
         let mut chunks = vec![handshake(&[])];
         chunks.extend(frames);
-        let mut server = drive(&chunks, &acts);
+        let mut server = drive(&chunks, &actions);
         prop_assert!(server.memory() < 12 << 20);
         let mut written = Vec::new();
         loop {
@@ -187,27 +187,27 @@ proptest! {
     #[test]
     fn any_bytes_break_nothing(
         chunks in vec(vec(any::<u8>(), 0..600), 0..12),
-        acts in vec(any_act(), 0..20),
-        shaken in any::<bool>(),
+        actions in vec(any_action(), 0..20),
+        with_handshake in any::<bool>(),
     ) {
-        let mut all = if shaken { vec![handshake(&[])] } else { vec![] };
+        let mut all = if with_handshake { vec![handshake(&[])] } else { vec![] };
         all.extend(chunks);
-        prop_assert!(drive(&all, &acts).memory() < 1 << 20);
+        prop_assert!(drive(&all, &actions).memory() < 1 << 20);
     }
 
     #[test]
     fn a_flipped_byte_breaks_nothing(
         frames in vec(any_frame(), 1..30),
         flips in vec((any::<prop::sample::Index>(), any::<u8>()), 1..6),
-        acts in vec(any_act(), 0..60),
+        actions in vec(any_action(), 0..60),
     ) {
         let mut bytes = frames.concat();
-        for (place, with) in flips {
-            let place = place.index(bytes.len());
-            if let Some(byte) = bytes.get_mut(place) {
-                *byte ^= with;
+        for (position, mask) in flips {
+            let position = position.index(bytes.len());
+            if let Some(byte) = bytes.get_mut(position) {
+                *byte ^= mask;
             }
         }
-        prop_assert!(drive(&[handshake(&[]), bytes], &acts).memory() < 12 << 20);
+        prop_assert!(drive(&[handshake(&[]), bytes], &actions).memory() < 12 << 20);
     }
 }

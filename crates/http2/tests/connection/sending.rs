@@ -76,17 +76,17 @@ fn a_request_that_ends_after_its_response_is_not_reset() {
 
 #[test]
 fn protocol_errors_after_a_response_reset_the_stream() {
-    let mistakes = [
+    let violations = [
         (window_update(1, 0), "< RST_STREAM 1 1"),
         (call(1, 0), "< RST_STREAM 1 1"),
         ([reset(1, 8), data(1, 0, b"late")].concat(), "< RST_STREAM 1 5"),
     ];
-    for (mistake, response) in mistakes {
+    for (violation, response) in violations {
         let mut peer = Peer::new(&Config { linger_ms: 1000, ..Config::default() }, &[]);
         peer.feed(&call(1, 0));
         peer.server.send_headers(ONE, 200, &OK, true);
         assert_eq!(peer.written(), "< HEADERS 1 END");
-        assert_eq!(peer.exchange(&mistake), response);
+        assert_eq!(peer.exchange(&violation), response);
     }
 }
 

@@ -278,8 +278,8 @@ pub(crate) struct Peer {
 impl Peer {
     pub(crate) fn new(config: &Config, settings: &[(u16, u32)]) -> Self {
         let mut peer = Self { server: Server::new(config), now_ms: 0 };
-        let shaken = peer.feed(&handshake(settings));
-        assert_eq!(shaken, "", "a handshake gives no event");
+        let events = peer.feed(&handshake(settings));
+        assert_eq!(events, "", "a handshake gives no event");
         peer.written();
         peer
     }

@@ -4,14 +4,14 @@
 use super::{FrameEvent, FrameResult, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Role},
+    connection::{Connection, Side},
     flow::WINDOW_MAX,
     frame::{self, FRAME_SIZE_DEFAULT, FRAME_SIZE_MAX, FrameHeader, flag, setting},
     streams::CloseCause,
 };
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
     pub(super) fn handle_reset<'i>(
         &mut self,
         header: &FrameHeader,
@@ -19,7 +19,7 @@ impl<H: Role> Connection<H> {
     ) -> FrameResult<'i> {
         let code = ErrorCode(u32::from_be_bytes(frame::fixed_payload::<4>(payload)?));
         let id = header.stream;
-        if id.is_multiple_of(2) || id > self.last_stream {
+        if id.is_multiple_of(2) || id > self.last_stream_id {
             return Err(protocol_error("RST_STREAM on a stream that was never open"));
         }
         if self.streams.find(id).is_none() {
@@ -43,7 +43,7 @@ impl<H: Role> Connection<H> {
         self.charge_non_data_frames(1)?;
         if !header.has(flag::ACK) {
             frame::put_ping(self.output.buffer(), flag::ACK, opaque);
-            self.count_control();
+            self.count_control_frame();
             return Ok(Some(FrameEvent::Ping { opaque }));
         }
         let is_internal = H::on_ping_ack(self, opaque);
@@ -80,18 +80,18 @@ impl<H: Role> Connection<H> {
             if increment == 0 {
                 return Err(protocol_error("WINDOW_UPDATE with a zero increment"));
             }
-            return self.window.adjust(increment).map_err(|_| {
+            return self.send_window.adjust(increment).map_err(|_| {
                 Error::new(ErrorCode::FLOW_CONTROL_ERROR, "the connection's window overflows")
             });
         }
-        if id.is_multiple_of(2) || id > self.last_stream {
+        if id.is_multiple_of(2) || id > self.last_stream_id {
             return Err(protocol_error("WINDOW_UPDATE on a stream that was never open"));
         }
         let Some(slot) = self.streams.find(id) else { return Ok(()) };
         if increment == 0 {
             return self.fail_stream(id, ErrorCode::PROTOCOL_ERROR);
         }
-        if self.streams.at(slot).window.adjust(increment).is_err() {
+        if self.streams.at(slot).send_window.adjust(increment).is_err() {
             return self.fail_stream(id, ErrorCode::FLOW_CONTROL_ERROR);
         }
         self.streams.wake(slot);
@@ -134,12 +134,12 @@ impl<H: Role> Connection<H> {
                     }
                     self.peer.max_frame_size = value as usize;
                 }
-                _ => self.role.on_setting(key, value)?,
+                _ => self.side.on_setting(key, value)?,
             }
         }
         self.set_peer_window(initial_window)?;
         frame::put_settings_ack(self.output.buffer());
-        self.count_control();
+        self.count_control_frame();
         Ok(())
     }
 
@@ -153,7 +153,7 @@ impl<H: Role> Connection<H> {
         }
         self.charge_non_data_frames((self.streams.len() / 256) as u32)?;
         for stream in self.streams.iter_mut() {
-            stream.window.adjust(delta).map_err(|_| {
+            stream.send_window.adjust(delta).map_err(|_| {
                 Error::new(ErrorCode::FLOW_CONTROL_ERROR, "a stream's window overflows")
             })?;
         }

@@ -3,7 +3,7 @@
 use super::{FrameEvent, FrameResult, RECEIVED_FRAME_REFUND, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Role},
+    connection::{Connection, Side},
     frame::{FrameHeader, flag},
     streams::CloseCause,
 };
@@ -15,7 +15,7 @@ pub(super) struct DataFrame {
     remaining: usize,
     padding: usize,
     /// The byte with the padding's length has not arrived yet.
-    padded: bool,
+    awaits_pad_length: bool,
     /// The end of the stream has not been reported yet.
     end: bool,
     /// The data is dropped, because its stream is closed or was just reset.
@@ -29,12 +29,12 @@ pub(super) enum DataStep<'i> {
     NeedInput,
 }
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
     /// Handles the header of a DATA frame. The whole frame is charged to the windows at once.
     pub(super) fn start_data(&mut self, header: &FrameHeader) -> Result<(), Error> {
         let id = header.stream;
-        if id.is_multiple_of(2) || id > self.last_stream {
+        if id.is_multiple_of(2) || id > self.last_stream_id {
             return Err(protocol_error("DATA on a stream that is not open"));
         }
         let padded = header.has(flag::PADDED);
@@ -48,16 +48,15 @@ impl<H: Role> Connection<H> {
         let error_code = match self.streams.find(id).map(|slot| self.streams.at(slot)) {
             Some(stream) if !stream.receiving => Some(ErrorCode::STREAM_CLOSED),
             Some(stream) if !stream.headers_received => Some(ErrorCode::PROTOCOL_ERROR),
-            Some(stream) => stream
-                .recv_window
-                .consume(header.length)
-                .err()
-                .map(|_| ErrorCode::FLOW_CONTROL_ERROR),
+            Some(stream) => match stream.recv_window.consume(header.length) {
+                Ok(()) => None,
+                Err(_) => Some(ErrorCode::FLOW_CONTROL_ERROR),
+            },
             None => Some(self.closed_stream_error(id)),
         };
         match error_code {
             None if header.length == 0 && !end => self.charge_non_data_frames(1)?,
-            None => self.non_data_frames.refund(RECEIVED_FRAME_REFUND),
+            None => self.non_data_frame_tokens.refund(RECEIVED_FRAME_REFUND),
             Some(ErrorCode::NO_ERROR) => self.charge_non_data_frames(1)?,
             Some(code) => self.fail_stream(id, code)?,
         }
@@ -65,7 +64,7 @@ impl<H: Role> Connection<H> {
             stream: id,
             remaining: header.length,
             padding: 0,
-            padded,
+            awaits_pad_length: padded,
             end,
             discard: error_code.is_some(),
         });
@@ -87,29 +86,29 @@ impl<H: Role> Connection<H> {
         input: &mut &'i [u8],
     ) -> Result<DataStep<'i>, Error> {
         let Some(mut frame) = self.inbound.data else { return Ok(DataStep::Continue) };
-        if frame.padded {
+        if frame.awaits_pad_length {
             let Some((&padding, rest)) = input.split_first() else {
                 return Ok(DataStep::NeedInput);
             };
             *input = rest;
             self.read_padding(&mut frame, usize::from(padding))?;
         }
-        let body = frame.remaining - frame.padding;
-        let count = body.min(input.len());
-        if body > 0 && count == 0 {
+        let content_remaining = frame.remaining - frame.padding;
+        let count = content_remaining.min(input.len());
+        if content_remaining > 0 && count == 0 {
             self.inbound.data = Some(frame);
             return Ok(DataStep::NeedInput);
         }
         let (data, rest) = input.split_at(count);
         *input = rest;
         frame.remaining -= count;
-        if count == body {
+        if count == content_remaining {
             let skipped = frame.padding.min(input.len());
             *input = input.split_at(skipped).1;
             frame.padding -= skipped;
             frame.remaining -= skipped;
         }
-        let end = frame.end && count == body;
+        let end = frame.end && count == content_remaining;
         frame.end &= !end;
         let done = frame.remaining == 0;
         self.inbound.data = if done { None } else { Some(frame) };
@@ -123,7 +122,7 @@ impl<H: Role> Connection<H> {
     /// Handles the length of the padding. The padding is returned to the peer's windows at once,
     /// since the application never sees it.
     fn read_padding(&mut self, frame: &mut DataFrame, padding: usize) -> Result<(), Error> {
-        frame.padded = false;
+        frame.awaits_pad_length = false;
         frame.remaining -= 1;
         if padding > frame.remaining {
             return Err(protocol_error("padding longer than its frame"));

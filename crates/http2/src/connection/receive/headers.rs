@@ -3,7 +3,7 @@
 use super::{FrameEvent, FrameResult, Inbound, protocol_error};
 use crate::{
     Error, ErrorCode,
-    connection::{Connection, Role},
+    connection::{Connection, Side},
     frame::{self, FRAME_SIZE_DEFAULT, FrameHeader, flag},
     header_list::{ListBuilder, ListError, ListKind},
     streams::CloseCause,
@@ -52,8 +52,8 @@ impl Inbound {
     }
 }
 
-#[expect(private_bounds, reason = "sealed: the two roles are in this crate")]
-impl<H: Role> Connection<H> {
+#[expect(private_bounds, reason = "sealed: the two sides are in this crate")]
+impl<H: Side> Connection<H> {
     pub(super) fn handle_headers<'i>(
         &mut self,
         header: &FrameHeader,
