@@ -31,7 +31,7 @@ pub(crate) struct Frame {
     pub(crate) range_counts: RangeCounts,
     /// The time spent reading the store for this response, which the iteration's timestamp does not
     /// include.
-    pub(crate) took: Duration,
+    pub(crate) store_time: Duration,
     /// The revision, if this is the response to a put. The access log need not decode the header
     /// for it.
     pub(crate) put_revision: Option<i64>,
@@ -43,7 +43,7 @@ pub(crate) struct Frame {
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct RangeCounts {
     /// Key-value pairs in the response.
-    pub(crate) rows: usize,
+    pub(crate) kv_count: usize,
     /// Keys in the range.
     pub(crate) count: i64,
 }
@@ -57,7 +57,7 @@ const COPY_BYTES_MAX: usize = 32 << 10;
 /// whenever it grows, and the allocator may make other threads wait meanwhile.
 const CHUNK_BYTES: usize = 128 << 10;
 /// Space for a key-value pair that is copied, with its tag and length.
-const ROW_BYTES_MAX: usize = SPLICE_MIN + 16;
+const COPIED_KV_BYTES_MAX: usize = SPLICE_MIN + 16;
 /// Giving a buffer of this size back to the system takes about a millisecond.
 const BACKGROUND_FREE_BYTES: usize = 8 << 20;
 
@@ -107,25 +107,25 @@ impl Frame {
     }
 
     /// Appends a field with a key-value pair. A long key-value pair is not copied.
-    pub(crate) fn row(&mut self, field: u8, row: &Row<'_>) {
-        if self.bytes.len() > CHUNK_BYTES - ROW_BYTES_MAX {
+    pub(crate) fn row(&mut self, field: u8, kv: &Row<'_>) {
+        if self.bytes.len() > CHUNK_BYTES - COPIED_KV_BYTES_MAX {
             self.start_chunk();
         }
         self.bytes.push(tag(field, WIRE_LENGTH_DELIMITED));
-        append_varint(&mut self.bytes, row.len() as u64);
-        if row.len() < SPLICE_MIN {
-            return self.bytes.extend_from_slice(row);
+        append_varint(&mut self.bytes, kv.len() as u64);
+        if kv.len() < SPLICE_MIN {
+            return self.bytes.extend_from_slice(kv);
         }
-        self.is_borrowed |= row.is_in_file();
-        self.splices.push(&self.bytes, row.lend());
+        self.is_borrowed |= kv.is_in_file();
+        self.splices.push(&self.bytes, kv.lend());
     }
 
     /// Keeps the fields so far without a copy, and continues in a new buffer.
     #[cold]
     fn start_chunk(&mut self) {
-        let full = std::mem::replace(&mut self.bytes, Vec::with_capacity(CHUNK_BYTES));
+        let full_chunk = std::mem::replace(&mut self.bytes, Vec::with_capacity(CHUNK_BYTES));
         self.bytes.resize(HEADROOM_BYTES, 0);
-        self.splices.absorb(&full.into(), HEADROOM_BYTES);
+        self.splices.absorb(&full_chunk.into(), HEADROOM_BYTES);
     }
 
     /// Puts the frame's prefix and the header in front of the appended fields. Returns the
@@ -209,11 +209,11 @@ impl Frame {
 
     /// Removes and returns the single message, without its prefix.
     pub(crate) fn take_message(&mut self) -> Bytes {
-        let message = self.start + PREFIX_BYTES;
+        let message_start = self.start + PREFIX_BYTES;
         let bytes = if self.splices.is_empty() && self.len() >= COPY_BYTES_MAX {
-            Bytes::from(std::mem::take(&mut self.bytes)).slice(message..)
+            Bytes::from(std::mem::take(&mut self.bytes)).slice(message_start..)
         } else {
-            let chunks: Vec<&[u8]> = self.splices.pieces(&self.bytes, message).collect();
+            let chunks: Vec<&[u8]> = self.splices.pieces(&self.bytes, message_start).collect();
             chunks.concat().into()
         };
         self.clear();
@@ -232,7 +232,10 @@ impl Frame {
 
     /// Replaces the chunks that hold all but the last key-value pairs. `wrap` gets the sum of their
     /// sizes, and returns the function for that.
-    pub(crate) fn wrap_rows<F: FnMut(Bytes) -> Bytes>(&mut self, wrap: impl FnOnce(usize) -> F) {
+    pub(crate) fn wrap_kv_chunks<F: FnMut(Bytes) -> Bytes>(
+        &mut self,
+        wrap: impl FnOnce(usize) -> F,
+    ) {
         self.splices.wrap_runs(wrap(self.splices.bytes()));
     }
 
@@ -258,7 +261,7 @@ impl Frame {
         self.message_len = 0;
         self.splices.clear();
         self.is_borrowed = false;
-        self.took = Duration::ZERO;
+        self.store_time = Duration::ZERO;
         self.put_revision = None;
     }
 }
@@ -286,14 +289,14 @@ mod tests {
             let mut frame = Frame::default();
             frame.set_message(&message).expect("small");
             frame.compress();
-            let packed: Vec<u8> = frame.take().flatten().collect();
-            assert_eq!(packed[0], u8::from(len > 0));
-            let mut body = &packed[..];
+            let compressed_frame: Vec<u8> = frame.take().flatten().collect();
+            assert_eq!(compressed_frame[0], u8::from(len > 0));
+            let mut body = &compressed_frame[..];
             let mut input = MessageReader::new(true);
-            let taken = input.next(&mut body, 1 << 20).expect("valid").expect("whole");
-            assert_eq!(taken, message.encode_to_vec());
+            let decompressed = input.next(&mut body, 1 << 20).expect("valid").expect("whole");
+            assert_eq!(decompressed, message.encode_to_vec());
             assert!(body.is_empty());
-            assert!(packed.len() < 1000);
+            assert!(compressed_frame.len() < 1000);
         }
     }
 
@@ -319,7 +322,7 @@ mod tests {
     }
 
     #[test]
-    fn a_long_list_of_short_and_long_rows_never_needs_a_large_buffer() {
+    fn a_long_list_of_short_and_long_kvs_never_needs_a_large_buffer() {
         let row = |number: usize| api::mvccpb::KeyValue {
             key: number.to_string().into(),
             value: vec![b'v'; number * 37 % (SPLICE_MIN + 500)].into(),

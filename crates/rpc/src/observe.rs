@@ -36,14 +36,14 @@ use crate::{Limits, Link, Metrics};
 use activity::Recorder;
 pub(crate) use activity::RetainedMessage;
 pub(crate) use calls::{EndedCall, Source, Stage};
-use durations::Durations;
+use durations::LatencyHistograms;
 pub(crate) use requests::{ProposalFailure, ReadOutcome, Reply};
 pub(crate) use retained::{RequestLocation, Retained, WaitingRequests};
 use slow_requests::SlowRequests;
-use slow_steps::{LONG_STEP, SlowSteps};
+use slow_steps::{SLOW_STEP_THRESHOLD, SlowSteps};
 use trace::Traces;
 pub(crate) use trace::operation;
-use versions::Versions;
+use versions::ApiVersionCounters;
 
 /// Takes the reports about the calls of one reactor, and passes them to the recorders. It reads no
 /// clock for a call that is neither traced nor logged.
@@ -58,8 +58,8 @@ pub(crate) struct Observer {
     /// reactors share those.
     received_bytes: u64,
     sent_bytes: u64,
-    versions: Versions,
-    durations: Durations,
+    versions: ApiVersionCounters,
+    durations: LatencyHistograms,
     traces: Traces,
     /// `slow_requests` and `slow_steps` ignore requests up to this latency, except at debug level.
     slow_threshold: Duration,
@@ -82,8 +82,8 @@ impl Observer {
             counters: link.metrics.reactor(),
             received_bytes: 0,
             sent_bytes: 0,
-            versions: Versions::new(&link.metrics),
-            durations: Durations::new(&link.metrics),
+            versions: ApiVersionCounters::new(&link.metrics),
+            durations: LatencyHistograms::new(&link.metrics),
             traces: Traces::new(link.tracer.clone()),
             slow_threshold: slow_threshold(&link.limits),
             slow_requests: SlowRequests::new(&link.state, &link.metrics),
@@ -108,8 +108,8 @@ impl Observer {
 
     /// Whether the access log has so many lines to write that further writes must be rejected.
     #[inline]
-    pub(crate) fn is_behind(&self) -> bool {
-        self.activity.logger.as_ref().is_some_and(|logger| logger.is_behind())
+    pub(crate) fn is_access_log_full(&self) -> bool {
+        self.activity.logger.as_ref().is_some_and(|logger| logger.is_queue_full())
     }
 
     /// Passes the bytes of this iteration to the metrics, and its lines to the access log.
@@ -159,14 +159,16 @@ impl Observer {
 
     /// Whether a request with this latency may be logged.
     #[inline]
-    fn may_log(&self, took: Duration) -> bool {
-        took > self.slow_threshold || tracing::enabled!(tracing::Level::DEBUG)
+    fn may_log(&self, latency: Duration) -> bool {
+        latency > self.slow_threshold || tracing::enabled!(tracing::Level::DEBUG)
     }
 }
 
 /// The lowest latency threshold above which a request is recorded or logged.
 fn slow_threshold(limits: &Limits) -> Duration {
-    LONG_STEP.min(limits.warning_apply_duration).min(limits.warning_unary_request_duration)
+    SLOW_STEP_THRESHOLD
+        .min(limits.warning_apply_duration)
+        .min(limits.warning_unary_request_duration)
 }
 
 /// The user on whose behalf a call is made, if there is one.

@@ -42,7 +42,7 @@ const TICK_QUOTA_WAIT: Duration = Duration::from_millis(1);
 /// checked at this interval.
 const TICK_LONG: Duration = Duration::from_secs(1);
 /// The size of the buffer that all sockets are read into.
-const READ_BYTES: usize = 64 << 10;
+const READ_BUFFER_BYTES: usize = 64 << 10;
 /// The maximum number of worker threads for hashes, snapshots and large ranges.
 const WORKERS_MAX: usize = 8;
 
@@ -91,10 +91,10 @@ impl Reactor {
 struct EventLoop {
     inbox: Arc<Inbox>,
     reactor: ReactorState,
-    reporter: Reporter,
+    load_reporter: Reporter,
     connections: Connections,
     internal_calls: InternalCalls,
-    ready: Arc<ReadyList>,
+    ready_list: Arc<ReadyList>,
     endpoints: HttpEndpoints,
     task_messages: mpsc::UnboundedReceiver<TaskMessage>,
     timer: Pin<Box<Sleep>>,
@@ -104,10 +104,10 @@ struct EventLoop {
     quota_wait_timer: Pin<Box<Sleep>>,
     next_long_tick: Instant,
     /// When the reactor stops even if calls are still open.
-    stop_at: Option<Instant>,
-    buffer: Vec<u8>,
+    shutdown_deadline: Option<Instant>,
+    read_buffer: Vec<u8>,
     /// Connections with output, which is written at the end of the iteration.
-    dirty: Vec<ConnectionKey>,
+    dirty_connections: Vec<ConnectionKey>,
     /// Connections that write their output in the next iteration, so that one write serves both.
     dirty_next_iteration: Vec<ConnectionKey>,
     /// Interrupts a run of iterations that write long responses.
@@ -127,19 +127,19 @@ impl EventLoop {
         Self {
             inbox,
             reactor,
-            reporter,
+            load_reporter: reporter,
             connections: Connections::default(),
             internal_calls: InternalCalls::default(),
-            ready: Arc::new(ReadyList::default()),
+            ready_list: Arc::new(ReadyList::default()),
             endpoints,
             task_messages,
             timer: Box::pin(tokio::time::sleep(TICK_LONG)),
             is_timer_armed: false,
             quota_wait_timer: Box::pin(tokio::time::sleep(TICK_QUOTA_WAIT)),
             next_long_tick: now + TICK_LONG,
-            stop_at: None,
-            buffer: vec![0; READ_BYTES],
-            dirty: Vec::new(),
+            shutdown_deadline: None,
+            read_buffer: vec![0; READ_BUFFER_BYTES],
+            dirty_connections: Vec::new(),
             dirty_next_iteration: Vec::new(),
             yielder: Yielder::default(),
             ready_connections: Vec::new(),
@@ -151,13 +151,13 @@ impl EventLoop {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<()> {
         self.reactor.start_iteration(Instant::now());
         self.reactor.is_inline = self.inbox.reactor.is_visited();
-        if self.reactor.check_superseded() {
-            self.end_superseded_calls();
+        if self.reactor.update_fenced() {
+            self.end_calls_after_fencing();
         }
-        let paused = std::mem::take(&mut self.reactor.pending.paused);
+        let paused_keep_alives = std::mem::take(&mut self.reactor.pending.paused_keep_alives);
         self.take_messages(cx);
         self.take_task_messages(cx);
-        for call in paused {
+        for call in paused_keep_alives {
             self.complete(call, Ok(service::Next::Resumed), None);
         }
         if self.reactor.pending.has_failures() {
@@ -174,7 +174,7 @@ impl EventLoop {
             // this CPU.
             self.yielder.yield_if_due();
         }
-        if !self.reactor.pending.paused.is_empty() {
+        if !self.reactor.pending.paused_keep_alives.is_empty() {
             cx.waker().wake_by_ref();
         }
         self.arm_timer(cx);
@@ -184,7 +184,7 @@ impl EventLoop {
     /// Ends the open calls of a fenced member before the iteration can respond to one, or submit a
     /// write that was waiting for a leader.
     #[cold]
-    fn end_superseded_calls(&mut self) {
+    fn end_calls_after_fencing(&mut self) {
         self.end_failed_calls();
         self.internal_calls.tick(&mut self.reactor);
         self.for_each_connection(Connection::tick);
@@ -198,8 +198,8 @@ impl EventLoop {
         // learns from one of them that a permission was revoked must find it revoked on this
         // reactor.
         self.reactor.users.refresh(self.reactor.now);
-        if self.reporter.has_updates() {
-            self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
+        if self.load_reporter.has_updates() {
+            self.reactor.load.other_reactors = self.load_reporter.read(&self.reactor.link.limits);
         }
         if self.messages.is_empty() {
             return;
@@ -247,18 +247,18 @@ impl EventLoop {
             return;
         }
         let key = self.connections.insert(|key| {
-            let waker = ready::waker(&self.ready, key.index);
+            let waker = ready::waker(&self.ready_list, key.index);
             Connection::new(key, waker, transport, port, &self.endpoints, &self.reactor)
         });
         self.ready_connections.push(key.index);
     }
 
     fn shut_down(&mut self) {
-        if self.stop_at.is_some() {
+        if self.shutdown_deadline.is_some() {
             return;
         }
         self.reactor.is_draining = true;
-        self.stop_at = Some(self.reactor.now + self.reactor.link.limits.drain_timeout);
+        self.shutdown_deadline = Some(self.reactor.now + self.reactor.link.limits.drain_timeout);
         self.reactor.pending.stop_leaderless(&self.reactor.link, &mut self.reactor.observer);
         self.internal_calls.drain(&mut self.reactor);
         self.for_each_connection(Connection::drain);
@@ -266,14 +266,14 @@ impl EventLoop {
 
     /// Reads the connections that have input. Their requests go to the handlers at once.
     fn read_connections(&mut self, cx: &Context<'_>) {
-        self.ready.take(&mut self.ready_connections, cx.waker());
+        self.ready_list.take(&mut self.ready_connections, cx.waker());
         if self.ready_connections.is_empty() {
             return;
         }
         let mut ready = std::mem::take(&mut self.ready_connections);
         for index in ready.drain(..) {
             let Some(connection) = self.connections.at(index) else { continue };
-            let action = connection.read(&mut self.buffer, &mut self.reactor);
+            let action = connection.read(&mut self.read_buffer, &mut self.reactor);
             let key = connection.key;
             self.mark_dirty(key);
             self.apply_action(key, action);
@@ -300,7 +300,7 @@ impl EventLoop {
             self.internal_calls.tick(&mut self.reactor);
             self.for_each_connection(Connection::tick);
             self.reactor.load.revoke_stalled_responses(&self.reactor.link.limits, self.reactor.now);
-            self.reporter.report(self.reactor.load.usage());
+            self.load_reporter.report(self.reactor.load.usage());
         }
         self.timer.as_mut().reset(self.reactor.now + TICK_LONG);
         self.is_timer_armed = false;
@@ -321,15 +321,15 @@ impl EventLoop {
             }
             self.dirty_next_iteration = dirty_next_iteration;
         }
-        let mut dirty = std::mem::take(&mut self.dirty);
+        let mut dirty = std::mem::take(&mut self.dirty_connections);
         for key in dirty.drain(..) {
             let Some(connection) = self.connections.get(key) else { continue };
             connection.is_dirty = false;
             let action = connection.write(&mut self.reactor);
             self.apply_action(key, action);
         }
-        dirty.append(&mut self.dirty);
-        self.dirty = dirty;
+        dirty.append(&mut self.dirty_connections);
+        self.dirty_connections = dirty;
         self.internal_calls.acknowledge(&mut self.reactor);
         self.reactor.frame.release_borrowed();
         // Writing can cause new requests, such as acknowledgements for the watch hub.
@@ -338,8 +338,9 @@ impl EventLoop {
             self.reactor.observer.clear_ended_requests();
         }
         let load = &self.reactor.load;
-        if self.reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes) {
-            self.reporter.report(load.usage());
+        if self.load_reporter.is_report_due(load.calls, load.incomplete_bytes, load.unwritten_bytes)
+        {
+            self.load_reporter.report(load.usage());
         }
     }
 
@@ -367,7 +368,7 @@ impl EventLoop {
     /// reactor that holds the next oldest.
     #[cold]
     fn abort_oldest_incomplete(&mut self) {
-        self.reactor.load.others = self.reporter.read(&self.reactor.link.limits);
+        self.reactor.load.other_reactors = self.load_reporter.read(&self.reactor.link.limits);
         while let Some(call) = self.reactor.load.next_to_evict(&self.reactor.link.limits) {
             let http2 = self.connections.get(call.connection).and_then(Connection::http2);
             if let Some(http2) = http2
@@ -379,15 +380,16 @@ impl EventLoop {
         }
         let load = &self.reactor.load;
         let limits = &self.reactor.link.limits;
-        self.reporter.report(load.usage());
+        self.load_reporter.report(load.usage());
         if load.is_incomplete_over_limit(limits) {
-            load.wake_next_evictor(&self.reporter, limits);
+            load.wake_next_evictor(&self.load_reporter, limits);
         }
     }
 
     /// Schedules another iteration if work remains.
     fn arm_timer(&mut self, cx: &mut Context<'_>) {
-        let is_unfinished = !self.ready_connections.is_empty() || !self.dirty.is_empty();
+        let is_unfinished =
+            !self.ready_connections.is_empty() || !self.dirty_connections.is_empty();
         if is_unfinished || self.reactor.pending.has_failures() {
             cx.waker().wake_by_ref();
         }
@@ -400,7 +402,7 @@ impl EventLoop {
         let waits_for_leader = self.reactor.pending.proposals.waits_for_leader();
         let next_tick =
             self.reactor.now + if waits_for_leader { TICK_LEADERLESS } else { TICK_SHORT };
-        let is_busy = self.reactor.pending.is_waiting() || self.stop_at.is_some();
+        let is_busy = self.reactor.pending.is_waiting() || self.shutdown_deadline.is_some();
         if is_busy && self.timer.deadline() > next_tick {
             self.timer.as_mut().reset(next_tick);
             self.is_timer_armed = false;
@@ -420,11 +422,11 @@ impl EventLoop {
     }
 
     fn is_finished(&self) -> bool {
-        let Some(stop_at) = self.stop_at else { return false };
+        let Some(deadline) = self.shutdown_deadline else { return false };
         let is_idle = self.connections.is_empty()
             && self.internal_calls.is_empty()
             && self.reactor.pending.is_idle();
-        self.reactor.now >= stop_at || is_idle
+        self.reactor.now >= deadline || is_idle
     }
 
     fn for_each_connection(
@@ -444,7 +446,7 @@ impl EventLoop {
         if let Some(connection) = self.connections.get(key)
             && !std::mem::replace(&mut connection.is_dirty, true)
         {
-            self.dirty.push(key);
+            self.dirty_connections.push(key);
         }
     }
 

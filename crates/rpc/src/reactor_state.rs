@@ -23,7 +23,7 @@ use crate::{Limits, Link, RequestIds};
 use load::Load;
 use pending::Pending;
 pub(crate) use pending::{
-    Attachment, CONSENSUS_IS_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
+    Attachment, CONSENSUS_QUEUE_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
     PendingRead, ReadBatch, ReadOp,
 };
 
@@ -42,11 +42,11 @@ pub(crate) struct ReactorState {
     /// The time at which the reactor started.
     origin: Instant,
     /// Whether the cluster's version is known, without which no call is served.
-    is_capable: bool,
+    has_cluster_version: bool,
     /// Whether an alarm was raised when the iteration started.
     pub(crate) has_alarm: bool,
     /// Whether the member was [fenced](crate::State::is_superseded) when the iteration started.
-    is_superseded: bool,
+    is_fenced: bool,
     /// Whether the reactor is shutting down.
     pub(crate) is_draining: bool,
     /// Whether another thread runs this iteration inline. It must not wait for the database's file,
@@ -69,9 +69,9 @@ impl ReactorState {
             now,
             now_ms: 0,
             origin: now,
-            is_capable: false,
+            has_cluster_version: false,
             has_alarm: false,
-            is_superseded: false,
+            is_fenced: false,
             is_draining: false,
             is_inline: false,
             frame: Frame::default(),
@@ -96,16 +96,15 @@ impl ReactorState {
     /// Records whether the member is fenced. Returns whether that is new, so that open calls must
     /// end.
     #[inline]
-    pub(crate) fn check_superseded(&mut self) -> bool {
-        let was_superseded =
-            std::mem::replace(&mut self.is_superseded, self.link.state.is_superseded());
-        self.is_superseded && !was_superseded
+    pub(crate) fn update_fenced(&mut self) -> bool {
+        let was_fenced = std::mem::replace(&mut self.is_fenced, self.link.state.is_superseded());
+        self.is_fenced && !was_fenced
     }
 
     /// Whether calls must pass the [gate](crate::State::gate).
     #[inline]
     pub(crate) fn has_gate(&self) -> bool {
-        self.is_superseded || self.link.state.standby().is_some()
+        self.is_fenced || self.link.state.standby().is_some()
     }
 
     /// Applies changed settings.
@@ -122,9 +121,9 @@ impl ReactorState {
 
     /// Checks whether a call may start, in etcd's order. This comes before any handler.
     pub(crate) fn admit(&mut self, head: &Head, api_version: Option<&[u8]>) -> Result<(), Error> {
-        if !self.is_capable {
-            self.is_capable = self.link.state.cluster_version.read().is_some();
-            if !self.is_capable {
+        if !self.has_cluster_version {
+            self.has_cluster_version = self.link.state.cluster_version.read().is_some();
+            if !self.has_cluster_version {
                 // An empty standby has opened its ports early. This error would end a watch that
                 // reconnects, and the gate's does not.
                 let is_starting =
@@ -150,7 +149,7 @@ impl ReactorState {
         if call.is_expired(self.now - deadline_grace(call.rpc)) {
             return Some(deadline_error(call.rpc).into());
         }
-        if self.is_superseded && Need::of(call.rpc, false) != Need::Nothing {
+        if self.is_fenced && Need::of(call.rpc, false) != Need::Nothing {
             return Some(denied(Denial::Superseded));
         }
         let needs_leader = call.requires_leader && !call.is_unary();

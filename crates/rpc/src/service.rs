@@ -219,7 +219,7 @@ pub(crate) fn stream_failed(
     direction: Direction,
     error: &Status,
 ) {
-    let (api, name) = match rpc {
+    let (api_label, log_name) = match rpc {
         Rpc::Watch => ("watch", "watch"),
         Rpc::LeaseKeepAlive => ("lease-keepalive", "lease keepalive"),
         _ => return,
@@ -227,16 +227,16 @@ pub(crate) fn stream_failed(
     let error = error.message.as_ref();
     let label = match direction {
         Direction::Receive => {
-            tracing::warn!(error, "failed to receive {name} request from gRPC stream");
+            tracing::warn!(error, "failed to receive {log_name} request from gRPC stream");
             "receive"
         }
         Direction::Send => {
-            tracing::warn!(error, "failed to send {name} response to gRPC stream");
+            tracing::warn!(error, "failed to send {log_name} response to gRPC stream");
             "send"
         }
     };
     let failures = &reactor.link.metrics.network_server_stream_failures_total;
-    failures.with_label_values(&[label, api]).inc();
+    failures.with_label_values(&[label, api_label]).inc();
 }
 
 /// The status for an error of the store.

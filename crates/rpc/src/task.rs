@@ -51,8 +51,8 @@ pub(crate) enum TaskMessage {
     HttpRead(oneshot::Sender<Result<(), Error>>),
     /// Another thread has computed the response of a unary call.
     WorkerResult(WorkerResult),
-    /// A range has turned out too large for its [speculative read](Job::start_speculative), or for the
-    /// free memory. It has at least `bytes`.
+    /// A range has turned out too large for its [speculative read](Job::start_speculative), or for
+    /// the free memory. It has at least `bytes`.
     LargeRange { call: CallInfo, request: Bytes, bytes: usize },
     /// Another thread has hashed or compared a password.
     Password(Box<PasswordResult>),
@@ -78,7 +78,7 @@ pub(crate) struct WorkerResult {
     pub(crate) call: CallInfo,
     /// The request if it is a Range or a Txn, for the log; empty for other calls.
     pub(crate) request: Bytes,
-    pub(crate) took: Duration,
+    pub(crate) store_time: Duration,
     /// The frame holds the response.
     pub(crate) result: Result<Frame, Status>,
 }

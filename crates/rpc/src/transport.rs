@@ -164,7 +164,7 @@ impl Transport {
     }
 
     /// The address to which the client has connected; `None` for a Unix socket.
-    pub(crate) fn local(&self) -> Option<SocketAddr> {
+    pub(crate) fn local_address(&self) -> Option<SocketAddr> {
         match &self.stream {
             Stream::Tcp(stream) => stream.local_addr().ok(),
             Stream::TcpTls(stream) => stream.get_ref().local_addr().ok(),

@@ -34,7 +34,7 @@ const CACHE_TTL: Duration = Duration::from_millis(500);
 /// The longest time for which the user of a signed token is cached.
 const SIGNED_CACHE_TTL_MAX: Duration = Duration::from_secs(60);
 /// The memory limit, in bytes, for the credentials of all in-flight RPCs.
-const BYTES_MAX: usize = 64 << 20;
+const CREDENTIALS_BYTES_MAX: usize = 64 << 20;
 
 /// Why the user of a call is not known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,9 +52,9 @@ struct Entry {
     /// The number of calls and connections that use them.
     ref_count: usize,
     credentials: Arc<Credentials>,
-    cached: Option<CachedIdentity>,
+    cached_identity: Option<CachedIdentity>,
     /// Counts the credentials while they are used.
-    memory: Option<Reservation>,
+    reservation: Option<Reservation>,
 }
 
 /// The result of a lookup.
@@ -63,7 +63,7 @@ struct CachedIdentity {
     identity: Result<Identity, UnknownUser>,
     expires_at: Instant,
     /// The value of [`State::auth_version`] at the time of the lookup.
-    version: u64,
+    auth_version: u64,
 }
 
 /// The credentials of all calls of a reactor, with the current RBAC state.
@@ -71,10 +71,10 @@ struct CachedIdentity {
 pub(crate) struct Users {
     state: Arc<State>,
     reader: auth::Reader,
-    version: u64,
+    auth_version: u64,
     now: Instant,
     entries: Vec<Entry>,
-    free: Vec<u32>,
+    free_indices: Vec<u32>,
 }
 
 impl Users {
@@ -83,10 +83,10 @@ impl Users {
         Self {
             reader: state.auth.read().clone(),
             state: Arc::clone(state),
-            version,
+            auth_version: version,
             now,
             entries: Vec::new(),
-            free: Vec::new(),
+            free_indices: Vec::new(),
         }
     }
 
@@ -94,8 +94,8 @@ impl Users {
     pub(crate) fn refresh(&mut self, now: Instant) {
         self.now = now;
         let version = self.state.auth_version.load(Ordering::Acquire);
-        if version != self.version {
-            self.version = version;
+        if version != self.auth_version {
+            self.auth_version = version;
             self.reader = self.state.auth.read().clone();
         }
     }
@@ -122,19 +122,25 @@ impl Users {
 
     /// Stores credentials and returns their ID. [`Users::release`] releases it.
     pub(crate) fn add(&mut self, credentials: Arc<Credentials>) -> CredentialsId {
-        let memory = self.state.credentials_memory.reserve(credentials.len(), BYTES_MAX);
+        let memory =
+            self.state.credentials_memory.reserve(credentials.len(), CREDENTIALS_BYTES_MAX);
         if memory.is_none() {
             // These credentials exceed the memory limit, so the call is treated as if its token
             // were not valid.
             return self.add(Arc::new(Credentials::Token(Box::default())));
         }
-        let entry =
-            |generation| Entry { generation, ref_count: 1, credentials, cached: None, memory };
-        if let Some(index) = self.free.pop()
-            && let Some(free) = self.entries.get_mut(index as usize)
+        let entry = |generation| Entry {
+            generation,
+            ref_count: 1,
+            credentials,
+            cached_identity: None,
+            reservation: memory,
+        };
+        if let Some(index) = self.free_indices.pop()
+            && let Some(free_entry) = self.entries.get_mut(index as usize)
         {
-            let generation = free.generation.wrapping_add(1).max(1);
-            *free = entry(generation);
+            let generation = free_entry.generation.wrapping_add(1).max(1);
+            *free_entry = entry(generation);
             return CredentialsId { index, generation };
         }
         let index = u32::try_from(self.entries.len()).unwrap_or(u32::MAX);
@@ -164,9 +170,9 @@ impl Users {
         entry.ref_count -= 1;
         if entry.ref_count == 0 {
             entry.credentials = Arc::new(Credentials::Token(Box::default()));
-            entry.cached = None;
-            entry.memory = None;
-            self.free.push(id.index);
+            entry.cached_identity = None;
+            entry.reservation = None;
+            self.free_indices.push(id.index);
         }
     }
 
@@ -193,19 +199,19 @@ impl Users {
             return Ok(&ANONYMOUS);
         }
         let now = self.now;
-        let version = self.version;
+        let version = self.auth_version;
         let Self { state, reader, entries, .. } = self;
         let entry = entries.get_mut(id.index as usize);
         let entry = entry.filter(|entry| entry.generation == id.generation);
         let entry = entry.ok_or(UnknownUser::InvalidToken)?;
         let is_fresh =
-            |cached: &CachedIdentity| cached.version == version && now < cached.expires_at;
-        if !entry.cached.as_ref().is_some_and(is_fresh) {
-            entry.cached = None;
+            |cached: &CachedIdentity| cached.auth_version == version && now < cached.expires_at;
+        if !entry.cached_identity.as_ref().is_some_and(is_fresh) {
+            entry.cached_identity = None;
         }
-        let cached = entry.cached.get_or_insert_with(|| {
+        let cached = entry.cached_identity.get_or_insert_with(|| {
             let (identity, ttl) = look_up(&entry.credentials, state, reader);
-            CachedIdentity { identity, expires_at: now + ttl, version }
+            CachedIdentity { identity, expires_at: now + ttl, auth_version: version }
         });
         cached.identity.as_ref().map_err(|error| *error)
     }
@@ -285,7 +291,7 @@ impl Users {
         // The call of `user` has cached the identity here.
         let entry =
             if id == CredentialsId::NONE { None } else { self.entries.get(id.index as usize) };
-        let cached = entry.and_then(|entry| entry.cached.as_ref());
+        let cached = entry.and_then(|entry| entry.cached_identity.as_ref());
         match cached.map(|cached| &cached.identity) {
             Some(Ok(user)) => check(&self.reader, user),
             _ => check(&self.reader, &Identity::default()),
@@ -298,7 +304,7 @@ impl Users {
     pub(crate) fn check_unchanged(&mut self, id: CredentialsId) -> Result<(), Error> {
         if !self.reader.is_latest() {
             // This reactor has not picked up the latest change yet.
-            return self.check_changed();
+            return self.check_stale_reader();
         }
         if !self.is_enabled() {
             return Ok(());
@@ -313,7 +319,7 @@ impl Users {
     }
 
     #[cold]
-    fn check_changed(&mut self) -> Result<(), Error> {
+    fn check_stale_reader(&mut self) -> Result<(), Error> {
         // While authentication is off, changes of users and roles have no effect on reads.
         let is_off = |reader: &auth::Reader| reader.is_latest() && !reader.is_enabled();
         if !self.is_enabled() && is_off(&self.state.auth.read()) {

@@ -39,17 +39,17 @@ use crate::task::{TaskMessage, Tasks};
 use crate::transport::{Remote, Transport};
 use crate::{Activity, Limits, Link, Metrics, Port, SettingsRequest, State, WatchInput};
 pub(crate) use body::{RequestBody, ResponseBody};
-use checks::{Check, Group};
+use checks::{Check, CheckGroup};
 use route::{Route, Target};
 
 type HttpResponse = Response<Body>;
 
 /// The maximum size of request headers in bytes, as in Go.
-const HEAD_BYTES_MAX: usize = (1 << 20) + 4096;
+const HEADER_BYTES_MAX: usize = (1 << 20) + 4096;
 /// The maximum number of header fields in a request. Memory for this many is reserved for each
 /// request.
 // DIFF(etcd): etcd accepts as many as fit into the size limit.
-const FIELDS_MAX: usize = 10_000;
+const HEADER_FIELDS_MAX: usize = 10_000;
 
 const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -81,7 +81,7 @@ struct Shared {
     watch: SyncSender<WatchInput>,
     settings: Option<SyncSender<SettingsRequest>>,
     /// Held while the report of `/debug/busy` is made.
-    busy_lock: tokio::sync::Mutex<()>,
+    busy_report_lock: tokio::sync::Mutex<()>,
 }
 
 impl HttpEndpoints {
@@ -98,7 +98,7 @@ impl HttpEndpoints {
             activity: Arc::clone(&link.activity),
             watch: link.watch.clone(),
             settings: link.settings.clone(),
-            busy_lock: tokio::sync::Mutex::default(),
+            busy_report_lock: tokio::sync::Mutex::default(),
         };
         Self { shared: Arc::new(shared) }
     }
@@ -136,8 +136,8 @@ impl HttpEndpoints {
                 // connection lasts.
                 .writev(true)
                 .header_read_timeout(header_timeout)
-                .max_buf_size(HEAD_BYTES_MAX)
-                .max_headers(FIELDS_MAX)
+                .max_buf_size(HEADER_BYTES_MAX)
+                .max_headers(HEADER_FIELDS_MAX)
                 .serve_connection(io::Stream::new(transport, prefix, buffers), service)
                 .with_upgrades();
             if let Some(Err(error)) = buffers.unless_revoked(connection).await {
@@ -264,12 +264,12 @@ impl Shared {
             ClientPage::Version => return self.version(),
             ClientPage::Vars => return vars::handle(&self.state),
             ClientPage::Health => return checks::health(self, query).await,
-            ClientPage::Live | ClientPage::LiveSerializableRead => Group::LIVE,
-            ClientPage::Ready => Group::READY,
-            ClientPage::ReadyDataCorruption => Group::ready(&[Check::DataCorruption]),
-            ClientPage::ReadySerializableRead => Group::ready(&[Check::SerializableRead]),
-            ClientPage::ReadyLinearizableRead => Group::ready(&[Check::LinearizableRead]),
-            ClientPage::ReadyNonLearner => Group::ready(&[Check::NonLearner]),
+            ClientPage::Live | ClientPage::LiveSerializableRead => CheckGroup::LIVE,
+            ClientPage::Ready => CheckGroup::READY,
+            ClientPage::ReadyDataCorruption => CheckGroup::ready(&[Check::DataCorruption]),
+            ClientPage::ReadySerializableRead => CheckGroup::ready(&[Check::SerializableRead]),
+            ClientPage::ReadyLinearizableRead => CheckGroup::ready(&[Check::LinearizableRead]),
+            ClientPage::ReadyNonLearner => CheckGroup::ready(&[Check::NonLearner]),
         };
         checks::handle(self, group, query).await
     }
@@ -290,8 +290,8 @@ impl Shared {
 
     /// Waits until the member's [gate](cluster::standby::Gate) admits the request, or says why it
     /// does not.
-    async fn check_gate(&self, need: Need) -> Result<(), String> {
-        match self.state.gate().judge(need) {
+    async fn check_gate(&self, requirement: Need) -> Result<(), String> {
+        match self.state.gate().judge(requirement) {
             Passage::Now => Ok(()),
             Passage::AfterRead => self.linearizable_read().await.map_err(|error| error.to_string()),
             Passage::Denied(denial) => Err(denial.to_string()),
@@ -406,14 +406,14 @@ fn method_not_allowed() -> HttpResponse {
 }
 
 /// The decoded values of a parameter in a query.
-fn parameters<'q>(query: &'q str, name: &'q str) -> impl Iterator<Item = String> + 'q {
+fn query_values<'q>(query: &'q str, name: &'q str) -> impl Iterator<Item = String> + 'q {
     query.split('&').filter_map(move |pair| {
         let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
-        if decode(key) == name { Some(decode(value)) } else { None }
+        if decode_query_component(key) == name { Some(decode_query_component(value)) } else { None }
     })
 }
 
-fn decode(text: &str) -> String {
+fn decode_query_component(text: &str) -> String {
     let mut out = Vec::with_capacity(text.len());
     let mut bytes = text.bytes();
     while let Some(byte) = bytes.next() {
@@ -442,7 +442,7 @@ mod tests {
 
     #[test]
     fn queries() {
-        let read = |query: &str, name: &str| parameters(query, name).collect::<Vec<_>>();
+        let read = |query: &str, name: &str| query_values(query, name).collect::<Vec<_>>();
         assert_eq!(read("exclude=A&x=1&exclude=B", "exclude"), ["A", "B"]);
         assert_eq!(read("verbose", "verbose"), [""]);
         assert_eq!(read("a%62=%41%2", "ab"), ["A%2"]);

@@ -30,7 +30,7 @@ pub(crate) use reader::Source;
 pub(crate) const PREFIX: &str = "/v3/";
 /// How many times longer than the largest message a JSON value may be, because JSON is less
 /// compact.
-const JSON_FACTOR: usize = 4;
+const JSON_EXPANSION_FACTOR: usize = 4;
 
 /// A long list is converted in chunks of this size, as fast as its client reads.
 const CHUNK_BYTES: usize = 128 << 10;
@@ -71,7 +71,7 @@ impl Gateway {
             Ok(origin) => origin,
             Err(status) => return error_response(&status),
         };
-        let body = Reader::new(route, request.body, self.body_max());
+        let body = Reader::new(route, request.body, self.max_body_bytes());
         match route.rpc.method().kind {
             Kind::Unary => self
                 .unary(route, origin, body)
@@ -160,8 +160,8 @@ impl Gateway {
     }
 
     /// The maximum length of a JSON value, in bytes.
-    pub(crate) fn body_max(&self) -> usize {
-        self.limits.max_receive_bytes().saturating_mul(JSON_FACTOR)
+    pub(crate) fn max_body_bytes(&self) -> usize {
+        self.limits.max_receive_bytes().saturating_mul(JSON_EXPANSION_FACTOR)
     }
 
     /// Serves a bidirectional streaming RPC.
@@ -226,23 +226,23 @@ async fn send_requests(mut body: Reader<impl Source>, requests: &Requests) -> Re
 /// Returns a stream of responses. The first one decides whether the HTTP status is that of an
 /// error.
 async fn stream(
-    output: &'static Message,
+    response_type: &'static Message,
     mut responses: Responses,
-    requests: Option<AbortOnDrop>,
+    request_task: Option<AbortOnDrop>,
 ) -> Response<Body> {
     let first = responses.next().await;
-    respond(output, first, responses, requests)
+    respond(response_type, first, responses, request_task)
 }
 
 fn respond(
-    output: &'static Message,
+    response_type: &'static Message,
     first: Option<Result<Bytes, Status>>,
     responses: Responses,
-    requests: Option<AbortOnDrop>,
+    request_task: Option<AbortOnDrop>,
 ) -> Response<Body> {
     match first {
         Some(Ok(first)) => {
-            let lines = Lines::new(output, first, responses, requests);
+            let lines = Lines::new(response_type, first, responses, request_task);
             let mut response = Response::new(Body::Lines(Box::new(lines)));
             response.headers_mut().insert(CONTENT_TYPE, JSON);
             response.headers_mut().insert(CALL_CONTENT_TYPE, GRPC);
@@ -254,7 +254,7 @@ fn respond(
             response.headers_mut().insert(CONTENT_TYPE, JSON);
             response
         }
-        None => Response::new(Body::Lines(Box::new(Lines::empty(output, responses)))),
+        None => Response::new(Body::Lines(Box::new(Lines::empty(response_type, responses)))),
     }
 }
 

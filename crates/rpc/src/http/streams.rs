@@ -30,7 +30,7 @@ use crate::task::response_part::{HttpResponsePart, PartContent};
 use crate::transport::Remote;
 
 /// The backpressure threshold: a task pauses while its response has more unsent bytes than this.
-const UNSENT_MAX: usize = 64 << 10;
+const UNSENT_BYTES_MAX: usize = 64 << 10;
 /// The largest chunk of a response that goes to the connection at once.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of response chunks in flight to the reactor.
@@ -39,7 +39,7 @@ const CHUNKS_IN_FLIGHT_MAX: usize = 2;
 /// it.
 const UNCOUNTED_HEADER_BYTES: usize = 4 << 10;
 /// The memory of a header field besides its name and value.
-const FIELD_BYTES: usize = 128;
+const FIELD_OVERHEAD_BYTES: usize = 128;
 
 /// The requests of a connection that are not gRPC calls.
 #[derive(Debug)]
@@ -150,7 +150,7 @@ impl HttpStreams {
     /// HTTP request.
     pub(crate) fn open(
         &mut self,
-        engine: &mut Server,
+        http2: &mut Server,
         stream: StreamId,
         head: &HeaderList,
         to_reactor: &mpsc::UnboundedSender<TaskMessage>,
@@ -171,13 +171,13 @@ impl HttpStreams {
             let is_head = request.method() == Method::HEAD;
             let response = endpoints.handle_request(request, port).await;
             let reservation =
-                TaskReservation::new(Purpose::Response, UNSENT_MAX, &sender.to_reactor);
+                TaskReservation::new(Purpose::Response, UNSENT_BYTES_MAX, &sender.to_reactor);
             let responding = respond(response, is_head, &sender, &task_permits, &reservation);
             if reservation.unless_revoked(responding).await.is_none() {
                 sender.send(PartContent::Reset);
             }
         }));
-        engine.hold_window(stream);
+        http2.hold_window(stream);
         let state = HttpStream {
             body: Some(body),
             reservation,
@@ -209,19 +209,19 @@ impl HttpStreams {
     /// Sends what a task has produced. Returns whether its stream has ended.
     ///
     /// A response returns its permit with its headers if the connection's unread responses stay
-    /// within `unread_max`, because a client may wait for all headers before it reads a body.
+    /// within `unread_bytes_max`, because a client may wait for all headers before it reads a body.
     /// Otherwise it keeps the permit until its end.
     pub(crate) fn on_part(
         &mut self,
-        engine: &mut Server,
+        http2: &mut Server,
         part: HttpResponsePart,
-        unread_max: usize,
+        unread_bytes_max: usize,
     ) -> bool {
         let HttpResponsePart { stream, content } = part;
         let Some(state) = self.open.get_mut(&stream) else { return false };
         let is_finished = match content {
             PartContent::Consumed(bytes) => {
-                engine.release(stream, bytes);
+                http2.release(stream, bytes);
                 false
             }
             PartContent::Permit(permit) => {
@@ -229,26 +229,26 @@ impl HttpStreams {
                 false
             }
             PartContent::Reset => {
-                engine.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
+                http2.reset(stream, ErrorCode::ENHANCE_YOUR_CALM);
                 true
             }
             PartContent::Head { head, end, buffered_bytes } => {
                 let has_capacity =
-                    engine.unsent_total() + self.buffered_bytes + buffered_bytes <= unread_max;
-                if state.permit.take_if(|_| has_capacity).is_some() {
+                    http2.unsent_total() + self.buffered_bytes + buffered_bytes <= unread_bytes_max;
+                if has_capacity && state.permit.take().is_some() {
                     state.buffered_bytes = buffered_bytes;
                     self.buffered_bytes += buffered_bytes;
                 }
-                send_head(engine, stream, &head, end);
+                send_head(http2, stream, &head, end);
                 end
             }
             PartContent::Data(data) => {
-                engine.send_data(stream, &data, false);
+                http2.send_data(stream, &data, false);
                 state.withheld_permits += 1;
                 false
             }
             PartContent::End => {
-                engine.send_data(stream, &[], true);
+                http2.send_data(stream, &[], true);
                 true
             }
         };
@@ -256,15 +256,15 @@ impl HttpStreams {
             self.used_permits.extend(state.permit.take());
             self.remove_stream(stream);
         } else {
-            self.on_writable(engine, stream);
+            self.on_writable(http2, stream);
         }
         is_finished
     }
 
     /// Lets the task continue its response if there is capacity for more output.
-    pub(crate) fn on_writable(&mut self, engine: &Server, stream: StreamId) {
+    pub(crate) fn on_writable(&mut self, http2: &Server, stream: StreamId) {
         if let Some(state) = self.open.get_mut(&stream)
-            && engine.unsent(stream) <= UNSENT_MAX
+            && http2.unsent(stream) <= UNSENT_BYTES_MAX
         {
             state.chunk_permits.add_permits(std::mem::take(&mut state.withheld_permits));
         }
@@ -282,10 +282,9 @@ impl HttpStreams {
     /// Drops a request that has ended, or that the client has cancelled. Returns whether there was
     /// one.
     pub(crate) fn remove_stream(&mut self, stream: StreamId) -> bool {
-        self.open
-            .remove(&stream)
-            .inspect(|state| self.buffered_bytes -= state.buffered_bytes)
-            .is_some()
+        let Some(state) = self.open.remove(&stream) else { return false };
+        self.buffered_bytes -= state.buffered_bytes;
+        true
     }
 
     /// Drops all requests, because the connection is gone. Returns how many there were.
@@ -297,7 +296,8 @@ impl HttpStreams {
 
 /// The memory used by a request's headers.
 fn head_bytes(head: &HeaderList) -> usize {
-    let fields = head.fields().map(|(_, name, value)| name.len() + value.len() + FIELD_BYTES);
+    let fields =
+        head.fields().map(|(_, name, value)| name.len() + value.len() + FIELD_OVERHEAD_BYTES);
     head.path().len() + head.authority().len() + fields.sum::<usize>()
 }
 
@@ -356,7 +356,7 @@ async fn respond(
     sender.send(PartContent::End);
 }
 
-fn send_head(engine: &mut Server, stream: StreamId, head: &response::Parts, end: bool) {
+fn send_head(http2: &mut Server, stream: StreamId, head: &response::Parts, end: bool) {
     let is_hop_by_hop = |name: &HeaderName| *name == CONNECTION || *name == TRANSFER_ENCODING;
     let headers: &HeaderMap = &head.headers;
     let fields: Vec<Field<'_>> = headers
@@ -364,5 +364,5 @@ fn send_head(engine: &mut Server, stream: StreamId, head: &response::Parts, end:
         .filter(|(name, _)| !is_hop_by_hop(name))
         .map(|(name, value)| Field::literal(name.as_str(), value.as_bytes()))
         .collect();
-    engine.send_headers(stream, head.status.as_u16(), &fields, end);
+    http2.send_headers(stream, head.status.as_u16(), &fields, end);
 }

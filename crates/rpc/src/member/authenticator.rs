@@ -94,8 +94,8 @@ impl Login {
         changes.into_iter().for_each(|change| tokens.change(change, now));
     }
 
-    /// Looks up a token. `applied` is the last log entry that this member has applied.
-    pub(crate) fn read(&self, token: &[u8], applied: u64) -> TokenOwner {
+    /// Looks up a token. `applied_index` is the last log entry that this member has applied.
+    pub(crate) fn read(&self, token: &[u8], applied_index: u64) -> TokenOwner {
         match &self.provider {
             Provider::Disabled => TokenOwner::Invalid,
             Provider::Simple => {
@@ -104,7 +104,7 @@ impl Login {
                     return TokenOwner::User(user);
                 }
                 let index = token.split_once('.').and_then(|(_, index)| index.parse::<u64>().ok());
-                if index.is_some_and(|index| index > applied) {
+                if index.is_some_and(|index| index > applied_index) {
                     TokenOwner::NotYetKnown
                 } else {
                     TokenOwner::Invalid
@@ -152,17 +152,17 @@ impl Login {
         Ok(prefix)
     }
 
-    /// The token of a user who has authenticated at this revision. `simple` is the simple token
-    /// that the log entry has issued.
+    /// The token of a user who has authenticated at this revision. `simple_token` is the simple
+    /// token that the log entry has issued.
     pub(crate) fn token(
         &self,
         user: &str,
         revision: u64,
-        simple: &auth::Token,
+        simple_token: &auth::Token,
     ) -> Result<String, api::Error> {
         match &self.provider {
             Provider::Disabled => Err(api::Error::AuthFailed),
-            Provider::Simple => Ok(simple.as_str().to_owned()),
+            Provider::Simple => Ok(simple_token.as_str().to_owned()),
             Provider::Signed { jwt, ttl } => {
                 let signed = jwt.sign(user, revision, SystemTime::now() + *ttl);
                 signed.map_err(|error| {

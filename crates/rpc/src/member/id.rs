@@ -24,7 +24,7 @@ const TIMESTAMP_SHIFT: u32 = 8;
 #[derive(Clone, Debug)]
 pub struct RequestIds {
     prefix: u64,
-    suffix: u64,
+    counter: u64,
 }
 
 impl RequestIds {
@@ -39,14 +39,14 @@ impl RequestIds {
         let millis = u64::try_from(unix_time.as_millis()).unwrap_or(u64::MAX);
         Self {
             prefix: (member_id << MEMBER_SHIFT) | (u64::from(reactor) << REACTOR_SHIFT),
-            suffix: (millis << TIMESTAMP_SHIFT) & counter_mask(),
+            counter: (millis << TIMESTAMP_SHIFT) & counter_mask(),
         }
     }
 
     /// The next ID; never 0.
     pub fn next_id(&mut self) -> u64 {
-        self.suffix = self.suffix.wrapping_add(1) & counter_mask();
-        let id = self.prefix | self.suffix;
+        self.counter = self.counter.wrapping_add(1) & counter_mask();
+        let id = self.prefix | self.counter;
         if id == 0 { self.next_id() } else { id }
     }
 

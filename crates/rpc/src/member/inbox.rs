@@ -115,13 +115,13 @@ impl Inbox {
     /// Adds a message. Wakes the reactor if this is the first one since the reactor has emptied the
     /// queue.
     pub fn push(&self, message: ReactorMessage) {
-        let reactor = {
+        let reactor_waker = {
             let mut queue = self.queue.lock();
             queue.messages.push(message);
             queue.reactor.take()
         };
-        if let Some(reactor) = reactor {
-            reactor.wake();
+        if let Some(reactor_waker) = reactor_waker {
+            reactor_waker.wake();
         }
     }
 
@@ -134,16 +134,16 @@ impl Inbox {
 
     /// Wakes the reactor's event loop.
     pub fn wake(&self) {
-        let reactor = self.queue.lock().reactor.take();
-        if let Some(reactor) = reactor {
-            reactor.wake();
+        let reactor_waker = self.queue.lock().reactor.take();
+        if let Some(reactor_waker) = reactor_waker {
+            reactor_waker.wake();
         }
     }
 
-    /// Swaps all messages into `into`, which must be empty. The next push wakes `reactor`.
-    pub(crate) fn take(&self, into: &mut Vec<ReactorMessage>, reactor: &Waker) {
+    /// Swaps all messages into `out`, which must be empty. The next push wakes `reactor_waker`.
+    pub(crate) fn take(&self, out: &mut Vec<ReactorMessage>, reactor_waker: &Waker) {
         let mut queue = self.queue.lock();
-        std::mem::swap(&mut queue.messages, into);
-        queue.reactor = Some(reactor.clone());
+        std::mem::swap(&mut queue.messages, out);
+        queue.reactor = Some(reactor_waker.clone());
     }
 }

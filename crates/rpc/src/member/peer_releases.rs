@@ -31,7 +31,7 @@ impl PeerReleases {
 
     /// The ID and the release of an etcd member that is safe only as long as the cluster does not
     /// meet `condition`.
-    pub(crate) fn first_depending_on(&self, condition: Condition) -> Option<(u64, Version)> {
+    pub(crate) fn first_peer_affected_by(&self, condition: Condition) -> Option<(u64, Version)> {
         self.releases.read().iter().find_map(|(id, release)| match *release {
             PeerRelease::Other(version) if Verdict::depends_on(version, condition) => {
                 Some((*id, version))

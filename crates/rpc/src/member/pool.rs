@@ -12,22 +12,22 @@ pub(crate) struct Pool(Arc<AtomicUsize>);
 /// Bytes that count in a [`Pool`] until this is dropped.
 #[derive(Debug)]
 pub(crate) struct Reservation {
-    used: Arc<AtomicUsize>,
+    used_bytes: Arc<AtomicUsize>,
     bytes: usize,
 }
 
 impl Pool {
-    /// Reserves `bytes`, unless all reservations together would then exceed `max`.
-    pub(crate) fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
-        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= max);
+    /// Reserves `bytes`, unless all reservations together would then exceed `max_bytes`.
+    pub(crate) fn reserve(&self, bytes: usize, max_bytes: usize) -> Option<Reservation> {
+        let add = |used: usize| used.checked_add(bytes).filter(|sum| *sum <= max_bytes);
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add).ok()?;
-        Some(Reservation { used: Arc::clone(&self.0), bytes })
+        Some(Reservation { used_bytes: Arc::clone(&self.0), bytes })
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        self.used.fetch_sub(self.bytes, Ordering::Relaxed);
+        self.used_bytes.fetch_sub(self.bytes, Ordering::Relaxed);
     }
 }
 

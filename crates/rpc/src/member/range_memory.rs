@@ -22,13 +22,13 @@ use tokio::time::{Instant, sleep};
 const STEP_BYTES: usize = 128 << 10;
 /// The spare budget is the main budget divided by this, and one response may use the same fraction
 /// of the spare budget.
-const SPARE_DIVISOR: usize = 4;
+const SPARE_BUDGET_DIVISOR: usize = 4;
 /// How long a range may wait for memory.
-const WAIT_MAX: Duration = Duration::from_secs(60);
+const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between warnings that ranges are waiting for memory.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The status of a range that has waited for [`WAIT_MAX`].
+/// The status of a range that has waited for [`WAIT_TIMEOUT`].
 const NO_MEMORY: Status = Status::fixed(
     Code::ResourceExhausted,
     "no memory for the response became free within a minute, because other clients read slowly; \
@@ -39,11 +39,11 @@ const NO_MEMORY: Status = Status::fixed(
 #[derive(Clone, Debug)]
 pub struct RangeMemory {
     /// One permit per free byte. Ranges acquire them in FIFO order.
-    free: Arc<Semaphore>,
+    main_budget: Arc<Semaphore>,
     bytes: usize,
     /// The same for the spare memory.
-    spare: Arc<Semaphore>,
-    last_warning: Arc<Mutex<Option<Instant>>>,
+    spare_budget: Arc<Semaphore>,
+    last_warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
 /// The part of the [`RangeMemory`] that one range holds.
@@ -72,18 +72,19 @@ impl RangeMemory {
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
-        let [free, spare] = [bytes, bytes / SPARE_DIVISOR].map(Semaphore::new).map(Arc::new);
-        Self { free, bytes, spare, last_warning: Arc::default() }
+        let [main_budget, spare_budget] =
+            [bytes, bytes / SPARE_BUDGET_DIVISOR].map(Semaphore::new).map(Arc::new);
+        Self { main_budget, bytes, spare_budget, last_warned_at: Arc::default() }
     }
 
     /// Checks that a response of this size can ever fit.
     pub(crate) fn check(&self, bytes: usize) -> Result<(), Status> {
-        let max = self.bytes.saturating_mul(2);
-        if bytes <= max {
+        let max_bytes = self.bytes.saturating_mul(2);
+        if bytes <= max_bytes {
             return Ok(());
         }
         let text = format!(
-            "the response is larger than {max} bytes, which is the most under this member's memory limit; \
+            "the response is larger than {max_bytes} bytes, which is the most under this member's memory limit; \
              read the range in pages or as a stream, or raise the memory limit"
         );
         Err(Status::new(Code::ResourceExhausted, text))
@@ -99,27 +100,28 @@ impl RangeMemory {
     pub(crate) async fn reserve(&self, bytes: usize) -> Result<RangeReservation, Status> {
         // The range may have grown meanwhile, and gets no more memory while others wait.
         let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
-        let fits_spare = bytes <= self.bytes / SPARE_DIVISOR / SPARE_DIVISOR;
-        let acquire = |free: &Arc<Semaphore>| Arc::clone(free).acquire_many_owned(permits(bytes));
+        let fits_spare = bytes <= self.bytes / SPARE_BUDGET_DIVISOR / SPARE_BUDGET_DIVISOR;
+        let acquire =
+            |budget: &Arc<Semaphore>| Arc::clone(budget).acquire_many_owned(permits(bytes));
         let timeout = async {
             self.warn();
-            sleep(WAIT_MAX).await;
+            sleep(WAIT_TIMEOUT).await;
         };
         let permit = tokio::select! {
             biased;
-            Ok(permit) = acquire(&self.free) => permit,
-            Ok(permit) = acquire(&self.spare), if fits_spare => permit,
+            Ok(permit) = acquire(&self.main_budget) => permit,
+            Ok(permit) = acquire(&self.spare_budget), if fits_spare => permit,
             () = timeout => return Err(NO_MEMORY),
         };
         Ok(RangeReservation { memory: self.clone(), permit })
     }
 
     fn try_acquire(&self, bytes: usize) -> Option<OwnedSemaphorePermit> {
-        Arc::clone(&self.free).try_acquire_many_owned(permits(bytes)).ok()
+        Arc::clone(&self.main_budget).try_acquire_many_owned(permits(bytes)).ok()
     }
 
     fn warn(&self) {
-        let mut last = self.last_warning.lock();
+        let mut last = self.last_warned_at.lock();
         if last.is_none_or(|last| last.elapsed() >= WARNING_INTERVAL) {
             *last = Some(Instant::now());
             tracing::warn!(
@@ -144,11 +146,13 @@ impl RangeReservation {
         if bytes <= Account::SMALL_BYTES_MAX || bytes.min(capacity) <= reserved {
             return true;
         }
-        if !Arc::ptr_eq(self.permit.semaphore(), &self.memory.free) {
+        if !Arc::ptr_eq(self.permit.semaphore(), &self.memory.main_budget) {
             return false;
         }
         let additional = bytes.next_multiple_of(STEP_BYTES).min(capacity) - reserved;
-        self.memory.try_acquire(additional).map(|permit| self.permit.merge(permit)).is_some()
+        let Some(permit) = self.memory.try_acquire(additional) else { return false };
+        self.permit.merge(permit);
+        true
     }
 
     /// Returns a function that distributes this reservation over the chunks of a response, which
@@ -172,7 +176,7 @@ mod tests {
     const MIB: usize = 1 << 20;
 
     #[test]
-    fn shares_grow_until_the_memory_is_used_up() {
+    fn reservations_grow_until_the_memory_is_used_up() {
         let memory = RangeMemory::new(4 * MIB);
         let [mut first, mut second] = [(); 2].map(|()| memory.empty_reservation());
         assert!(first.grow_to(3 * MIB) && second.grow_to(MIB));
@@ -188,15 +192,15 @@ mod tests {
         // The second response is larger than the memory.
         for (chunks, expected) in [(3, vec![2, 3, 4]), (6, vec![0, 0, 1, 2, 3, 4])] {
             let memory = RangeMemory::new(4 * MIB);
-            let mut share = memory.empty_reservation();
-            assert!(share.grow_to(chunks * MIB));
+            let mut reservation = memory.empty_reservation();
+            assert!(reservation.grow_to(chunks * MIB));
             let response = vec![Bytes::from(vec![7; MIB]); chunks];
             let counted =
-                Vec::from_iter(response.into_iter().map(share.distribute_over(chunks * MIB)));
+                Vec::from_iter(response.into_iter().map(reservation.distribute_over(chunks * MIB)));
             let free = counted.into_iter().map(|chunk| {
                 assert_eq!(chunk.len(), MIB);
                 drop(chunk);
-                memory.free.available_permits() / MIB
+                memory.main_budget.available_permits() / MIB
             });
             assert_eq!(Vec::from_iter(free), expected);
         }

@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use crate::{Inbox, Limits};
 
 /// The number of reporting steps in a reactor's fair share of a limit.
-const STEPS: usize = 16;
+const REPORT_STEPS: usize = 16;
 
 /// The resource usage of the clients of one or more reactors.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,7 +29,7 @@ pub(crate) struct Usage {
     pub(crate) buffer_bytes: usize,
     pub(crate) unwritten_bytes: usize,
     /// When the oldest incomplete request started.
-    pub(crate) oldest: Option<Instant>,
+    pub(crate) oldest_incomplete_at: Option<Instant>,
 }
 
 /// What all other reactors have reported.
@@ -52,7 +52,8 @@ impl OtherReactors {
         total.incomplete_bytes += usage.incomplete_bytes;
         total.buffer_bytes += usage.buffer_bytes;
         total.unwritten_bytes += usage.unwritten_bytes;
-        total.oldest = total.oldest.into_iter().chain(usage.oldest).min();
+        total.oldest_incomplete_at =
+            total.oldest_incomplete_at.into_iter().chain(usage.oldest_incomplete_at).min();
     }
 }
 
@@ -79,7 +80,7 @@ pub(crate) struct Reporter {
     index: usize,
     /// The version of the shared load table that this reactor has read.
     version: u64,
-    reported: Usage,
+    last_report: Usage,
     calls_step: usize,
     bytes_step: usize,
 }
@@ -94,7 +95,7 @@ impl Reporter {
         entries.push(Entry { usage: reported, inbox: Arc::downgrade(inbox) });
         let version = shared.version.fetch_add(1, Ordering::Relaxed);
         drop(entries);
-        Self { shared, index, version, reported, calls_step: 0, bytes_step: 0 }
+        Self { shared, index, version, last_report: reported, calls_step: 0, bytes_step: 0 }
     }
 
     /// Whether the shared load table has changed since [`Reporter::read`].
@@ -107,7 +108,7 @@ impl Reporter {
     pub(crate) fn read(&mut self, limits: &Limits) -> OtherReactors {
         let entries = self.shared.entries.lock();
         self.version = self.shared.version.load(Ordering::Relaxed);
-        let steps = STEPS * entries.len();
+        let steps = REPORT_STEPS * entries.len();
         self.calls_step = limits.calls_max / steps;
         self.bytes_step = limits.incomplete_bytes_max.min(limits.unwritten_bytes_max) / steps;
         let mut others = OtherReactors::default();
@@ -120,17 +121,17 @@ impl Reporter {
     /// Whether one of these values is more than a step away from the last report.
     #[inline]
     pub(crate) fn is_report_due(&self, calls: usize, incomplete: usize, unwritten: usize) -> bool {
-        let Usage { incomplete_bytes, unwritten_bytes, .. } = self.reported;
-        calls.abs_diff(self.reported.calls) > self.calls_step
+        let Usage { incomplete_bytes, unwritten_bytes, .. } = self.last_report;
+        calls.abs_diff(self.last_report.calls) > self.calls_step
             || incomplete.abs_diff(incomplete_bytes) > self.bytes_step
             || unwritten.abs_diff(unwritten_bytes) > self.bytes_step
     }
 
     pub(crate) fn report(&mut self, usage: Usage) {
-        if usage == self.reported {
+        if usage == self.last_report {
             return;
         }
-        self.reported = usage;
+        self.last_report = usage;
         if let Some(entry) = self.shared.entries.lock().get_mut(self.index) {
             entry.usage = usage;
             self.shared.version.fetch_add(1, Ordering::Relaxed);
@@ -139,7 +140,7 @@ impl Reporter {
 
     /// Wakes the other reactor whose report has the lowest `rank`. Reports without a rank are left
     /// out.
-    pub(crate) fn wake_first<R: Ord>(&self, rank: impl Fn(&Usage) -> Option<R>) {
+    pub(crate) fn wake_lowest_ranked<R: Ord>(&self, rank: impl Fn(&Usage) -> Option<R>) {
         let entries = self.shared.entries.lock();
         let others = entries.iter().enumerate().filter(|(index, _)| *index != self.index);
         let ranked = others.filter_map(|(_, entry)| Some((rank(&entry.usage)?, entry)));

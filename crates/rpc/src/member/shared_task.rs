@@ -24,17 +24,17 @@ struct Shared {
     state: Mutex<State>,
     /// Whether the current poll runs inline on another thread. Only the thread that holds the task
     /// uses this.
-    is_visited: AtomicBool,
+    is_running_inline: AtomicBool,
 }
 
 #[derive(Default)]
 struct State {
     /// The task, unless a thread has taken it, or it has not started or has ended.
-    parked: Option<Task>,
+    parked_task: Option<Task>,
     is_woken: bool,
     has_ended: bool,
     /// Wakes the home thread.
-    home: Option<Waker>,
+    home_waker: Option<Waker>,
 }
 
 struct Task {
@@ -59,7 +59,7 @@ impl SharedTask {
     /// The future must not use tokio's `yield_now`, which would leave it with the runtime of the
     /// thread that runs it inline.
     pub async fn run(self, future: impl Future<Output = ()> + Send + 'static) {
-        let home = HomeGuard(&self.0);
+        let home_guard = HomeGuard(&self.0);
         let future = Box::pin(tokio::task::coop::unconstrained(future));
         let waker = Waker::from(Arc::clone(&self.0));
         let mut next = Some(Task { future, waker, runtime: Handle::current() });
@@ -68,7 +68,7 @@ impl SharedTask {
                 // Let the runtime poll the sockets, however busy the task is.
                 tokio::task::yield_now().await;
             }
-            next = poll_fn(|cx| home.poll_woken(cx)).await;
+            next = poll_fn(|cx| home_guard.poll_woken(cx)).await;
         }
     }
 
@@ -77,7 +77,7 @@ impl SharedTask {
     #[must_use]
     pub fn visit(&self) -> Option<Visit> {
         let mut state = self.0.state.lock();
-        let task = if state.is_woken { None } else { state.parked.take() }?;
+        let task = if state.is_woken { None } else { state.parked_task.take() }?;
         Some(Visit { shared: Arc::clone(&self.0), task: Some(task) })
     }
 
@@ -85,7 +85,7 @@ impl SharedTask {
     #[inline]
     #[must_use]
     pub fn is_visited(&self) -> bool {
-        self.0.is_visited.load(Ordering::Relaxed)
+        self.0.is_running_inline.load(Ordering::Relaxed)
     }
 
     /// Schedules a poll of the task.
@@ -97,7 +97,7 @@ impl SharedTask {
 impl Shared {
     /// Polls the task once, and puts it back. Returns whether it was woken meanwhile.
     fn poll_once(&self, mut task: Task, is_inline: bool) -> bool {
-        self.is_visited.store(is_inline, Ordering::Relaxed);
+        self.is_running_inline.store(is_inline, Ordering::Relaxed);
         self.state.lock().is_woken = false;
         if task.future.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
             return self.park(task);
@@ -105,9 +105,9 @@ impl Shared {
         drop(task);
         let mut state = self.state.lock();
         state.has_ended = true;
-        let home = state.home.take();
+        let home_waker = state.home_waker.take();
         drop(state);
-        home.inspect(Waker::wake_by_ref);
+        home_waker.inspect(Waker::wake_by_ref);
         false
     }
 
@@ -118,11 +118,11 @@ impl Shared {
         if state.has_ended {
             return false;
         }
-        state.parked = Some(task);
+        state.parked_task = Some(task);
         let is_woken = state.is_woken;
-        let home = state.home.take_if(|_| is_woken);
+        let home_waker = if is_woken { state.home_waker.take() } else { None };
         drop(state);
-        home.inspect(Waker::wake_by_ref);
+        home_waker.inspect(Waker::wake_by_ref);
         is_woken
     }
 }
@@ -135,10 +135,10 @@ impl Wake for Shared {
     fn wake_by_ref(self: &Arc<Self>) {
         let mut state = self.state.lock();
         state.is_woken = true;
-        let is_parked = state.parked.is_some();
-        let home = state.home.take_if(|_| is_parked);
+        let is_parked = state.parked_task.is_some();
+        let home_waker = if is_parked { state.home_waker.take() } else { None };
         drop(state);
-        home.inspect(Waker::wake_by_ref);
+        home_waker.inspect(Waker::wake_by_ref);
     }
 }
 
@@ -162,11 +162,11 @@ impl HomeGuard<'_> {
     /// Takes the task once it is woken. `None` if it has ended.
     fn poll_woken(&self, cx: &Context<'_>) -> Poll<Option<Task>> {
         let mut state = self.0.state.lock();
-        if state.has_ended || (state.is_woken && state.parked.is_some()) {
-            state.home = None;
-            return Poll::Ready(state.parked.take());
+        if state.has_ended || (state.is_woken && state.parked_task.is_some()) {
+            state.home_waker = None;
+            return Poll::Ready(state.parked_task.take());
         }
-        state.home = Some(cx.waker().clone());
+        state.home_waker = Some(cx.waker().clone());
         Poll::Pending
     }
 }
@@ -175,7 +175,7 @@ impl Drop for HomeGuard<'_> {
     fn drop(&mut self) {
         let mut state = self.0.state.lock();
         state.has_ended = true;
-        let task = state.parked.take();
+        let task = state.parked_task.take();
         // Dropping a task can wake it.
         drop(state);
         drop(task);

@@ -30,7 +30,7 @@ fn echo() -> (impl Future<Output = ()>, UnboundedSender<u32>, Receiver<(u32, Thr
 fn acquire_when_parked(task: &SharedTask) -> Visit {
     loop {
         match task.visit() {
-            Some(visit) => return visit,
+            Some(inline_guard) => return inline_guard,
             None => thread::yield_now(),
         }
     }
@@ -40,28 +40,28 @@ fn acquire_when_parked(task: &SharedTask) -> Visit {
 fn the_guard_holder_polls_inline_and_others_wake_the_home_thread() {
     let (future, queue, responses) = echo();
     let (task, home) = start(future);
-    let visit = acquire_when_parked(&task);
+    let inline_guard = acquire_when_parked(&task);
     assert!(task.visit().is_none(), "one visitor at a time");
     queue.send(1).expect("the task runs");
     assert!(responses.try_recv().is_err(), "the turn comes at the end of the visit");
-    drop(visit);
+    drop(inline_guard);
     assert_eq!(responses.try_recv(), Ok((1, thread::current().id())));
     queue.send(2).expect("the task runs");
     assert_eq!(responses.recv(), Ok((2, home.thread().id())));
 
-    let visit = acquire_when_parked(&task);
+    let inline_guard = acquire_when_parked(&task);
     drop(queue);
-    drop(visit);
+    drop(inline_guard);
     home.join().expect("the home learns that the task has ended on another thread");
     assert!(task.visit().is_none());
 }
 
 #[test]
 fn the_guard_holder_polls_once_and_leaves_the_rest_to_the_home_thread() {
-    let (iteration, polls) = channel();
+    let (poll_sender, polls) = channel();
     let mut count = 0;
     let (task, home) = start(poll_fn(move |cx| {
-        iteration.send(thread::current().id()).expect("the test listens");
+        poll_sender.send(thread::current().id()).expect("the test listens");
         count += 1;
         if count > 1 {
             cx.waker().wake_by_ref();
@@ -69,9 +69,9 @@ fn the_guard_holder_polls_once_and_leaves_the_rest_to_the_home_thread() {
         if count == 4 { Poll::Ready(()) } else { Poll::Pending }
     }));
     drop(acquire_when_parked(&task));
-    let visit = acquire_when_parked(&task);
+    let inline_guard = acquire_when_parked(&task);
     task.wake();
-    drop(visit);
+    drop(inline_guard);
     let at_home = home.thread().id();
     let here = thread::current().id();
     assert_eq!(polls.iter().collect::<Vec<_>>(), [at_home, here, at_home, at_home]);
@@ -90,9 +90,9 @@ fn no_wake_up_is_lost_among_many_inline_pollers() {
     let submit = |sender: u32| {
         let (response, responses) = channel();
         let responded = (0..ROUNDS).filter(|round| {
-            let visit = (round % SENDERS != sender).then(|| task.visit());
+            let inline_guard = (round % SENDERS != sender).then(|| task.visit());
             queue.send(response.clone()).expect("the task runs");
-            drop(visit);
+            drop(inline_guard);
             responses.recv().is_ok()
         });
         responded.count()
@@ -116,9 +116,9 @@ fn a_task_ends_with_its_runtime_even_while_acquired_inline() {
         let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
         runtime.spawn(task.clone().run(future));
         runtime.block_on(tokio::task::yield_now());
-        let visit = is_visited.then(|| task.visit().expect("the task waits"));
+        let inline_guard = is_visited.then(|| task.visit().expect("the task waits"));
         drop(runtime);
-        drop(visit);
+        drop(inline_guard);
         assert!(queue.is_closed());
     }
 }
@@ -126,19 +126,19 @@ fn a_task_ends_with_its_runtime_even_while_acquired_inline() {
 #[test]
 fn a_task_knows_whether_it_is_polled_inline() {
     let task = SharedTask::default();
-    let (iteration, polls) = channel();
+    let (poll_sender, polls) = channel();
     let this_thread = task.clone();
     let mut count = 0;
     let run = task.clone().run(poll_fn(move |_| {
-        iteration.send(this_thread.is_visited()).expect("the test listens");
+        poll_sender.send(this_thread.is_visited()).expect("the test listens");
         count += 1;
         if count == 3 { Poll::Ready(()) } else { Poll::Pending }
     }));
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     thread::spawn(move || runtime.block_on(run));
-    let visit = acquire_when_parked(&task);
+    let inline_guard = acquire_when_parked(&task);
     task.wake();
-    drop(visit);
+    drop(inline_guard);
     task.wake();
     assert_eq!(polls.iter().collect::<Vec<_>>(), [false, true, false]);
 }

@@ -31,7 +31,7 @@ pub struct Standby {
     lag: Mutex<Lag>,
     shortage: Mutex<Option<Shortage>>,
     /// The machine's uptime when the member was launched.
-    launched: Duration,
+    uptime_at_start: Duration,
     has_started: AtomicBool,
     pub(crate) calls: mpsc::Sender<StandbyCall>,
     /// The endpoint compares one password at a time, so that guesses cannot take all CPUs.
@@ -47,7 +47,7 @@ impl Standby {
         let standby = Self {
             lag: Mutex::new(lag),
             shortage: Mutex::default(),
-            launched: platform::uptime(),
+            uptime_at_start: platform::uptime(),
             has_started: AtomicBool::new(false),
             calls,
             password_permit,
@@ -68,7 +68,7 @@ impl Standby {
     /// The present time for the methods of [`Lag`].
     #[must_use]
     pub fn now(&self) -> Duration {
-        platform::uptime().saturating_sub(self.launched)
+        platform::uptime().saturating_sub(self.uptime_at_start)
     }
 
     /// See [`Gate::has_started`](cluster::standby::Gate::has_started).

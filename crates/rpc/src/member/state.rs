@@ -213,8 +213,8 @@ impl State {
 
     /// Records time spent applying entries. Only the server calls this.
     #[doc(hidden)]
-    pub fn add_apply_time(&self, took: Duration) {
-        self.apply_nanos.fetch_add(took.as_nanos() as u64, Ordering::Relaxed);
+    pub fn add_apply_time(&self, duration: Duration) {
+        self.apply_nanos.fetch_add(duration.as_nanos() as u64, Ordering::Relaxed);
     }
 
     /// Publishes a change of users and roles, or that authentication was enabled or disabled. This

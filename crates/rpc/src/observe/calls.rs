@@ -48,17 +48,17 @@ pub(crate) struct EndedCall<'a> {
 }
 
 impl Observer {
-    /// Starts a client's call, which has arrived at `local`. `parent` is only called if tracing is
-    /// on.
+    /// Starts a client's call, which has arrived at `local_address`. `parent` is only called if
+    /// tracing is on.
     #[inline]
     pub(crate) fn start_call(
         &mut self,
         call: CallKey,
         rpc: Rpc,
-        local: Option<SocketAddr>,
+        local_address: Option<SocketAddr>,
         parent: impl FnOnce() -> Option<Context>,
     ) {
-        self.traces.start_call(call, rpc, local, parent);
+        self.traces.start_call(call, rpc, local_address, parent);
         self.counters.started(rpc);
     }
 
@@ -170,9 +170,9 @@ impl Observer {
             return;
         }
         self.on_sent(info.rpc, response, None);
-        let took = self.count_handled(info, Code::Ok);
+        let latency = self.count_handled(info, Code::Ok);
         if source == Source::Connection || stage != Stage::Running {
-            self.slow_requests.log_call(info, remote, took, &self.limits);
+            self.slow_requests.log_call(info, remote, latency, &self.limits);
         }
     }
 
@@ -205,7 +205,7 @@ impl Observer {
         if source == Source::Server {
             return;
         }
-        let took = self.count_handled(info, status.code);
+        let latency = self.count_handled(info, status.code);
         let is_logged = match stage {
             // A gRPC client that opens many calls and never sends their requests must not fill the
             // log.
@@ -214,7 +214,7 @@ impl Observer {
             Stage::Running => false,
         };
         if is_logged {
-            self.slow_requests.log_call(info, remote, took, &self.limits);
+            self.slow_requests.log_call(info, remote, latency, &self.limits);
         }
     }
 
@@ -235,9 +235,9 @@ impl Observer {
     /// Counts a call that has ended with this code. Returns how long it took.
     #[inline]
     fn count_handled(&self, call: &CallInfo, code: Code) -> Duration {
-        let took = self.age(call);
+        let latency = self.age(call);
         self.counters.handled(call.rpc, code);
-        self.metrics.call_took(call.rpc, took);
-        took
+        self.metrics.call_took(call.rpc, latency);
+        latency
     }
 }

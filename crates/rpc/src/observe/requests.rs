@@ -12,7 +12,7 @@ use apply::{Outcome, SideEffect, TxnOutcome};
 use super::activity::Applied;
 use super::durations::RequestType;
 use super::operation::Operation;
-use super::{LONG_STEP, Observer, RequestLocation, user_name};
+use super::{Observer, RequestLocation, SLOW_STEP_THRESHOLD, user_name};
 use crate::call::users::Users;
 use crate::call::{CallInfo, CallKey};
 use crate::message::Frame;
@@ -23,7 +23,7 @@ pub(crate) enum ReadOutcome {
     /// The reactor read the store in this iteration, which took the given time.
     Inline(Duration),
     /// A worker thread has read the store. The request may have failed after that.
-    OnWorker { took: Duration, is_success: bool },
+    OnWorker { store_time: Duration, is_success: bool },
     /// The read index request failed.
     Rejected,
     /// The client's deadline has passed while it waited for a read index.
@@ -34,7 +34,7 @@ impl ReadOutcome {
     /// The time that has passed since the iteration started.
     #[inline]
     fn inline_time(self) -> Duration {
-        if let Self::Inline(took) = self { took } else { Duration::ZERO }
+        if let Self::Inline(store_time) = self { store_time } else { Duration::ZERO }
     }
 }
 
@@ -104,7 +104,7 @@ impl Observer {
     /// [`Observer::on_late_read_index`] should be called.
     #[inline]
     pub(crate) fn has_waited_long(&self, call: &CallInfo) -> bool {
-        self.age(call) > LONG_STEP
+        self.age(call) > SLOW_STEP_THRESHOLD
     }
 
     /// Records that the read index of a range or a read-only transaction has come. The call must
@@ -120,24 +120,26 @@ impl Observer {
         &mut self,
         call: &CallInfo,
         request: &[u8],
-        end: ReadOutcome,
+        read_outcome: ReadOutcome,
         result: Result<&Frame, &Status>,
     ) {
-        let took = self.age(call) + end.inline_time();
-        if self.may_log(took) {
-            self.slow_requests.on_range(call.key, request, took, result, &self.limits);
-            self.slow_steps.on_range(call.key, request, took, end, result.ok());
+        let latency = self.age(call) + read_outcome.inline_time();
+        if self.may_log(latency) {
+            self.slow_requests.on_range(call.key, request, latency, result, &self.limits);
+            self.slow_steps.on_range(call.key, request, latency, read_outcome, result.ok());
         }
-        match end {
+        match read_outcome {
             ReadOutcome::Inline(store_time) => {
                 self.durations.record_range(result.is_ok(), store_time);
-                self.durations.record_request(RequestType::Range, result.is_ok(), took);
+                self.durations.record_request(RequestType::Range, result.is_ok(), latency);
             }
-            ReadOutcome::OnWorker { took, is_success } => {
-                self.durations.record_range(is_success, took);
-                self.durations.record_request(RequestType::Range, is_success, took);
+            ReadOutcome::OnWorker { store_time, is_success } => {
+                self.durations.record_range(is_success, store_time);
+                self.durations.record_request(RequestType::Range, is_success, store_time);
             }
-            ReadOutcome::Rejected => self.durations.record_request(RequestType::Range, false, took),
+            ReadOutcome::Rejected => {
+                self.durations.record_request(RequestType::Range, false, latency)
+            }
             ReadOutcome::Expired => {}
         }
     }
@@ -147,18 +149,23 @@ impl Observer {
         &mut self,
         call: &CallInfo,
         request: &TxnRequest,
-        end: ReadOutcome,
+        read_outcome: ReadOutcome,
         result: Result<(&Frame, TxnOutcome), &Status>,
     ) {
-        let took = self.age(call) + end.inline_time();
-        if self.may_log(took) {
+        let latency = self.age(call) + read_outcome.inline_time();
+        if self.may_log(latency) {
             let borrowed = result.as_ref().map(|(response, outcome)| (*response, outcome));
             let borrowed = borrowed.map_err(|status| *status);
-            self.slow_requests.on_txn(call.key, request, took, borrowed, &self.limits);
-            self.slow_steps.on_txn(call.key, took, end, borrowed.ok().map(|(_, outcome)| outcome));
+            self.slow_requests.on_txn(call.key, request, latency, borrowed, &self.limits);
+            self.slow_steps.on_txn(
+                call.key,
+                latency,
+                read_outcome,
+                borrowed.ok().map(|(_, outcome)| outcome),
+            );
         }
-        if !matches!(end, ReadOutcome::Expired) {
-            self.durations.record_request(RequestType::ReadonlyTxn, result.is_ok(), took);
+        if !matches!(read_outcome, ReadOutcome::Expired) {
+            self.durations.record_request(RequestType::ReadonlyTxn, result.is_ok(), latency);
         }
         if self.limits.access_log_reads
             && let Ok((_, outcome)) = result
@@ -179,14 +186,14 @@ impl Observer {
         apply_time: Duration,
         response: &Frame,
     ) {
-        let took = self.age(call);
+        let latency = self.age(call);
         self.traces.add_event(call.key, "Receive raft result");
-        self.durations.record_applied(call.rpc, took);
-        if self.may_log(took) {
+        self.durations.record_applied(call.rpc, latency);
+        if self.may_log(latency) {
             let applied = reply.outcome.as_ref().map(|outcome| (response, outcome));
-            self.slow_requests.on_write(call.key, entry, took, applied, &self.limits);
+            self.slow_requests.on_write(call.key, entry, latency, applied, &self.limits);
             if let Some(outcome) = &reply.outcome {
-                self.slow_steps.on_write(entry, took, apply_time, outcome);
+                self.slow_steps.on_write(entry, latency, apply_time, outcome);
             }
         }
         self.record_reply(call.key, reply);
@@ -194,10 +201,10 @@ impl Observer {
 
     /// Ends a proposal that has got no reply from apply.
     pub(crate) fn fail_proposal(&mut self, call: &CallInfo, entry: &[u8], reason: ProposalFailure) {
-        let took = self.age(call);
-        self.durations.record_failed(call.rpc, took);
+        let latency = self.age(call);
+        self.durations.record_failed(call.rpc, latency);
         if !matches!(reason, ProposalFailure::NotSent | ProposalFailure::Withdrawn) {
-            self.slow_requests.on_write(call.key, entry, took, None, &self.limits);
+            self.slow_requests.on_write(call.key, entry, latency, None, &self.limits);
         }
         let Some(logger) = &mut self.activity.logger else { return };
         match reason {
@@ -218,7 +225,10 @@ impl Observer {
         side_effect: Option<Box<SideEffect>>,
     ) {
         let Some(logger) = &mut self.activity.logger else { return };
-        let status = result.as_ref().map_or_else(|error| (*error).into(), |_| Status::OK);
+        let status = match &result {
+            Ok(_) => Status::OK,
+            Err(error) => (*error).into(),
+        };
         let applied = Applied::new(result.ok(), side_effect.map(|effect| *effect));
         logger.on_late_result(proposal_id, applied, &status, self.now);
     }

@@ -129,7 +129,7 @@ impl Observer {
     /// Records where a call's request waits, until its owner asks what to keep.
     #[inline]
     pub(super) fn record_location(&mut self, call: &CallInfo, location: RequestLocation) {
-        if self.activity.is_on(&self.limits) {
+        if self.activity.is_enabled(&self.limits) {
             self.last_location = Some((call.key, location));
         }
     }

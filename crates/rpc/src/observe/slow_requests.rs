@@ -22,7 +22,7 @@ use crate::{Limits, Metrics, State};
 /// The request and response fields of the "request stats" log line. Most methods have none.
 #[derive(Debug)]
 struct RequestStats {
-    took: Duration,
+    latency: Duration,
     request_count: i64,
     request_size: i64,
     response_count: i64,
@@ -33,7 +33,7 @@ struct RequestStats {
 /// A slow read, as the log shows it.
 struct SlowRead<'a> {
     prefix: &'static str,
-    took: Duration,
+    latency: Duration,
     content: &'a str,
     response: String,
     error: Option<&'a Status>,
@@ -58,12 +58,12 @@ impl SlowRequests {
         &mut self,
         call: CallKey,
         request: &[u8],
-        took: Duration,
+        latency: Duration,
         result: Result<&Frame, &Status>,
         limits: &Limits,
     ) {
-        let is_slow = took > limits.warning_apply_duration;
-        if !is_slow && !should_log_stats(took, limits) {
+        let is_slow = latency > limits.warning_apply_duration;
+        if !is_slow && !should_log_stats(latency, limits) {
             return;
         }
         let content = loggable::range(request);
@@ -72,16 +72,16 @@ impl SlowRequests {
             let response = result.map_or(String::new(), |frame| {
                 format!(
                     "range_response_count:{} size:{}",
-                    frame.range_counts.rows,
+                    frame.range_counts.kv_count,
                     self.logged_size(size)
                 )
             });
             let prefix = "read-only range ";
             let error = result.err();
-            self.warn(SlowRead { prefix, took, content: &content, response, error }, limits);
+            self.warn(SlowRead { prefix, latency, content: &content, response, error }, limits);
         }
         let stats = RequestStats {
-            took,
+            latency,
             request_count: 0,
             request_size: request.len() as i64,
             response_count: result.map_or(0, |frame| frame.range_counts.count),
@@ -96,12 +96,12 @@ impl SlowRequests {
         &mut self,
         call: CallKey,
         request: &pb::TxnRequest,
-        took: Duration,
+        latency: Duration,
         result: Result<(&Frame, &TxnOutcome), &Status>,
         limits: &Limits,
     ) {
-        let is_slow = took > limits.warning_apply_duration;
-        if !is_slow && !should_log_stats(took, limits) {
+        let is_slow = latency > limits.warning_apply_duration;
+        if !is_slow && !should_log_stats(latency, limits) {
             return;
         }
         let content = loggable::txn(&request.encode_to_vec());
@@ -119,10 +119,10 @@ impl SlowRequests {
             });
             let prefix = "read-only txn ";
             let error = result.err();
-            self.warn(SlowRead { prefix, took, content: &content, response, error }, limits);
+            self.warn(SlowRead { prefix, latency, content: &content, response, error }, limits);
         }
         let branch = result.ok().map(|(_, outcome)| branch(request, outcome.succeeded));
-        self.store_stats(call, txn_stats(took, branch, size, content), limits);
+        self.store_stats(call, txn_stats(latency, branch, size, content), limits);
     }
 
     /// Keeps the statistics of a proposal with this log entry. `applied` is its response and its
@@ -131,11 +131,11 @@ impl SlowRequests {
         &mut self,
         call: CallKey,
         entry: &[u8],
-        took: Duration,
+        latency: Duration,
         applied: Option<(&Frame, &Outcome)>,
         limits: &Limits,
     ) {
-        if !should_log_stats(took, limits) {
+        if !should_log_stats(latency, limits) {
             return;
         }
         let Ok(InternalRequestRef { op: Some(op), .. }) = InternalRequestRef::decode(entry) else {
@@ -144,7 +144,7 @@ impl SlowRequests {
         let (response, outcome) = applied.unzip();
         let response_size = response.map_or(0, Frame::message_len);
         let stats = |request: &[u8], request_count, response_count, content| RequestStats {
-            took,
+            latency,
             request_count,
             request_size: request.len() as i64,
             response_count,
@@ -166,7 +166,7 @@ impl SlowRequests {
                     Some(Outcome::Txn(outcome)) => Some(branch(&request, outcome.succeeded)),
                     _ => None,
                 };
-                txn_stats(took, branch, response_size, loggable::txn(txn))
+                txn_stats(latency, branch, response_size, loggable::txn(txn))
             }
             _ => return,
         };
@@ -183,12 +183,13 @@ impl SlowRequests {
         self.metrics.server_slow_apply_total.inc();
         let error = read.error.map(|status| {
             let text = &*status.message;
-            text.strip_prefix("etcdserver: ")
-                .filter(|text| text.starts_with("mvcc: "))
-                .unwrap_or(text)
+            match text.strip_prefix("etcdserver: ") {
+                Some(mvcc_error) if mvcc_error.starts_with("mvcc: ") => mvcc_error,
+                _ => text,
+            }
         });
         tracing::warn!(
-            took = ?read.took,
+            took = ?read.latency,
             "expected-duration" = ?limits.warning_apply_duration,
             prefix = read.prefix,
             request = read.content,
@@ -199,7 +200,7 @@ impl SlowRequests {
     }
 
     fn store_stats(&mut self, call: CallKey, stats: RequestStats, limits: &Limits) {
-        if should_log_stats(stats.took, limits) {
+        if should_log_stats(stats.latency, limits) {
             self.stats.insert(call, stats);
         }
     }
@@ -218,32 +219,32 @@ impl SlowRequests {
         &mut self,
         call: &CallInfo,
         remote: &Remote,
-        took: Duration,
+        latency: Duration,
         limits: &Limits,
     ) {
         if !call.is_unary() {
             return;
         }
         let stats = if self.stats.is_empty() { None } else { self.stats.remove(&call.key) };
-        let took = stats.as_ref().map_or(took, |stats| stats.took);
-        if !should_log_stats(took, limits) {
+        let latency = stats.as_ref().map_or(latency, |stats| stats.latency);
+        if !should_log_stats(latency, limits) {
             return;
         }
         let stats = stats.unwrap_or(RequestStats {
-            took,
+            latency,
             request_count: -1,
             request_size: -1,
             response_count: -1,
             response_size: -1,
             content: String::new(),
         });
-        let started = Timestamp::now().checked_sub(took).unwrap_or_default();
+        let started_at = Timestamp::now().checked_sub(latency).unwrap_or_default();
         macro_rules! log_at {
             ($level:expr) => {
                 tracing::event!(
                     $level,
-                    "start time" = gotext::log_time(started, &TimeZone::system()),
-                    "time spent" = ?took,
+                    "start time" = gotext::log_time(started_at, &TimeZone::system()),
+                    "time spent" = ?latency,
                     remote = %remote,
                     "response type" = call.rpc.method().path,
                     "request count" = stats.request_count,
@@ -262,8 +263,8 @@ impl SlowRequests {
 
 /// Whether a call with this latency is logged with "request stats".
 #[inline]
-fn should_log_stats(took: Duration, limits: &Limits) -> bool {
-    took > limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)
+fn should_log_stats(latency: Duration, limits: &Limits) -> bool {
+    latency > limits.warning_unary_request_duration || tracing::enabled!(Level::DEBUG)
 }
 
 /// The branch of a transaction that was run.
@@ -272,14 +273,14 @@ fn branch(request: &pb::TxnRequest, succeeded: bool) -> &[pb::RequestOp] {
 }
 
 fn txn_stats(
-    took: Duration,
+    latency: Duration,
     branch: Option<&[pb::RequestOp]>,
     response_size: usize,
     content: String,
 ) -> RequestStats {
     let size = |ops: &[pb::RequestOp]| ops.iter().map(pb::RequestOp::encoded_len).sum::<usize>();
     RequestStats {
-        took,
+        latency,
         request_count: branch.map_or(0, |ops| ops.len() as i64),
         request_size: branch.map_or(0, |ops| size(ops) as i64),
         response_count: 0,

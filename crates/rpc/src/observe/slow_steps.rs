@@ -22,19 +22,19 @@ use crate::call::CallKey;
 use crate::message::Frame;
 
 /// A request that takes longer is logged. As in etcd, no flag changes this.
-const SLOW: Duration = Duration::from_millis(100);
+const SLOW_REQUEST_THRESHOLD: Duration = Duration::from_millis(100);
 /// A step that takes longer is shown. A request has at most three, so a slow one always shows some.
-pub(super) const LONG_STEP: Duration = Duration::from_millis(25);
+pub(super) const SLOW_STEP_THRESHOLD: Duration = Duration::from_millis(25);
 /// The maximum number of lines per reactor per second. With the largest default number of reactors,
 /// the total stays below the 100 at which etcd starts sampling its log.
 const LINES_PER_TICK_MAX: u32 = 6;
 
 // Scripts search for the first two, which are etcd's.
-const AGREEMENT: &str = "agreement among raft nodes before linearized reading";
-const RAFT: &str = "process raft request";
-const WAIT: &str = "wait to be served";
-const READ: &str = "read keys from the index and the database";
-const APPLY: &str = "apply the request";
+const STEP_READ_INDEX: &str = "agreement among raft nodes before linearized reading";
+const STEP_RAFT: &str = "process raft request";
+const STEP_QUEUED: &str = "wait to be served";
+const STEP_READ: &str = "read keys from the index and the database";
+const STEP_APPLY: &str = "apply the request";
 
 /// The name of a step, and how long it took.
 type Step = (&'static str, Duration);
@@ -42,18 +42,18 @@ type Step = (&'static str, Duration);
 /// Writes the lines of one reactor.
 #[derive(Debug, Default)]
 pub(super) struct SlowSteps {
-    /// The age of each read when its read index arrived, if that exceeded [`LONG_STEP`].
+    /// The age of each read when its read index arrived, if that exceeded [`SLOW_STEP_THRESHOLD`].
     read_index_waits: FxHashMap<CallKey, Duration>,
     /// The number of lines since the last tick.
-    lines: u32,
+    lines_since_tick: u32,
 }
 
 impl SlowSteps {
     /// Keeps how long a read has waited for its read index, until it ends or [`SlowSteps::forget`]
     /// is called.
-    pub(super) fn on_read_index(&mut self, call: CallKey, took: Duration) {
-        if took > LONG_STEP {
-            self.read_index_waits.insert(call, took);
+    pub(super) fn on_read_index(&mut self, call: CallKey, latency: Duration) {
+        if latency > SLOW_STEP_THRESHOLD {
+            self.read_index_waits.insert(call, latency);
         }
     }
 
@@ -67,7 +67,7 @@ impl SlowSteps {
 
     /// Must be called about once a second.
     pub(super) fn tick(&mut self) {
-        self.lines = 0;
+        self.lines_since_tick = 0;
     }
 
     /// Ends a range. `response` is `None` if it has failed.
@@ -75,12 +75,12 @@ impl SlowSteps {
         &mut self,
         call: CallKey,
         request: &[u8],
-        took: Duration,
-        end: ReadOutcome,
+        latency: Duration,
+        read_outcome: ReadOutcome,
         response: Option<&Frame>,
     ) {
-        let steps = self.read_steps(call, took, end);
-        if !self.should_log(took) {
+        let steps = self.read_steps(call, latency, read_outcome);
+        if !self.should_log(latency) {
             return;
         }
         let Ok(range) = RangeRequestRef::decode(request) else { return };
@@ -91,23 +91,23 @@ impl SlowSteps {
         );
         if let Some(response) = response {
             let revision = response_revision(response.message_head());
-            let rows = response.range_counts.rows;
-            detail += &format!("response_count:{rows}; response_revision:{revision}; ");
+            let kv_count = response.range_counts.kv_count;
+            detail += &format!("response_count:{kv_count}; response_revision:{revision}; ");
         }
-        log("range", &detail, took, &steps);
+        log("range", &detail, latency, &steps);
     }
 
     /// Ends a transaction that only reads. `outcome` is `None` if it has failed.
     pub(super) fn on_txn(
         &mut self,
         call: CallKey,
-        took: Duration,
-        end: ReadOutcome,
+        latency: Duration,
+        read_outcome: ReadOutcome,
         outcome: Option<&TxnOutcome>,
     ) {
-        let steps = self.read_steps(call, took, end);
-        if self.should_log(took) {
-            log("transaction", &txn_detail(true, outcome), took, &steps);
+        let steps = self.read_steps(call, latency, read_outcome);
+        if self.should_log(latency) {
+            log("transaction", &txn_detail(true, outcome), latency, &steps);
         }
     }
 
@@ -116,15 +116,15 @@ impl SlowSteps {
     pub(super) fn on_write(
         &mut self,
         entry: &[u8],
-        took: Duration,
+        latency: Duration,
         apply_time: Duration,
         outcome: &Outcome,
     ) {
-        if !matches!(outcome, Outcome::Put(_) | Outcome::Txn(_)) || !self.should_log(took) {
+        if !matches!(outcome, Outcome::Put(_) | Outcome::Txn(_)) || !self.should_log(latency) {
             return;
         }
-        let apply_time = apply_time.min(took);
-        let steps = [(RAFT, took - apply_time), (APPLY, apply_time)];
+        let apply_time = apply_time.min(latency);
+        let steps = [(STEP_RAFT, latency - apply_time), (STEP_APPLY, apply_time)];
         let op = InternalRequestRef::decode(entry).ok().and_then(|request| request.op);
         match (outcome, op) {
             (Outcome::Put(put), Some(OpRef::Put(request))) => {
@@ -136,33 +136,39 @@ impl SlowSteps {
                     request.len(),
                     put.revision
                 );
-                log("put", &detail, took, &steps);
+                log("put", &detail, latency, &steps);
             }
             (Outcome::Txn(txn), _) => {
-                log("transaction", &txn_detail(false, Some(txn)), took, &steps);
+                log("transaction", &txn_detail(false, Some(txn)), latency, &steps);
             }
             _ => {}
         }
     }
 
     /// Breaks down the latency of a finished read into steps.
-    fn read_steps(&mut self, call: CallKey, took: Duration, end: ReadOutcome) -> [Step; 3] {
+    fn read_steps(
+        &mut self,
+        call: CallKey,
+        latency: Duration,
+        read_outcome: ReadOutcome,
+    ) -> [Step; 3] {
         let read_index_wait = self.read_index_waits.remove(&call).unwrap_or_default();
-        let (read_index_wait, store_time) = match end {
-            ReadOutcome::Inline(store_time) | ReadOutcome::OnWorker { took: store_time, .. } => {
+        let (read_index_wait, store_time) = match read_outcome {
+            ReadOutcome::Inline(store_time) | ReadOutcome::OnWorker { store_time, .. } => {
                 (read_index_wait, store_time)
             }
-            ReadOutcome::Rejected | ReadOutcome::Expired => (took, Duration::ZERO),
+            ReadOutcome::Rejected | ReadOutcome::Expired => (latency, Duration::ZERO),
         };
-        let waited = took.saturating_sub(read_index_wait + store_time);
-        [(AGREEMENT, read_index_wait), (WAIT, waited), (READ, store_time)]
+        let queue_time = latency.saturating_sub(read_index_wait + store_time);
+        [(STEP_READ_INDEX, read_index_wait), (STEP_QUEUED, queue_time), (STEP_READ, store_time)]
     }
 
     /// Whether a request with this latency is logged. If so, the line counts towards the rate
     /// limit.
-    fn should_log(&mut self, took: Duration) -> bool {
-        let is_logged = took > SLOW && self.lines < LINES_PER_TICK_MAX;
-        self.lines += u32::from(is_logged);
+    fn should_log(&mut self, latency: Duration) -> bool {
+        let is_logged =
+            latency > SLOW_REQUEST_THRESHOLD && self.lines_since_tick < LINES_PER_TICK_MAX;
+        self.lines_since_tick += u32::from(is_logged);
         is_logged
     }
 }
@@ -176,16 +182,17 @@ fn txn_detail(is_read_only: bool, outcome: Option<&TxnOutcome>) -> String {
 
 /// The long steps in etcd's form. Between its two spaces, etcd has the fields of a step.
 fn format_steps(steps: &[Step]) -> Vec<String> {
-    let long = steps.iter().filter(|(_, took)| *took > LONG_STEP);
-    long.map(|(name, took)| format!("'{name}'  (duration: {})", std_duration(*took))).collect()
+    let long = steps.iter().filter(|(_, latency)| *latency > SLOW_STEP_THRESHOLD);
+    long.map(|(name, latency)| format!("'{name}'  (duration: {})", std_duration(*latency)))
+        .collect()
 }
 
-fn log(operation: &str, detail: &str, took: Duration, steps: &[Step]) {
+fn log(operation: &str, detail: &str, latency: Duration, steps: &[Step]) {
     let mut id = [0; 4];
     // The ID only tells lines apart, so a line without one is still of use.
     let _ = platform::random(&mut id);
     let end = Timestamp::now();
-    let start = end.checked_sub(took).unwrap_or_default();
+    let start = end.checked_sub(latency).unwrap_or_default();
     let zone = TimeZone::system();
     let steps = format_steps(steps);
     let detail = format!("{{{detail}}}");
@@ -193,7 +200,7 @@ fn log(operation: &str, detail: &str, took: Duration, steps: &[Step]) {
         trace_id = u32::from_le_bytes(id) >> 1,
         operation,
         detail,
-        duration = std_duration(took),
+        duration = std_duration(latency),
         start = log_time(start, &zone),
         end = log_time(end, &zone),
         steps = ?List::new(&steps),
@@ -220,7 +227,7 @@ mod tests {
     fn a_wait_after_the_read_index_is_not_blamed_on_raft() {
         let mut slow = SlowSteps::default();
         slow.on_read_index(CALL, ms(30));
-        let end = ReadOutcome::OnWorker { took: ms(70), is_success: true };
+        let end = ReadOutcome::OnWorker { store_time: ms(70), is_success: true };
         assert_eq!(
             format_steps(&slow.read_steps(CALL, ms(500), end)),
             [
@@ -249,7 +256,7 @@ mod tests {
     fn a_flood_of_slow_requests_gets_few_lines_in_each_second() {
         let mut slow = SlowSteps::default();
         for _ in 0..2 {
-            assert!((0..1000).all(|_| !slow.should_log(SLOW)));
+            assert!((0..1000).all(|_| !slow.should_log(SLOW_REQUEST_THRESHOLD)));
             let lines = (0..1000).filter(|_| slow.should_log(ms(101))).count();
             assert_eq!(lines, LINES_PER_TICK_MAX as usize);
             slow.tick();

@@ -58,19 +58,20 @@ impl Traces {
         Self { tracer, calls: FxHashMap::default() }
     }
 
-    /// Starts a client's call, which has arrived at `local`. `parent` is only called if tracing is
-    /// on.
+    /// Starts a client's call, which has arrived at `local_address`. `parent` is only called if
+    /// tracing is on.
     pub(super) fn start_call(
         &mut self,
         call: CallKey,
         rpc: Rpc,
-        local: Option<SocketAddr>,
+        local_address: Option<SocketAddr>,
         parent: impl FnOnce() -> Option<Context>,
     ) {
         let Some(tracer) = &self.tracer else { return };
         let parent = parent().unwrap_or_else(|| Context::root(tracer.samples_per_million));
         if parent.is_sampled {
-            let (span, context) = span::start(&parent, Span::SERVER, operation::call(rpc, local));
+            let (span, context) =
+                span::start(&parent, Span::SERVER, operation::call(rpc, local_address));
             self.insert(call, context, Some(span));
         }
     }

@@ -131,9 +131,9 @@ pub(crate) trait CallOwner {
                     reactor.observer.on_task_started(&info, remote);
                 }
             }
-            Ok(Next::Work(work)) => *state = CallState::Work(work),
+            Ok(Next::Worker(work)) => *state = CallState::Worker(work),
             Ok(Next::Job(flag, job)) => {
-                *state = CallState::Work(flag);
+                *state = CallState::Worker(flag);
                 self.start_job(id, job, reactor);
             }
             Ok(Next::Respond) if info.is_unary() => self.send_unary_response(id, reactor),

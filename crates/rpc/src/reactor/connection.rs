@@ -25,9 +25,9 @@ const FIRST_LINE_MAX: usize = 4096;
 /// the socket were closed with unread input.
 const LINGER_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of reads per connection per iteration.
-const READS_MAX: usize = 16;
+const READS_PER_ITERATION_MAX: usize = 16;
 /// The maximum number of write-and-refill rounds per connection per iteration.
-const WRITES_MAX: usize = 64;
+const WRITES_PER_ITERATION_MAX: usize = 64;
 /// After this many bytes a connection continues in the next iteration, so that a long response does
 /// not hold up other ones.
 const ITERATION_BYTES_MAX: usize = 256 << 10;
@@ -124,9 +124,9 @@ impl Connection {
     pub(crate) fn read(&mut self, buffer: &mut [u8], reactor: &mut ReactorState) -> NextAction {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
-        for _ in 0..READS_MAX {
+        for _ in 0..READS_PER_ITERATION_MAX {
             if let Phase::Http2(http2) = &mut self.phase
-                && http2.pauses_reading()
+                && http2.update_read_pause()
             {
                 return NextAction::Wait;
             }
@@ -184,10 +184,19 @@ impl Connection {
                 let http_streams = self.endpoints.take().map(|endpoints| {
                     HttpStreams::new(endpoints, self.port, self.key, remote.clone())
                 });
-                let local =
-                    if reactor.link.tracer.is_some() { self.transport.local() } else { None };
-                let mut http2 =
-                    Box::new(Http2::new(self.key, remote, local, http_streams, deadline, reactor));
+                let local_address = if reactor.link.tracer.is_some() {
+                    self.transport.local_address()
+                } else {
+                    None
+                };
+                let mut http2 = Box::new(Http2::new(
+                    self.key,
+                    remote,
+                    local_address,
+                    http_streams,
+                    deadline,
+                    reactor,
+                ));
                 if let Some(name) = self.transport.common_name() {
                     http2.on_certificate_name(name, reactor);
                 }
@@ -219,7 +228,7 @@ impl Connection {
         let waker = self.waker.clone();
         let mut cx = Context::from_waker(&waker);
         let mut iteration_bytes = 0;
-        for _ in 0..WRITES_MAX {
+        for _ in 0..WRITES_PER_ITERATION_MAX {
             if iteration_bytes >= ITERATION_BYTES_MAX && !http2.has_borrowed_responses() {
                 break;
             }
@@ -265,7 +274,7 @@ impl Connection {
                 Poll::Ready(Ok(())) | Poll::Pending => NextAction::Continue,
             };
         }
-        if http2.resumes_reading() { NextAction::Continue } else { NextAction::Wait }
+        if http2.should_resume_reading() { NextAction::Continue } else { NextAction::Wait }
     }
 
     /// Checks deadlines and keep-alive. Must be called about once a second.

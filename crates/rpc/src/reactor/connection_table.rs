@@ -7,7 +7,7 @@ use crate::call::ConnectionKey;
 #[derive(Debug, Default)]
 pub(super) struct Connections {
     slots: Vec<Slot>,
-    free: Vec<u32>,
+    free_indices: Vec<u32>,
 }
 
 #[derive(Debug)]
@@ -21,7 +21,7 @@ impl Connections {
         &mut self,
         make: impl FnOnce(ConnectionKey) -> Connection,
     ) -> ConnectionKey {
-        let index = self.free.pop().unwrap_or_else(|| {
+        let index = self.free_indices.pop().unwrap_or_else(|| {
             self.slots.push(Slot { generation: 0, connection: None });
             u32::try_from(self.slots.len() - 1).expect("fewer connections than file descriptors")
         });
@@ -43,7 +43,7 @@ impl Connections {
 
     pub(super) fn remove(&mut self, key: ConnectionKey) -> Option<Box<Connection>> {
         self.get(key)?;
-        self.free.push(key.index);
+        self.free_indices.push(key.index);
         self.slots.get_mut(key.index as usize)?.connection.take()
     }
 
@@ -53,6 +53,6 @@ impl Connections {
     }
 
     pub(super) fn is_empty(&self) -> bool {
-        self.free.len() == self.slots.len()
+        self.free_indices.len() == self.slots.len()
     }
 }

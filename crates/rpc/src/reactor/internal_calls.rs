@@ -29,7 +29,7 @@ const UNCONSUMED_BYTES_MAX: usize = 64 << 10;
 pub(crate) struct InternalCalls {
     calls: FxHashMap<CallKey, InternalCall>,
     /// Watch streams with responses that were not acknowledged to the watch hub yet.
-    unacked: Vec<CallKey>,
+    unacked_watch_streams: Vec<CallKey>,
 }
 
 #[derive(Debug)]
@@ -49,12 +49,12 @@ struct InternalCall {
     ready_for_more: Option<oneshot::Sender<()>>,
     /// Reports to a task that must reserve capacity for the response before the store is read.
     pauses: Option<mpsc::UnboundedSender<Pause>>,
-    paused: Option<Paused>,
+    paused_work: Option<PausedWork>,
 }
 
 /// What a call continues with when its task has capacity for the response.
 #[derive(Debug)]
-enum Paused {
+enum PausedWork {
     /// A linearizable read that may be served, and its request.
     Read(Box<PendingRead>, Vec<u8>),
     /// A range that has turned out large.
@@ -62,7 +62,7 @@ enum Paused {
 }
 
 impl InternalCall {
-    fn report(&self, pause: Pause) {
+    fn report_pause(&self, pause: Pause) {
         if let Some(pauses) = &self.pauses {
             let _ = pauses.send(pause);
         }
@@ -173,11 +173,11 @@ impl InternalCalls {
             Origin::Internal(_) => Source::Server,
         };
         let (step_of, client) = parent_call.unzip();
-        let (head, remote, admitted) = match origin {
+        let (head, remote, admission) = match origin {
             Origin::Client { head, api_version, remote, trace_parent, .. } => {
                 reactor.observer.start_call(key, head.rpc, None, || trace_parent);
-                let admitted = reactor.admit(&head, api_version.as_deref());
-                (head, remote, admitted)
+                let admission = reactor.admit(&head, api_version.as_deref());
+                (head, remote, admission)
             }
             Origin::Internal(rpc) => (Head::new(rpc), client.unwrap_or_default(), Ok(())),
         };
@@ -192,21 +192,22 @@ impl InternalCalls {
             unconsumed_bytes: 0,
             ready_for_more: None,
             pauses: None,
-            paused: None,
+            paused_work: None,
         };
         self.calls.insert(key, call);
-        if let Err(error) = admitted {
+        if let Err(error) = admission {
             self.finish(key, error.into(), reactor);
         }
     }
 
     fn on_request(&mut self, key: CallKey, request: &[u8], reactor: &mut ReactorState) {
-        let max = reactor.link.limits.max_receive_bytes();
+        let max_message_bytes = reactor.link.limits.max_receive_bytes();
         let Some(call) = self.calls.get_mut(&key) else { return };
-        if request.len() > max {
+        if request.len() > max_message_bytes {
             let len = request.len() as u64;
-            let max = max as u64;
-            let status = api::error::transport::received_message_larger_than_max(len, max);
+            let max_message_bytes = max_message_bytes as u64;
+            let status =
+                api::error::transport::received_message_larger_than_max(len, max_message_bytes);
             return self.finish(key, status, reactor);
         }
         let ReactorState { observer, users, pending, .. } = reactor;
@@ -222,7 +223,7 @@ impl InternalCalls {
         let result = match &mut call.state {
             CallState::Request => Some(service::dispatch(reactor, &call.info, request)),
             CallState::Stream(stream) => stream.on_request(reactor, &call.info, request),
-            CallState::Waiting | CallState::Task(_) | CallState::Work(_) => None,
+            CallState::Waiting | CallState::Task(_) | CallState::Worker(_) => None,
         };
         if let Some(result) = result {
             self.on_handled(key, result, reactor);
@@ -232,13 +233,13 @@ impl InternalCalls {
     fn resume(&mut self, key: CallKey, is_speculative: bool, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&key) else { return };
         call.info.is_congested = is_speculative;
-        match call.paused.take() {
-            Some(Paused::Read(mut read, request)) => {
+        match call.paused_work.take() {
+            Some(PausedWork::Read(mut read, request)) => {
                 read.call.is_congested = is_speculative;
                 let result = service::read_ready(reactor, *read, &request);
                 self.on_handled(key, result, reactor);
             }
-            Some(Paused::Job(job)) => job.start(),
+            Some(PausedWork::Job(job)) => job.start(),
             None => {}
         }
     }
@@ -251,7 +252,7 @@ impl InternalCalls {
         reactor: &mut ReactorState,
     ) {
         if let (Ok(Next::Wait), Some(call)) = (&result, self.calls.get(&key)) {
-            call.report(Pause::Consensus);
+            call.report_pause(Pause::Consensus);
         }
         self.on_result(key, result, reactor);
     }
@@ -287,8 +288,8 @@ impl InternalCalls {
 
     fn send_event(&mut self, key: CallKey, response: &Response, reactor: &mut ReactorState) {
         let Some((watch, _)) = self.watch(key) else { return };
-        if !std::mem::replace(&mut watch.is_listed, true) {
-            self.unacked.push(key);
+        if !std::mem::replace(&mut watch.is_scheduled, true) {
+            self.unacked_watch_streams.push(key);
         }
         reactor.frame.clear();
         if let Err(status) = watch::respond(reactor, response, |reactor| self.send(key, reactor)) {
@@ -299,12 +300,12 @@ impl InternalCalls {
     /// Acknowledges responses to the watch hub, for streams whose task keeps up.
     pub(crate) fn acknowledge(&mut self, reactor: &mut ReactorState) {
         let calls = &mut self.calls;
-        self.unacked.retain(|key| {
+        self.unacked_watch_streams.retain(|key| {
             let watch = calls.get_mut(key).and_then(InternalCall::watch);
             let Some((watch, unsent)) = watch else { return false };
-            watch.is_listed =
+            watch.is_scheduled =
                 !watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
-            watch.is_listed
+            watch.is_scheduled
         });
     }
 
@@ -393,7 +394,9 @@ impl CallOwner for InternalCalls {
         let Some(call) = self.calls.get_mut(&key) else { return };
         let has_capacity = match &call.state {
             CallState::Stream(CallStream::Watch(_)) => reactor.pending.watches.has_capacity(),
-            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => !keep_alive.is_behind(),
+            CallState::Stream(CallStream::LeaseKeepAlive(keep_alive)) => {
+                !keep_alive.is_backlogged()
+            }
             _ => true,
         };
         if has_capacity
@@ -414,8 +417,8 @@ impl CallOwner for InternalCalls {
         let Some(call) = self.calls.get_mut(&key) else { return };
         if call.pauses.is_some() && !read.precedes_write() {
             let (read, request) = read.detach(arena);
-            call.paused = Some(Paused::Read(Box::new(read), request));
-            return call.report(Pause::ReadReady);
+            call.paused_work = Some(PausedWork::Read(Box::new(read), request));
+            return call.report_pause(Pause::ReadReady);
         }
         let result = service::read_ready(reactor, read, arena);
         self.on_result(key, result, reactor);
@@ -425,11 +428,11 @@ impl CallOwner for InternalCalls {
         let Some(call) = self.calls.get_mut(&key) else { return };
         if !call.info.is_congested {
             job.start();
-        } else if job.known_bytes_min.is_none() {
+        } else if job.min_response_bytes.is_none() {
             job.start_speculative();
         } else {
-            call.paused = Some(Paused::Job(job));
-            call.report(Pause::Large);
+            call.paused_work = Some(PausedWork::Job(job));
+            call.report_pause(Pause::Large);
         }
     }
 

@@ -53,19 +53,19 @@ impl EventLoop {
 
     /// Responds to the RPCs whose proposals were applied.
     fn on_replies(&mut self, replies: Vec<apply::Reply>) {
-        let mut completed = 0;
+        let mut completed_count = 0;
         let may_have_orphans = self.reactor.pending.proposals.may_have_orphans();
         for mut reply in replies {
-            let apply::Reply { id, took, .. } = reply;
+            let apply::Reply { id, took: apply_time, .. } = reply;
             let reactor = &mut self.reactor;
             let applied =
-                reactor.pending.proposals.take_applied(id, took, &reactor.link, reactor.now);
+                reactor.pending.proposals.take_applied(id, apply_time, &reactor.link, reactor.now);
             let Some(mut proposal) = applied else {
                 self.on_unawaited_reply(reply);
                 continue;
             };
             let call = proposal.call;
-            completed += i64::from(proposal.is_counted());
+            completed_count += i64::from(proposal.is_counted());
             // As in etcd, a proposal has failed if its client has given up, even if it takes
             // effect.
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
@@ -91,7 +91,7 @@ impl EventLoop {
             let is_over_quota = matches!(side_effect.as_deref(), Some(SideEffect::OverQuota(_)));
             let reply = Reply { outcome: result.ok(), side_effect, has_response: next.is_ok() };
             let reactor = &mut self.reactor;
-            reactor.observer.end_proposal(&call, &proposal.data, reply, took, &reactor.frame);
+            reactor.observer.end_proposal(&call, &proposal.data, reply, apply_time, &reactor.frame);
             let request = Some(RetainedMessage::Entry(proposal.data));
             if is_over_quota {
                 // Apply has proposed the alarm.
@@ -105,7 +105,7 @@ impl EventLoop {
                 self.complete(call.key, next, request);
             }
         }
-        self.reactor.link.metrics.server_proposals_pending.sub(completed);
+        self.reactor.link.metrics.server_proposals_pending.sub(completed_count);
         self.reactor.pending.proposals.reset_orphan_flag();
     }
 
@@ -252,7 +252,9 @@ impl EventLoop {
     /// permissions were checked, the RPC ends.
     fn take_pending_command(&mut self, token: u64) -> Option<PendingCommand> {
         let waiter = self.reactor.pending.commands.take(token)?;
-        if waiter.checked_at.is_some_and(|revision| self.reactor.users.has_changed_since(revision))
+        if waiter
+            .checked_auth_revision
+            .is_some_and(|revision| self.reactor.users.has_changed_since(revision))
         {
             self.complete(waiter.call.key, Err(Error::AuthOldRevision.into()), None);
             return None;

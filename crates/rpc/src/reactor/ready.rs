@@ -18,32 +18,33 @@ struct List {
     entries: Vec<Arc<Entry>>,
     /// The reactor's waker, from when the reactor has emptied the list until the next connection is
     /// woken.
-    reactor: Option<Waker>,
+    reactor_waker: Option<Waker>,
 }
 
 #[derive(Debug)]
 struct Entry {
     index: u32,
-    ready: Arc<ReadyList>,
-    is_listed: AtomicBool,
+    ready_list: Arc<ReadyList>,
+    is_scheduled: AtomicBool,
 }
 
 impl ReadyList {
-    /// Moves all indexes into `into`. The next connection that is woken wakes `reactor`.
-    pub(super) fn take(&self, into: &mut Vec<u32>, reactor: &Waker) {
+    /// Moves all indexes into `out`. The next connection that is woken wakes `reactor_waker`.
+    pub(super) fn take(&self, out: &mut Vec<u32>, reactor_waker: &Waker) {
         let mut list = self.list.lock();
         for entry in &list.entries {
-            entry.is_listed.store(false, Ordering::Release);
-            into.push(entry.index);
+            entry.is_scheduled.store(false, Ordering::Release);
+            out.push(entry.index);
         }
         list.entries.clear();
-        list.reactor = Some(reactor.clone());
+        list.reactor_waker = Some(reactor_waker.clone());
     }
 }
 
 /// Creates the waker of the connection with this index.
 pub(super) fn waker(ready: &Arc<ReadyList>, index: u32) -> Waker {
-    let entry = Entry { index, ready: Arc::clone(ready), is_listed: AtomicBool::new(false) };
+    let entry =
+        Entry { index, ready_list: Arc::clone(ready), is_scheduled: AtomicBool::new(false) };
     Waker::from(Arc::new(entry))
 }
 
@@ -53,16 +54,16 @@ impl Wake for Entry {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        if self.is_listed.swap(true, Ordering::AcqRel) {
+        if self.is_scheduled.swap(true, Ordering::AcqRel) {
             return;
         }
-        let reactor = {
-            let mut list = self.ready.list.lock();
+        let reactor_waker = {
+            let mut list = self.ready_list.list.lock();
             list.entries.push(Arc::clone(self));
-            list.reactor.take()
+            list.reactor_waker.take()
         };
-        if let Some(reactor) = reactor {
-            reactor.wake();
+        if let Some(reactor_waker) = reactor_waker {
+            reactor_waker.wake();
         }
     }
 }

@@ -26,12 +26,12 @@ pub(crate) struct Load {
     /// Bytes that wait to be written.
     pub(crate) unwritten_bytes: usize,
     /// What the other reactors use. The limits hold for the sum.
-    pub(crate) others: OtherReactors,
+    pub(crate) other_reactors: OtherReactors,
     /// Requests that were incomplete at some time, the oldest first, with that time. Some of them
     /// are complete by now.
-    incomplete: VecDeque<(Instant, Owner)>,
+    incomplete_requests: VecDeque<(Instant, Owner)>,
     /// The length at which complete requests are removed from that list.
-    prune_at: usize,
+    prune_threshold: usize,
     /// The memory reservations of tasks, by their IDs. Their bytes are part of the totals above.
     request_reservations: FxHashMap<usize, reservations::TrackedReservation>,
     buffer_reservations: FxHashMap<usize, reservations::TrackedReservation>,
@@ -62,33 +62,34 @@ impl Load {
             incomplete_bytes: self.incomplete_bytes,
             buffer_bytes: self.buffer_bytes,
             unwritten_bytes: self.unwritten_bytes,
-            oldest: self.incomplete.front().map(|(since, _)| *since),
+            oldest_incomplete_at: self.incomplete_requests.front().map(|(since, _)| *since),
         }
     }
 
     /// The maximum number of streams that a connection may have open.
     pub(crate) fn streams_max(&self, limits: &Limits) -> usize {
-        let calls = self.calls + self.others.total.calls;
+        let calls = self.calls + self.other_reactors.total.calls;
         if calls < limits.calls_max { usize::MAX } else { self.fair_share(limits.calls_max) }
     }
 
     /// Whether unwritten bytes have reached their limit.
     pub(crate) fn is_unwritten_over_limit(&self, limits: &Limits) -> bool {
-        self.unwritten_bytes + self.others.total.unwritten_bytes >= limits.unwritten_bytes_max
+        self.unwritten_bytes + self.other_reactors.total.unwritten_bytes
+            >= limits.unwritten_bytes_max
     }
 
-    /// A connection's limit on unwritten bytes: `max`, or, under memory pressure, its fair share if
-    /// that is lower.
-    pub(crate) fn unwritten_max(&self, limits: &Limits, max: usize) -> usize {
+    /// A connection's limit on unwritten bytes: `connection_limit`, or, under memory pressure, its
+    /// fair share if that is lower.
+    pub(crate) fn unwritten_bytes_limit(&self, limits: &Limits, connection_limit: usize) -> usize {
         if self.is_unwritten_over_limit(limits) {
-            max.min(self.fair_share(limits.unwritten_bytes_max))
+            connection_limit.min(self.fair_share(limits.unwritten_bytes_max))
         } else {
-            max
+            connection_limit
         }
     }
 
     fn fair_share(&self, limit: usize) -> usize {
-        limit / (self.connections + self.others.total.connections).max(1)
+        limit / (self.connections + self.other_reactors.total.connections).max(1)
     }
 
     /// Updates the total after an incomplete request has changed its size from `old_bytes` to
@@ -96,30 +97,33 @@ impl Load {
     pub(crate) fn count_incomplete(&mut self, call: CallKey, old_bytes: usize, new_bytes: usize) {
         self.incomplete_bytes = self.incomplete_bytes + new_bytes - old_bytes;
         if old_bytes == 0 && new_bytes > 0 {
-            self.incomplete.push_back((Instant::now(), Owner::Call(call)));
+            self.incomplete_requests.push_back((Instant::now(), Owner::Call(call)));
         }
     }
 
     /// Whether the incomplete requests of all reactors use too much memory.
     pub(crate) fn is_incomplete_over_limit(&self, limits: &Limits) -> bool {
-        self.incomplete_bytes + self.others.total.incomplete_bytes > limits.incomplete_bytes_max
+        self.incomplete_bytes + self.other_reactors.total.incomplete_bytes
+            > limits.incomplete_bytes_max
     }
 
     /// Buffers that connections merely retain are normally spared, because their clients are not
     /// waiting for anything. Under memory pressure, however, they are capped at half of the limit,
     /// so that idle connections cannot starve large requests.
     fn are_buffers_over_limit(&self, limits: &Limits) -> bool {
-        self.buffer_bytes + self.others.total.buffer_bytes > limits.incomplete_bytes_max / 2
+        self.buffer_bytes + self.other_reactors.total.buffer_bytes > limits.incomplete_bytes_max / 2
     }
 
     /// Whether this reactor must free memory even if another reactor should be first. That reactor
     /// may be slow, so the total is bounded here: at one and a half times the limit, no reactor
     /// keeps more than its fair share.
     fn must_evict_now(&self, limits: &Limits) -> bool {
-        let local = self.incomplete_bytes;
-        let max = limits.incomplete_bytes_max;
-        let excess = (local + self.others.total.incomplete_bytes).saturating_sub(max);
-        local > max || excess > max / 2 && local > max / (self.others.reactors + 1)
+        let local_bytes = self.incomplete_bytes;
+        let limit = limits.incomplete_bytes_max;
+        let excess =
+            (local_bytes + self.other_reactors.total.incomplete_bytes).saturating_sub(limit);
+        local_bytes > limit
+            || excess > limit / 2 && local_bytes > limit / (self.other_reactors.reactors + 1)
     }
 
     /// Removes and returns the oldest call of the list of incomplete requests, if these use too
@@ -129,19 +133,23 @@ impl Load {
         while self.is_incomplete_over_limit(limits) {
             let must_evict_now = self.must_evict_now(limits);
             let is_next = if self.are_buffers_over_limit(limits) {
-                let has_largest = self.buffer_bytes >= self.others.buffer_bytes_max;
+                let has_largest = self.buffer_bytes >= self.other_reactors.buffer_bytes_max;
                 if (has_largest || must_evict_now) && self.revoke_largest_buffer().is_some() {
                     continue;
                 }
                 false
             } else {
-                let (since, _) = self.incomplete.front()?;
-                self.others.total.oldest.is_none_or(|oldest| *since <= oldest)
+                let (since, _) = self.incomplete_requests.front()?;
+                match self.other_reactors.total.oldest_incomplete_at {
+                    Some(oldest_elsewhere) => *since <= oldest_elsewhere,
+                    None => true,
+                }
             };
             if !is_next && !must_evict_now {
                 break;
             }
-            match self.incomplete.pop_front()?.1 {
+            let (_, owner) = self.incomplete_requests.pop_front()?;
+            match owner {
                 Owner::Call(call) => return Some(call),
                 Owner::TaskReservation { id, generation } => {
                     self.revoke_request_reservation(id, generation)
@@ -154,26 +162,26 @@ impl Load {
     /// Wakes the reactor that is next to free memory of incomplete requests.
     pub(crate) fn wake_next_evictor(&self, reporter: &Reporter, limits: &Limits) {
         if self.are_buffers_over_limit(limits) {
-            reporter.wake_first(|usage| Some(Reverse(usage.buffer_bytes)));
+            reporter.wake_lowest_ranked(|usage| Some(Reverse(usage.buffer_bytes)));
         } else {
-            reporter.wake_first(|usage| usage.oldest);
+            reporter.wake_lowest_ranked(|usage| usage.oldest_incomplete_at);
         }
     }
 
     /// Removes complete requests from the list of incomplete ones when it has become long.
     pub(crate) fn prune(&mut self, mut is_incomplete: impl FnMut(&CallKey) -> bool) {
         if self.incomplete_bytes == 0 {
-            self.incomplete.clear();
-        } else if self.incomplete.len() > self.prune_at.max(PRUNE_MIN) {
-            let mut incomplete = std::mem::take(&mut self.incomplete);
+            self.incomplete_requests.clear();
+        } else if self.incomplete_requests.len() > self.prune_threshold.max(PRUNE_MIN) {
+            let mut incomplete = std::mem::take(&mut self.incomplete_requests);
             incomplete.retain(|(_, owner)| match *owner {
                 Owner::Call(call) => is_incomplete(&call),
                 Owner::TaskReservation { id, generation } => {
                     self.has_request_reservation(id, generation)
                 }
             });
-            self.prune_at = 2 * incomplete.len();
-            self.incomplete = incomplete;
+            self.prune_threshold = 2 * incomplete.len();
+            self.incomplete_requests = incomplete;
         }
     }
 }

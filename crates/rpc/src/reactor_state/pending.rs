@@ -33,7 +33,7 @@ use watches::Watches;
 const INLINE_REQUESTS_MAX: usize = 4;
 
 /// The cause of a rejection by [`Link::send_to_consensus`].
-pub(crate) const CONSENSUS_IS_FULL: &str = "the queue of consensus is full";
+pub(crate) const CONSENSUS_QUEUE_FULL: &str = "the queue of consensus is full";
 
 /// An error that has not been delivered to its call yet.
 #[derive(Debug)]
@@ -61,7 +61,7 @@ pub(crate) struct Pending {
     pub(crate) leader: Leader,
     pub(crate) no_space: NoSpace,
     /// The keep-alive streams that resume in the next iteration.
-    pub(crate) paused: Vec<CallKey>,
+    pub(crate) paused_keep_alives: Vec<CallKey>,
     failures: Vec<Failure>,
 }
 
@@ -76,7 +76,7 @@ impl Pending {
             watches: Watches::new(reactor),
             leader: Leader::new(state, now),
             no_space: NoSpace::default(),
-            paused: Vec::new(),
+            paused_keep_alives: Vec::new(),
             failures: Vec::new(),
         }
     }

@@ -86,8 +86,8 @@ pub(crate) const fn required_access(rpc: Rpc) -> RequiredAccess {
 }
 
 /// Rejects an RPC that the user may not make. Returns `Some` if the user is not known yet, and the
-/// RPC must wait. `is_fresh` says that this member has applied everything that was committed when
-/// the request came.
+/// RPC must wait. `has_caught_up` says that this member has applied everything that was committed
+/// when the request came.
 ///
 /// Another member may have issued a token a moment ago that this member does not know yet. Then the
 /// request is handled again when this member has caught up. This happens only once, so that no
@@ -96,7 +96,7 @@ pub(crate) fn authorize(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
-    is_fresh: bool,
+    has_caught_up: bool,
 ) -> Result<Option<Next>> {
     let required = required_access(call.rpc);
     if required == RequiredAccess::Nothing {
@@ -112,7 +112,7 @@ pub(crate) fn authorize(
     if !is_served_by_learner {
         reject_learner(reactor)?;
     }
-    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !is_fresh {
+    if reactor.users.identify(call.credentials) == Err(UnknownUser::NotYetKnown) && !has_caught_up {
         return submit::read_request(reactor, call, request, ReadOp::Retry).map(Some);
     }
     match required {

@@ -58,7 +58,7 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
             op::<pb::AuthUserRevokeRoleRequest>(request, OpRef::AuthUserRevokeRole)
         }
         Rpc::AuthRoleAdd => {
-            check_length(&decode::<pb::AuthRoleAddRequest>(request)?.name)?;
+            check_name_length(&decode::<pb::AuthRoleAddRequest>(request)?.name)?;
             Ok(OpRef::AuthRoleAdd(request))
         }
         Rpc::AuthRoleGet => op::<pb::AuthRoleGetRequest>(request, OpRef::AuthRoleGet),
@@ -71,7 +71,7 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
     }?;
     reject_learner(reactor)?;
     if matches!(op, OpRef::AuthEnable(_)) && !reactor.users.is_enabled() {
-        check_releases(reactor)?;
+        check_peer_versions(reactor)?;
     }
     submit::propose(reactor, call, op)
 }
@@ -79,9 +79,11 @@ pub(crate) fn propose(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
 /// Rejects enabling authentication while a peer runs an etcd release that is safe only without it.
 ///
 /// DIFF(etcd): etcd enables it whatever its peers run.
-fn check_releases(reactor: &ReactorState) -> Result<()> {
+fn check_peer_versions(reactor: &ReactorState) -> Result<()> {
     let releases = reactor.link.state.peer_releases();
-    let Some((id, release)) = releases.first_depending_on(Condition::Users) else { return Ok(()) };
+    let Some((id, release)) = releases.first_peer_affected_by(Condition::Users) else {
+        return Ok(());
+    };
     let text = format!(
         "etcdserver: authentication cannot be enabled while member {id:x} runs etcd {release}, which checks permissions differently from quorate; first replace it by quorate, or upgrade it to {} or later",
         oldest_safe(release)
@@ -92,7 +94,7 @@ fn check_releases(reactor: &ReactorState) -> Result<()> {
 /// Rejects a name that is too long for a new user or role.
 ///
 /// DIFF(etcd): etcd proposes it, and the entry crashes every etcd member.
-fn check_length(name: &str) -> Result<()> {
+fn check_name_length(name: &str) -> Result<()> {
     if name.len() <= NAME_BYTES_MAX {
         return Ok(());
     }
@@ -108,16 +110,16 @@ pub(crate) fn user_add(
     call: &CallInfo,
     request: &[u8],
 ) -> Result<Next> {
-    let mut add: pb::AuthUserAddRequest = decode_for_voter(reactor, request)?;
-    let password = Zeroizing::new(std::mem::take(&mut add.password));
-    check_length(&add.name)?;
-    if add.options.is_some_and(|options| options.no_password) {
-        add.hashed_password.clear();
-        return submit::propose(reactor, call, OpRef::AuthUserAdd(&add.encode_to_vec()));
+    let mut add_request: pb::AuthUserAddRequest = decode_for_voter(reactor, request)?;
+    let password = Zeroizing::new(std::mem::take(&mut add_request.password));
+    check_name_length(&add_request.name)?;
+    if add_request.options.is_some_and(|options| options.no_password) {
+        add_request.hashed_password.clear();
+        return submit::propose(reactor, call, OpRef::AuthUserAdd(&add_request.encode_to_vec()));
     }
     hash(reactor, call, request.len(), password, move |hash| {
-        add.hashed_password = hash;
-        add.encode_to_vec()
+        add_request.hashed_password = hash;
+        add_request.encode_to_vec()
     })
 }
 
@@ -260,7 +262,7 @@ fn spawn_hash_job(
             }
         },
     )?;
-    Ok(Next::Work(flag))
+    Ok(Next::Worker(flag))
 }
 
 /// Whether a method belongs to this service.
@@ -324,8 +326,8 @@ mod tests {
 
     #[test]
     fn a_name_must_fit_into_a_key_of_the_database() {
-        assert!(check_length(&"n".repeat(NAME_BYTES_MAX)).is_ok());
-        assert!(check_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
+        assert!(check_name_length(&"n".repeat(NAME_BYTES_MAX)).is_ok());
+        assert!(check_name_length(&"é".repeat(NAME_BYTES_MAX / 2 + 1)).is_err());
     }
 
     /// The first build of 0.2.0 decodes a hash as the JSON gateway does.

@@ -29,7 +29,7 @@ pub(crate) enum Next {
     /// A task computes the response.
     Task(CancelOnDrop),
     /// Another thread computes the response.
-    Work(CancelFlag),
+    Worker(CancelFlag),
     /// A worker thread computes the response, when the owner of the RPC starts the job.
     Job(CancelFlag, Job),
 }
@@ -44,7 +44,7 @@ pub(crate) enum CallState {
     /// A task computes the response.
     Task(#[expect(dead_code, reason = "dropping it cancels the task")] CancelOnDrop),
     /// Another thread computes the response.
-    Work(#[expect(dead_code, reason = "dropping it cancels the work")] CancelFlag),
+    Worker(#[expect(dead_code, reason = "dropping it cancels the work")] CancelFlag),
     /// Responses are sent as a stream. Some kinds of streams receive requests, too.
     Stream(CallStream),
 }
@@ -71,7 +71,7 @@ impl CallState {
     pub(crate) fn stage(&self) -> Stage {
         match self {
             Self::Request => Stage::Opened,
-            Self::Waiting | Self::Work(_) => Stage::Waiting,
+            Self::Waiting | Self::Worker(_) => Stage::Waiting,
             Self::Task(_) | Self::Stream(_) => Stage::Running,
         }
     }

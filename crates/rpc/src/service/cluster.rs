@@ -72,7 +72,7 @@ pub(crate) fn member_add(
         ..ConfChange::default()
     };
     if reactor.link.limits.strict_reconfig_check {
-        check(&reactor.link.state, &change).inspect_err(|error| {
+        check_strict_reconfig(&reactor.link.state, &change).inspect_err(|error| {
             warn!(
                 "local-member-id" = format!("{:x}", reactor.link.state.member_id),
                 "requested-member-add" = member.to_json(),
@@ -93,7 +93,7 @@ pub(crate) fn member_remove(
     let RemovalRequest { id, is_for_good: is_permanent } = decode_for_voter(reactor, request)?;
     let change = cluster::removal(id, is_permanent);
     if reactor.link.limits.strict_reconfig_check {
-        check(&reactor.link.state, &change).inspect_err(|error| {
+        check_strict_reconfig(&reactor.link.state, &change).inspect_err(|error| {
             warn!(
                 "local-member-id" = format!("{:x}", reactor.link.state.member_id),
                 "requested-member-remove-id" = format!("{id:x}"),
@@ -159,8 +159,8 @@ pub(crate) fn propose_if_safe(
         // be current when their responses arrive.
         return wait_for_read_index(reactor, call, change, attachment);
     }
-    let checked = cluster.check_proposal(&change, &state.peer_releases().known());
-    let Err(error) = checked else {
+    let result = cluster.check_proposal(&change, &state.peer_releases().known());
+    let Err(error) = result else {
         return submit::propose_conf_change(reactor, call, change, attachment);
     };
     warn!(
@@ -217,7 +217,11 @@ pub(crate) fn member_promote(
 ) -> Result<Next> {
     let pb::MemberPromoteRequest { id } = decode_for_voter(reactor, request)?;
     if !reactor.link.state.is_leader() {
-        return submit::leader(reactor, PendingCommand::of(call), LeaderRequest::Promote(id));
+        return submit::forward_to_leader(
+            reactor,
+            PendingCommand::of(call),
+            LeaderRequest::Promote(id),
+        );
     }
     promote(reactor, call, id)
 }
@@ -301,7 +305,7 @@ pub fn may_promote(state: &State, is_strict: bool, id: u64) -> std::result::Resu
 }
 
 /// Rejects a change that would lose quorum.
-fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
+fn check_strict_reconfig(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
     let now = Instant::now();
     let since = state.active_since.read();
     let connected = |id: u64| match since.get(&id) {
@@ -310,11 +314,11 @@ fn check(state: &State, change: &ConfChange) -> std::result::Result<(), Error> {
         Some(_) => Connected::Lately,
     };
     let cluster = state.cluster();
-    let checked = cluster.check_reconfiguration(change, connected);
-    if checked.is_err() {
+    let result = cluster.check_reconfiguration(change, connected);
+    if result.is_err() {
         log_missing_voters(&cluster, connected);
     }
-    checked.map_err(|error| match error {
+    result.map_err(|error| match error {
         ReconfigurationError::NotEnoughStarted => Error::MemberNotEnoughStarted,
         ReconfigurationError::Unhealthy => Error::Unhealthy,
     })

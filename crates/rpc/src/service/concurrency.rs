@@ -26,7 +26,7 @@ const SESSION_TTL: i64 = 60;
 /// code `Unknown`, as in etcd, where the error of the inner client is no longer a gRPC status.
 #[derive(Clone, Debug)]
 pub(super) struct Client {
-    calls: InternalClient,
+    internal_client: InternalClient,
 }
 
 /// The first key-value pair of a range, and the header of the response.
@@ -37,19 +37,22 @@ pub(super) struct FirstKeyValue {
 }
 
 impl Client {
-    pub(super) fn new(calls: InternalClient) -> Self {
-        Self { calls }
+    pub(super) fn new(internal_client: InternalClient) -> Self {
+        Self { internal_client }
     }
 
     /// The client with which a contender that has failed or given up leaves the wait queue.
     pub(super) fn for_cleanup(&self) -> Self {
-        Self::new(self.calls.for_rollback())
+        Self::new(self.internal_client.for_rollback())
     }
 
     async fn call<M: Message + Default>(&self, rpc: Rpc, request: &impl Message) -> Result<M> {
         let request = Bytes::from(request.encode_to_vec());
-        let response =
-            self.calls.unary(Origin::Internal(rpc), request).await.map_err(as_unknown_status)?;
+        let response = self
+            .internal_client
+            .unary(Origin::Internal(rpc), request)
+            .await
+            .map_err(as_unknown_status)?;
         decode(&response)
     }
 
@@ -81,7 +84,7 @@ impl Client {
 
     /// Watches the keys from `key` to `range_end`, or `key` alone if that is empty.
     pub(super) async fn watch(&self, key: Bytes, range_end: Bytes, start_revision: i64) -> Watch {
-        let (requests, responses) = self.calls.bidi(Origin::Internal(Rpc::Watch));
+        let (requests, responses) = self.internal_client.bidi(Origin::Internal(Rpc::Watch));
         let create =
             pb::WatchCreateRequest { key, range_end, start_revision, ..Default::default() };
         let request = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -120,8 +123,8 @@ impl Client {
                 ..Default::default()
             };
             let result = self.range(&request).await?;
-            let Some(last) = result.kv else { return Ok(()) };
-            self.wait_delete(last.key, result.header.revision).await?;
+            let Some(predecessor) = result.kv else { return Ok(()) };
+            self.wait_delete(predecessor.key, result.header.revision).await?;
         }
     }
 

@@ -26,8 +26,8 @@ pub(crate) fn campaign(
     request: &[u8],
 ) -> Result<Next> {
     let request: CampaignRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, cancelled| {
-        run_campaign(Client::new(calls), cancelled, request)
+    Ok(spawn::unary(reactor, call, |internal_client, cancelled| {
+        run_campaign(Client::new(internal_client), cancelled, request)
     }))
 }
 
@@ -38,8 +38,8 @@ pub(crate) fn proclaim(
     request: &[u8],
 ) -> Result<Next> {
     let request: ProclaimRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, _| async move {
-        let client = Client::new(calls);
+    Ok(spawn::unary(reactor, call, |internal_client, _| async move {
+        let client = Client::new(internal_client);
         let leader = leader_key(&client, request.leader).await?;
         let header = proclaim_value(&client, &leader, request.value).await?;
         Ok(ProclaimResponse { header: Some(header) })
@@ -49,9 +49,10 @@ pub(crate) fn proclaim(
 /// `Leader`: returns the oldest key.
 pub(crate) fn leader(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LeaderRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, _| async move {
+    Ok(spawn::unary(reactor, call, |internal_client, _| async move {
         let prefix = concurrency::prefix_of(&request.name);
-        let oldest = Client::new(calls).range(&concurrency::first_created(&prefix)).await?;
+        let oldest =
+            Client::new(internal_client).range(&concurrency::first_created(&prefix)).await?;
         match oldest.kv {
             Some(kv) => Ok(LeaderResponse { header: Some(oldest.header), kv: Some(kv) }),
             None => Err(Error::ElectionNoLeader.into()),
@@ -62,9 +63,9 @@ pub(crate) fn leader(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
 /// `Observe`: sends each leader, and each value that it proclaims.
 pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LeaderRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::stream(reactor, call, |calls, messages| async move {
+    Ok(spawn::stream(reactor, call, |internal_client, messages| async move {
         let prefix = concurrency::prefix_of(&request.name);
-        let client = Client::new(calls);
+        let client = Client::new(internal_client);
         // If the first read fails, the stream ends as if it had succeeded, as in etcd.
         let Ok(oldest) = client.range(&concurrency::first_created(&prefix)).await else { return };
         // DIFF(etcd): etcd hides later errors, too.
@@ -77,8 +78,8 @@ pub(crate) fn observe(reactor: &mut ReactorState, call: &CallInfo, request: &[u8
 /// `Resign`: deletes the leader's key.
 pub(crate) fn resign(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: ResignRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, _| async move {
-        let client = Client::new(calls);
+    Ok(spawn::unary(reactor, call, |internal_client, _| async move {
+        let client = Client::new(internal_client);
         let leader = leader_key(&client, request.leader).await?;
         let header = delete_leader_key(&client, &leader.key, leader.rev).await?;
         Ok(ResignResponse { header: Some(header) })
@@ -187,17 +188,17 @@ async fn observe_leaders(
             }
         };
         let key = kv.key.clone();
-        let next = header.revision + 1;
+        let next_revision = header.revision + 1;
         if !send(messages, header, kv).await {
             return Ok(());
         }
-        let mut watch = client.watch(key, Bytes::new(), next).await;
-        'reign: loop {
+        let mut watch = client.watch(key, Bytes::new(), next_revision).await;
+        'leadership: loop {
             let response = watch.next().await?;
             let header = response.header.unwrap_or_default();
             for event in response.events {
                 if event.r#type() == EventType::Delete {
-                    break 'reign;
+                    break 'leadership;
                 }
                 if !send(messages, header, event.kv.unwrap_or_default()).await {
                     return Ok(());

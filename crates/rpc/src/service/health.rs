@@ -32,13 +32,14 @@ pub(crate) fn list(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
 #[derive(Debug)]
 pub(crate) struct HealthWatch {
     is_known_service: bool,
-    reported: Option<ServingStatus>,
+    last_sent_status: Option<ServingStatus>,
 }
 
 /// `Watch`: sends the status, and sends it again whenever it changes.
 pub(crate) fn watch(reactor: &mut ReactorState, request: &[u8]) -> Result<Next> {
     let request: pb::HealthCheckRequest = decode_for_voter(reactor, request)?;
-    let watch = HealthWatch { is_known_service: request.service.is_empty(), reported: None };
+    let watch =
+        HealthWatch { is_known_service: request.service.is_empty(), last_sent_status: None };
     Ok(Next::Stream(CallStream::HealthWatch(watch)))
 }
 
@@ -51,10 +52,10 @@ impl HealthWatch {
         } else {
             ServingStatus::ServiceUnknown
         };
-        if self.reported == Some(status) {
+        if self.last_sent_status == Some(status) {
             return Ok(false);
         }
-        self.reported = Some(status);
+        self.last_sent_status = Some(status);
         write_response(reactor, &pb::HealthCheckResponse { status: status.into() })?;
         Ok(true)
     }

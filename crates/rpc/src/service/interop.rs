@@ -136,7 +136,7 @@ impl Duplex {
     }
 
     /// Whether requests wait for the task, so that the client must wait, too.
-    pub(crate) fn is_behind(&self) -> bool {
+    pub(crate) fn is_backlogged(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
 

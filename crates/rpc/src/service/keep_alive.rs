@@ -51,11 +51,11 @@ pub(crate) struct KeepAlive {
     /// The number of keep-alives in `pending` without a result.
     in_flight: usize,
     /// The number of those that were rejected at first.
-    rechecks: usize,
+    rechecks_in_flight: usize,
     /// The number of keep-alives that have started since the last pause.
-    since_pause: usize,
+    started_since_pause: usize,
     /// The leases whose keep-alives have not started; see [`KeepAlive::can_start`].
-    queued: VecDeque<i64>,
+    queued_lease_ids: VecDeque<i64>,
     /// Whether the client has sent its last keep-alive.
     is_half_closed: bool,
 }
@@ -71,8 +71,8 @@ impl KeepAlive {
         let id = decode_lease_keep_alive(request)
             .map_err(kv::unmarshal_error)
             .inspect_err(|error| stream_failed(reactor, call.rpc, Direction::Receive, error))?;
-        if self.is_behind() || !self.can_start(reactor, call) {
-            self.queued.push_back(id);
+        if self.is_backlogged() || !self.can_start(reactor, call) {
+            self.queued_lease_ids.push_back(id);
             return Ok(Next::Wait);
         }
         self.start(reactor, call, id)
@@ -81,14 +81,15 @@ impl KeepAlive {
     /// Whether the CPU and memory budgets allow another keep-alive. One may always be in flight,
     /// because its result starts the next ones.
     fn can_start(&self, reactor: &ReactorState, call: &CallInfo) -> bool {
-        if self.since_pause >= REQUESTS_PER_ITERATION_MAX {
+        if self.started_since_pause >= REQUESTS_PER_ITERATION_MAX {
             return false;
         }
         if self.in_flight >= 256 && known_bug!("keep-alives-capped") {
             return false;
         }
         self.in_flight == 0
-            || (self.rechecks < RECHECKS_MAX && submit::can_forward_to_leader(reactor, call))
+            || (self.rechecks_in_flight < RECHECKS_MAX
+                && submit::can_forward_to_leader(reactor, call))
     }
 
     /// Starts a keep-alive. Its result always comes from another thread.
@@ -104,12 +105,12 @@ impl KeepAlive {
                 && lease::check(reactor, call, id, Access::Write).is_err());
         self.pending.push_back(PendingKeepAlive { id, revision, is_rechecked, result: None });
         self.in_flight += 1;
-        self.since_pause += 1;
-        if self.since_pause == REQUESTS_PER_ITERATION_MAX {
-            reactor.pending.paused.push(call.key);
+        self.started_since_pause += 1;
+        if self.started_since_pause == REQUESTS_PER_ITERATION_MAX {
+            reactor.pending.paused_keep_alives.push(call.key);
         }
         if is_rechecked {
-            self.rechecks += 1;
+            self.rechecks_in_flight += 1;
             return Ok(submit::read(reactor, call, ReadOp::LeaseRenew { id, position }));
         }
         forward_to_leader(reactor, call, id, position)
@@ -119,13 +120,13 @@ impl KeepAlive {
     pub(crate) fn on_result(&mut self, position: u64, result: KeepAliveResult) {
         let entry = &mut self.pending[(position - self.responses_sent) as usize];
         entry.result = Some(result);
-        self.rechecks -= usize::from(entry.is_rechecked);
+        self.rechecks_in_flight -= usize::from(entry.is_rechecked);
         self.in_flight -= 1;
     }
 
     /// Ends the pause.
     pub(crate) fn resume(&mut self) {
-        self.since_pause = 0;
+        self.started_since_pause = 0;
     }
 
     /// Starts the keep-alives that wait, as far as there is capacity.
@@ -134,14 +135,14 @@ impl KeepAlive {
         reactor: &mut ReactorState,
         call: &CallInfo,
     ) -> Result<()> {
-        while let Some(&id) = self.queued.front() {
+        while let Some(&id) = self.queued_lease_ids.front() {
             if !self.can_start(reactor, call) {
                 return Ok(());
             }
-            self.queued.pop_front();
+            self.queued_lease_ids.pop_front();
             self.start(reactor, call, id)?;
         }
-        self.queued.shrink_to(RETAINED_CAPACITY_MAX);
+        self.queued_lease_ids.shrink_to(RETAINED_CAPACITY_MAX);
         Ok(())
     }
 
@@ -175,12 +176,12 @@ impl KeepAlive {
     }
 
     /// Whether keep-alives wait, so that the client must not send more.
-    pub(crate) fn is_behind(&self) -> bool {
-        !self.queued.is_empty()
+    pub(crate) fn is_backlogged(&self) -> bool {
+        !self.queued_lease_ids.is_empty()
     }
 
     pub(crate) fn is_finished(&self) -> bool {
-        self.is_half_closed && self.pending.is_empty() && self.queued.is_empty()
+        self.is_half_closed && self.pending.is_empty() && self.queued_lease_ids.is_empty()
     }
 }
 
@@ -204,5 +205,5 @@ fn forward_to_leader(
     position: u64,
 ) -> Result<Next> {
     let waiter = PendingCommand { keep_alive_position: Some(position), ..PendingCommand::of(call) };
-    submit::leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
+    submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseRenew(id))
 }

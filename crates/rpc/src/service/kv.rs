@@ -82,10 +82,10 @@ fn serve(
         Ok(()) => result,
         Err(error) => Err(error.into()),
     };
-    let took = started_at.elapsed();
-    reactor.frame.took = took;
+    let store_time = started_at.elapsed();
+    reactor.frame.store_time = store_time;
     let response = result.as_ref().map(|()| &reactor.frame);
-    reactor.observer.end_range(call, request, ReadOutcome::Inline(took), response);
+    reactor.observer.end_range(call, request, ReadOutcome::Inline(store_time), response);
     result.map(|_| Next::Respond)
 }
 
@@ -110,7 +110,7 @@ pub(crate) fn defer_range(
 ) -> Next {
     let mut next = serve_on_worker(reactor, call, request);
     if let Next::Job(_, job) = &mut next {
-        job.known_bytes_min = Some(bytes);
+        job.min_response_bytes = Some(bytes);
     }
     next
 }
@@ -120,14 +120,14 @@ pub(crate) fn on_worker_result(
     reactor: &mut ReactorState,
     worker_result: WorkerResult,
 ) -> Result<Next> {
-    let WorkerResult { call, request, took, result } = worker_result;
-    let end = ReadOutcome::OnWorker { took, is_success: result.is_ok() };
+    let WorkerResult { call, request, store_time, result } = worker_result;
+    let read_outcome = ReadOutcome::OnWorker { store_time, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
         reactor.frame = frame;
         check_permission_again(reactor, &call, &request)
     });
     let response = result.as_ref().map(|()| &reactor.frame);
-    reactor.observer.end_range(&call, &request, end, response);
+    reactor.observer.end_range(&call, &request, read_outcome, response);
     result.map(|()| Next::Respond)
 }
 
@@ -153,7 +153,7 @@ fn read(
     worker: Option<(&ResponseBudget, &Yielder)>,
 ) -> Result<()> {
     frame.start_message();
-    let mut rows = 0;
+    let mut kv_count = 0;
     let should_stop = |(budget, yielder): (&ResponseBudget, &Yielder)| {
         yielder.yield_if_due();
         budget.is_exhausted()
@@ -162,18 +162,18 @@ fn read(
         .range_until(
             args,
             || worker.is_some_and(should_stop),
-            |row| {
-                rows += 1;
+            |kv| {
+                kv_count += 1;
                 match worker {
-                    Some((budget, _)) if !budget.try_reserve(row.len()) => frame.start_message(),
-                    Some(_) if row.is_in_file() => frame.row(KVS_FIELD, &Row::Made(&row)),
-                    _ => frame.row(KVS_FIELD, &row),
+                    Some((budget, _)) if !budget.try_reserve(kv.len()) => frame.start_message(),
+                    Some(_) if kv.is_in_file() => frame.row(KVS_FIELD, &Row::Made(&kv)),
+                    _ => frame.row(KVS_FIELD, &kv),
                 }
             },
         )
         .map_err(|error| store_error(&error))?
         .ok_or_else(cancelled)?;
-    frame.range_counts = RangeCounts { rows, count: result.count };
+    frame.range_counts = RangeCounts { kv_count, count: result.count };
     frame.number(MORE_FIELD, u64::from(result.more));
     frame.number(COUNT_FIELD, result.count.cast_unsigned());
     let header = pb::ResponseHeader { revision: result.revision, ..header };
@@ -186,14 +186,16 @@ pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     reject_learner(reactor)?;
     let attachment = if reactor.link.reader.has_quotas() {
         check_put(&put)?;
-        let pinned::QuotaCheck { decision, wrapper } = if put.ignore_value {
+        let pinned::QuotaCheck { decision, wrapping_txn } = if put.ignore_value {
             pinned::check_puts(reactor, call, request, put)?
         } else {
             let decision = quota::check_puts(reactor, call, std::slice::from_ref(&put))?;
-            pinned::QuotaCheck { decision, wrapper: None }
+            pinned::QuotaCheck { decision, wrapping_txn: None }
         };
-        match (decision, wrapper) {
-            (Verdict::Go(reservation), Some(wrapper)) => Attachment::pinned(wrapper, reservation),
+        match (decision, wrapping_txn) {
+            (Verdict::Go(reservation), Some(wrapping_txn)) => {
+                Attachment::pinned(wrapping_txn, reservation)
+            }
             (Verdict::Go(Some(reservation)), None) => Attachment::Quota(reservation),
             (Verdict::Go(None), None) => Attachment::None,
             (Verdict::Wait(position), _) => {

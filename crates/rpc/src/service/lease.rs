@@ -10,7 +10,7 @@ use super::{Next, Result, decode_for_voter, quota, submit, write_response};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
-use crate::reactor_state::{CONSENSUS_IS_FULL, PendingCommand, ReactorState, ReadOp};
+use crate::reactor_state::{CONSENSUS_QUEUE_FULL, PendingCommand, ReactorState, ReadOp};
 
 /// The revocation of a lease with more keys is assumed to take time, like the deletion of a long
 /// range.
@@ -35,9 +35,9 @@ pub(crate) fn grant(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
 pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
     reactor.observer.start_request(call, || operation::lease_revoke(id));
-    let keys = reactor.link.leases.table().attached(id);
+    let key_count = reactor.link.leases.table().attached(id);
     let attachment =
-        reactor.pending.proposals.range_attachment(call, || keys <= SHORT_LEASE_KEYS_MAX);
+        reactor.pending.proposals.range_attachment(call, || key_count <= SHORT_LEASE_KEYS_MAX);
     submit::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
 }
 
@@ -52,7 +52,7 @@ pub(crate) fn time_to_live(
         return Ok(submit::read(reactor, call, ReadOp::LeaseKeys(id)));
     }
     let waiter = PendingCommand { lease: id, ..PendingCommand::of(call) };
-    submit::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
+    submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys })
 }
 
 /// Continues `LeaseTimeToLive` for a user who may not read all keys, once this member knows the
@@ -62,17 +62,17 @@ pub(super) fn time_to_live_if_permitted(
     call: &CallInfo,
     id: i64,
 ) -> Result<Next> {
-    let checked_at = Some(reactor.users.revision());
+    let checked_auth_revision = Some(reactor.users.revision());
     check(reactor, call, id, Access::Read)?;
-    let waiter = PendingCommand { lease: id, checked_at, ..PendingCommand::of(call) };
-    submit::leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys: true })
+    let waiter = PendingCommand { lease: id, checked_auth_revision, ..PendingCommand::of(call) };
+    submit::forward_to_leader(reactor, waiter, LeaderRequest::LeaseTimeToLive { id, keys: true })
 }
 
 /// `LeaseLeases`: lists all leases, if the user may read all of their keys.
 pub(crate) fn leases(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::LeaseLeasesRequest = decode_for_voter(reactor, request)?;
     let user = reactor.users.proposer(call.credentials)?;
-    submit::command(reactor, call, apply::Command::LeaseLeases(user))
+    submit::apply_command(reactor, call, apply::Command::LeaseLeases(user))
 }
 
 /// Whether the user's permissions for a lease depend on its keys.
@@ -124,7 +124,7 @@ pub(crate) fn on_listed(
         return on_sorted(reactor, ids);
     }
     let sent = reactor.pending.commands.sort_leases(call, ids, &reactor.link);
-    sent.map_err(|error| reactor.observer.log_overload(error, CONSENSUS_IS_FULL))?;
+    sent.map_err(|error| reactor.observer.log_overload(error, CONSENSUS_QUEUE_FULL))?;
     Ok(Next::Wait)
 }
 

@@ -14,16 +14,16 @@ use crate::task::Cancelled;
 /// `Lock`: returns when the client holds the lock.
 pub(crate) fn lock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: LockRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, cancelled| {
-        acquire(Client::new(calls), cancelled, request)
+    Ok(spawn::unary(reactor, call, |internal_client, cancelled| {
+        acquire(Client::new(internal_client), cancelled, request)
     }))
 }
 
 /// `Unlock`: deletes the key, without checking that it is a lock key.
 pub(crate) fn unlock(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let request: UnlockRequest = decode_for_voter(reactor, request)?;
-    Ok(spawn::unary(reactor, call, |calls, _| async move {
-        let header = Client::new(calls).delete(&request.key).await?;
+    Ok(spawn::unary(reactor, call, |internal_client, _| async move {
+        let header = Client::new(internal_client).delete(&request.key).await?;
         Ok(UnlockResponse { header: Some(header) })
     }))
 }

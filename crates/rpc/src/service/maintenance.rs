@@ -107,7 +107,7 @@ pub(crate) fn defragment(
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::DefragmentRequest = decode(request)?;
-    let next = submit::command(reactor, call, apply::Command::Defragment)?;
+    let next = submit::apply_command(reactor, call, apply::Command::Defragment)?;
     reactor.observer.on_change_requested(call, &mut reactor.users);
     Ok(next)
 }
@@ -143,7 +143,7 @@ pub(crate) fn on_leader_moved(reactor: &mut ReactorState) -> Result<Next> {
 /// `Hash`: the hash of the whole backend.
 pub(crate) fn hash(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let _: pb::HashRequest = decode_for_voter(reactor, request)?;
-    submit::command(reactor, call, apply::Command::View)
+    submit::apply_command(reactor, call, apply::Command::View)
 }
 
 /// `HashKV`: computed on another thread, because it reads every key-value pair.
@@ -174,7 +174,7 @@ pub(crate) fn snapshot(
     request: &[u8],
 ) -> Result<Next> {
     let _: pb::SnapshotRequest = decode(request)?;
-    submit::command(reactor, call, apply::Command::View)
+    submit::apply_command(reactor, call, apply::Command::View)
 }
 
 /// Continues a `Snapshot` or `Hash`, which has waited for a view of the backend.
@@ -261,7 +261,7 @@ pub(crate) fn respond_with_snapshot(
             send(reactor);
         }
     }
-    let Some(took) = cursor.took() else { return false };
-    reactor.link.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
+    let Some(duration) = cursor.total_duration() else { return false };
+    reactor.link.metrics.disk_backend_snapshot_duration_seconds.observe(duration.as_secs_f64());
     true
 }

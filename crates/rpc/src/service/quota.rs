@@ -17,7 +17,8 @@ use crate::reactor_state::{NoSpace, ReactorState};
 /// check to the voters.
 #[inline]
 pub(super) fn has_space(reactor: &ReactorState, cost: u64) -> bool {
-    let quota = u64::try_from(reactor.link.limits.quota_bytes).ok().filter(|quota| *quota > 0);
+    let quota_bytes = reactor.link.limits.quota_bytes;
+    let quota = if quota_bytes > 0 { Some(quota_bytes.cast_unsigned()) } else { None };
     let size = reactor.link.state.db_size.load(Ordering::Relaxed);
     apply::quota::has_room(quota, u64::try_from(size).unwrap_or(0), cost)
         || reactor.link.state.is_learner.load(Ordering::Relaxed)
@@ -47,10 +48,16 @@ pub(super) fn check_puts(
     puts: &[PutRequestRef<'_>],
 ) -> Result<Verdict> {
     let ReactorState { link, pending, users, .. } = reactor;
-    let members = link.state.cluster.read().members().len().max(1) as u64;
-    let sharing = Sharing { members, request_bytes_max: link.limits.max_request_bytes as u64 };
+    let member_count = link.state.cluster.read().members().len().max(1) as u64;
+    let sharing =
+        Sharing { members: member_count, request_bytes_max: link.limits.max_request_bytes as u64 };
     let check_write = |key: &[u8]| users.check_write(call.credentials, key);
-    Ok(link.reader.admit(puts, pending.quota_queue.resumed.take(), sharing, check_write)?)
+    Ok(link.reader.admit(
+        puts,
+        pending.quota_queue.resumed_position.take(),
+        sharing,
+        check_write,
+    )?)
 }
 
 /// Queues a request at its position in the prefix's queue, from which its handler retries it.

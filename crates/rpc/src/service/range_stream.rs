@@ -26,7 +26,7 @@ pub(crate) struct RangeStream {
     credentials: CredentialsId,
     cursor: Cursor,
     /// The chunk that a worker thread is reading.
-    pending: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
+    pending_chunk: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
     /// Whether the next chunk has turned out too large, and the stream waits for
     /// [`RangeStream::resume`].
     is_paused: bool,
@@ -53,8 +53,8 @@ struct Cursor {
     /// The field by which each chunk is sorted.
     sort_target: SortTarget,
     /// The number of key-value pairs that may still be sent.
-    remaining_rows: usize,
-    chunk_rows: usize,
+    remaining_kvs: usize,
+    kvs_per_chunk: usize,
     /// The number of key-value pairs that were sent.
     count: usize,
     /// The store's current revision when the first chunk was read.
@@ -64,10 +64,13 @@ struct Cursor {
     remaining_bytes: usize,
 }
 
+/// The value of a cursor's remaining count or size if it has no limit.
+const UNLIMITED: usize = usize::MAX;
+
 /// The number of key-value pairs in the first chunk.
-const CHUNK_ROWS: usize = 10;
+const FIRST_CHUNK_KVS: usize = 10;
 /// After this many key-value pairs, other threads get a chance to run.
-const YIELD_ROWS: usize = 200;
+const YIELD_INTERVAL_KVS: usize = 200;
 
 /// `RangeStream`: sorting, except by key in ascending order, and filters by revision are rejected.
 pub(crate) fn start(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
@@ -108,19 +111,19 @@ pub(crate) fn serve(reactor: &mut ReactorState, call: &CallInfo, request: &[u8])
         keys_only: range.keys_only,
         count_only: range.count_only,
         sort_target: SortTarget::try_from(range.sort_target).unwrap_or_default(),
-        remaining_rows: usize::try_from(range.limit)
-            .ok()
-            .filter(|limit| *limit > 0)
-            .unwrap_or(usize::MAX),
-        chunk_rows: CHUNK_ROWS,
+        remaining_kvs: match usize::try_from(range.limit) {
+            Ok(limit) if limit > 0 => limit,
+            _ => UNLIMITED,
+        },
+        kvs_per_chunk: FIRST_CHUNK_KVS,
         count: 0,
         header_revision: None,
-        remaining_bytes: if call.is_congested { Account::SMALL_BYTES_MAX } else { usize::MAX },
+        remaining_bytes: if call.is_congested { Account::SMALL_BYTES_MAX } else { UNLIMITED },
     };
     let stream = RangeStream {
         credentials: call.credentials,
         cursor,
-        pending: None,
+        pending_chunk: None,
         is_paused: false,
         is_counted: false,
     };
@@ -136,13 +139,13 @@ impl RangeStream {
     ) -> Result<StreamProgress> {
         // The user may have lost the permission since the stream started.
         reactor.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
-        let chunk = match &mut self.pending {
+        let chunk = match &mut self.pending_chunk {
             _ if self.is_paused => None,
             Some(pending) => pending.try_recv().ok(),
             None => self.start_chunk(reactor, call),
         };
         let Some(chunk) = chunk.transpose()? else { return Ok(StreamProgress::Idle) };
-        self.pending = None;
+        self.pending_chunk = None;
         let Some(Chunk { frame, next }) = chunk else {
             self.is_paused = true;
             return Ok(StreamProgress::Paused);
@@ -158,7 +161,7 @@ impl RangeStream {
     /// Lets a paused stream go on, whatever its size.
     pub(crate) fn resume(&mut self) {
         self.is_paused = false;
-        self.cursor.remaining_bytes = usize::MAX;
+        self.cursor.remaining_bytes = UNLIMITED;
     }
 
     /// The bytes that the stream holds of its request.
@@ -183,7 +186,7 @@ impl RangeStream {
             return Some(cursor.read(&reader, header, chunk_bytes));
         }
         let (sender, pending) = oneshot::channel();
-        self.pending = Some(pending);
+        self.pending_chunk = Some(pending);
         let to_reactor = reactor.tasks.to_reactor.clone();
         tokio::task::spawn_blocking(move || {
             if !sender.is_closed() && sender.send(cursor.read(&reader, header, chunk_bytes)).is_ok()
@@ -201,7 +204,7 @@ impl Cursor {
         RangeArgs {
             key: &self.key,
             range_end: &self.range_end,
-            limit: i64::try_from(self.chunk_rows.min(self.remaining_rows)).unwrap_or(i64::MAX),
+            limit: i64::try_from(self.kvs_per_chunk.min(self.remaining_kvs)).unwrap_or(i64::MAX),
             revision: self.revision,
             keys_only: self.keys_only,
             // DIFF(etcd): in etcd, the next chunk begins after the key-value pair that is last by
@@ -225,17 +228,17 @@ impl Cursor {
             let response = RangeResponseRef { header, count, ..Default::default() };
             return Chunk::new(response, None).map(Some);
         }
-        let mut rows = Vec::new();
+        let mut kvs = Vec::new();
         let mut bytes = 0;
         let yielder = Yielder::default();
         let chunk = reader
-            .range_chunk(&self.args(), |row| {
-                bytes += row.len();
+            .range_chunk(&self.args(), |kv| {
+                bytes += kv.len();
                 if bytes > self.remaining_bytes {
                     return;
                 }
-                rows.push(row.to_owned());
-                if rows.len() % YIELD_ROWS == 0 {
+                kvs.push(kv.to_owned());
+                if kvs.len() % YIELD_INTERVAL_KVS == 0 {
                     yielder.yield_if_due();
                 }
             })
@@ -249,16 +252,16 @@ impl Cursor {
             self.revision = revision;
         }
         self.count += chunk.rows;
-        self.remaining_rows -= chunk.rows.min(self.remaining_rows);
-        self.adapt(bytes, chunk_bytes);
+        self.remaining_kvs -= chunk.rows.min(self.remaining_kvs);
+        self.adapt_chunk_size(bytes, chunk_bytes);
         let more = chunk.next.is_some();
         self.key = chunk.next.unwrap_or_default();
-        let response = RangeResponseRef { kvs: &rows, ..RangeResponseRef::default() };
-        if more && self.remaining_rows > 0 {
+        let response = RangeResponseRef { kvs: &kvs, ..RangeResponseRef::default() };
+        if more && self.remaining_kvs > 0 {
             return Chunk::new(response, Some(self)).map(Some);
         }
-        let rest = if more { self.count_remaining(reader)?.count } else { 0 };
-        let count = i64::try_from(self.count).unwrap_or(i64::MAX) + rest;
+        let unsent_count = if more { self.count_remaining(reader)?.count } else { 0 };
+        let count = i64::try_from(self.count).unwrap_or(i64::MAX) + unsent_count;
         let header = Some(ResponseHeader { revision, ..header });
         Chunk::new(RangeResponseRef { header, more, count, ..response }, None).map(Some)
     }
@@ -271,11 +274,11 @@ impl Cursor {
 
     /// Doubles the size of the next chunk if the last one was small, and halves it if the last one
     /// was large.
-    fn adapt(&mut self, last_bytes: usize, chunk_bytes: usize) {
+    fn adapt_chunk_size(&mut self, last_bytes: usize, chunk_bytes: usize) {
         if last_bytes < chunk_bytes / 2 {
-            self.chunk_rows = self.chunk_rows.saturating_mul(2);
+            self.kvs_per_chunk = self.kvs_per_chunk.saturating_mul(2);
         } else if last_bytes > chunk_bytes.saturating_mul(2) {
-            self.chunk_rows = (self.chunk_rows / 2).max(1);
+            self.kvs_per_chunk = (self.kvs_per_chunk / 2).max(1);
         }
     }
 }

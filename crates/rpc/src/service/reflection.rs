@@ -13,7 +13,7 @@ use crate::reactor_state::ReactorState;
 #[derive(Debug, Default)]
 pub(crate) struct Reflection {
     /// Which of the [`FILES`] the client has.
-    sent: [bool; FILES.len()],
+    sent_files: [bool; FILES.len()],
 }
 
 impl Reflection {
@@ -51,7 +51,8 @@ impl Reflection {
         let mut stack = vec![index];
         let mut descriptors = Vec::new();
         while let Some(index) = stack.pop() {
-            let (Some(file), Some(sent)) = (FILES.get(index), self.sent.get_mut(index)) else {
+            let (Some(file), Some(sent)) = (FILES.get(index), self.sent_files.get_mut(index))
+            else {
                 continue;
             };
             if std::mem::replace(sent, true) && !descriptors.is_empty() {

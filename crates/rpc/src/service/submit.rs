@@ -88,7 +88,7 @@ fn propose_as(
     op: OpRef<'_>,
     attachment: Attachment,
 ) -> Result<Next> {
-    if reactor.observer.is_behind() {
+    if reactor.observer.is_access_log_full() {
         return Err(reactor.observer.too_many_requests("the access log is behind").into());
     }
     let added =
@@ -145,7 +145,7 @@ pub(super) fn read_request(
 }
 
 /// Sends a command to the apply thread, which owns the state.
-pub(super) fn command(
+pub(super) fn apply_command(
     reactor: &mut ReactorState,
     call: &CallInfo,
     command: apply::Command,
@@ -165,18 +165,26 @@ fn send_command(
 
 /// Whether an RPC that can wait should send a request to the leader now.
 pub(super) fn can_forward_to_leader(reactor: &ReactorState, call: &CallInfo) -> bool {
-    reactor.pending.commands.has_capacity(call, &reactor.link, reactor.load.others.reactors + 1)
+    reactor.pending.commands.has_capacity(
+        call,
+        &reactor.link,
+        reactor.load.other_reactors.reactors + 1,
+    )
 }
 
 /// Sends a request to the leader.
-pub(super) fn leader(
+pub(super) fn forward_to_leader(
     reactor: &mut ReactorState,
     waiter: PendingCommand,
     request: LeaderRequest,
 ) -> Result<Next> {
     const CAUSE: &str = "the questions for the leader have reached their limit of memory";
     let call = waiter.call;
-    if reactor.pending.commands.is_full(&call, &reactor.link, reactor.load.others.reactors + 1) {
+    if reactor.pending.commands.is_full(
+        &call,
+        &reactor.link,
+        reactor.load.other_reactors.reactors + 1,
+    ) {
         return Err(reactor.observer.too_many_requests(CAUSE).into());
     }
     let is_promotion = matches!(request, LeaderRequest::Promote(_));

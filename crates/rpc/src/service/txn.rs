@@ -34,10 +34,10 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         _ => transport::error_unmarshalling_request(),
     })?;
     reject_learner(reactor)?;
-    let checked = check(&txn, max_ops);
+    let validation = check(&txn, max_ops);
     let mut reservation = None;
     if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
-        checked.clone()?;
+        validation.clone()?;
         match quota::check_puts(reactor, call, &mvcc::quota::puts(&txn))? {
             Verdict::Go(reserved) => reservation = reserved,
             Verdict::Wait(position) => return quota::enqueue(reactor, call, request, position),
@@ -46,7 +46,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     if !quota::has_space(reactor, apply::quota::txn_cost(&txn)) {
         return quota::reject_no_space(reactor, call);
     }
-    checked?;
+    validation?;
     reactor.observer.start_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
         let attachment = if has_range(&txn) {
@@ -57,7 +57,7 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
         } else {
             Attachment::None
         };
-        let attachment = attachment.with(reservation);
+        let attachment = attachment.with_reservation(reservation);
         if needs_compatibility_checks(reactor, call, &txn) {
             return submit::prepare(reactor, call, OpRef::Txn(request), attachment);
         }
@@ -66,9 +66,14 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     if apply::is_serializable(&txn) {
         return serve_read_only(reactor, call, &txn);
     }
-    let parts =
+    let decoded_bytes =
         size_of_val(&*txn.compare) + size_of_val(&*txn.success) + size_of_val(&*txn.failure);
-    submit::read_with_reservation(reactor, call, request.len() + parts, ReadOp::Txn(Box::new(txn)))
+    submit::read_with_reservation(
+        reactor,
+        call,
+        request.len() + decoded_bytes,
+        ReadOp::Txn(Box::new(txn)),
+    )
 }
 
 #[inline]
@@ -79,12 +84,12 @@ pub(super) fn needs_compatibility_checks(
 ) -> bool {
     let is_restricted = reactor.users.is_restricted(call.credentials);
     let version = || reactor.link.state.cluster().version();
-    precautions::is_due_for_txn(txn, is_restricted, version, || may_have_3_7_0(reactor))
+    precautions::is_due_for_txn(txn, is_restricted, version, || may_have_etcd_3_7_0_member(reactor))
 }
 
 /// Whether a member of a cluster at version 3.7 may run etcd 3.7.0. An offline member may rejoin
 /// with that release. It counts only under an alarm, so that other clusters pay nothing.
-fn may_have_3_7_0(reactor: &ReactorState) -> bool {
+fn may_have_etcd_3_7_0_member(reactor: &ReactorState) -> bool {
     let state = &reactor.link.state;
     let cluster = state.cluster();
     let releases = state.peer_releases();
@@ -92,7 +97,7 @@ fn may_have_3_7_0(reactor: &ReactorState) -> bool {
         let is_connected = state.active_since.read().contains_key(&id);
         id != state.member_id && !(is_connected && releases.known().contains_key(&id))
     };
-    releases.first_depending_on(Condition::NestedTransactions).is_some()
+    releases.first_peer_affected_by(Condition::NestedTransactions).is_some()
         || (reactor.has_alarm && cluster.members().any(|member| is_release_unknown(member.id)))
 }
 
@@ -111,9 +116,9 @@ pub(crate) fn serve_read_only(
     let result = outcome
         .map_err(read_status)
         .and_then(|txn_outcome| respond(reactor, call, request, txn_outcome));
-    let took = started_at.elapsed();
-    reactor.frame.took = took;
-    end(reactor, call, request, ReadOutcome::Inline(took), result)
+    let store_time = started_at.elapsed();
+    reactor.frame.store_time = store_time;
+    finish_read_only(reactor, call, request, ReadOutcome::Inline(store_time), result)
 }
 
 /// The status for an error of [`apply::evaluate_read_only`].
@@ -143,32 +148,37 @@ pub(crate) fn on_worker_result(
     reactor: &mut ReactorState,
     worker_result: WorkerResult,
 ) -> Result<Next> {
-    let WorkerResult { call, request, took, result } = worker_result;
+    let WorkerResult { call, request, store_time, result } = worker_result;
     let request = pb::TxnRequest::decode(request).expect("this reactor has encoded it");
-    let read_end = ReadOutcome::OnWorker { took, is_success: result.is_ok() };
+    let read_outcome = ReadOutcome::OnWorker { store_time, is_success: result.is_ok() };
     let result = result.and_then(|frame| {
         // The user's permissions may have changed in the meantime.
         reactor.users.check_txn(call.credentials, &request)?;
         respond(reactor, &call, &request, *frame.txn.expect("the job has set it"))
     });
-    end(reactor, &call, &request, read_end, result)
+    finish_read_only(reactor, &call, &request, read_outcome, result)
 }
 
 /// Reports the end of a read-only transaction.
-fn end(
+fn finish_read_only(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &pb::TxnRequest,
-    end: ReadOutcome,
+    read_outcome: ReadOutcome,
     result: Result<TxnOutcome>,
 ) -> Result<Next> {
     match result {
         Ok(outcome) => {
-            reactor.observer.end_read_only_txn(call, request, end, Ok((&reactor.frame, outcome)));
+            reactor.observer.end_read_only_txn(
+                call,
+                request,
+                read_outcome,
+                Ok((&reactor.frame, outcome)),
+            );
             Ok(Next::Respond)
         }
         Err(status) => {
-            reactor.observer.end_read_only_txn(call, request, end, Err(&status));
+            reactor.observer.end_read_only_txn(call, request, read_outcome, Err(&status));
             Err(status)
         }
     }
@@ -264,10 +274,10 @@ impl<'a> Intervals<'a> {
     ///
     /// As in etcd, a key that one nested transaction puts may be deleted by a later one.
     fn of(branch: &'a [pb::RequestOp]) -> Result<Self> {
-        let mut all = Self::default();
+        let mut intervals = Self::default();
         for op in branch {
             if let Some(Request::RequestDeleteRange(delete)) = &op.request {
-                all.deletes.insert(&delete.key, &delete.range_end);
+                intervals.deletes.insert(&delete.key, &delete.range_end);
             }
         }
         for op in branch {
@@ -276,20 +286,20 @@ impl<'a> Intervals<'a> {
             // other operations put.
             let success = Self::of(&txn.success)?;
             let failure = Self::of(&txn.failure)?;
-            all.check_disjoint(&success.puts)?;
-            all.check_disjoint(&failure.puts)?;
-            all.puts.extend(success.puts);
-            all.puts.extend(failure.puts);
-            all.deletes.extend(success.deletes);
-            all.deletes.extend(failure.deletes);
+            intervals.check_disjoint(&success.puts)?;
+            intervals.check_disjoint(&failure.puts)?;
+            intervals.puts.extend(success.puts);
+            intervals.puts.extend(failure.puts);
+            intervals.deletes.extend(success.deletes);
+            intervals.deletes.extend(failure.deletes);
         }
         for op in branch {
             let Some(Request::RequestPut(put)) = &op.request else { continue };
-            if !all.puts.insert(&put.key) || all.deletes.contains(&put.key) {
+            if !intervals.puts.insert(&put.key) || intervals.deletes.contains(&put.key) {
                 return Err(Error::DuplicateKey.into());
             }
         }
-        Ok(all)
+        Ok(intervals)
     }
 
     fn check_disjoint(&self, puts: &BTreeSet<&'a [u8]>) -> Result<()> {
@@ -324,11 +334,11 @@ impl<'a> DeletedRanges<'a> {
         if end.as_deref().is_some_and(|end| end <= start) {
             return;
         }
-        while let Some(first) = self.find_mergeable(start, end.as_deref()) {
-            let last = self.ranges.remove(first).unwrap_or_default();
-            start = start.min(first);
-            end = match (end, last) {
-                (Some(end), Some(last)) => Some(end.max(last)),
+        while let Some(other_start) = self.find_mergeable(start, end.as_deref()) {
+            let other_end = self.ranges.remove(other_start).unwrap_or_default();
+            start = start.min(other_start);
+            end = match (end, other_end) {
+                (Some(end), Some(other_end)) => Some(end.max(other_end)),
                 _ => None,
             };
         }
@@ -337,11 +347,17 @@ impl<'a> DeletedRanges<'a> {
 
     /// The first key of a range that overlaps the one from `start` to `end`, or borders on it.
     fn find_mergeable(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a [u8]> {
-        let before = self.at_or_before(start).filter(|(_, last)| last.is_none_or(|l| l >= start));
-        let mut after = self.ranges.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
-        let after = after.next().map(|(first, _)| *first);
-        let after = after.filter(|first| end.is_none_or(|end| *first <= end));
-        before.map(|(first, _)| first).or(after)
+        if let Some((previous_start, previous_end)) = self.at_or_before(start)
+            && previous_end.is_none_or(|previous_end| previous_end >= start)
+        {
+            return Some(previous_start);
+        }
+        let mut later = self.ranges.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
+        let (&next_start, _) = later.next()?;
+        match end {
+            Some(end) if end < next_start => None,
+            _ => Some(next_start),
+        }
     }
 
     fn at_or_before(&self, key: &[u8]) -> Option<(&'a [u8], Option<&[u8]>)> {

@@ -32,12 +32,12 @@ const INVALID_WATCH_ID: i64 = -1;
 pub(crate) struct WatchStream {
     pub(crate) outbox: Outbox,
     /// Whether the stream is on its owner's list of watch streams that need attention.
-    pub(crate) is_listed: bool,
+    pub(crate) is_scheduled: bool,
 }
 
 impl WatchStream {
     pub(crate) fn new(hub_stream: u64) -> Self {
-        Self { outbox: Outbox::new(hub_stream), is_listed: false }
+        Self { outbox: Outbox::new(hub_stream), is_scheduled: false }
     }
 }
 
@@ -81,9 +81,10 @@ pub(crate) fn handle_request(
                 return reject_create(reactor, error);
             }
             reactor.observer.start_request(call, || operation::watch(&create));
-            let user =
-                reactor.users.identify(call.credentials).ok().filter(|user| !user.is_nobody());
-            let user = user.map(|user| Arc::clone(&user.name));
+            let user = match reactor.users.identify(call.credentials) {
+                Ok(user) if !user.is_nobody() => Some(Arc::clone(&user.name)),
+                _ => None,
+            };
             // No user has the empty name, so the hub ends such a watcher when authentication is
             // turned on.
             let user = match user {
@@ -189,7 +190,8 @@ pub(crate) fn respond(
         Kind::Damaged => return Err(super::corruption_status()),
         Kind::Progress => {}
         Kind::Events { events, prev_kv, fragment } => {
-            let max = reactor.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
+            let max_fragment_bytes =
+                reactor.link.limits.max_receive_bytes().min(FRAGMENT_BYTES_MAX);
             if !*fragment || events.len() < 2 {
                 let message =
                     Message { events: event_refs(events, *prev_kv), ..message_head(&message) };
@@ -197,7 +199,7 @@ pub(crate) fn respond(
                 send(reactor);
                 return Ok(());
             }
-            for chunk in fragments(&message, events, *prev_kv, max) {
+            for chunk in fragments(&message, events, *prev_kv, max_fragment_bytes) {
                 let message = Message {
                     fragment: chunk.end < events.len(),
                     events: event_refs(&events[chunk], *prev_kv),
@@ -258,35 +260,35 @@ impl<'a> Iterator for EventRefs<'a> {
     }
 }
 
-/// Cuts a response into messages of less than `max` bytes, as etcd does: a single one if it is
-/// small enough, else as many events as fit into each message, but at least one.
+/// Cuts a response into messages of less than `max_bytes` bytes, as etcd does: a single one if it
+/// is small enough, else as many events as fit into each message, but at least one.
 fn fragments(
     message: &Message<'_>,
     events: &[Event],
     prev_kv: bool,
-    max: usize,
+    max_bytes: usize,
 ) -> Vec<std::ops::Range<usize>> {
     // The field `fragment` takes two bytes. All fragments but the last have it, but it is counted
     // for all of them.
-    let empty = message.encoded_len();
-    let with_flag = empty + 2;
+    let empty_len = message.encoded_len();
+    let empty_fragment_len = empty_len + 2;
     let sizes: Vec<usize> = event_refs(events, prev_kv)
         .map(|event| {
             let len = event.encoded_len();
             1 + varint_len(len) + len
         })
         .collect();
-    if empty + sizes.iter().sum::<usize>() < max {
+    if empty_len + sizes.iter().sum::<usize>() < max_bytes {
         return std::iter::once(0..events.len()).collect();
     }
     let mut fragments = Vec::new();
     let mut start = 0;
-    let mut size = with_flag;
+    let mut size = empty_fragment_len;
     for (index, event_size) in sizes.iter().enumerate() {
-        if index > start && size + event_size >= max {
+        if index > start && size + event_size >= max_bytes {
             fragments.push(start..index);
             start = index;
-            size = with_flag;
+            size = empty_fragment_len;
         }
         size += event_size;
     }

@@ -25,7 +25,7 @@ pub(crate) struct Job {
     pub(crate) request_bytes: usize,
     /// A lower bound on the response size, if the response is known to be large. A speculative read
     /// is then pointless.
-    pub(crate) known_bytes_min: Option<usize>,
+    pub(crate) min_response_bytes: Option<usize>,
 }
 
 impl Job {
@@ -49,20 +49,20 @@ impl Job {
             };
             let message = match outcome {
                 Outcome::Done(result) => {
-                    let took = started_at.elapsed();
-                    TaskMessage::WorkerResult(WorkerResult { call, request, took, result })
+                    let store_time = started_at.elapsed();
+                    TaskMessage::WorkerResult(WorkerResult { call, request, store_time, result })
                 }
                 Outcome::NeedsMemory(bytes) => TaskMessage::LargeRange { call, request, bytes },
             };
             // The reactor may be gone.
             let _ = to_reactor.send(message);
         });
-        (flag, Self { work, cancellation, memory, request_bytes, known_bytes_min: None })
+        (flag, Self { work, cancellation, memory, request_bytes, min_response_bytes: None })
     }
 
     /// Starts the job. If its response has turned out large, it first waits for the memory.
     pub(crate) fn start(self) {
-        let (Some(memory), Some(bytes)) = (self.memory.clone(), self.known_bytes_min) else {
+        let (Some(memory), Some(bytes)) = (self.memory.clone(), self.min_response_bytes) else {
             let reservation = self.memory.as_ref().map(RangeMemory::empty_reservation);
             return self.run(usize::MAX, Ok(reservation));
         };
@@ -130,8 +130,11 @@ impl ResponseBudget {
             return bytes <= self.bytes_max;
         }
         let mut reservation = self.reservation.borrow_mut();
-        reservation
-            .take_if(|reservation| self.check_size().is_err() || !reservation.grow_to(bytes));
+        if let Some(current) = reservation.as_mut()
+            && (self.check_size().is_err() || !current.grow_to(bytes))
+        {
+            *reservation = None;
+        }
         reservation.is_some()
     }
 
@@ -144,7 +147,10 @@ impl ResponseBudget {
     }
 
     fn check_size(&self) -> Result<(), Status> {
-        self.memory.as_ref().map_or(Ok(()), |memory| memory.check(self.bytes.get()))
+        match &self.memory {
+            Some(memory) => memory.check(self.bytes.get()),
+            None => Ok(()),
+        }
     }
 
     /// Computes the response, and attaches the memory reservation to it.
@@ -157,7 +163,7 @@ impl ResponseBudget {
         }
         let bytes = self.bytes.get().max(frame.message_len());
         match self.reservation.into_inner() {
-            Some(reservation) => frame.wrap_rows(|bytes| reservation.distribute_over(bytes)),
+            Some(reservation) => frame.wrap_kv_chunks(|bytes| reservation.distribute_over(bytes)),
             None if self.memory.is_some() || bytes > self.bytes_max => {
                 return Outcome::NeedsMemory(bytes);
             }

@@ -125,10 +125,10 @@ impl Inner {
         *current = change(*current);
         let bytes = counted(*current);
         if bytes != previous {
-            let report =
+            let message =
                 ReservationUpdate { purpose: self.purpose, bytes, handle: self.handle.clone() };
             // If the reactor is gone, there is no load to count.
-            let _ = self.to_reactor.send(TaskMessage::TaskReservation(report));
+            let _ = self.to_reactor.send(TaskMessage::TaskReservation(message));
         }
     }
 }

@@ -21,7 +21,7 @@ pub(crate) struct SnapshotCursor {
     image: bolt::Image,
     offset: u64,
     /// On a CPU without instructions for SHA-256, aws-lc hashes twice as fast as the crate `sha2`.
-    sha: Context,
+    hasher: Context,
     version: String,
     started_at: Instant,
     /// Chunks that were read but not sent.
@@ -48,7 +48,7 @@ impl SnapshotCursor {
         Box::new(Self {
             image: tx.image(),
             offset: 0,
-            sha: Context::new(&SHA256),
+            hasher: Context::new(&SHA256),
             version,
             started_at: now,
             blobs: Vec::new(),
@@ -73,16 +73,16 @@ impl SnapshotCursor {
                 break;
             }
             blob.truncate(read);
-            self.sha.update(&blob);
+            self.hasher.update(&blob);
             yielder.yield_if_due();
             self.offset += read as u64;
             let remaining_bytes = size.saturating_sub(self.offset);
             self.blobs.push(Blob { data: blob.into(), remaining_bytes });
         }
         if self.offset >= size && self.blobs.len() < READ_AHEAD_BLOBS {
-            let sum = self.sha.clone().finish();
+            let checksum = self.hasher.clone().finish();
             self.blobs
-                .push(Blob { data: Bytes::copy_from_slice(sum.as_ref()), remaining_bytes: 0 });
+                .push(Blob { data: Bytes::copy_from_slice(checksum.as_ref()), remaining_bytes: 0 });
             self.is_done = true;
         }
         Ok(())
@@ -103,7 +103,7 @@ impl SnapshotCursor {
     }
 
     /// How long the whole snapshot took; `None` before its last chunk, the hash, was read.
-    pub(crate) fn took(&self) -> Option<Duration> {
+    pub(crate) fn total_duration(&self) -> Option<Duration> {
         if self.is_done { Some(self.started_at.elapsed()) } else { None }
     }
 }

@@ -109,7 +109,7 @@ pub(crate) struct ConnectionCredentials {
     /// The token of the last call that had one.
     last_token: CredentialsId,
     /// The common name in the client's certificate.
-    name: CredentialsId,
+    common_name: CredentialsId,
 }
 
 impl ConnectionCredentials {
@@ -117,8 +117,8 @@ impl ConnectionCredentials {
     /// names as user names.
     pub(crate) fn on_certificate_name(&mut self, name: &str, users: &mut Users) {
         if users.state.login.cert_auth_enabled {
-            users.release(self.name);
-            self.name = users.add(Arc::new(Credentials::CommonName(name.into())));
+            users.release(self.common_name);
+            self.common_name = users.add(Arc::new(Credentials::CommonName(name.into())));
         }
     }
 
@@ -126,7 +126,7 @@ impl ConnectionCredentials {
     pub(crate) fn for_call(&mut self, head: &HeaderList, users: &mut Users) -> CredentialsId {
         let value = head.get(Name::Token).or_else(|| head.get(Name::Authorization));
         let Some(value) = value else {
-            if self.name == CredentialsId::NONE {
+            if self.common_name == CredentialsId::NONE {
                 return CredentialsId::NONE;
             }
             if head.find(GATEWAY_HEADER).is_some() {
@@ -134,11 +134,11 @@ impl ConnectionCredentials {
                 tracing::warn!("ignoring common name in gRPC-gateway proxy request");
                 return CredentialsId::NONE;
             }
-            return users.share(self.name);
+            return users.share(self.common_name);
         };
         let token = strip_bearer_prefix(value);
-        let is_last = |entry: &mut Entry| matches!(&*entry.credentials, Credentials::Token(last_token) if **last_token == *token);
-        if !users.entry(self.last_token).is_some_and(is_last) {
+        let is_same_token = |entry: &mut Entry| matches!(&*entry.credentials, Credentials::Token(last_token) if **last_token == *token);
+        if !users.entry(self.last_token).is_some_and(is_same_token) {
             users.release(self.last_token);
             self.last_token = users.add(Credentials::token(value));
         }
@@ -148,6 +148,6 @@ impl ConnectionCredentials {
     /// Releases the credentials of a connection that has ended.
     pub(crate) fn release_all(&mut self, users: &mut Users) {
         users.release(std::mem::take(&mut self.last_token));
-        users.release(std::mem::take(&mut self.name));
+        users.release(std::mem::take(&mut self.common_name));
     }
 }

@@ -96,11 +96,11 @@ impl Drop for RequestBody {
 pub(crate) struct ResponseBody {
     body: Body,
     /// What `body` has produced, and was not passed on yet.
-    buffered: Bytes,
+    pending_output: Bytes,
     /// The largest chunk that is passed on at once.
     chunk_bytes_max: usize,
     /// The memory that `body` holds for what it will produce.
-    buffered_bytes: usize,
+    unconverted_bytes: usize,
     reservation: TaskReservation,
 }
 
@@ -116,13 +116,13 @@ impl ResponseBody {
         chunk_bytes_max: usize,
         reservation: &TaskReservation,
     ) -> Self {
-        let buffered_bytes = body.unconverted_bytes();
-        reservation.add(buffered_bytes);
+        let unconverted_bytes = body.unconverted_bytes();
+        reservation.add(unconverted_bytes);
         Self {
             body,
-            buffered: Bytes::new(),
+            pending_output: Bytes::new(),
             chunk_bytes_max,
-            buffered_bytes,
+            unconverted_bytes,
             reservation: reservation.clone(),
         }
     }
@@ -136,31 +136,31 @@ impl HttpBody for ResponseBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        if self.buffered.is_empty() {
+        if self.pending_output.is_empty() {
             let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else {
                 return Poll::Ready(None);
             };
-            self.buffered = frame.into_data().unwrap_or_default();
-            self.reservation.add(self.buffered.len());
+            self.pending_output = frame.into_data().unwrap_or_default();
+            self.reservation.add(self.pending_output.len());
         }
-        let len = self.buffered.len().min(self.chunk_bytes_max);
-        Poll::Ready(Some(Ok(Frame::data(self.buffered.split_to(len)))))
+        let len = self.pending_output.len().min(self.chunk_bytes_max);
+        Poll::Ready(Some(Ok(Frame::data(self.pending_output.split_to(len)))))
     }
 
     fn is_end_stream(&self) -> bool {
-        self.buffered.is_empty() && self.body.is_end_stream()
+        self.pending_output.is_empty() && self.body.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        let exact = self.body.size_hint().exact();
-        exact.map_or_else(SizeHint::default, |len| {
-            SizeHint::with_exact(len + self.buffered.len() as u64)
-        })
+        match self.body.size_hint().exact() {
+            Some(len) => SizeHint::with_exact(len + self.pending_output.len() as u64),
+            None => SizeHint::default(),
+        }
     }
 }
 
 impl Drop for ResponseBody {
     fn drop(&mut self) {
-        self.reservation.release(self.buffered_bytes + self.buffered.len());
+        self.reservation.release(self.unconverted_bytes + self.pending_output.len());
     }
 }

@@ -21,7 +21,7 @@ const PREFIXES_MAX: usize = 10_000;
 const REPORTED_PREFIXES_MAX: usize = 100;
 /// The row of all other prefixes. No prefix looks like this, because each is empty or ends with a
 /// slash.
-const OTHERS: &str = "(others)";
+const OTHER_PREFIXES_LABEL: &str = "(others)";
 
 pub(super) async fn handle(
     shared: &Shared,
@@ -41,7 +41,7 @@ pub(super) async fn handle(
 
 async fn report(shared: &Shared) -> Result<Value, Error> {
     // One report at a time, so that many requests for it don't multiply the work of other threads.
-    let _guard = shared.busy_lock.lock().await;
+    let _guard = shared.busy_report_lock.lock().await;
     let activity = Arc::clone(&shared.activity);
     let hot_spots = tokio::task::spawn_blocking(move || hot_spots(&activity));
     let watchers = count_watchers(shared).await?;
@@ -60,14 +60,14 @@ fn hot_spots(activity: &Activity) -> Value {
     let (windows, slowest) = activity.hot_spots();
     let now = activity.time(Instant::now());
     let summary = Summary::of(&windows, now);
-    let slowest = Slowest::ranking(&slowest, now).into_iter().map(|(took, request)| {
+    let slowest = Slowest::ranking(&slowest, now).into_iter().map(|(latency, request)| {
         let mut row = json!(**request);
-        row["seconds"] = took.as_secs_f64().into();
+        row["seconds"] = latency.as_secs_f64().into();
         row
     });
     json!({
         "window_seconds": Window::length(now).as_secs_f64(),
-        "total": load(summary.total),
+        "total": load_to_json(summary.total),
         "keys": rankings(&summary.keys),
         "prefixes": rankings(&summary.prefixes),
         "clients": rankings(&summary.clients),
@@ -75,13 +75,13 @@ fn hot_spots(activity: &Activity) -> Value {
     })
 }
 
-fn load(Load { requests, bytes, nanos }: Load) -> Value {
+fn load_to_json(Load { requests, bytes, nanos }: Load) -> Value {
     json!({"requests": requests, "bytes": bytes, "seconds": nanos as f64 / 1e9})
 }
 
 fn rankings(sketch: &Sketch) -> Value {
     let row = |(name, sum): (&[u8], Load)| {
-        let mut row = load(sum);
+        let mut row = load_to_json(sum);
         row["name"] = name_text(name).into();
         row
     };
@@ -97,16 +97,16 @@ fn rankings(sketch: &Sketch) -> Value {
 /// blocked.
 async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
     let mut counts = PrefixCounts::default();
-    let mut next = Some(0);
+    let mut next_position = Some(0);
     let mut watcher_id = 0;
-    while let Some(from) = next {
+    while let Some(from) = next_position {
         let (sender, receiver) = oneshot::channel();
         let key_bytes_max = hotspots::NAME_BYTES_MAX + 1;
         let sent =
             shared.watch.try_send(WatchInput::WatchedKeys { from, key_bytes_max, answer: sender });
         sent.map_err(|_| Error::TooManyRequests)?;
         let keys;
-        (keys, next) = receiver.await.map_err(|_| Error::Stopped)?;
+        (keys, next_position) = receiver.await.map_err(|_| Error::Stopped)?;
         for key in keys {
             watcher_id += 1;
             counts.add(watcher_id, &key);
@@ -119,15 +119,15 @@ async fn count_watchers(shared: &Shared) -> Result<PrefixCounts, Error> {
 async fn count_leases(shared: &Shared) -> PrefixCounts {
     const BATCH_KEYS: usize = 1000;
     let mut counts = PrefixCounts::default();
-    let mut after = None::<(i64, Vec<u8>)>;
+    let mut cursor = None::<(i64, Vec<u8>)>;
     loop {
-        after = {
+        cursor = {
             let table = shared.leases.table();
-            let keys = table.attachments(after.as_ref().map(|(id, key)| (*id, &key[..])));
-            let counted = keys.take(BATCH_KEYS).inspect(|(id, key)| counts.add(*id, key));
-            counted.last().map(|(id, key)| (id, key.to_vec()))
+            let keys = table.attachments(cursor.as_ref().map(|(id, key)| (*id, &key[..])));
+            let batch = keys.take(BATCH_KEYS).inspect(|(id, key)| counts.add(*id, key));
+            batch.last().map(|(id, key)| (id, key.to_vec()))
         };
-        if after.is_none() {
+        if cursor.is_none() {
             return counts;
         }
         tokio::task::yield_now().await;
@@ -138,12 +138,12 @@ async fn count_leases(shared: &Shared) -> PrefixCounts {
 /// come together.
 #[derive(Default)]
 struct PrefixCounts {
-    by_prefix: BTreeMap<Box<[u8]>, Count>,
-    others: Count,
+    by_prefix: BTreeMap<Box<[u8]>, PrefixCount>,
+    other_prefixes: PrefixCount,
 }
 
 #[derive(Default)]
-struct Count {
+struct PrefixCount {
     owners: u64,
     keys: u64,
     last_owner: Option<i64>,
@@ -153,9 +153,9 @@ impl PrefixCounts {
     fn add(&mut self, owner: i64, key: &[u8]) {
         let prefix = hotspots::prefix(key);
         if self.by_prefix.len() < PREFIXES_MAX && !self.by_prefix.contains_key(prefix) {
-            self.by_prefix.insert(prefix.into(), Count::default());
+            self.by_prefix.insert(prefix.into(), PrefixCount::default());
         }
-        let count = self.by_prefix.get_mut(prefix).unwrap_or(&mut self.others);
+        let count = self.by_prefix.get_mut(prefix).unwrap_or(&mut self.other_prefixes);
         count.keys += 1;
         if count.last_owner != Some(owner) {
             count.last_owner = Some(owner);
@@ -164,8 +164,8 @@ impl PrefixCounts {
     }
 
     /// The prefixes with the most keys, and then one row for the rest.
-    fn rows(self, row: impl Fn(&str, &Count) -> Value) -> Value {
-        let Self { by_prefix, mut others } = self;
+    fn rows(self, row: impl Fn(&str, &PrefixCount) -> Value) -> Value {
+        let Self { by_prefix, other_prefixes: mut others } = self;
         let mut counts: Vec<_> = by_prefix.into_iter().collect();
         counts.sort_by_key(|(_, count)| std::cmp::Reverse(count.keys));
         for (_, count) in counts.drain(counts.len().min(REPORTED_PREFIXES_MAX)..) {
@@ -173,7 +173,9 @@ impl PrefixCounts {
             others.keys += count.keys;
         }
         let rows = counts.iter().map(|(prefix, count)| row(&name_text(prefix), count));
-        rows.chain((others.keys > 0).then(|| row(OTHERS, &others))).collect()
+        let others_row =
+            if others.keys > 0 { Some(row(OTHER_PREFIXES_LABEL, &others)) } else { None };
+        rows.chain(others_row).collect()
     }
 }
 
@@ -191,6 +193,6 @@ mod tests {
         assert_eq!(counts.by_prefix.len(), PREFIXES_MAX);
         let rows = counts.rows(|prefix, count| json!([prefix, count.owners, count.keys]));
         assert_eq!((&rows[0], &rows[1]), (&json!(["/a/", 1, 2]), &json!(["/a/c/", 1, 1])));
-        assert_eq!(rows[REPORTED_PREFIXES_MAX], json!([OTHERS, 29_901, 29_901]));
+        assert_eq!(rows[REPORTED_PREFIXES_MAX], json!([OTHER_PREFIXES_LABEL, 29_901, 29_901]));
     }
 }

@@ -9,11 +9,11 @@ use cluster::standby::Need;
 use http::StatusCode;
 use mvcc::RangeArgs;
 
-use super::{HttpResponse, Shared, TEXT, error, nosniff, parameters};
+use super::{HttpResponse, Shared, TEXT, error, nosniff, query_values};
 use crate::Redundancy;
 
 /// How long the check `redundancy` waits for the other members.
-const REDUNDANCY_WAIT: Duration = Duration::from_millis(500);
+const REDUNDANCY_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A single health check. Those of etcd also have a path of their own.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,12 +28,12 @@ pub(super) enum Check {
 
 /// The checks that belong to a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Group {
+pub(super) struct CheckGroup {
     kind: &'static str,
     checks: &'static [Check],
 }
 
-impl Group {
+impl CheckGroup {
     pub(super) const LIVE: Self = Self { kind: "livez", checks: &[Check::SerializableRead] };
     pub(super) const READY: Self = Self::ready(&[
         Check::DataCorruption,
@@ -86,23 +86,23 @@ async fn await_redundancy(shared: &Shared) -> Result<(), String> {
         }
         is_first
     });
-    let mut changes = redundancy.subscribe();
-    let reached = changes.wait_for(|state| *state == Redundancy::Reached);
-    tokio::time::timeout(REDUNDANCY_WAIT, reached).await.map(drop).map_err(|_| {
+    let mut receiver = redundancy.subscribe();
+    let reached = receiver.wait_for(|state| *state == Redundancy::Reached);
+    tokio::time::timeout(REDUNDANCY_TIMEOUT, reached).await.map(drop).map_err(|_| {
         "the cluster could not lose another member yet; the log names those that are missing"
             .to_owned()
     })
 }
 
 /// Runs the checks. Returns `ok`, or status 503 with the checks that have failed.
-pub(super) async fn handle(shared: &Shared, group: Group, query: &str) -> HttpResponse {
-    let excluded: Vec<String> = parameters(query, "exclude").collect();
+pub(super) async fn handle(shared: &Shared, group: CheckGroup, query: &str) -> HttpResponse {
+    let excluded: Vec<String> = query_values(query, "exclude").collect();
     let mut report = String::new();
     let mut is_ok = true;
-    let is_included = |check: &Check| {
-        group == Group::READY && parameters(query, "include").any(|name| name == check.name())
-    };
-    for check in group.checks.iter().copied().chain(Some(Check::Redundancy).filter(is_included)) {
+    let includes_redundancy = group == CheckGroup::READY
+        && query_values(query, "include").any(|name| name == Check::Redundancy.name());
+    let opt_in_check = if includes_redundancy { Some(Check::Redundancy) } else { None };
+    for check in group.checks.iter().copied().chain(opt_in_check) {
         let name = check.name();
         if excluded.iter().any(|excluded| excluded == name) {
             let _ = writeln!(report, "[+]{name} excluded: ok");
@@ -124,7 +124,7 @@ pub(super) async fn handle(shared: &Shared, group: Group, query: &str) -> HttpRe
         tracing::error!(path = group.kind, output = report, "Health check error");
         return error(StatusCode::SERVICE_UNAVAILABLE, &report);
     }
-    if parameters(query, "verbose").next().is_none() {
+    if query_values(query, "verbose").next().is_none() {
         report.clear();
     }
     report.push_str("ok\n");
@@ -139,23 +139,26 @@ fn record_result(shared: &Shared, kind: &str, name: &str, is_ok: bool) {
 
 /// Handles `/health`: checks the alarms, then that there is a leader, then makes a read.
 pub(super) async fn health(shared: &Shared, query: &str) -> HttpResponse {
-    let excluded: Vec<String> = parameters(query, "exclude").collect();
-    let is_serializable = parameters(query, "serializable").next().as_deref() == Some("true");
+    let excluded: Vec<String> = query_values(query, "exclude").collect();
+    let is_serializable = query_values(query, "serializable").next().as_deref() == Some("true");
     // The serializable form also serves as a liveness probe, which must pass during a long startup.
-    let need = if is_serializable && !shared.state.is_superseded() {
+    let requirement = if is_serializable && !shared.state.is_superseded() {
         Need::Nothing
     } else {
         Need::Service
     };
-    let denial = shared.check_gate(need).await.err();
-    let reason = match denial.or_else(|| active_alarm(shared, &excluded).map(str::to_owned)) {
-        Some(reason) => reason,
-        None if !is_serializable && !shared.state.has_leader() => "RAFT NO LEADER".to_owned(),
-        None => {
-            // These reads need no permissions.
-            let result =
-                if is_serializable { read(shared) } else { linearizable_read(shared).await };
-            result.map_or_else(|error| format!("RANGE ERROR:{error}"), |()| String::new())
+    let reason = if let Err(denial) = shared.check_gate(requirement).await {
+        denial
+    } else if let Some(alarm) = active_alarm(shared, &excluded) {
+        alarm.to_owned()
+    } else if !is_serializable && !shared.state.has_leader() {
+        "RAFT NO LEADER".to_owned()
+    } else {
+        // These reads need no permissions.
+        let result = if is_serializable { read(shared) } else { linearizable_read(shared).await };
+        match result {
+            Ok(()) => String::new(),
+            Err(error) => format!("RANGE ERROR:{error}"),
         }
     };
     let is_healthy = reason.is_empty();
@@ -192,13 +195,13 @@ fn read(shared: &Shared) -> Result<(), String> {
     let reader = shared.reader.read().clone();
     let started_at = Instant::now();
     let result = reader.range(&args, |_| ());
-    let took = started_at.elapsed().as_secs_f64();
+    let latency_seconds = started_at.elapsed().as_secs_f64();
     let metrics = &shared.metrics;
     let success = if result.is_ok() { "true" } else { "false" };
     metrics.mvcc_range_total.inc();
-    metrics.server_range_duration_seconds.with_label_values(&[success]).observe(took);
-    let requests = &metrics.server_request_duration_seconds;
-    requests.with_label_values(&["Range", success]).observe(took);
+    metrics.server_range_duration_seconds.with_label_values(&[success]).observe(latency_seconds);
+    let request_durations = &metrics.server_request_duration_seconds;
+    request_durations.with_label_values(&["Range", success]).observe(latency_seconds);
     match result {
         // A member that installs a snapshot is alive, and must not be restarted for it.
         Ok(_) | Err(mvcc::Error::Retired) => Ok(()),

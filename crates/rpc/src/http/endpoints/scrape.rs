@@ -69,8 +69,10 @@ fn accepted(headers: &HeaderMap, name: http::HeaderName) -> Vec<AcceptItem<'_>> 
             let mut parts = item.split(';').map(str::trim);
             let name = parts.next().filter(|name| !name.is_empty())?;
             let parameters: Vec<_> = parts.filter_map(|part| part.split_once('=')).collect();
-            let quality = parameters.iter().find(|(key, _)| *key == "q").map(|(_, value)| *value);
-            let quality = quality.map_or(Some(1.0), |value| value.parse().ok())?;
+            let quality = match parameters.iter().find(|(key, _)| *key == "q") {
+                Some((_, value)) => value.parse().ok()?,
+                None => 1.0,
+            };
             Some(AcceptItem { name, parameters, quality })
         })
         .collect();
@@ -80,11 +82,13 @@ fn accepted(headers: &HeaderMap, name: http::HeaderName) -> Vec<AcceptItem<'_>> 
 
 /// Whether the client prefers gzip to no encoding.
 fn accepts_gzip(headers: &HeaderMap) -> bool {
+    /// The quality of an encoding that the client does not list.
+    const UNLISTED: f32 = -1.0;
     let accepted = accepted(headers, ACCEPT_ENCODING);
     let quality = |encoding: &str| {
         let matches_encoding =
             |accepted: &&AcceptItem<'_>| ["*", encoding].contains(&accepted.name);
-        accepted.iter().find(matches_encoding).map_or(-1.0, |accepted| accepted.quality)
+        accepted.iter().find(matches_encoding).map_or(UNLISTED, |accepted| accepted.quality)
     };
     quality("gzip") > quality("identity").max(0.0)
 }

@@ -21,22 +21,22 @@ struct Report {
     member_id: String,
     mode: &'static str,
     alarm: Option<String>,
-    last_audit: Option<Audit>,
+    last_audit: Option<HashCheckReport>,
     audits: BTreeMap<&'static str, u64>,
     repairs: Repairs,
     replacements: u64,
-    last_replacement: Option<Replacement>,
+    last_replacement: Option<ReplacementReport>,
 }
 
 #[derive(Serialize)]
-struct Audit {
+struct HashCheckReport {
     time: String,
     revision: i64,
     verdict: &'static str,
 }
 
 #[derive(Serialize)]
-struct Replacement {
+struct ReplacementReport {
     old_id: String,
     new_id: String,
     reason: String,
@@ -70,14 +70,14 @@ fn report(state: &State) -> Report {
         mode,
         audits: Verdict::ALL.map(|result| (result.name(), count(result))).into(),
         alarm: status.alarm,
-        last_audit: status.last_audit.map(|audit| Audit {
-            time: time_text(audit.time),
-            revision: audit.revision,
-            verdict: audit.verdict.name(),
+        last_audit: status.last_audit.map(|hash_check| HashCheckReport {
+            time: time_text(hash_check.time),
+            revision: hash_check.revision,
+            verdict: hash_check.verdict.name(),
         }),
         repairs: state.repairs(),
         replacements: status.replacements,
-        last_replacement: status.last_replacement.map(|replacement| Replacement {
+        last_replacement: status.last_replacement.map(|replacement| ReplacementReport {
             old_id: hex(replacement.old_id),
             new_id: hex(replacement.new_id),
             reason: replacement.reason,

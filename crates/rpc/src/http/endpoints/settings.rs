@@ -25,7 +25,7 @@ const USAGE: &str = r#"send {"set": {"NAME": "VALUE"}} or {"reload": true}"#;
 /// The body of a POST.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Change {
+struct ChangeRequest {
     set: Option<BTreeMap<String, Value>>,
     #[serde(default)]
     reload: bool,
@@ -70,17 +70,21 @@ pub(super) async fn handle(
         Ok(parsed) => parsed,
         Err(reason) => return error(StatusCode::BAD_REQUEST, &format!("{reason}; {USAGE}")),
     };
-    let rights = SettingsRights {
+    let permissions = SettingsRights {
         may_change_tls_paths: is_root || shared.state.debug_pages.allows_tls_path_changes,
         may_lower_quota: is_root || !shared.state.is_learner.load(Ordering::Relaxed),
     };
-    send_to_owner(shared, SettingsCall { action, requester, force, rights, answer: None }).await
+    send_to_settings_task(
+        shared,
+        SettingsCall { action, requester, force, rights: permissions, answer: None },
+    )
+    .await
 }
 
 /// The owner's response; `None` if it has dropped the request, or if its queue is full.
 type SettingsResult = Option<Result<SettingsReply, SettingsRefusal>>;
 
-async fn send_to_owner(shared: &Shared, call: SettingsCall) -> HttpResponse {
+async fn send_to_settings_task(shared: &Shared, call: SettingsCall) -> HttpResponse {
     let result = match (&shared.state.debug_pages.settings, &shared.settings) {
         (Some(queue), _) => send_call(queue, call).await,
         (None, Some(queue)) => send_request(queue, call).await,
@@ -108,9 +112,9 @@ async fn send_call(queue: &SyncSender<SettingsCall>, call: SettingsCall) -> Sett
 /// Sends the request to a settings owner that does not receive the client's permissions, so changes
 /// to TLS file paths are authorised here.
 async fn send_request(queue: &SyncSender<SettingsRequest>, call: SettingsCall) -> SettingsResult {
-    let SettingsCall { action, requester, rights, .. } = call;
+    let SettingsCall { action, requester, rights: permissions, .. } = call;
     if let SettingsAction::Set(values) = &action
-        && let Err(rejection) = values.keys().try_for_each(|name| rights.check_change(name))
+        && let Err(rejection) = values.keys().try_for_each(|name| permissions.check_change(name))
     {
         return Some(Err(rejection));
     }
@@ -147,11 +151,11 @@ fn parse(body: &[u8]) -> Result<ParsedRequest, String> {
         _ => Err(format!("the value of {name:?} is not a text, a number or a boolean")),
     };
     match change.map_err(|error| error.to_string().escape_debug().to_string())? {
-        Change { set: Some(set), reload: false, force } => {
+        ChangeRequest { set: Some(set), reload: false, force } => {
             let values = set.into_iter().map(text).collect::<Result<_, _>>()?;
             Ok(ParsedRequest { action: SettingsAction::Set(values), force })
         }
-        Change { set: None, reload: true, force } => {
+        ChangeRequest { set: None, reload: true, force } => {
             Ok(ParsedRequest { action: SettingsAction::Reload, force })
         }
         _ => Err("the request must do one thing".to_owned()),

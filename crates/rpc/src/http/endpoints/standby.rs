@@ -69,18 +69,18 @@ pub(super) async fn handle(
     let requester = Requester::client(remote, decision.user);
     match (parsed, decision.result) {
         (Some(StandbyRequest { takeover: Some(plan), .. }), Ok(())) => {
-            take_over(shared, standby, plan, &requester).await
+            fail_over(shared, standby, plan, &requester).await
         }
         (Some(StandbyRequest { takeover: Some(plan), .. }), Err(reason)) => {
-            record(shared, &requester, plan.cluster_id, &reason.into());
+            log_failover(shared, &requester, plan.cluster_id, &reason.into());
             admin::auth_error_response(reason)
         }
         (_, Err(reason)) => admin::auth_error_response(reason),
         (Some(StandbyRequest { announcement: Some(announcement), .. }), Ok(())) => to_response(
-            send_to_owner(standby, |reply| StandbyCall::Announce(announcement, reply)).await,
+            send_to_standby_task(standby, |reply| StandbyCall::Announce(announcement, reply)).await,
         ),
         (Some(_), Ok(())) => {
-            let report = send_to_owner(standby, StandbyCall::Report).await;
+            let report = send_to_standby_task(standby, StandbyCall::Report).await;
             to_response(report.map(|report| ReportPage { report, shortage: *standby.shortage() }))
         }
         (None, Ok(())) => error(
@@ -118,30 +118,30 @@ async fn check_password(
     AccessDecision { result: users.check_admin(Some(&identity)), user: Some(identity.name) }
 }
 
-async fn take_over(
+async fn fail_over(
     shared: &Shared,
     standby: &Standby,
     plan: Plan,
     requester: &Requester,
 ) -> HttpResponse {
     let cluster_id = plan.cluster_id;
-    let result = send_to_owner(standby, |reply| StandbyCall::Takeover(plan, reply)).await;
+    let result = send_to_standby_task(standby, |reply| StandbyCall::Takeover(plan, reply)).await;
     let status = match &result {
         Some(Ok(())) => Status::OK,
         Some(Err(rejection)) => Status::new(Code::FailedPrecondition, rejection.to_string()),
         None => Error::Stopped.into(),
     };
-    record(shared, requester, cluster_id, &status);
+    log_failover(shared, requester, cluster_id, &status);
     to_response(result)
 }
 
-fn record(shared: &Shared, requester: &Requester, cluster_id: u64, status: &Status) {
+fn log_failover(shared: &Shared, requester: &Requester, cluster_id: u64, status: &Status) {
     if let Some(log) = shared.activity.access_log() {
-        log.record_takeover(requester, cluster_id, status);
+        log.record_failover(requester, cluster_id, status);
     }
 }
 
-async fn send_to_owner<T>(
+async fn send_to_standby_task<T>(
     standby: &Standby,
     call: impl FnOnce(oneshot::Sender<T>) -> StandbyCall,
 ) -> Option<T> {

@@ -66,23 +66,24 @@ pub(super) fn accept(
         fields.insert(SEC_WEBSOCKET_PROTOCOL, HeaderValue::from_static("Bearer"));
     }
     let (messages, body) = mpsc::channel(1);
-    let inner = gateway::Request {
+    let gateway_request = gateway::Request {
         method: Method::POST,
         path,
-        headers: inner_headers(headers),
+        headers: gateway_headers(headers),
         remote: request.extensions().get().cloned().unwrap_or_default(),
         body: Messages { messages: body, reservation: buffers.body_reservation() },
     };
     let gateway = gateway.clone();
     tokio::spawn(async move {
         let Ok(upgraded) = hyper::upgrade::on(&mut request).await else { return };
-        let max = gateway.body_max();
+        let max_message_bytes = gateway.max_body_bytes();
         let (lines, responses) = mpsc::channel(1);
         let output = buffers.output.clone();
         let _serving = AbortOnDrop(tokio::spawn(async move {
-            forward(gateway.serve(inner).await, &lines, &output).await;
+            forward(gateway.serve(gateway_request).await, &lines, &output).await;
         }));
-        let relaying = relay::run(TokioIo::new(upgraded), max, &buffers, messages, responses);
+        let relaying =
+            relay::run(TokioIo::new(upgraded), max_message_bytes, &buffers, messages, responses);
         if let Some(Err(error)) = buffers.unless_revoked(relaying).await {
             tracing::debug!(%error, "closing a WebSocket");
         }
@@ -104,11 +105,11 @@ fn is_valid_key(key: &str) -> bool {
 
 /// The headers that the gateway gets. Scripts in browsers cannot set `Authorization`, so the token
 /// comes as a subprotocol or a cookie.
-fn inner_headers(headers: &HeaderMap) -> HeaderMap {
-    let mut inner = HeaderMap::new();
+fn gateway_headers(headers: &HeaderMap) -> HeaderMap {
+    let mut forwarded = HeaderMap::new();
     for name in [ORIGIN, REFERER] {
         if let Some(value) = headers.get(&name) {
-            inner.insert(name, value.clone());
+            forwarded.insert(name, value.clone());
         }
     }
     let text = |name: &HeaderName| headers.get(name).and_then(|value| value.to_str().ok());
@@ -121,11 +122,14 @@ fn inner_headers(headers: &HeaderMap) -> HeaderMap {
         let pairs = cookies.split(';').filter_map(|pair| pair.trim().split_once('='));
         pairs.into_iter().find(|(name, _)| *name == "token").map(|(_, token)| token)
     });
-    let token = cookie.map(|token| format!("Bearer {token}")).or(protocol_token);
+    let token = match cookie {
+        Some(token) => Some(format!("Bearer {token}")),
+        None => protocol_token,
+    };
     if let Some(Ok(token)) = token.as_deref().map(HeaderValue::from_str) {
-        inner.insert(AUTHORIZATION, token);
+        forwarded.insert(AUTHORIZATION, token);
     }
-    inner
+    forwarded
 }
 
 /// The client's messages, as the body of a request.
@@ -177,7 +181,7 @@ mod tests {
         let token = |pairs: &[(HeaderName, &'static str)]| {
             let pairs = pairs.iter().cloned();
             let headers = pairs.map(|(name, value)| (name, HeaderValue::from_static(value)));
-            let inner = inner_headers(&headers.collect());
+            let inner = gateway_headers(&headers.collect());
             inner.get(AUTHORIZATION).map(|value| value.to_str().unwrap_or_default().to_owned())
         };
         let some = |text: &str| Some(text.to_owned());

@@ -104,35 +104,47 @@ impl HttpBody for Body {
 /// A stream of responses as lines of JSON. Dropping it cancels the call.
 #[derive(Debug)]
 pub(crate) struct Lines {
-    output: &'static Message,
-    first: Option<Bytes>,
+    response_type: &'static Message,
+    first_response: Option<Bytes>,
     responses: Responses,
     is_finished: bool,
     /// The task that sends the requests at the same time.
     #[expect(dead_code, reason = "dropping it cancels the task")]
-    requests: Option<AbortOnDrop>,
+    request_task: Option<AbortOnDrop>,
 }
 
 impl Lines {
     pub(super) fn new(
-        output: &'static Message,
+        response_type: &'static Message,
         first: Bytes,
         responses: Responses,
         requests: Option<AbortOnDrop>,
     ) -> Self {
-        Self { output, first: Some(first), responses, is_finished: false, requests }
+        Self {
+            response_type,
+            first_response: Some(first),
+            responses,
+            is_finished: false,
+            request_task: requests,
+        }
     }
 
     /// The body for a call that has ended without a response.
-    pub(super) fn empty(output: &'static Message, responses: Responses) -> Self {
-        Self { output, first: None, responses, is_finished: true, requests: None }
+    pub(super) fn empty(response_type: &'static Message, responses: Responses) -> Self {
+        Self {
+            response_type,
+            first_response: None,
+            responses,
+            is_finished: true,
+            request_task: None,
+        }
     }
 
     pub(super) fn poll_line(&mut self, cx: &mut Context<'_>) -> Poll<Option<Bytes>> {
         if self.is_finished {
             return Poll::Ready(None);
         }
-        let response = match self.first.take() {
+        let response = match self.first_response.take() {
             Some(first) => Some(Ok(first)),
             None => std::task::ready!(self.responses.poll_next(cx)),
         };
@@ -151,7 +163,7 @@ impl Lines {
 
     fn line(&mut self, response: &[u8]) -> Bytes {
         let mut line = String::from("{\"result\":");
-        match json::encode(self.output, response, true, &mut line) {
+        match json::encode(self.response_type, response, true, &mut line) {
             Ok(()) => {
                 line.push_str("}\n");
                 line.into()
@@ -195,9 +207,9 @@ mod tests {
 
     /// A list with the key `a`, and then the key-value pair `last`, in two chunks.
     fn list(last: &'static [u8]) -> Body {
-        let output = api::schema::route("/v3/kv/range").expect("a route").output;
+        let response_type = api::schema::route("/v3/kv/range").expect("a route").output;
         let chunks = [Bytes::from_static(b"\x12\x03\x0a\x01a"), Bytes::from_static(last)];
-        let parts = Box::new(json::Parts::new(output, chunks.into(), 1));
+        let parts = Box::new(json::Parts::new(response_type, chunks.into(), 1));
         Body::Parts { parts, must_yield: false }
     }
 
@@ -211,21 +223,21 @@ mod tests {
 
     #[tokio::test]
     async fn a_joined_list_is_one_frame() {
-        let row = b"\x12\x03\x0a\x01b";
+        let kv = b"\x12\x03\x0a\x01b";
         let joined = r#"{"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#;
-        let parts = frames(list(row)).await;
+        let parts = frames(list(kv)).await;
         assert!(parts.len() > 1, "{parts:?}");
         assert_eq!(parts.concat(), joined);
-        assert_eq!(frames(list(row).joined()).await, [joined]);
+        assert_eq!(frames(list(kv).joined()).await, [joined]);
     }
 
     #[tokio::test]
-    async fn a_corrupted_row_ends_a_list_with_an_error() {
-        let row = b"\x12\x03\x0a\x09b";
-        let text = frames(list(row)).await.concat();
-        let (started_at, error) = text.split_once('\n').expect("two lines");
-        assert_eq!(started_at, r#"{"kvs":[{"key":"YQ=="}"#);
+    async fn a_corrupted_kv_ends_a_list_with_an_error() {
+        let kv = b"\x12\x03\x0a\x09b";
+        let text = frames(list(kv)).await.concat();
+        let (first_line, error) = text.split_once('\n').expect("two lines");
+        assert_eq!(first_line, r#"{"kvs":[{"key":"YQ=="}"#);
         assert!(error.starts_with(r#"{"error":{"code":13,"#), "{error}");
-        assert_eq!(frames(list(row).joined()).await, [error]);
+        assert_eq!(frames(list(kv).joined()).await, [error]);
     }
 }

@@ -59,7 +59,7 @@ fn header<'h>(headers: &'h HeaderMap, name: &str) -> &'h str {
 /// Parses a timeout, which is a number and a unit.
 fn timeout(text: &str) -> Option<Duration> {
     let (number, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
-    let nanos: u64 = match unit {
+    let nanos_per_unit: u64 = match unit {
         "H" => 3_600_000_000_000,
         "M" => 60_000_000_000,
         "S" => 1_000_000_000,
@@ -69,9 +69,11 @@ fn timeout(text: &str) -> Option<Duration> {
         _ => return None,
     };
     let number: i64 = number.parse().ok()?;
-    // A negative timeout has passed already.
-    let number = u64::try_from(number).ok();
-    Some(number.map_or(Duration::from_nanos(1), |n| Duration::from_nanos(n.saturating_mul(nanos))))
+    match u64::try_from(number) {
+        Ok(count) => Some(Duration::from_nanos(count.saturating_mul(nanos_per_unit))),
+        // A negative timeout has passed already.
+        Err(_) => Some(Duration::from_nanos(1)),
+    }
 }
 
 /// Rejects a request with invalid base64 in metadata whose name ends in `-bin`.
@@ -116,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn a_form_may_want_another_method() {
+    fn a_form_may_override_the_method() {
         let headers = |pairs: &[(&'static str, &'static str)]| -> HeaderMap {
             let pair = |(name, value): &(&'static str, &'static str)| {
                 let name = http::HeaderName::from_static(name);
@@ -124,10 +126,10 @@ mod tests {
             };
             pairs.iter().map(pair).collect()
         };
-        let wish = ("x-http-method-override", "get");
+        let method_override = ("x-http-method-override", "get");
         let form = ("content-type", "application/x-www-form-urlencoded");
-        assert_eq!(method(&Method::POST, &headers(&[wish, form])), "GET");
-        assert_eq!(method(&Method::POST, &headers(&[wish])), "POST");
-        assert_eq!(method(&Method::PUT, &headers(&[wish, form])), "PUT");
+        assert_eq!(method(&Method::POST, &headers(&[method_override, form])), "GET");
+        assert_eq!(method(&Method::POST, &headers(&[method_override])), "POST");
+        assert_eq!(method(&Method::PUT, &headers(&[method_override, form])), "PUT");
     }
 }

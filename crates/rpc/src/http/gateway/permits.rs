@@ -24,14 +24,14 @@ pub(super) struct Admission {
 /// The permits of one connection.
 #[derive(Clone, Debug)]
 pub(crate) struct Permits {
-    large: Arc<Semaphore>,
+    large_ranges: Arc<Semaphore>,
     ordinary: Arc<Semaphore>,
 }
 
 impl Default for Permits {
     fn default() -> Self {
         let [large, ordinary] = [PERMITS_MAX; 2].map(Semaphore::new).map(Arc::new);
-        Self { large, ordinary }
+        Self { large_ranges: large, ordinary }
     }
 }
 
@@ -39,10 +39,10 @@ impl Permits {
     /// Waits for a permit to read the store.
     pub(super) async fn take(&self, rpc: Rpc, is_known_large: bool) -> Admission {
         let is_range = rpc == Rpc::KvRange;
-        if is_range && let Ok(permit) = Arc::clone(&self.large).try_acquire_owned() {
+        if is_range && let Ok(permit) = Arc::clone(&self.large_ranges).try_acquire_owned() {
             return Admission { permit, is_speculative: false };
         }
-        let semaphore = if is_known_large { &self.large } else { &self.ordinary };
+        let semaphore = if is_known_large { &self.large_ranges } else { &self.ordinary };
         let permit = Arc::clone(semaphore).acquire_owned().await.expect("it is never closed");
         Admission { permit, is_speculative: is_range && !is_known_large }
     }

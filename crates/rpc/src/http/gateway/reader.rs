@@ -39,9 +39,9 @@ pub(super) struct Reader<S> {
 }
 
 impl<S: Source> Reader<S> {
-    /// A value may have `max` bytes.
-    pub(super) fn new(route: &'static Route, body: S, max: usize) -> Self {
-        Self { route, body, values: Values::new(max), reserved_bytes: 0, is_eof: false }
+    /// A value may have `max_value_bytes` bytes.
+    pub(super) fn new(route: &'static Route, body: S, max_value_bytes: usize) -> Self {
+        Self { route, body, values: Values::new(max_value_bytes), reserved_bytes: 0, is_eof: false }
     }
 
     pub(super) fn reservation(&self) -> &TaskReservation {

@@ -20,9 +20,9 @@ use rustc_hash::FxHashMap;
 use crate::call::{CallInfo, ConnectionKey, Flow};
 
 /// The memory limit for all queued jobs.
-const BYTES_MAX: usize = 32 << 20;
+const QUEUE_BYTES_MAX: usize = 32 << 20;
 /// The memory of a job besides its request.
-const JOB_BYTES: usize = 512;
+const JOB_OVERHEAD_BYTES: usize = 512;
 
 /// The status of a job that is rejected because the queue is full.
 const TOO_MANY_AUTH_REQUESTS: Status = Status::fixed(
@@ -63,10 +63,10 @@ struct Shared {
 
 #[derive(Default)]
 struct Queue {
-    queues: FxHashMap<Client, ClientQueue>,
+    client_queues: FxHashMap<Client, ClientQueue>,
     /// The order in which clients are served. Each client with a queue is listed once.
-    order: VecDeque<Client>,
-    /// Invariant: the sum of the per-client queues' bytes, and at most [`BYTES_MAX`].
+    round_robin: VecDeque<Client>,
+    /// Invariant: the sum of the per-client queues' bytes, and at most [`QUEUE_BYTES_MAX`].
     bytes: usize,
     is_closed: bool,
 }
@@ -82,29 +82,32 @@ impl Queue {
     /// Adds a job, and returns the jobs that it evicted. `None` if the queue is full and the client
     /// already has its fair share.
     fn push(&mut self, client: Client, job: Job) -> Option<Vec<Job>> {
-        let client_bytes = self.queues.get(&client).map(|client_queue| client_queue.bytes);
-        let share = BYTES_MAX / (self.queues.len() + usize::from(client_bytes.is_none()));
-        if self.bytes + job.bytes > BYTES_MAX && client_bytes.unwrap_or(0) + job.bytes > share {
+        let client_bytes = self.client_queues.get(&client).map(|client_queue| client_queue.bytes);
+        let fair_share =
+            QUEUE_BYTES_MAX / (self.client_queues.len() + usize::from(client_bytes.is_none()));
+        if self.bytes + job.bytes > QUEUE_BYTES_MAX
+            && client_bytes.unwrap_or(0) + job.bytes > fair_share
+        {
             return None;
         }
         let mut evicted = Vec::new();
-        for client_queue in self.queues.values_mut() {
-            if self.bytes + job.bytes <= BYTES_MAX {
+        for client_queue in self.client_queues.values_mut() {
+            if self.bytes + job.bytes <= QUEUE_BYTES_MAX {
                 break;
             }
-            while self.bytes + job.bytes > BYTES_MAX
-                && client_queue.bytes > share
-                && let Some(last) = client_queue.jobs.pop_back()
+            while self.bytes + job.bytes > QUEUE_BYTES_MAX
+                && client_queue.bytes > fair_share
+                && let Some(newest_job) = client_queue.jobs.pop_back()
             {
-                client_queue.bytes -= last.bytes;
-                self.bytes -= last.bytes;
-                evicted.push(last);
+                client_queue.bytes -= newest_job.bytes;
+                self.bytes -= newest_job.bytes;
+                evicted.push(newest_job);
             }
         }
         if client_bytes.is_none() {
-            self.order.push_back(client);
+            self.round_robin.push_back(client);
         }
-        let client_queue = self.queues.entry(client).or_default();
+        let client_queue = self.client_queues.entry(client).or_default();
         client_queue.bytes += job.bytes;
         self.bytes += job.bytes;
         client_queue.jobs.push_back(job);
@@ -113,16 +116,16 @@ impl Queue {
 
     fn pop(&mut self) -> Option<Job> {
         loop {
-            let client = self.order.pop_front()?;
-            let client_queue = self.queues.get_mut(&client)?;
+            let client = self.round_robin.pop_front()?;
+            let client_queue = self.client_queues.get_mut(&client)?;
             let job = client_queue.jobs.pop_front();
             let bytes = job.as_ref().map_or(0, |job| job.bytes);
             client_queue.bytes -= bytes;
             self.bytes -= bytes;
             if client_queue.jobs.is_empty() {
-                self.queues.remove(&client);
+                self.client_queues.remove(&client);
             } else {
-                self.order.push_back(client);
+                self.round_robin.push_back(client);
             }
             if job.is_some() {
                 return job;
@@ -155,7 +158,7 @@ impl PasswordPool {
         request_bytes: usize,
         job: impl FnOnce(Result<(), Status>) + Send + 'static,
     ) -> Result<(), Status> {
-        let job = Job { run: Box::new(job), bytes: JOB_BYTES + request_bytes };
+        let job = Job { run: Box::new(job), bytes: JOB_OVERHEAD_BYTES + request_bytes };
         let evicted = self.0.queue.lock().push(client, job).ok_or(TOO_MANY_AUTH_REQUESTS)?;
         self.0.not_empty.notify_one();
         evicted.into_iter().for_each(|job| (job.run)(Err(TOO_MANY_AUTH_REQUESTS)));
@@ -235,14 +238,19 @@ mod tests {
 
     #[test]
     fn one_client_may_fill_the_memory_until_others_need_their_shares() {
-        for bytes in [JOB_BYTES, 1 << 20] {
+        for bytes in [JOB_OVERHEAD_BYTES, 1 << 20] {
             let mut queue = Queue::default();
             for number in 1..=20 {
-                assert_eq!(flood(&mut queue, number, bytes), BYTES_MAX / number as usize / bytes);
-                assert_eq!(queue.bytes, BYTES_MAX);
+                assert_eq!(
+                    flood(&mut queue, number, bytes),
+                    QUEUE_BYTES_MAX / number as usize / bytes
+                );
+                assert_eq!(queue.bytes, QUEUE_BYTES_MAX);
             }
-            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), BYTES_MAX / bytes);
-            assert!(queue.queues.is_empty() && queue.order.is_empty() && queue.bytes == 0);
+            assert_eq!(std::iter::from_fn(|| queue.pop()).count(), QUEUE_BYTES_MAX / bytes);
+            assert!(
+                queue.client_queues.is_empty() && queue.round_robin.is_empty() && queue.bytes == 0
+            );
         }
     }
 
@@ -250,12 +258,17 @@ mod tests {
     fn an_evicted_job_gets_the_error() {
         let password_pool = PasswordPool(Arc::default());
         let (sender, reported) = std::sync::mpsc::channel();
-        let huge =
-            move |position: Result<(), Status>| sender.send(position).expect("the test waits");
-        assert_eq!(password_pool.submit(client(1), BYTES_MAX - JOB_BYTES, huge), Ok(()));
+        let huge = move |result: Result<(), Status>| sender.send(result).expect("the test waits");
+        assert_eq!(
+            password_pool.submit(client(1), QUEUE_BYTES_MAX - JOB_OVERHEAD_BYTES, huge),
+            Ok(())
+        );
         assert_eq!(password_pool.submit(client(1), 0, drop), Err(TOO_MANY_AUTH_REQUESTS));
         assert_eq!(password_pool.submit(client(2), 0, drop), Ok(()));
         assert_eq!(reported.try_recv(), Ok(Err(TOO_MANY_AUTH_REQUESTS)));
-        assert_eq!(password_pool.0.queue.lock().pop().map(|job| job.bytes), Some(JOB_BYTES));
+        assert_eq!(
+            password_pool.0.queue.lock().pop().map(|job| job.bytes),
+            Some(JOB_OVERHEAD_BYTES)
+        );
     }
 }

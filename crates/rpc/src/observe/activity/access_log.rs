@@ -23,7 +23,7 @@ const QUEUE_BYTES_MAX: usize = 64 << 20;
 /// writes.
 const READS_BYTES_MAX: usize = QUEUE_BYTES_MAX / 2;
 /// The disk has stalled if the writer has made no progress for this long.
-const STALL_TIME: Duration = Duration::from_secs(5);
+const STALL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Queued log lines. The writer polls periodically, so that no request pays for waking it.
 #[derive(Debug)]
@@ -38,12 +38,12 @@ pub struct AccessLog {
 struct Queue {
     lines: Lines,
     /// When the writer has last taken or written lines.
-    progress_at: Instant,
+    last_progress_at: Instant,
 }
 
 impl Queue {
     fn is_stalled(&self) -> bool {
-        self.progress_at.elapsed() >= STALL_TIME
+        self.last_progress_at.elapsed() >= STALL_TIMEOUT
     }
 }
 
@@ -98,7 +98,7 @@ impl Default for AccessLog {
     fn default() -> Self {
         let now = Instant::now();
         Self {
-            queue: Mutex::new(Queue { lines: Lines::default(), progress_at: now }),
+            queue: Mutex::new(Queue { lines: Lines::default(), last_progress_at: now }),
             queued_bytes: AtomicUsize::new(0),
             rate_limiter: Mutex::new(RateLimiter::new(now)),
         }
@@ -120,7 +120,7 @@ impl AccessLog {
 
     /// Whether writes must be rejected until the writer has taken the queue.
     #[inline]
-    pub(super) fn is_behind(&self) -> bool {
+    pub(super) fn is_queue_full(&self) -> bool {
         self.queued_bytes.load(Ordering::Relaxed) >= QUEUE_BYTES_MAX
             && !self.queue.lock().is_stalled()
     }
@@ -162,7 +162,7 @@ impl AccessLog {
         let now = Instant::now();
         let mut queue = self.queue.lock();
         std::mem::swap(&mut queue.lines, lines);
-        queue.progress_at = now;
+        queue.last_progress_at = now;
         self.queued_bytes.store(0, Ordering::Relaxed);
         drop(queue);
         let suppressed = take_suppressed(&mut self.rate_limiter.lock(), now);
@@ -174,7 +174,7 @@ impl AccessLog {
     /// Records that the disk has taken lines. The writer must call this while it writes, or its
     /// disk counts as stalled.
     pub fn note_progress(&self) {
-        self.queue.lock().progress_at = Instant::now();
+        self.queue.lock().last_progress_at = Instant::now();
     }
 
     /// Whether the writer has made no progress for so long that its disk counts as stalled.
@@ -191,14 +191,19 @@ impl AccessLog {
     }
 
     /// Logs a request for a standby to fail over to the cluster with this ID.
-    pub(crate) fn record_takeover(&self, requester: &Requester, cluster: u64, status: &Status) {
+    pub(crate) fn record_failover(&self, requester: &Requester, cluster_id: u64, status: &Status) {
         self.record("Standby/Takeover", requester, status, OutcomeStatus::Known, |line| {
-            line.id("cluster", cluster);
+            line.id("cluster", cluster_id);
         });
     }
 
     /// Logs a request on the peer port to promote a learner.
-    pub fn record_promotion(&self, requester: &Requester, member: u64, result: Result<(), Error>) {
+    pub fn record_promotion(
+        &self,
+        requester: &Requester,
+        member_id: u64,
+        result: Result<(), Error>,
+    ) {
         let status = result.map_or_else(Status::from, |()| Status::OK);
         let outcome_status = match result {
             Err(Error::Timeout | Error::NoLeader | Error::Stopped) => OutcomeStatus::Unknown,
@@ -207,7 +212,7 @@ impl AccessLog {
         let method = text::method(Rpc::ClusterMemberPromote);
         self.record(method, requester, &status, outcome_status, |line| {
             line.raw_str("port", "peer");
-            line.id("member", member);
+            line.id("member", member_id);
         });
     }
 
@@ -241,7 +246,7 @@ impl AccessLog {
         let mut text = String::new();
         let mut line = Line::start(&mut text, &time_now(), method);
         if class.is_some() {
-            line.set_brief();
+            line.enable_truncation();
         }
         if let Some(remote) = remote {
             line.client(remote, user.as_deref());
@@ -295,15 +300,15 @@ mod tests {
         let log = AccessLog::default();
         let mut lines = Lines::default();
         log.append(&("x".repeat(QUEUE_BYTES_MAX) + "\n"));
-        log.queue.lock().progress_at += 1000 * STALL_TIME;
+        log.queue.lock().last_progress_at += 1000 * STALL_TIMEOUT;
         log.append("z\n");
-        assert!(log.is_behind() && !log.has_capacity_for_reads());
-        log.queue.lock().progress_at = Instant::now() - STALL_TIME;
-        assert!(!log.is_behind());
+        assert!(log.is_queue_full() && !log.has_capacity_for_reads());
+        log.queue.lock().last_progress_at = Instant::now() - STALL_TIMEOUT;
+        assert!(!log.is_queue_full());
         log.append("a\nb\n");
         log.take(&mut lines);
         assert_eq!((lines.text.len(), lines.dropped), (QUEUE_BYTES_MAX + 3, 2));
-        assert!(!log.is_behind() && log.has_capacity_for_reads());
+        assert!(!log.is_queue_full() && log.has_capacity_for_reads());
         log.append("c\n");
         lines = Lines::default();
         log.take(&mut lines);

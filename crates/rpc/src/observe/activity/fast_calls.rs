@@ -11,19 +11,23 @@ pub(super) struct FastCalls {
     /// When the iteration started.
     pub(super) now: Instant,
     earliest_start: Instant,
-    work_limit: Duration,
+    processing_limit: Duration,
 }
 
 impl FastCalls {
     /// Divides `limit` between the waiting until `now`, and the work on the response.
     pub(super) fn new(now: Instant, limit: Duration) -> Self {
-        let work_limit = limit / 8;
-        Self { now, earliest_start: now.checked_sub(limit - work_limit).unwrap_or(now), work_limit }
+        let processing_limit = limit / 8;
+        Self {
+            now,
+            earliest_start: now.checked_sub(limit - processing_limit).unwrap_or(now),
+            processing_limit,
+        }
     }
 
     #[inline]
-    pub(super) fn contains(&self, started_at: Instant, work: Duration) -> bool {
-        started_at >= self.earliest_start && work < self.work_limit
+    pub(super) fn contains(&self, started_at: Instant, processing_time: Duration) -> bool {
+        started_at >= self.earliest_start && processing_time < self.processing_limit
     }
 }
 
@@ -37,10 +41,18 @@ mod tests {
         let millis = Duration::from_millis;
         for limit in [0, 1, 8, 50] {
             let quick = FastCalls::new(now, millis(limit));
-            for (waited, work) in (0..60).flat_map(|item| (0..60).map(move |work| (item, work))) {
-                let is_quick = quick.contains(now - millis(waited), millis(work));
-                assert!(!is_quick || waited + work < limit, "{waited} + {work} of {limit}");
-                assert!(is_quick || 8 * (waited + work) >= limit, "{waited} + {work} of {limit}");
+            for (waited, processing_time) in
+                (0..60).flat_map(|item| (0..60).map(move |processing_time| (item, processing_time)))
+            {
+                let is_quick = quick.contains(now - millis(waited), millis(processing_time));
+                assert!(
+                    !is_quick || waited + processing_time < limit,
+                    "{waited} + {processing_time} of {limit}"
+                );
+                assert!(
+                    is_quick || 8 * (waited + processing_time) >= limit,
+                    "{waited} + {processing_time} of {limit}"
+                );
             }
         }
     }

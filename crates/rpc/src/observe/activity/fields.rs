@@ -287,17 +287,17 @@ fn last_request(op: &[u8]) -> &[u8] {
     let mut reader = Reader::new(op);
     let mut rest = op;
     let mut kind = 0;
-    let mut last = op;
+    let mut last_value = op;
     while let Ok(Some(field)) = reader.next_field() {
         let is_request =
             matches!((field.number, field.value), (OP_RANGE..=OP_TXN, Value::Bytes(_)));
         if is_request && field.number != kind {
             kind = field.number;
-            last = rest;
+            last_value = rest;
         }
         rest = &op[op.len() - reader.remaining()..];
     }
-    last
+    last_value
 }
 
 /// The fields of a message, up to the first error.
@@ -317,38 +317,42 @@ pub(super) fn messages(message: &[u8], number: u32) -> impl Iterator<Item = &[u8
 /// The value that the server reads for a field: the last one that `extract` accepts. So a client
 /// cannot mislead the log by sending a field twice.
 #[inline]
-fn last<'a, T>(message: &'a [u8], path: &[u32], extract: fn(Value<'a>) -> Option<T>) -> Option<T> {
-    let [number] = *path else { return last_nested(message, path, extract) };
+fn last_value<'a, T>(
+    message: &'a [u8],
+    path: &[u32],
+    extract: fn(Value<'a>) -> Option<T>,
+) -> Option<T> {
+    let [number] = *path else { return last_nested_value(message, path, extract) };
     let mut reader = Reader::new(message);
-    let mut last = None;
+    let mut last_value = None;
     while let Ok(Some(field)) = reader.next_field() {
         if field.number == number {
-            last = extract(field.value).or(last);
+            last_value = extract(field.value).or(last_value);
         }
     }
-    last
+    last_value
 }
 
-/// The recursive part of [`last`], which is separate so that the common case can be inlined.
-fn last_nested<'a, T>(
+/// The recursive part of [`last_value`], which is separate so that the common case can be inlined.
+fn last_nested_value<'a, T>(
     message: &'a [u8],
     path: &[u32],
     extract: fn(Value<'a>) -> Option<T>,
 ) -> Option<T> {
     let (number, rest) = path.split_first()?;
-    messages(message, *number).filter_map(|inner| last(inner, rest, extract)).last()
+    messages(message, *number).filter_map(|inner| last_value(inner, rest, extract)).last()
 }
 
 #[inline]
 pub(super) fn bytes<'a>(message: &'a [u8], path: &[u32]) -> &'a [u8] {
     let extract = |value| if let Value::Bytes(bytes) = value { Some(bytes) } else { None };
-    last(message, path, extract).unwrap_or_default()
+    last_value(message, path, extract).unwrap_or_default()
 }
 
 #[inline]
 pub(super) fn number(message: &[u8], path: &[u32]) -> u64 {
     let extract = |value| if let Value::Varint(number) = value { Some(number) } else { None };
-    last(message, path, extract).unwrap_or_default()
+    last_value(message, path, extract).unwrap_or_default()
 }
 
 /// The value of an enum. Decoders ignore all but the low 32 bits of its number.

@@ -22,10 +22,10 @@ pub(crate) use operations::Applied;
 
 /// Longer keys and names are truncated.
 const TEXT_BYTES_MAX: usize = 1024;
-/// The same in a brief line.
-const BRIEF_TEXT_BYTES_MAX: usize = 128;
-/// A list in a brief line ends when the line has reached this length.
-const BRIEF_LINE_BYTES: usize = 512;
+/// The same in a truncated line.
+const TRUNCATED_TEXT_BYTES_MAX: usize = 128;
+/// A list in a truncated line ends when the line has reached this length.
+const TRUNCATED_LINE_BYTES: usize = 512;
 
 /// [`escaped`] for each single byte, and for as many zeros as a string can have.
 static ESCAPES: LazyLock<[String; 256]> =
@@ -92,7 +92,7 @@ pub(super) struct Line<'a> {
     /// Where the line begins in `out`.
     start: usize,
     text_bytes_max: usize,
-    is_brief: bool,
+    is_truncating: bool,
 }
 
 impl<'a> Line<'a> {
@@ -102,15 +102,15 @@ impl<'a> Line<'a> {
         out.push_str("{\"time\":\"");
         out.push_str(time);
         out.push('"');
-        let mut line = Self { out, start, text_bytes_max: TEXT_BYTES_MAX, is_brief: false };
+        let mut line = Self { out, start, text_bytes_max: TEXT_BYTES_MAX, is_truncating: false };
         line.raw_str("method", method);
         line
     }
 
     /// Keeps the rest of the line short, whatever the request contains.
-    pub(super) fn set_brief(&mut self) {
-        self.is_brief = true;
-        self.text_bytes_max = BRIEF_TEXT_BYTES_MAX;
+    pub(super) fn enable_truncation(&mut self) {
+        self.is_truncating = true;
+        self.text_bytes_max = TRUNCATED_TEXT_BYTES_MAX;
     }
 
     fn len(&self) -> usize {
@@ -166,7 +166,7 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds a list. A brief line counts the items that it omits.
+    /// Adds a list. A truncated line counts the items that it omits.
     pub(super) fn list<T>(
         &mut self,
         name: &str,
@@ -178,7 +178,7 @@ impl<'a> Line<'a> {
         for (index, item) in items.by_ref().enumerate() {
             self.out.push_str(if index > 0 { "," } else { "" });
             write(self, item);
-            if self.is_brief && self.len() >= BRIEF_LINE_BYTES {
+            if self.is_truncating && self.len() >= TRUNCATED_LINE_BYTES {
                 break;
             }
         }
@@ -189,16 +189,17 @@ impl<'a> Line<'a> {
         }
     }
 
-    /// Adds a list of objects. Each begins with the field `first`, whose text needs no escapes.
+    /// Adds a list of objects. Each begins with the field `first_field`, whose text needs no
+    /// escapes.
     pub(super) fn objects<T>(
         &mut self,
         name: &str,
-        first: &str,
+        first_field: &str,
         items: impl Iterator<Item = (&'static str, T)>,
         write: impl Fn(&mut Self, T),
     ) {
         self.list(name, items, |line, (text, item)| {
-            line.out.extend(["{\"", first, "\":\"", text, "\""]);
+            line.out.extend(["{\"", first_field, "\":\"", text, "\""]);
             write(line, item);
             line.out.push('}');
         });
@@ -234,7 +235,7 @@ impl<'a> Line<'a> {
     #[cold]
     fn add_length_and_hash(&mut self, name: &str, bytes: &[u8]) {
         let _ = write!(self.out, ",\"{name}_bytes\":{}", bytes.len());
-        if !self.is_brief {
+        if !self.is_truncating {
             let _ = write!(self.out, ",\"{name}_sha256\":\"");
             for byte in digest(&SHA256, bytes).as_ref() {
                 let _ = write!(self.out, "{byte:02x}");
@@ -302,9 +303,9 @@ impl<'a> Line<'a> {
     }
 
     /// Adds the request's latency and status.
-    pub(super) fn result(&mut self, took: Duration, status: &Status) {
+    pub(super) fn result(&mut self, latency: Duration, status: &Status) {
         self.name("microseconds");
-        let microseconds = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
+        let microseconds = u64::try_from(latency.as_micros()).unwrap_or(u64::MAX);
         self.out.push_str(itoa::Buffer::new().format(microseconds));
         self.raw_str("result", status.code.name());
         if status.code != Code::Ok {

@@ -14,7 +14,7 @@ use rustc_hash::FxHashMap;
 use tokio::time::Instant;
 
 use super::line::{Applied, Line, LogTime, OutcomeStatus};
-use super::pending_writes::{Abandoned, PendingWrite, PendingWrites, Report};
+use super::pending_writes::{AbandonedWrite, LogState, PendingWrite, PendingWrites};
 use super::rate_limiter::{RateLimitClass, RequestKind};
 use super::{AccessLog, RetainedRequest, text};
 use crate::State;
@@ -29,7 +29,7 @@ const RETAINED_CAPACITY_MAX: usize = 1 << 20;
 const FAILED_TXN_BYTES_MAX: usize = 64 << 10;
 
 /// The errors with which the member stops waiting for a write that may still run.
-const TIMEOUTS: [Error; 5] = [
+const TIMEOUT_ERRORS: [Error; 5] = [
     Error::ContextDeadlineExceeded,
     Error::Timeout,
     Error::TimeoutDueToLeaderFail,
@@ -51,7 +51,7 @@ pub(super) struct LoggedCall<'a> {
 /// How long a request took, and how it has ended.
 #[derive(Clone, Copy)]
 pub(super) struct CallResult<'a> {
-    pub(super) took: Duration,
+    pub(super) latency: Duration,
     pub(super) status: &'a Status,
 }
 
@@ -59,8 +59,8 @@ pub(super) struct CallResult<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Detail {
     Full,
-    /// See [`Line::set_brief`].
-    Brief,
+    /// See [`Line::enable_truncation`].
+    Truncated,
 }
 
 /// Why a write is logged although its outcome is unknown.
@@ -106,8 +106,8 @@ impl Logger {
 
     /// Whether writes must be rejected until the writer has caught up.
     #[inline]
-    pub(crate) fn is_behind(&self) -> bool {
-        self.log.is_behind()
+    pub(crate) fn is_queue_full(&self) -> bool {
+        self.log.is_queue_full()
     }
 
     /// Records that a call's write was submitted. From now on it may run, whatever becomes of the
@@ -154,7 +154,13 @@ impl Logger {
         let call = *call;
         let remote = remote.clone();
         let status = status.clone();
-        self.writes.abandon(Abandoned { call, request, remote, status, report: Report::Nothing });
+        self.writes.abandon(AbandonedWrite {
+            call,
+            request,
+            remote,
+            status,
+            log_state: LogState::NotLogged,
+        });
     }
 
     /// Records that a call has ended.
@@ -214,17 +220,20 @@ impl Logger {
     #[cold]
     fn log_abandoned(
         &mut self,
-        write: &Abandoned,
+        write: &AbandonedWrite,
         response: Option<&Frame>,
         status: &Status,
         now: Instant,
     ) {
-        let Abandoned { call, remote, report, .. } = write;
+        let AbandonedWrite { call, remote, log_state, .. } = write;
         let request = &write.request.borrowed();
-        let took = now.saturating_duration_since(call.started_at);
-        let result = Some(CallResult { took, status });
-        let outcome_status =
-            if *report == Report::Line { OutcomeStatus::KnownLate } else { OutcomeStatus::Known };
+        let latency = now.saturating_duration_since(call.started_at);
+        let result = Some(CallResult { latency, status });
+        let outcome_status = if *log_state == LogState::Logged {
+            OutcomeStatus::KnownLate
+        } else {
+            OutcomeStatus::Known
+        };
         self.log(LoggedCall { call, remote, request, result, outcome_status }, response);
     }
 
@@ -233,13 +242,13 @@ impl Logger {
     pub(crate) fn tick(&mut self, now: Instant, timeout: Duration) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
-            if write.report == Report::Nothing && write.call.started_at + timeout <= now {
+            if write.log_state == LogState::NotLogged && write.call.started_at + timeout <= now {
                 let has_line = self.log_unknown(write, now, LogTrigger::Overdue);
-                write.report = if has_line { Report::Line } else { Report::Counted };
+                write.log_state = if has_line { LogState::Logged } else { LogState::Suppressed };
             }
         }
         let pruned = writes.prune(now);
-        for write in pruned.iter().filter(|write| write.report != Report::Line) {
+        for write in pruned.iter().filter(|write| write.log_state != LogState::Logged) {
             self.log_unknown(write, now, LogTrigger::Evicted);
         }
         self.writes = writes;
@@ -249,7 +258,7 @@ impl Logger {
     pub(crate) fn close(&mut self, now: Instant) {
         let mut writes = std::mem::take(&mut self.writes);
         for write in writes.abandoned() {
-            if write.report != Report::Line {
+            if write.log_state != LogState::Logged {
                 self.log_unknown(write, now, LogTrigger::Evicted);
             }
         }
@@ -257,11 +266,11 @@ impl Logger {
     }
 
     /// Logs that a write's outcome is unknown. Returns whether a line was written.
-    fn log_unknown(&mut self, write: &Abandoned, now: Instant, trigger: LogTrigger) -> bool {
-        let Abandoned { call, remote, request, status, .. } = write;
-        let took = now.saturating_duration_since(call.started_at);
+    fn log_unknown(&mut self, write: &AbandonedWrite, now: Instant, trigger: LogTrigger) -> bool {
+        let AbandonedWrite { call, remote, request, status, .. } = write;
+        let latency = now.saturating_duration_since(call.started_at);
         let request = &request.borrowed();
-        let result = Some(CallResult { took, status });
+        let result = Some(CallResult { latency, status });
         let logged =
             LoggedCall { call, remote, request, result, outcome_status: OutcomeStatus::Unknown };
         let class = if !self.is_anonymous(logged) {
@@ -269,7 +278,7 @@ impl Logger {
                 LogTrigger::Overdue => Some(RateLimitClass::UnknownOutcome),
                 LogTrigger::Evicted => None,
             }
-        } else if write.report == Report::Nothing {
+        } else if write.log_state == LogState::NotLogged {
             // Apply rejects a write without a user.
             Some(RateLimitClass::AnonymousFailure)
         } else {
@@ -296,8 +305,8 @@ impl Logger {
             }
             (None, _) => line.call(call.rpc, request.message, response.map(Frame::message_head)),
         };
-        let has_run = is_ok || outcome.is_some();
-        if request.is_write && has_run {
+        let was_executed = is_ok || outcome.is_some();
+        if request.is_write && was_executed {
             self.write_line(logged, Detail::Full, |line| {
                 details(line);
                 if !is_ok {
@@ -339,7 +348,7 @@ impl Logger {
         });
     }
 
-    /// Writes a brief line if the rate limit of `class` allows it, and otherwise counts the
+    /// Writes a truncated line if the rate limit of `class` allows it, and otherwise counts the
     /// request. Without a class there is no limit. Returns whether it wrote the line.
     fn log_limited(
         &mut self,
@@ -352,7 +361,7 @@ impl Logger {
             return false;
         }
         let start = self.lines.len();
-        self.write_line(logged, Detail::Brief, details);
+        self.write_line(logged, Detail::Truncated, details);
         if let Some(class) = class {
             self.log.charge(class, self.lines.len() - start);
         }
@@ -369,12 +378,14 @@ impl Logger {
         if self.lines.is_empty() {
             self.lines_time.set(Timestamp::now());
         }
-        let proposer = self.proposer.as_ref().filter(|(key, _)| *key == call.key);
-        let user = proposer.map(|(_, user)| user).or(request.user.as_ref());
+        let user = match &self.proposer {
+            Some((key, proposer)) if *key == call.key => Some(proposer),
+            _ => request.user.as_ref(),
+        };
         let time = self.lines_time.as_str();
         let mut line = Line::start(&mut self.lines, time, text::method(call.rpc));
-        if detail == Detail::Brief {
-            line.set_brief();
+        if detail == Detail::Truncated {
+            line.enable_truncation();
         }
         line.client(remote, user.map(|user| &**user));
         if let Some(rpc) = request.step_of {
@@ -384,8 +395,8 @@ impl Logger {
         if outcome_status == OutcomeStatus::KnownLate {
             line.flag("late", true);
         }
-        if let Some(CallResult { took, status }) = result {
-            line.result(took, status);
+        if let Some(CallResult { latency, status }) = result {
+            line.result(latency, status);
         }
         line.end();
     }
@@ -403,7 +414,7 @@ impl Logger {
 
 #[inline]
 fn is_timeout(status: &Status) -> bool {
-    TIMEOUTS.iter().any(|timeout| status.message == timeout.message())
+    TIMEOUT_ERRORS.iter().any(|timeout| status.message == timeout.message())
 }
 
 fn kind_of(logged: LoggedCall<'_>) -> RequestKind {

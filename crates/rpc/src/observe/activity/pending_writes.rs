@@ -17,29 +17,29 @@ use crate::call::{CallInfo, CallKey};
 use crate::transport::Remote;
 
 /// The time and memory limits for tracking writes whose outcome was logged as unknown.
-const REPORTED_TIME_MAX: Duration = Duration::from_secs(60 * 60);
-const REPORTED_BYTES_MAX: usize = 64 << 20;
+const LOGGED_RETENTION_MAX: Duration = Duration::from_secs(60 * 60);
+const LOGGED_BYTES_MAX: usize = 64 << 20;
 /// The memory of a waiting write besides its request, roughly.
 const OVERHEAD_BYTES: usize = 512;
 
 /// A write whose call has ended before its outcome was known.
 #[derive(Debug)]
-pub(super) struct Abandoned {
+pub(super) struct AbandonedWrite {
     pub(super) call: CallInfo,
     pub(super) request: RetainedRequest,
     pub(super) remote: Remote,
     /// How the call has ended.
     pub(super) status: Status,
-    pub(super) report: Report,
+    pub(super) log_state: LogState,
 }
 
 /// What the log has said about a write whose outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Report {
-    Nothing,
+pub(super) enum LogState {
+    NotLogged,
     /// It was only counted in a summary, because of the rate limit.
-    Counted,
-    Line,
+    Suppressed,
+    Logged,
 }
 
 /// A write that was submitted.
@@ -49,7 +49,7 @@ pub(super) struct PendingWrite {
     /// invalid by now.
     pub(super) user: Option<Arc<str>>,
     /// `None` while its call waits.
-    pub(super) abandoned: Option<Box<Abandoned>>,
+    pub(super) abandoned: Option<Box<AbandonedWrite>>,
 }
 
 /// The open writes of one reactor, by their calls.
@@ -58,7 +58,7 @@ pub(super) struct PendingWrites {
     writes: FxHashMap<CallKey, PendingWrite>,
     /// The calls of proposals that have timed out, by the IDs of the proposals. They may still be
     /// applied.
-    expired: FxHashMap<u64, CallKey>,
+    expired_proposals: FxHashMap<u64, CallKey>,
 }
 
 impl PendingWrites {
@@ -78,9 +78,11 @@ impl PendingWrites {
     }
 
     /// Keeps the request of an open write, because its call has ended.
-    pub(super) fn abandon(&mut self, mut abandoned: Abandoned) {
+    pub(super) fn abandon(&mut self, mut abandoned: AbandonedWrite) {
         let write = self.writes.entry(abandoned.call.key).or_default();
-        abandoned.request.user = write.user.clone().or(abandoned.request.user);
+        if let Some(user) = &write.user {
+            abandoned.request.user = Some(Arc::clone(user));
+        }
         write.abandoned = Some(Box::new(abandoned));
     }
 
@@ -95,15 +97,15 @@ impl PendingWrites {
     }
 
     pub(super) fn expire(&mut self, proposal_id: u64, call: CallKey) {
-        self.expired.insert(proposal_id, call);
+        self.expired_proposals.insert(proposal_id, call);
     }
 
     pub(super) fn take_expired(&mut self, proposal_id: u64) -> Option<CallKey> {
-        self.expired.remove(&proposal_id)
+        self.expired_proposals.remove(&proposal_id)
     }
 
     /// The writes whose calls have ended, the oldest first.
-    pub(super) fn abandoned(&mut self) -> Vec<&mut Abandoned> {
+    pub(super) fn abandoned(&mut self) -> Vec<&mut AbandonedWrite> {
         let abandoned =
             self.writes.values_mut().filter_map(|pending| pending.abandoned.as_deref_mut());
         let mut abandoned: Vec<_> = abandoned.collect();
@@ -113,24 +115,24 @@ impl PendingWrites {
 
     /// Stops waiting for reported writes that are too old or too many. Those without a user go
     /// first, so that an unauthenticated client cannot displace the others. Returns them.
-    pub(super) fn prune(&mut self, now: Instant) -> Vec<Abandoned> {
-        let mut reported = self.abandoned();
-        reported.retain(|write| write.report != Report::Nothing);
-        reported.sort_by_key(|write| write.request.user.is_some());
+    pub(super) fn prune(&mut self, now: Instant) -> Vec<AbandonedWrite> {
+        let mut logged = self.abandoned();
+        logged.retain(|write| write.log_state != LogState::NotLogged);
+        logged.sort_by_key(|write| write.request.user.is_some());
         let mut bytes = 0;
-        let mut excess = Vec::new();
-        for write in reported.into_iter().rev() {
+        let mut evicted_calls = Vec::new();
+        for write in logged.into_iter().rev() {
             bytes += write.request.bytes + OVERHEAD_BYTES;
-            if bytes > REPORTED_BYTES_MAX || write.call.started_at + REPORTED_TIME_MAX <= now {
-                excess.push(write.call.key);
+            if bytes > LOGGED_BYTES_MAX || write.call.started_at + LOGGED_RETENTION_MAX <= now {
+                evicted_calls.push(write.call.key);
             }
         }
         let mut pruned = Vec::new();
-        for call in excess {
+        for call in evicted_calls {
             let write = self.writes.remove(&call);
             pruned.extend(write.and_then(|write| write.abandoned).map(|write| *write));
         }
-        self.expired.retain(|_, call| self.writes.contains_key(call));
+        self.expired_proposals.retain(|_, call| self.writes.contains_key(call));
         pruned
     }
 }

@@ -15,8 +15,8 @@ const REFILL_TIME_PER_BYTE: Duration = Duration::from_micros(31_250);
 const KINDS_MAX: usize = 16;
 /// While lines are suppressed, the interval between summaries doubles from this minimum up to the
 /// maximum.
-const INTERVAL_MIN: Duration = Duration::from_secs(1);
-const INTERVAL_MAX: Duration = Duration::from_secs(60);
+const SUMMARY_INTERVAL_MIN: Duration = Duration::from_secs(1);
+const SUMMARY_INTERVAL_MAX: Duration = Duration::from_secs(60);
 
 /// A class of lines that share a token bucket. A flood in one class does not suppress the others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,24 +57,29 @@ pub(super) struct Suppressed {
 #[derive(Debug)]
 pub(super) struct RateLimiter {
     /// When each bucket is full again.
-    full_at: [Instant; 4],
+    bucket_full_at: [Instant; 4],
     suppressed: Suppressed,
-    summary_at: Instant,
-    interval: Duration,
+    next_summary_at: Instant,
+    summary_interval: Duration,
 }
 
 impl RateLimiter {
     pub(super) fn new(now: Instant) -> Self {
         let suppressed = Suppressed::default();
-        Self { full_at: [now; 4], suppressed, summary_at: now, interval: INTERVAL_MIN }
+        Self {
+            bucket_full_at: [now; 4],
+            suppressed,
+            next_summary_at: now,
+            summary_interval: SUMMARY_INTERVAL_MIN,
+        }
     }
 
     pub(super) fn has_capacity(&self, class: RateLimitClass, now: Instant) -> bool {
-        self.full_at[class as usize] < now + REFILL_TIME_PER_BYTE * BURST_BYTES
+        self.bucket_full_at[class as usize] < now + REFILL_TIME_PER_BYTE * BURST_BYTES
     }
 
     pub(super) fn charge(&mut self, class: RateLimitClass, bytes: usize, now: Instant) {
-        let full_at = &mut self.full_at[class as usize];
+        let full_at = &mut self.bucket_full_at[class as usize];
         *full_at =
             now.max(*full_at) + REFILL_TIME_PER_BYTE * u32::try_from(bytes).unwrap_or(u32::MAX);
     }
@@ -92,7 +97,7 @@ impl RateLimiter {
 
     /// Takes the counts if a summary is due.
     pub(super) fn take_suppressed_if_due(&mut self, now: Instant) -> Option<Suppressed> {
-        let is_due = now >= self.summary_at;
+        let is_due = now >= self.next_summary_at;
         if is_due { self.take_suppressed(now) } else { None }
     }
 
@@ -101,11 +106,11 @@ impl RateLimiter {
         if self.suppressed.total == 0 {
             return None;
         }
-        if now >= self.summary_at + INTERVAL_MAX {
-            self.interval = INTERVAL_MIN;
+        if now >= self.next_summary_at + SUMMARY_INTERVAL_MAX {
+            self.summary_interval = SUMMARY_INTERVAL_MIN;
         }
-        self.summary_at = now + self.interval;
-        self.interval = INTERVAL_MAX.min(2 * self.interval);
+        self.next_summary_at = now + self.summary_interval;
+        self.summary_interval = SUMMARY_INTERVAL_MAX.min(2 * self.summary_interval);
         Some(std::mem::take(&mut self.suppressed))
     }
 }

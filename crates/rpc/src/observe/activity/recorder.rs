@@ -58,7 +58,7 @@ impl<M> RetainedRequest<M> {
 
     /// The same request with another form of its message.
     #[inline]
-    fn with<N>(&self, message: N, user: Option<Arc<str>>) -> RetainedRequest<N> {
+    fn with_message<N>(&self, message: N, user: Option<Arc<str>>) -> RetainedRequest<N> {
         let Self { bytes, is_counted, is_logged, is_write, step_of, .. } = *self;
         RetainedRequest { message, bytes, user, is_counted, is_logged, is_write, step_of }
     }
@@ -66,7 +66,7 @@ impl<M> RetainedRequest<M> {
 
 impl RetainedRequest {
     pub(super) fn borrowed(&self) -> RetainedRequest<&[u8]> {
-        self.with(self.message.as_ref(), self.user.clone())
+        self.with_message(self.message.as_ref(), self.user.clone())
     }
 }
 
@@ -110,7 +110,7 @@ pub(crate) struct Recorder {
     /// The unused part of the arena.
     arena: BytesMut,
     /// A request on its way into the arena.
-    stripped: Vec<u8>,
+    strip_buffer: Vec<u8>,
     /// The name of the last counted client.
     client_name: String,
 }
@@ -125,7 +125,7 @@ impl Recorder {
             fast_calls: FastCalls::new(activity.origin, Duration::ZERO),
             logger: activity.access_log.as_ref().map(|log| Box::new(Logger::new(log, state))),
             arena: BytesMut::new(),
-            stripped: Vec::new(),
+            strip_buffer: Vec::new(),
             client_name: String::new(),
         }
     }
@@ -176,7 +176,7 @@ impl Recorder {
 
     /// Whether any request is recorded.
     #[inline]
-    pub(crate) fn is_on(&self, limits: &Limits) -> bool {
+    pub(crate) fn is_enabled(&self, limits: &Limits) -> bool {
         limits.enable_hot_spots || self.has_log()
     }
 
@@ -199,19 +199,19 @@ impl Recorder {
         let RetainedRequest { message, is_logged, .. } = request;
         let message =
             entry.unwrap_or_else(|| RetainedMessage::Stripped(self.strip(rpc, message, is_logged)));
-        request.with(message, None)
+        request.with_message(message, None)
     }
 
     fn strip(&mut self, rpc: Rpc, message: &[u8], is_logged: bool) -> Bytes {
-        self.stripped.clear();
-        fields::retain(rpc, message, is_logged, &mut self.stripped);
-        if self.stripped.len() > ARENA_BYTES / 4 {
-            return std::mem::take(&mut self.stripped).into();
+        self.strip_buffer.clear();
+        fields::retain(rpc, message, is_logged, &mut self.strip_buffer);
+        if self.strip_buffer.len() > ARENA_BYTES / 4 {
+            return std::mem::take(&mut self.strip_buffer).into();
         }
-        if self.arena.capacity() < self.stripped.len() {
+        if self.arena.capacity() < self.strip_buffer.len() {
             self.arena = BytesMut::with_capacity(ARENA_BYTES);
         }
-        self.arena.extend_from_slice(&self.stripped);
+        self.arena.extend_from_slice(&self.strip_buffer);
         self.arena.split().freeze()
     }
 
@@ -251,9 +251,9 @@ impl Recorder {
         if self.fast_calls.now != now {
             self.fast_calls = FastCalls::new(now, self.slow_threshold.min(SLOW_LATENCY));
         }
-        let is_ordinary = self.fast_calls.contains(call.started_at, response.took)
+        let is_ordinary = self.fast_calls.contains(call.started_at, response.store_time)
             && request_bytes + response.message_len() < LARGE_BYTES;
-        if is_ordinary { self.samplers[cost(call.rpc) as usize].skip() } else { false }
+        is_ordinary && self.samplers[cost(call.rpc) as usize].skip()
     }
 
     /// Measures a call, and passes it on as needed to the hot spots, the list of the slowest
@@ -270,11 +270,11 @@ impl Recorder {
     ) {
         let response = result.unwrap_or_default();
         request.bytes += response.map_or(0, Frame::message_len);
-        let mut took = response.map_or(Duration::ZERO, |frame| frame.took);
+        let mut latency = response.map_or(Duration::ZERO, |frame| frame.store_time);
         if now != call.started_at {
-            took += now.saturating_duration_since(call.started_at);
+            latency += now.saturating_duration_since(call.started_at);
         }
-        let service_time = if is_blocking_rpc(call.rpc) { Duration::ZERO } else { took };
+        let service_time = if is_blocking_rpc(call.rpc) { Duration::ZERO } else { latency };
         let weight = if !request.is_counted {
             None
         } else if request.bytes >= LARGE_BYTES || service_time >= SLOW_LATENCY {
@@ -285,7 +285,7 @@ impl Recorder {
         let is_slow = request.is_counted && service_time > self.slow_threshold;
         if weight.is_some() || is_slow || request.is_logged {
             let user = request.user.take().or_else(user);
-            let request = request.with(request.message.as_ref(), user);
+            let request = request.with_message(request.message.as_ref(), user);
             let status = result.err().unwrap_or(const { &Status::OK });
             if let Some(weight) = weight {
                 self.count(call.rpc, &request, remote, service_time, weight, now);
@@ -299,7 +299,7 @@ impl Recorder {
                 // A request on a stream has no result of its own.
                 let has_result = call.rpc.method().kind != Kind::Bidi || result.is_err();
                 let request = &request;
-                let result = if has_result { Some(CallResult { took, status }) } else { None };
+                let result = if has_result { Some(CallResult { latency, status }) } else { None };
                 let outcome_status = OutcomeStatus::Known;
                 logger.log(LoggedCall { call, remote, request, result, outcome_status }, response);
             }
@@ -311,7 +311,7 @@ impl Recorder {
         rpc: Rpc,
         request: &RetainedRequest<&[u8]>,
         remote: &Remote,
-        took: Duration,
+        latency: Duration,
         weight: u64,
         now: Instant,
     ) {
@@ -323,7 +323,7 @@ impl Recorder {
             }
             None => remote.name(),
         };
-        let nanos = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
+        let nanos = u64::try_from(latency.as_nanos()).unwrap_or(u64::MAX);
         let load = Load::of_sample(request.bytes as u64, nanos, weight);
         let key = fields::key(rpc, request.message);
         self.hot_spots.lock().window.add(self.activity.time(now), key, client, load);
@@ -335,7 +335,7 @@ impl Recorder {
         rpc: Rpc,
         request: &RetainedRequest<&[u8]>,
         remote: &Remote,
-        took: Duration,
+        latency: Duration,
         status: &Status,
         now: Instant,
     ) {
@@ -352,7 +352,7 @@ impl Recorder {
         };
         let now = self.activity.time(now);
         let slowest = &mut self.hot_spots.lock().slowest;
-        slowest.add(now, took, Arc::new(slow));
+        slowest.add(now, latency, Arc::new(slow));
         self.slow_threshold = slowest.threshold(now);
     }
 

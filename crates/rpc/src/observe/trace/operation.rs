@@ -42,13 +42,13 @@ fn text(bytes: impl AsRef<[u8]>) -> Value {
     Text(truncate_lossy(bytes.as_ref()))
 }
 
-pub(super) fn call(rpc: Rpc, local: Option<SocketAddr>) -> Operation {
+pub(super) fn call(rpc: Rpc, local_address: Option<SocketAddr>) -> Operation {
     let name = rpc.method().path.trim_start_matches('/');
     let call =
         Operation::new(name).with("rpc.method", text(name)).with("rpc.system.name", text("grpc"));
-    let Some(local) = local else { return call };
-    call.with("server.address", Text(local.ip().to_canonical().to_string()))
-        .with("server.port", Int(local.port().into()))
+    let Some(local_address) = local_address else { return call };
+    call.with("server.address", Text(local_address.ip().to_canonical().to_string()))
+        .with("server.port", Int(local_address.port().into()))
 }
 
 pub(crate) fn range(range: &RangeRequestRef<'_>) -> Operation {

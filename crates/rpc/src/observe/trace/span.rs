@@ -28,7 +28,7 @@ pub(super) fn add_event(span: &mut Span, name: &str) {
     span.events.push(Event { time: now(), name: name.to_owned() });
 }
 
-/// Adds the status of a call. By OpenTelemetry's conventions, a client's mistake is not an error of
+/// Adds the status of a call. By OpenTelemetry's conventions, a client error is not an error of
 /// the server's span.
 pub(super) fn with_status(mut span: Span, status: &Status) -> Span {
     use Code::{DataLoss, DeadlineExceeded, Internal, Unavailable, Unimplemented, Unknown};

@@ -33,7 +33,7 @@ use call::Call;
 
 /// A stream with more unsent bytes than this gets no new responses, or its further requests are
 /// throttled.
-const UNSENT_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
+const UNSENT_BYTES_MAX: usize = mvcc::watch::Unsent::STREAM_MAX;
 
 /// The largest header list of a request in bytes, as in grpc-go.
 const HEADER_LIST_MAX: u32 = 16 << 20;
@@ -55,7 +55,7 @@ pub(crate) struct Http2 {
     key: ConnectionKey,
     remote: Remote,
     /// The server's address, if it is needed for traces.
-    local: Option<SocketAddr>,
+    local_address: Option<SocketAddr>,
     /// Requests that are not gRPC calls; `None` if this connection serves gRPC only.
     http_streams: Option<HttpStreams>,
     engine: Server,
@@ -65,8 +65,8 @@ pub(crate) struct Http2 {
 
     // Backpressure: what waits until the client has read more, or until another thread keeps up.
     /// Watch streams to continue when output was written: more responses may be sent on them, or
-    /// the watch hub must be told what was sent. A stream with more than [`UNSENT_MAX`] unsent is
-    /// taken off the list until the client has read enough.
+    /// the watch hub must be told what was sent. A stream with more than [`UNSENT_BYTES_MAX`]
+    /// unsent is taken off the list until the client has read enough.
     ready_watch_streams: Vec<StreamId>,
     /// Watch streams that get no more flow-control window until the watch hub's queue has capacity.
     blocked_watch_streams: Vec<StreamId>,
@@ -106,7 +106,7 @@ pub(crate) struct Http2 {
     /// Whether a request of this iteration waits for another part of the member.
     has_pending_request: bool,
     /// When the socket last accepted output.
-    last_written: Instant,
+    last_write_at: Instant,
     /// When the client's first SETTINGS must have arrived; `None` once they have.
     settings_deadline: Option<Instant>,
     drain_deadline: Option<Instant>,
@@ -116,20 +116,20 @@ pub(crate) struct Http2 {
 
 impl Http2 {
     /// Creates the state of a connection whose client must have sent its first SETTINGS by
-    /// `deadline`.
+    /// `settings_deadline`.
     pub(super) fn new(
         key: ConnectionKey,
         remote: Remote,
-        local: Option<SocketAddr>,
+        local_address: Option<SocketAddr>,
         http_streams: Option<HttpStreams>,
-        deadline: Instant,
+        settings_deadline: Instant,
         reactor: &mut ReactorState,
     ) -> Self {
         reactor.load.connections += 1;
         let config = http2::Config {
             max_concurrent_streams: reactor.link.limits.max_concurrent_streams,
             max_header_list: HEADER_LIST_MAX,
-            writable_mark: UNSENT_MAX,
+            writable_mark: UNSENT_BYTES_MAX,
             ..http2::Config::default()
         };
         let mut engine = Server::new(&config);
@@ -139,7 +139,7 @@ impl Http2 {
         Self {
             key,
             remote,
-            local,
+            local_address,
             http_streams,
             engine,
             calls: FxHashMap::default(),
@@ -161,8 +161,8 @@ impl Http2 {
             unwritten_bytes: 0,
             pings_this_iteration: 0,
             has_pending_request: false,
-            last_written: reactor.now,
-            settings_deadline: Some(deadline),
+            last_write_at: reactor.now,
+            settings_deadline: Some(settings_deadline),
             drain_deadline: None,
             close_deadline: None,
         }
@@ -209,15 +209,15 @@ impl Http2 {
     }
 
     /// Whether reading must pause because too much output waits. The result is kept for
-    /// [`Self::resumes_reading`].
-    pub(crate) fn pauses_reading(&mut self) -> bool {
+    /// [`Self::should_resume_reading`].
+    pub(crate) fn update_read_pause(&mut self) -> bool {
         self.is_read_paused = self.engine.is_congested();
         self.is_read_paused
     }
 
     /// Whether reading was paused and may resume.
-    pub(crate) fn resumes_reading(&mut self) -> bool {
-        self.is_read_paused && !self.pauses_reading()
+    pub(crate) fn should_resume_reading(&mut self) -> bool {
+        self.is_read_paused && !self.update_read_pause()
     }
 
     /// The bytes to write to the socket.
@@ -236,7 +236,7 @@ impl Http2 {
 
     /// Records that the socket has accepted output.
     pub(crate) fn on_written(&mut self, reactor: &ReactorState) {
-        self.last_written = reactor.now;
+        self.last_write_at = reactor.now;
     }
 
     /// Whether the write can be deferred to the next iteration. That is the case if the only output

@@ -16,13 +16,13 @@ pub(super) struct TrackedReservation {
     /// list of incomplete requests.
     generation: u64,
     /// When the reservation started, or last became smaller.
-    last_progress: Instant,
+    last_progress_at: Instant,
 }
 
 impl Load {
     /// Updates the totals after a reservation has changed its size.
-    pub(crate) fn on_reservation_update(&mut self, report: ReservationUpdate, now: Instant) {
-        let ReservationUpdate { purpose, bytes, handle } = report;
+    pub(crate) fn on_reservation_update(&mut self, update: ReservationUpdate, now: Instant) {
+        let ReservationUpdate { purpose, bytes, handle } = update;
         if handle.is_revoked() {
             // It was subtracted from the totals when it was revoked.
             return;
@@ -36,7 +36,7 @@ impl Load {
         let reservation = reservations.entry(id).or_insert_with(|| {
             self.last_generation += 1;
             if purpose == Purpose::Request {
-                self.incomplete.push_back((
+                self.incomplete_requests.push_back((
                     now,
                     Owner::TaskReservation { id, generation: self.last_generation },
                 ));
@@ -45,11 +45,11 @@ impl Load {
                 bytes: 0,
                 handle,
                 generation: self.last_generation,
-                last_progress: now,
+                last_progress_at: now,
             }
         });
         if bytes < reservation.bytes {
-            reservation.last_progress = now;
+            reservation.last_progress_at = now;
         }
         if purpose == Purpose::Buffer {
             self.buffer_bytes = self.buffer_bytes + bytes - reservation.bytes;
@@ -93,11 +93,13 @@ impl Load {
         if !self.is_unwritten_over_limit(limits) {
             return;
         }
-        let others = self.others.total.connections + self.others.total.response_reservations;
-        let clients = self.connections + self.response_reservations.len() + others;
-        let share = limits.unwritten_bytes_max / clients.max(1);
+        let other_clients =
+            self.other_reactors.total.connections + self.other_reactors.total.response_reservations;
+        let clients = self.connections + self.response_reservations.len() + other_clients;
+        let fair_share = limits.unwritten_bytes_max / clients.max(1);
         let stalled = self.response_reservations.extract_if(|_, reservation| {
-            reservation.bytes >= share && reservation.last_progress + limits.stall_timeout <= now
+            reservation.bytes >= fair_share
+                && reservation.last_progress_at + limits.stall_timeout <= now
         });
         for (_, reservation) in stalled {
             tracing::warn!(

@@ -38,7 +38,7 @@ pub(crate) struct PendingCommand {
     /// The position of a keep-alive in its stream; `None` if the call is about something else.
     pub(crate) keep_alive_position: Option<u64>,
     /// The auth revision at which the user's permissions were checked, if the response shows keys.
-    pub(crate) checked_at: Option<u64>,
+    pub(crate) checked_auth_revision: Option<u64>,
     /// What the call needs with its proposal, if that is being prepared.
     pub(crate) attachment: Attachment,
 }
@@ -47,7 +47,13 @@ impl PendingCommand {
     /// An RPC that needs nothing but the response.
     pub(crate) fn of(call: &CallInfo) -> Self {
         let attachment = Attachment::None;
-        Self { call: *call, lease: 0, keep_alive_position: None, checked_at: None, attachment }
+        Self {
+            call: *call,
+            lease: 0,
+            keep_alive_position: None,
+            checked_auth_revision: None,
+            attachment,
+        }
     }
 }
 
@@ -90,28 +96,29 @@ impl Commands {
         Ok(())
     }
 
-    /// Whether an RPC that can wait should query the leader now. `reactors` is the number of the
-    /// member's reactors.
-    pub(crate) fn has_capacity(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+    /// Whether an RPC that can wait should query the leader now. `reactor_count` is the number of
+    /// the member's reactors.
+    pub(crate) fn has_capacity(&self, call: &CallInfo, link: &Link, reactor_count: usize) -> bool {
         leader_requests_in_flight(link) < link.leader.max_capacity() / 4
-            || self.is_within_share(call, link, reactors)
+            || self.is_within_share(call, link, reactor_count)
     }
 
     /// Whether a request of this call to the leader must be rejected.
-    pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+    pub(crate) fn is_full(&self, call: &CallInfo, link: &Link, reactor_count: usize) -> bool {
         let in_flight = leader_requests_in_flight(link);
-        let max = link.leader.max_capacity();
-        in_flight >= max || (in_flight >= max / 2 && !self.is_within_share(call, link, reactors))
+        let limit = link.leader.max_capacity();
+        in_flight >= limit
+            || (in_flight >= limit / 2 && !self.is_within_share(call, link, reactor_count))
     }
 
-    fn is_within_share(&self, call: &CallInfo, link: &Link, reactors: usize) -> bool {
+    fn is_within_share(&self, call: &CallInfo, link: &Link, reactor_count: usize) -> bool {
         let Some(&in_flight) = self.in_flight_by_connection.get(&call.flow.connection) else {
             return true;
         };
         in_flight
             < link.leader.max_capacity()
                 / 4
-                / reactors.max(REACTORS_MIN)
+                / reactor_count.max(REACTORS_MIN)
                 / self.in_flight_by_connection.len()
     }
 

@@ -15,7 +15,7 @@ pub(crate) struct Leader {
     /// The leader's member ID; 0 while the cluster has no leader.
     id: u64,
     /// When it was first seen; `None` if it has not changed since the reactor started.
-    since: Option<Instant>,
+    changed_at: Option<Instant>,
     reactor_started_at: Instant,
     transfers: Vec<Transfer>,
 }
@@ -31,7 +31,7 @@ struct Transfer {
 impl Leader {
     pub(super) fn new(state: &State, now: Instant) -> Self {
         let id = state.leader.load(Ordering::Relaxed);
-        Self { id, since: None, reactor_started_at: now, transfers: Vec::new() }
+        Self { id, changed_at: None, reactor_started_at: now, transfers: Vec::new() }
     }
 
     /// Records whether the leader has changed.
@@ -39,7 +39,7 @@ impl Leader {
         let id = state.leader.load(Ordering::Relaxed);
         if id != self.id {
             self.id = id;
-            self.since = Some(now);
+            self.changed_at = Some(now);
         }
     }
 
@@ -48,7 +48,7 @@ impl Leader {
     /// stream again costs much more than retrying a call.
     pub(crate) fn is_lost(&self, limits: &Limits, now: Instant) -> bool {
         let grace = 2 * limits.election_timeout;
-        self.id == 0 && now >= self.since.unwrap_or(self.reactor_started_at) + grace
+        self.id == 0 && now >= self.changed_at.unwrap_or(self.reactor_started_at) + grace
     }
 
     /// The error for a proposal that timed out, with the likely cause: a leader election while the
@@ -58,7 +58,7 @@ impl Leader {
         if self.id == 0 {
             return Error::Timeout;
         }
-        if let Some(elected_at) = self.since {
+        if let Some(elected_at) = self.changed_at {
             let lost_at = elected_at.checked_sub(2 * link.limits.election_timeout);
             if lost_at.is_none_or(|lost_at| started_at > lost_at) && started_at < elected_at {
                 return Error::TimeoutDueToLeaderFail;
@@ -70,8 +70,8 @@ impl Leader {
         let is_connected = |id: u64| active_since.get(&id).is_some_and(|since| *since < started_at);
         let is_reachable = if self.id == state.member_id {
             let cluster = state.cluster();
-            let others = cluster.members().filter(|member| is_connected(member.id));
-            1 + others.count() > cluster.members().len() / 2
+            let connected_peers = cluster.members().filter(|member| is_connected(member.id));
+            1 + connected_peers.count() > cluster.members().len() / 2
         } else {
             is_connected(self.id)
         };

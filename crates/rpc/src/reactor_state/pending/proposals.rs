@@ -15,7 +15,7 @@ use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
-use super::{CONSENSUS_IS_FULL, Failure, Leader};
+use super::{CONSENSUS_QUEUE_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
 use crate::observe::{Observer, ProposalFailure, RetainedMessage};
@@ -48,14 +48,14 @@ pub(crate) enum Attachment {
 /// The quota reservation of a change that scans a range, and the size class of that range.
 #[derive(Debug)]
 pub(crate) struct RangeQuota {
-    reach: Reach,
+    scan_size: Reach,
     reservation: Claim,
 }
 
 #[derive(Debug)]
 pub(crate) struct Pinned {
     /// The encoded transaction, until it has become `entry`.
-    wrapper: Vec<u8>,
+    wrapping_txn: Vec<u8>,
     /// The log entry that is proposed in place of the request's own.
     entry: Bytes,
     reservation: Option<Claim>,
@@ -64,33 +64,33 @@ pub(crate) struct Pinned {
 impl Pinned {
     #[cold]
     fn encode_entry(&mut self, id: u64, user: &auth::Identity) {
-        self.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut self.wrapper)));
+        self.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut self.wrapping_txn)));
     }
 }
 
 impl Attachment {
-    pub(crate) fn pinned(wrapper: Vec<u8>, reservation: Option<Claim>) -> Self {
-        Self::Pinned(Box::new(Pinned { wrapper, entry: Bytes::new(), reservation }))
+    pub(crate) fn pinned(wrapping_txn: Vec<u8>, reservation: Option<Claim>) -> Self {
+        Self::Pinned(Box::new(Pinned { wrapping_txn, entry: Bytes::new(), reservation }))
     }
 
     /// Adds a quota reservation to the attachment of a transaction.
     #[inline]
-    pub(crate) fn with(self, reservation: Option<Claim>) -> Self {
-        match (reservation, self.reach()) {
+    pub(crate) fn with_reservation(self, reservation: Option<Claim>) -> Self {
+        match (reservation, self.scan_size()) {
             (None, _) => self,
             (Some(reservation), Reach::Keys) => Self::Quota(reservation),
-            (Some(reservation), reach) => {
-                Self::RangeQuota(Box::new(RangeQuota { reach, reservation }))
+            (Some(reservation), scan_size) => {
+                Self::RangeQuota(Box::new(RangeQuota { scan_size, reservation }))
             }
         }
     }
 
     #[inline]
-    fn reach(&self) -> Reach {
+    fn scan_size(&self) -> Reach {
         match self {
             Self::KeyRange => Reach::ShortRange,
             Self::LongRange => Reach::LongRange,
-            Self::RangeQuota(range) => range.reach,
+            Self::RangeQuota(range) => range.scan_size,
             _ => Reach::Keys,
         }
     }
@@ -156,7 +156,7 @@ impl Call for PendingProposal {
 
     #[inline]
     fn reach(&self) -> Reach {
-        self.attachment.reach()
+        self.attachment.scan_size()
     }
 }
 
@@ -190,8 +190,8 @@ impl Member for MemberView<'_> {
         self.0.limits.proposal_bytes_max
     }
 
-    fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
-        self.0.state.proposals_memory.reserve(bytes, max)
+    fn reserve(&self, bytes: usize, max_bytes: usize) -> Option<Reservation> {
+        self.0.state.proposals_memory.reserve(bytes, max_bytes)
     }
 
     #[inline]
@@ -206,14 +206,14 @@ pub(crate) struct Proposals {
     ids: RequestIds,
     admission: Admission<PendingProposal>,
     /// The number of this iteration's proposals that have no waiting call.
-    unawaited: usize,
+    unawaited_count: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
     in_doubt: Doubts,
     /// The IDs of the pinned proposals that are in doubt.
     pinned_in_doubt: BTreeSet<u64>,
     /// When the last probe for in-doubt proposals was proposed.
-    probed_at: Option<Instant>,
+    last_probe_at: Option<Instant>,
 }
 
 impl Proposals {
@@ -221,11 +221,11 @@ impl Proposals {
         Self {
             ids,
             admission: Admission::default(),
-            unawaited: 0,
+            unawaited_count: 0,
             may_have_orphans: false,
             in_doubt: Doubts::default(),
             pinned_in_doubt: BTreeSet::new(),
-            probed_at: None,
+            last_probe_at: None,
         }
     }
 
@@ -300,7 +300,7 @@ impl Proposals {
         let id = self.ids.next_id();
         let data = encode(id, &auth::Identity::default(), op);
         self.admission.add_unawaited(replica::Proposal { id, data });
-        self.unawaited += 1;
+        self.unawaited_count += 1;
         id
     }
 
@@ -339,8 +339,8 @@ impl Proposals {
         if self.in_doubt.is_empty() || !link.state.has_leader() {
             return;
         }
-        if self.probed_at.is_none_or(|at| now >= at + link.limits.election_timeout) {
-            self.probed_at = Some(now);
+        if self.last_probe_at.is_none_or(|at| now >= at + link.limits.election_timeout) {
+            self.last_probe_at = Some(now);
             let id = self.add_unawaited(OpRef::Alarm(&[]));
             self.in_doubt.on_probe(id);
         }
@@ -352,16 +352,16 @@ impl Proposals {
         self.admission.take(id)
     }
 
-    /// The same for an applied proposal, with its duration in `took`.
+    /// The same for an applied proposal, with its duration in `apply_time`.
     #[inline]
     pub(crate) fn take_applied(
         &mut self,
         id: u64,
-        took: Duration,
+        apply_time: Duration,
         link: &Link,
         now: Instant,
     ) -> Option<PendingProposal> {
-        self.admission.take_applied(id, took, &MemberView(link), now)
+        self.admission.take_applied(id, apply_time, &MemberView(link), now)
     }
 
     /// The RPC that waits for the reply to this proposal.
@@ -473,12 +473,12 @@ impl Proposals {
         failures: &mut Vec<Failure>,
     ) {
         let batch = self.admission.take_batch(&MemberView(link), now);
-        let awaited = batch.len() - std::mem::take(&mut self.unawaited);
+        let awaited = batch.len() - std::mem::take(&mut self.unawaited_count);
         let count = i64::try_from(awaited).unwrap_or(i64::MAX);
         let (rejected, error) = match link.consensus.try_send(replica::Event::Propose(batch)) {
             Ok(()) => return link.metrics.server_proposals_pending.add(count),
             Err(TrySendError::Full(event)) => {
-                (event, observer.too_many_requests(CONSENSUS_IS_FULL))
+                (event, observer.too_many_requests(CONSENSUS_QUEUE_FULL))
             }
             Err(TrySendError::Closed(event)) => (event, Error::Stopped),
         };
@@ -512,8 +512,8 @@ impl Proposals {
         failures: &mut Vec<Failure>,
     ) {
         // A physical compaction that has started may take long.
-        let compacted = link.reader.compact_revision();
-        let is_running = |pending: &PendingProposal| matches!(pending.attachment, Attachment::PhysicalCompaction(revision) if revision <= compacted);
+        let compact_revision = link.reader.compact_revision();
+        let is_running = |pending: &PendingProposal| matches!(pending.attachment, Attachment::PhysicalCompaction(revision) if revision <= compact_revision);
         for mut ended in self.admission.expire(&MemberView(link), now, is_running) {
             self.retain_reservation(&mut ended);
             let Ended { id, call: pending_proposal, stage } = ended;

@@ -18,12 +18,12 @@ use crate::member::pool::Reservation;
 use crate::observe::Observer;
 
 /// The approximate memory overhead of a call, excluding its request.
-const CALL_BYTES: usize = 1 << 10;
+const CALL_OVERHEAD_BYTES: usize = 1 << 10;
 
-/// The proposal memory limit for a new write to a prefix that already has `waiting` bytes queued. A
-/// busy prefix leaves half of the memory to the others.
-fn memory_max(limit: usize, waiting: usize) -> usize {
-    limit - waiting.saturating_mul(8).min(limit / 2)
+/// The proposal memory limit for a new write to a prefix that already has `queued_bytes` bytes
+/// queued. A busy prefix leaves half of the memory to the others.
+fn memory_max(limit: usize, queued_bytes: usize) -> usize {
+    limit - queued_bytes.saturating_mul(8).min(limit / 2)
 }
 
 #[derive(Debug)]
@@ -42,8 +42,8 @@ struct Queue {
     bytes: usize,
     /// The last [`Place::moves`], and when it changed. No write times out while the queue of its
     /// prefix moves, on any reactor.
-    moves: u64,
-    moved_at: Instant,
+    advance_count: u64,
+    last_advanced_at: Instant,
 }
 
 /// The writes of a reactor that wait for the prefix quotas.
@@ -51,7 +51,7 @@ struct Queue {
 pub(crate) struct QuotaQueue {
     queues: BTreeMap<Arc<[u8]>, Queue>,
     /// The queue position of the write that is being retried, until its handler takes it.
-    pub(crate) resumed: Option<Place>,
+    pub(crate) resumed_position: Option<Place>,
 }
 
 impl QuotaQueue {
@@ -67,16 +67,17 @@ impl QuotaQueue {
         let queue = self.queues.entry(Arc::clone(position.prefix())).or_insert_with(|| Queue {
             writes: VecDeque::new(),
             bytes: 0,
-            moves: position.moves(),
-            moved_at: now,
+            advance_count: position.moves(),
+            last_advanced_at: now,
         });
         let index =
             queue.writes.partition_point(|write| write.position.number() < position.number());
-        let max =
+        let max_bytes =
             memory_max(link.limits.proposal_bytes_max, if index > 0 { queue.bytes } else { 0 });
-        let memory = link.state.proposals_memory.reserve(CALL_BYTES + request.len(), max);
+        let memory =
+            link.state.proposals_memory.reserve(CALL_OVERHEAD_BYTES + request.len(), max_bytes);
         let memory = memory.ok_or(Error::TooManyRequests)?;
-        queue.bytes += CALL_BYTES + request.len();
+        queue.bytes += CALL_OVERHEAD_BYTES + request.len();
         let request = request.into();
         let write = QueuedWrite { call: *call, request, position, queued_at: now, _memory: memory };
         queue.writes.insert(index, write);
@@ -98,18 +99,18 @@ impl QuotaQueue {
     }
 
     /// Removes the first write of a prefix if it is due. Returns its call and its request, and sets
-    /// [`QuotaQueue::resumed`].
+    /// [`QuotaQueue::resumed_position`].
     pub(crate) fn resume(&mut self, prefix: &[u8]) -> Option<(CallInfo, Box<[u8]>)> {
         // The previous write's handler may not have taken its queue position, which would block
         // this write.
-        self.resumed = None;
+        self.resumed_position = None;
         let queue = self.queues.get_mut(prefix)?;
         if !queue.writes.front()?.position.is_due() {
             return None;
         }
         let QueuedWrite { call, request, position, .. } = queue.writes.pop_front()?;
-        queue.bytes -= CALL_BYTES + request.len();
-        self.resumed = Some(position);
+        queue.bytes -= CALL_OVERHEAD_BYTES + request.len();
+        self.resumed_position = Some(position);
         Some((call, request))
     }
 
@@ -122,22 +123,23 @@ impl QuotaQueue {
         failures: &mut Vec<Failure>,
     ) {
         let timeout = link.limits.request_timeout();
-        for Queue { writes, bytes, moves, moved_at } in self.queues.values_mut() {
-            let current = writes.front().map_or(*moves, |write| write.position.moves());
-            if std::mem::replace(moves, current) != current {
-                *moved_at = now;
+        for Queue { writes, bytes, advance_count, last_advanced_at } in self.queues.values_mut() {
+            let current_count =
+                writes.front().map_or(*advance_count, |write| write.position.moves());
+            if std::mem::replace(advance_count, current_count) != current_count {
+                *last_advanced_at = now;
             }
             writes.retain(|write| {
                 let error = if write.call.is_expired(now) {
                     Error::ContextDeadlineExceeded
-                } else if now >= write.queued_at.max(*moved_at) + timeout {
+                } else if now >= write.queued_at.max(*last_advanced_at) + timeout {
                     observer.too_many_requests(
                         "earlier writes to a prefix near its quota have not ended",
                     )
                 } else {
                     return true;
                 };
-                *bytes -= CALL_BYTES + write.request.len();
+                *bytes -= CALL_OVERHEAD_BYTES + write.request.len();
                 failures.push(Failure::new(write.call.key, error, None));
                 false
             });
@@ -153,8 +155,8 @@ mod tests {
     fn a_prefix_that_takes_all_that_it_can_leaves_another_a_twentieth() {
         for limit in [16 << 20, 256 << 20] {
             let take = |others: usize| {
-                let mut own = (0..limit).step_by(CALL_BYTES);
-                own.find(|own| others + own + CALL_BYTES > memory_max(limit, *own))
+                let mut own = (0..limit).step_by(CALL_OVERHEAD_BYTES);
+                own.find(|own| others + own + CALL_OVERHEAD_BYTES > memory_max(limit, *own))
                     .expect("a limit")
             };
             let first = take(0);

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 use tokio::time::Instant;
 
 use super::proposals::Attachment;
-use super::{CONSENSUS_IS_FULL, Failure};
+use super::{CONSENSUS_QUEUE_FULL, Failure};
 use crate::call::CallInfo;
 use crate::member::pool::Reservation;
 use crate::observe::{Observer, ReadOutcome, RetainedMessage};
@@ -25,7 +25,7 @@ use crate::{Link, Token};
 /// Smaller ones are accounted for with their batch.
 const SMALL_REQUEST_BYTES_MAX: usize = 1 << 10;
 /// The logged cause when either reservation fails.
-const MEMORY_IS_FULL: &str = "the reads that wait have reached their limit of memory";
+const READ_MEMORY_FULL: &str = "the reads that wait have reached their limit of memory";
 
 /// What to do once a linearizable read may be served.
 #[derive(Debug)]
@@ -117,7 +117,7 @@ impl PendingRead {
     fn report_failure(
         &self,
         arena: &[u8],
-        end: ReadOutcome,
+        read_outcome: ReadOutcome,
         error: Error,
         observer: &mut Observer,
     ) {
@@ -125,10 +125,10 @@ impl PendingRead {
         match &self.op {
             ReadOp::Range(range) => {
                 let request = arena.get(range.clone()).unwrap_or_default();
-                observer.end_range(&self.call, request, end, Err(status));
+                observer.end_range(&self.call, request, read_outcome, Err(status));
             }
             ReadOp::Txn(request) => {
-                observer.end_read_only_txn(&self.call, request, end, Err(status))
+                observer.end_read_only_txn(&self.call, request, read_outcome, Err(status))
             }
             _ => {}
         }
@@ -145,13 +145,13 @@ pub(crate) struct ReadBatch {
     pub(crate) http_waiters: Vec<oneshot::Sender<Result<(), Error>>>,
     /// Whether reads for leases are among them. Such a batch does not get the longer timeout of
     /// reads that come while others wait.
-    has_leases: bool,
+    has_lease_reads: bool,
     deadline: Option<Instant>,
     /// The memory of the small requests and of the waiters, which is reserved when the batch is
     /// complete.
-    small_bytes: usize,
+    small_request_bytes: usize,
     /// The reads outlast calls that end early, so the limit on open calls does not bound them.
-    memory: Vec<Reservation>,
+    reservations: Vec<Reservation>,
 }
 
 /// Tracks a reactor's linearizable reads until their read index arrives.
@@ -162,9 +162,9 @@ pub(crate) struct Reads {
     /// The ID under which the read index for `batch` is going to be requested.
     batch_id: Token,
     /// The batches that wait for their read index, by their IDs.
-    waiting: FxHashMap<u64, ReadBatch>,
+    in_flight_batches: FxHashMap<u64, ReadBatch>,
     /// When the current round of reads times out; see [`Reads::next_deadline`].
-    round_end: Instant,
+    read_round_deadline: Instant,
     /// Served batches, whose memory is used again.
     free_batches: Vec<ReadBatch>,
 }
@@ -174,8 +174,8 @@ impl Reads {
         Self {
             batch: ReadBatch::default(),
             batch_id: Token::start(reactor).next(),
-            waiting: FxHashMap::default(),
-            round_end: now,
+            in_flight_batches: FxHashMap::default(),
+            read_round_deadline: now,
             free_batches: Vec::new(),
         }
     }
@@ -183,9 +183,9 @@ impl Reads {
     /// Adds a read to the iteration's batch.
     #[inline]
     pub(crate) fn add(&mut self, call: &CallInfo, op: ReadOp) {
-        self.batch.has_leases |= op.is_for_lease();
+        self.batch.has_lease_reads |= op.is_for_lease();
         self.batch.waiters.push(PendingRead { call: *call, op });
-        self.batch.small_bytes += size_of::<PendingRead>();
+        self.batch.small_request_bytes += size_of::<PendingRead>();
     }
 
     /// Counts the memory of a request that is about to join the iteration's batch. The last quarter
@@ -198,12 +198,14 @@ impl Reads {
         observer: &mut Observer,
     ) -> Result<(), Error> {
         if bytes <= SMALL_REQUEST_BYTES_MAX {
-            self.batch.small_bytes += bytes;
+            self.batch.small_request_bytes += bytes;
             return Ok(());
         }
-        let max = link.limits.proposal_bytes_max;
-        let memory = link.state.reads_memory.reserve(bytes, max - max / 4);
-        self.batch.memory.push(memory.ok_or_else(|| observer.too_many_requests(MEMORY_IS_FULL))?);
+        let memory_limit = link.limits.proposal_bytes_max;
+        let memory = link.state.reads_memory.reserve(bytes, memory_limit - memory_limit / 4);
+        self.batch
+            .reservations
+            .push(memory.ok_or_else(|| observer.too_many_requests(READ_MEMORY_FULL))?);
         Ok(())
     }
 
@@ -227,7 +229,8 @@ impl Reads {
 
     /// The arena of a batch that was not served yet.
     pub(super) fn arena(&self, id: u64) -> Option<&[u8]> {
-        let batch = if id == self.batch_id() { &self.batch } else { self.waiting.get(&id)? };
+        let batch =
+            if id == self.batch_id() { &self.batch } else { self.in_flight_batches.get(&id)? };
         Some(&batch.arena)
     }
 
@@ -236,7 +239,7 @@ impl Reads {
     }
 
     pub(super) fn is_waiting(&self) -> bool {
-        !self.waiting.is_empty()
+        !self.in_flight_batches.is_empty()
     }
 
     /// Requests a read index from consensus for the iteration's reads.
@@ -252,21 +255,23 @@ impl Reads {
         let id = self.batch_id();
         self.batch_id.advance();
         let timeout = link.limits.request_timeout();
-        batch.deadline = Some(self.next_deadline(batch.has_leases, timeout, now));
+        batch.deadline = Some(self.next_deadline(batch.has_lease_reads, timeout, now));
         // A reactor with no other pending reads skips memory accounting, so a single read pays
         // nothing for it.
-        if !self.waiting.is_empty() {
-            let max = link.limits.proposal_bytes_max;
-            let Some(memory) = link.state.reads_memory.reserve(batch.small_bytes, max) else {
-                let error = observer.too_many_requests(MEMORY_IS_FULL);
+        if !self.in_flight_batches.is_empty() {
+            let memory_limit = link.limits.proposal_bytes_max;
+            let Some(memory) =
+                link.state.reads_memory.reserve(batch.small_request_bytes, memory_limit)
+            else {
+                let error = observer.too_many_requests(READ_MEMORY_FULL);
                 return self.reject(batch, error, observer, failures);
             };
-            batch.memory.push(memory);
+            batch.reservations.push(memory);
         }
         match link.send_to_consensus(replica::Event::Read { id }) {
-            Ok(()) => drop(self.waiting.insert(id, batch)),
+            Ok(()) => drop(self.in_flight_batches.insert(id, batch)),
             Err(error) => {
-                let error = observer.log_overload(error, CONSENSUS_IS_FULL);
+                let error = observer.log_overload(error, CONSENSUS_QUEUE_FULL);
                 self.reject(batch, error, observer, failures);
             }
         }
@@ -275,20 +280,20 @@ impl Reads {
     /// The deadline for reads that are submitted now. As in etcd, reads that arrive while others
     /// are pending form the next round, whose timeout starts when that of the current round
     /// expires. A batch with lease reads does not wait for the next round.
-    fn next_deadline(&mut self, has_leases: bool, timeout: Duration, now: Instant) -> Instant {
-        if self.waiting.is_empty() {
-            self.round_end = now + timeout;
-            return self.round_end;
+    fn next_deadline(&mut self, has_lease_reads: bool, timeout: Duration, now: Instant) -> Instant {
+        if self.in_flight_batches.is_empty() {
+            self.read_round_deadline = now + timeout;
+            return self.read_round_deadline;
         }
-        while self.round_end <= now {
-            self.round_end += timeout;
+        while self.read_round_deadline <= now {
+            self.read_round_deadline += timeout;
         }
-        if has_leases { now + timeout } else { self.round_end + timeout }
+        if has_lease_reads { now + timeout } else { self.read_round_deadline + timeout }
     }
 
     /// Removes and returns the reads that wait for this read index.
     pub(crate) fn take(&mut self, id: u64) -> Option<ReadBatch> {
-        self.waiting.remove(&id)
+        self.in_flight_batches.remove(&id)
     }
 
     /// Fails all reads of a batch.
@@ -321,14 +326,14 @@ impl Reads {
         failures: &mut Vec<Failure>,
     ) {
         let expired: Vec<(u64, ReadBatch)> = self
-            .waiting
+            .in_flight_batches
             .extract_if(|_, batch| batch.deadline.is_some_and(|deadline| deadline <= now))
             .collect();
         for (_, batch) in expired {
             self.reject(batch, Error::Timeout, observer, failures);
         }
         let error = Error::ContextDeadlineExceeded;
-        for batch in self.waiting.values_mut() {
+        for batch in self.in_flight_batches.values_mut() {
             for read in batch.waiters.extract_if(.., |read| read.call.is_expired(now)) {
                 read.report_failure(&batch.arena, ReadOutcome::Expired, error, observer);
                 failures.push(Failure::new(read.call.key, error, None));
@@ -343,9 +348,9 @@ impl Reads {
         if self.free_batches.len() < FREE_BATCHES_MAX && batch.arena.capacity() <= ARENA_MAX {
             batch.arena.clear();
             batch.waiters.clear();
-            batch.has_leases = false;
-            batch.small_bytes = 0;
-            batch.memory.clear();
+            batch.has_lease_reads = false;
+            batch.small_request_bytes = 0;
+            batch.reservations.clear();
             self.free_batches.push(batch);
         }
     }

@@ -16,7 +16,7 @@ use crate::service::{self, Next, Result, quota, txn};
 pub(super) struct QuotaCheck {
     pub(super) decision: Verdict,
     /// The encoded transaction around the put, if it is pinned.
-    pub(super) wrapper: Option<Vec<u8>>,
+    pub(super) wrapping_txn: Option<Vec<u8>>,
 }
 
 /// Like [`quota::check_puts`], but pins a put with `ignore_value` if that is useful and possible.
@@ -29,12 +29,12 @@ pub(super) fn check_puts(
 ) -> Result<QuotaCheck> {
     if call.allow_pinning
         && let Some(value) = reactor.link.reader.pin_value(put.key)
-        && let Some(wrapper) = wrap(reactor, call, request, &value)
+        && let Some(wrapping_txn) = wrap(reactor, call, request, &value)
     {
         let decision = quota::check_puts(reactor, call, &[value.resolve(put)])?;
-        return Ok(QuotaCheck { decision, wrapper: Some(wrapper) });
+        return Ok(QuotaCheck { decision, wrapping_txn: Some(wrapping_txn) });
     }
-    Ok(QuotaCheck { decision: quota::check_puts(reactor, call, &[put])?, wrapper: None })
+    Ok(QuotaCheck { decision: quota::check_puts(reactor, call, &[put])?, wrapping_txn: None })
 }
 
 /// The encoded transaction around a put; `None` if any member might treat it differently from the
@@ -46,12 +46,12 @@ fn wrap(
     request: &[u8],
     value: &PinnedValue,
 ) -> Option<Vec<u8>> {
-    let wrapper = value.wrap(pb::PutRequest::decode(request).ok()?);
+    let wrapping_txn = value.wrap(pb::PutRequest::decode(request).ok()?);
     let is_equivalent = !reactor.has_alarm
-        && wrapper.encoded_len() <= reactor.link.limits.max_request_bytes
-        && !txn::needs_compatibility_checks(reactor, call, &wrapper)
-        && reactor.users.check_txn(call.credentials, &wrapper).is_ok();
-    if is_equivalent { Some(wrapper.encode_to_vec()) } else { None }
+        && wrapping_txn.encoded_len() <= reactor.link.limits.max_request_bytes
+        && !txn::needs_compatibility_checks(reactor, call, &wrapping_txn)
+        && reactor.users.check_txn(call.credentials, &wrapping_txn).is_ok();
+    if is_equivalent { Some(wrapping_txn.encode_to_vec()) } else { None }
 }
 
 /// Converts the reply to the wrapper transaction into the reply to the wrapped request. Returns
@@ -63,8 +63,8 @@ pub(crate) fn unwrap_reply(reply: &mut apply::Reply) -> bool {
         // Only the wrapper needs the permission to read.
         (Err(error), _) => return *error != api::Error::PermissionDenied,
     };
-    let Outcome::Txn(wrapper) = outcome else { unreachable!("the wrapper is a transaction") };
-    let Some(OpOutcome::Put(put)) = wrapper.responses.pop() else { return false };
+    let Outcome::Txn(wrapping_txn) = outcome else { unreachable!("the wrapper is a transaction") };
+    let Some(OpOutcome::Put(put)) = wrapping_txn.responses.pop() else { return false };
     *outcome = Outcome::Put(put);
     true
 }

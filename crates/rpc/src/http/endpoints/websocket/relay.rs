@@ -20,18 +20,18 @@ const CONTROL_HEADER_BYTES: usize = 6;
 const MESSAGE_COPIES: usize = 3;
 
 /// Sends each message of the client to `requests` as a line, and each of `responses` to the client,
-/// until either side has ended. A message of more than `max` bytes is an error.
+/// until either side has ended. A message of more than `max_message_bytes` bytes is an error.
 pub(super) async fn run(
     io: impl AsyncRead + AsyncWrite + Unpin,
-    max: usize,
+    max_message_bytes: usize,
     buffers: &Buffers,
     requests: mpsc::Sender<Bytes>,
     responses: mpsc::Receiver<Bytes>,
 ) -> Result<(), Error> {
     let config = WebSocketConfig::default()
         .read_buffer_size(READ_BYTES)
-        .max_frame_size(Some(max))
-        .max_message_size(Some(max));
+        .max_frame_size(Some(max_message_bytes))
+        .max_message_size(Some(max_message_bytes));
     let mut socket = WebSocketStream::from_raw_socket(io, Role::Server, Some(config)).await;
     tokio::select! {
         biased;

@@ -228,7 +228,7 @@ proptest! {
         }
         request.extend(&rest);
         let brief = written(|line| {
-            line.set_brief();
+            line.enable_truncation();
             line.request(METHODS[method].rpc, &request);
             line.requested(&request);
         });

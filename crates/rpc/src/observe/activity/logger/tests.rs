@@ -48,7 +48,7 @@ impl Fixture {
             self.logger.defer(call, remote, self.request.clone(), status);
         } else {
             let request = &self.request.borrowed();
-            let result = Some(CallResult { took: Duration::ZERO, status });
+            let result = Some(CallResult { latency: Duration::ZERO, status });
             let outcome_status = OutcomeStatus::Known;
             self.logger.log(LoggedCall { call, remote, request, result, outcome_status }, None);
         }
@@ -88,7 +88,7 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
 
 #[test]
 fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
-    for error in TIMEOUTS {
+    for error in TIMEOUT_ERRORS {
         let mut item = Fixture::new();
         let status = Status::from(error);
         let started_at = item.call.started_at;

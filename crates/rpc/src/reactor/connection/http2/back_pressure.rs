@@ -22,11 +22,11 @@ const INCOMPLETE_BYTES_MAX: usize = 128 << 20;
 
 /// Once this many response bytes are queued on a connection (not counting one oversized response),
 /// new requests are queued, so that a client that stops reading cannot exhaust memory.
-pub(super) const RESPONSES_MAX: usize = 32 << 20;
+pub(super) const RESPONSE_BYTES_MAX: usize = 32 << 20;
 
 /// The maximum number of jobs per connection on worker threads. Their responses count against
-/// [`RESPONSES_MAX`] only when they are complete, and other connections need workers, too.
-const JOBS_MAX: usize = 4;
+/// [`RESPONSE_BYTES_MAX`] only when they are complete, and other connections need workers, too.
+const RUNNING_JOBS_MAX: usize = 4;
 
 /// The stream ID under which an incomplete header block is counted as an incomplete request; no
 /// stream has it.
@@ -34,15 +34,15 @@ const HEADER_BLOCK_STREAM: StreamId = StreamId(0);
 
 /// Which responses a connection has buffer capacity for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Capacity {
+pub(super) enum ResponseCapacity {
     All,
     /// All but ranges that turn out large.
     Small,
     Nothing,
 }
 
-/// Prepares a call that begins with [`Capacity::Small`]. What it sends counts as small, even if it
-/// is a range stream: otherwise nothing would limit the number of such calls.
+/// Prepares a call that begins with [`ResponseCapacity::Small`]. What it sends counts as small,
+/// even if it is a range stream: otherwise nothing would limit the number of such calls.
 #[cold]
 pub(super) fn mark_congested(engine: &mut Server, call: &mut CallInfo) {
     call.is_congested = true;
@@ -55,22 +55,24 @@ impl Http2 {
     /// Whether new requests of this account must wait until more responses are sent. If memory is
     /// short, all responses count. Otherwise one oversized response does not.
     fn is_full(&self, account: Account, reactor: &ReactorState) -> bool {
-        let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
-        let total = self.engine.unsent_total();
-        if total <= max || max < RESPONSES_MAX {
-            return total > max;
+        let limit = reactor.load.unwritten_bytes_limit(&reactor.link.limits, RESPONSE_BYTES_MAX);
+        let unsent_bytes = self.engine.unsent_total();
+        if unsent_bytes <= limit || limit < RESPONSE_BYTES_MAX {
+            return unsent_bytes > limit;
         }
-        let exempt = if account == Account::Bulk { self.oversized_response } else { None };
+        let exempt_stream = if account == Account::Bulk { self.oversized_response } else { None };
         self.engine.unsent_up_to(account)
-            > max + exempt.map_or(0, |stream| self.engine.unsent(stream))
+            > limit + exempt_stream.map_or(0, |stream| self.engine.unsent(stream))
     }
 
     /// Which new requests may start.
-    pub(super) fn capacity(&self, reactor: &ReactorState) -> Capacity {
-        match self.is_full(Account::Bulk, reactor) {
-            false => Capacity::All,
-            true if self.is_full(Account::Calls, reactor) => Capacity::Nothing,
-            true => Capacity::Small,
+    pub(super) fn capacity(&self, reactor: &ReactorState) -> ResponseCapacity {
+        if !self.is_full(Account::Bulk, reactor) {
+            ResponseCapacity::All
+        } else if self.is_full(Account::Calls, reactor) {
+            ResponseCapacity::Nothing
+        } else {
+            ResponseCapacity::Small
         }
     }
 
@@ -112,7 +114,8 @@ impl Http2 {
 
     /// Resumes queued requests as long as there is capacity for small responses.
     pub(super) fn resume_queued_calls(&mut self, reactor: &mut ReactorState) {
-        while let capacity @ (Capacity::All | Capacity::Small) = self.capacity(reactor)
+        while let capacity @ (ResponseCapacity::All | ResponseCapacity::Small) =
+            self.capacity(reactor)
             && let Some(stream) = self.queued_calls.pop_front()
         {
             match (self.take_queued(stream, reactor), self.calls.get_mut(&stream)) {
@@ -120,7 +123,7 @@ impl Http2 {
                     self.on_read_ready(stream, read, &request, reactor);
                 }
                 (Some(QueuedRequest::Request(request)), Some(call)) => {
-                    if capacity == Capacity::Small {
+                    if capacity == ResponseCapacity::Small {
                         mark_congested(&mut self.engine, &mut call.info);
                     }
                     let result = service::dispatch(reactor, &call.info, &request);
@@ -175,14 +178,14 @@ impl Http2 {
         // The call is among the running ones if its speculative read has just ended.
         self.running_jobs.retain(|running| *running != stream && self.calls.contains_key(running));
         if self.queued_jobs.is_empty()
-            && self.running_jobs.len() < JOBS_MAX
+            && self.running_jobs.len() < RUNNING_JOBS_MAX
             && !self.is_full(Account::Bulk, reactor)
         {
             self.running_jobs.push(stream);
             return job.start();
         }
         self.queued_jobs.insert(stream);
-        if job.known_bytes_min.is_none() {
+        if job.min_response_bytes.is_none() {
             self.maybe_small_jobs.insert(stream);
         }
         self.store_queued(stream, QueuedRequest::Job(job), reactor);
@@ -193,11 +196,11 @@ impl Http2 {
     /// reads if there is capacity only for small ones.
     pub(super) fn start_queued_jobs(&mut self, reactor: &mut ReactorState) {
         self.running_jobs.retain(|stream| self.calls.contains_key(stream));
-        while self.running_jobs.len() < JOBS_MAX {
+        while self.running_jobs.len() < RUNNING_JOBS_MAX {
             let (oldest, start): (_, fn(Job)) = match self.capacity(reactor) {
-                Capacity::All => (self.queued_jobs.first(), Job::start),
-                Capacity::Small => (self.maybe_small_jobs.first(), Job::start_speculative),
-                Capacity::Nothing => return,
+                ResponseCapacity::All => (self.queued_jobs.first(), Job::start),
+                ResponseCapacity::Small => (self.maybe_small_jobs.first(), Job::start_speculative),
+                ResponseCapacity::Nothing => return,
             };
             let Some(&stream) = oldest else { return };
             self.dequeue_job(stream);
@@ -231,11 +234,11 @@ impl Http2 {
     /// holds more than [`INCOMPLETE_BYTES_MAX`].
     pub(super) fn count_incomplete(&mut self, stream: StreamId, reactor: &mut ReactorState) {
         let Some(call) = self.calls.get_mut(&stream) else { return };
-        let pending =
+        let new_bytes =
             call.input.pending() + call.queued_request.as_ref().map_or(0, QueuedRequest::len);
-        let old_bytes = std::mem::replace(&mut call.incomplete_bytes, pending);
-        self.incomplete_bytes = self.incomplete_bytes + pending - old_bytes;
-        reactor.load.count_incomplete(call.info.key, old_bytes, pending);
+        let old_bytes = std::mem::replace(&mut call.incomplete_bytes, new_bytes);
+        self.incomplete_bytes = self.incomplete_bytes + new_bytes - old_bytes;
+        reactor.load.count_incomplete(call.info.key, old_bytes, new_bytes);
         if self.incomplete_bytes > INCOMPLETE_BYTES_MAX {
             self.abort_incomplete(stream, reactor);
         }
@@ -289,7 +292,7 @@ impl Http2 {
     pub(super) fn is_stalled(&self, reactor: &ReactorState) -> bool {
         let limits = &reactor.link.limits;
         reactor.load.is_unwritten_over_limit(limits)
-            && self.unwritten_bytes > reactor.load.unwritten_max(limits, usize::MAX)
-            && self.last_written + limits.stall_timeout <= reactor.now
+            && self.unwritten_bytes > reactor.load.unwritten_bytes_limit(limits, usize::MAX)
+            && self.last_write_at + limits.stall_timeout <= reactor.now
     }
 }

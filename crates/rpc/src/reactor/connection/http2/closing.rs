@@ -18,8 +18,8 @@ use crate::service::{CallState, CallStream};
 /// A client has one RTT to acknowledge the PING of a graceful shutdown before it gets the final
 /// GOAWAY anyway, within these bounds. DIFF(etcd): etcd always waits for the upper bound, so a
 /// client that is not reading delays each shutdown for that long.
-const DRAIN_PING_MIN: Duration = Duration::from_secs(1);
-const DRAIN_PING_MAX: Duration = Duration::from_secs(5);
+const DRAIN_PING_TIMEOUT_MIN: Duration = Duration::from_secs(1);
+const DRAIN_PING_TIMEOUT_MAX: Duration = Duration::from_secs(5);
 
 /// How long a closing connection waits for a client that does not read the last output.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -86,7 +86,8 @@ impl Http2 {
         }
         self.engine.drain();
         let round_trip = reactor.link.limits.time_limits().round_trip();
-        self.drain_deadline = Some(reactor.now + round_trip.clamp(DRAIN_PING_MIN, DRAIN_PING_MAX));
+        self.drain_deadline =
+            Some(reactor.now + round_trip.clamp(DRAIN_PING_TIMEOUT_MIN, DRAIN_PING_TIMEOUT_MAX));
     }
 
     /// Drops all calls and requests of a connection that is gone.

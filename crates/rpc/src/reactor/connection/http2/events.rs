@@ -4,7 +4,7 @@ use api::service::Rpc;
 use daemon::log::HTTP2_FIELDS_TARGET;
 use http2::{ErrorCode, Event, HeaderList, Name, StreamId};
 
-use super::back_pressure::RESPONSES_MAX;
+use super::back_pressure::RESPONSE_BYTES_MAX;
 use super::{Http2, keepalive_policy};
 use crate::call::{CANCELED, CallKey};
 use crate::http::streams::HttpStreams;
@@ -42,8 +42,8 @@ impl Http2 {
                     }
                     let reflection_enabled = reactor.link.limits.enable_reflection;
                     let is_served = |rpc| reflection_enabled || rpc != Rpc::ServerReflectionInfo;
-                    let accepted = match grpc::server::accept(head, is_served) {
-                        Ok(accepted) => accepted,
+                    let call_head = match grpc::server::accept(head, is_served) {
+                        Ok(call_head) => call_head,
                         Err(rejection) => {
                             self.reject(stream, &rejection, reactor);
                             continue;
@@ -52,12 +52,12 @@ impl Http2 {
                     let key = CallKey { connection: self.key, stream };
                     reactor
                         .observer
-                        .start_call(key, accepted.rpc, self.local, || trace_parent(head));
-                    let admitted = reactor.admit(&accepted, head.get(Name::ClientApiVersion));
+                        .start_call(key, call_head.rpc, self.local_address, || trace_parent(head));
+                    let admission = reactor.admit(&call_head, head.get(Name::ClientApiVersion));
                     let credentials = self.credentials.for_call(head, &mut reactor.users);
                     #[cfg(feature = "interop")]
                     let echo = service::interop::Echo::of(head);
-                    self.open(stream, &accepted, credentials, admitted, end, reactor);
+                    self.open(stream, &call_head, credentials, admission, end, reactor);
                     #[cfg(feature = "interop")]
                     if let Some(call) = self.calls.get_mut(&stream) {
                         call.response.echo = echo;
@@ -72,10 +72,8 @@ impl Http2 {
                     None => self.on_data(stream, &[], true, reactor),
                 },
                 Event::Reset { stream, .. } => {
-                    if self
-                        .http_streams
-                        .as_mut()
-                        .is_some_and(|http_streams| http_streams.remove_stream(stream))
+                    if let Some(http_streams) = &mut self.http_streams
+                        && http_streams.remove_stream(stream)
                     {
                         reactor.load.calls -= 1;
                     }
@@ -131,11 +129,10 @@ impl Http2 {
     /// Handles progress of a task that serves an HTTP request.
     pub(crate) fn on_http_part(&mut self, part: HttpResponsePart, reactor: &mut ReactorState) {
         self.keepalive.on_send();
-        let max = reactor.load.unwritten_max(&reactor.link.limits, RESPONSES_MAX);
-        if self
-            .http_streams
-            .as_mut()
-            .is_some_and(|http_streams| http_streams.on_part(&mut self.engine, part, max))
+        let unread_bytes_max =
+            reactor.load.unwritten_bytes_limit(&reactor.link.limits, RESPONSE_BYTES_MAX);
+        if let Some(http_streams) = &mut self.http_streams
+            && http_streams.on_part(&mut self.engine, part, unread_bytes_max)
         {
             reactor.load.calls -= 1;
             self.resume_gateway_reads(reactor);
@@ -146,7 +143,8 @@ impl Http2 {
 /// The client's span, to which a call belongs.
 fn trace_parent(head: &HeaderList) -> Option<Context> {
     Context::from_metadata(|key| {
-        head.fields().find_map(|(_, name, value)| (name == key).then_some(value))
+        let (_, _, value) = head.fields().find(|(_, name, _)| *name == key)?;
+        Some(value)
     })
 }
 

@@ -6,7 +6,7 @@ use grpc::server::{Head, MessageReader, Refusal, check_end, missing_request};
 use http2::{Account, StreamId};
 
 use super::Http2;
-use super::back_pressure::{Capacity, mark_congested};
+use super::back_pressure::{ResponseCapacity, mark_congested};
 use super::call::{Call, QueuedRequest};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey, Flow};
@@ -26,7 +26,7 @@ impl Http2 {
         stream: StreamId,
         head: &Head,
         credentials: CredentialsId,
-        admitted: Result<(), Error>,
+        admission: Result<(), Error>,
         end: bool,
         reactor: &mut ReactorState,
     ) {
@@ -46,7 +46,7 @@ impl Http2 {
         let flow = Flow { connection: self.key.index, ..self.remote.flow() };
         let info = CallInfo::new(key, head, credentials, flow, reactor.now);
         self.calls.insert(stream, Call::new(info, head, state));
-        if let Err(error) = admitted {
+        if let Err(error) = admission {
             return self.finish(stream, error.into(), reactor);
         }
         if end {
@@ -71,13 +71,13 @@ impl Http2 {
         end: bool,
         reactor: &mut ReactorState,
     ) {
-        let max = reactor.link.limits.max_receive_bytes();
+        let max_message_bytes = reactor.link.limits.max_receive_bytes();
         let Some(call) = self.calls.get_mut(&stream) else { return };
         call.unreleased_window_bytes += data.len();
         loop {
             let capacity = self.capacity(reactor);
             let Some(call) = self.calls.get_mut(&stream) else { return };
-            let message = match call.input.next(&mut data, max) {
+            let message = match call.input.next(&mut data, max_message_bytes) {
                 Ok(Some(message)) => message,
                 Ok(None) => break,
                 Err(status) => {
@@ -96,9 +96,9 @@ impl Http2 {
             match &mut call.state {
                 CallState::Request => {
                     match capacity {
-                        Capacity::All => {}
-                        Capacity::Small => mark_congested(&mut self.engine, &mut call.info),
-                        Capacity::Nothing => {
+                        ResponseCapacity::All => {}
+                        ResponseCapacity::Small => mark_congested(&mut self.engine, &mut call.info),
+                        ResponseCapacity::Nothing => {
                             call.retained = reactor.observer.retain(
                                 &call.info,
                                 message,
@@ -139,7 +139,7 @@ impl Http2 {
                         return self.finish(stream, status, reactor);
                     }
                 }
-                CallState::Waiting | CallState::Task(_) | CallState::Work(_) => return,
+                CallState::Waiting | CallState::Task(_) | CallState::Worker(_) => return,
             }
         }
         self.count_incomplete(stream, reactor);
@@ -165,7 +165,7 @@ impl Http2 {
                     self.finish(stream, Status::OK, reactor);
                 }
             }
-            CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
+            CallState::Waiting | CallState::Task(_) | CallState::Worker(_) => {}
         }
     }
 }

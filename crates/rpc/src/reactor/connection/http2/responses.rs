@@ -7,9 +7,9 @@ use grpc::server::StatusFields;
 use http2::{Account, Field, StreamId};
 use mvcc::watch::Response;
 
-use super::back_pressure::{Capacity, RESPONSES_MAX, mark_congested};
+use super::back_pressure::{RESPONSE_BYTES_MAX, ResponseCapacity, mark_congested};
 use super::call::{Call, QueuedRequest};
-use super::{Http2, UNSENT_MAX};
+use super::{Http2, UNSENT_BYTES_MAX};
 use crate::call::CallInfo;
 use crate::observe::{EndedCall, Retained, Source};
 use crate::reactor::call_owner::CallOwner;
@@ -72,7 +72,7 @@ impl CallOwner for Http2 {
     }
 
     fn can_send(&self, stream: StreamId) -> bool {
-        self.engine.unsent(stream) <= UNSENT_MAX
+        self.engine.unsent(stream) <= UNSENT_BYTES_MAX
     }
 
     fn allow_requests(&mut self, stream: StreamId, reactor: &mut ReactorState) {
@@ -83,12 +83,13 @@ impl CallOwner for Http2 {
                 self.blocked_watch_streams.push(stream);
             }
             CallState::Stream(CallStream::LeaseKeepAlive(keep_alive))
-                if keep_alive.is_behind() || unsent > UNSENT_MAX => {}
-            CallState::Stream(CallStream::Reflection(_)) if unsent > UNSENT_MAX => {}
+                if keep_alive.is_backlogged() || unsent > UNSENT_BYTES_MAX => {}
+            CallState::Stream(CallStream::Reflection(_)) if unsent > UNSENT_BYTES_MAX => {}
             #[cfg(feature = "interop")]
-            CallState::Stream(CallStream::Interop(duplex)) if duplex.is_behind() => {}
+            CallState::Stream(CallStream::Interop(duplex)) if duplex.is_backlogged() => {}
             CallState::Stream(_) => self.release_window(stream),
-            CallState::Request | CallState::Waiting | CallState::Task(_) | CallState::Work(_) => {}
+            CallState::Request | CallState::Waiting | CallState::Task(_) | CallState::Worker(_) => {
+            }
         }
     }
 
@@ -104,13 +105,13 @@ impl CallOwner for Http2 {
         }
         let request = read.range_request(arena);
         match self.capacity(reactor) {
-            Capacity::All => {}
+            ResponseCapacity::All => {}
             // A call can queue only one request. A stream of requests is throttled by flow control
             // instead.
-            Capacity::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
-            Capacity::Nothing if read.precedes_write() => {}
-            Capacity::Small => mark_congested(&mut self.engine, &mut read.call),
-            Capacity::Nothing => {
+            ResponseCapacity::Nothing if read.call.rpc.method().kind == Kind::Bidi => {}
+            ResponseCapacity::Nothing if read.precedes_write() => {}
+            ResponseCapacity::Small => mark_congested(&mut self.engine, &mut read.call),
+            ResponseCapacity::Nothing => {
                 self.materialize_request(stream, request.unwrap_or_default(), reactor);
                 let (read, request) = read.detach(arena);
                 return self.queue_call(stream, QueuedRequest::Read(read, request), reactor);
@@ -180,7 +181,7 @@ impl Http2 {
     /// turn out to be large, so large responses to other RPCs must apply backpressure to those
     /// RPCs.
     fn on_large_response(&mut self, stream: StreamId, rpc: Rpc, bytes: usize) {
-        let is_oversized = bytes > RESPONSES_MAX
+        let is_oversized = bytes > RESPONSE_BYTES_MAX
             && self.oversized_response.is_none_or(|previous| self.engine.unsent(previous) == 0);
         if is_oversized {
             self.oversized_response = Some(stream);
@@ -241,7 +242,7 @@ impl Http2 {
             CallState::Stream(CallStream::Watch(watch)) => {
                 reactor.pending.watches.close(watch.outbox.stream())
             }
-            CallState::Waiting | CallState::Work(_) => {
+            CallState::Waiting | CallState::Worker(_) => {
                 self.dequeue_job(stream);
                 reactor.pending.proposals.withdraw(
                     call.info.key,

@@ -41,8 +41,8 @@ impl Http2 {
                 watch.outbox.acknowledge(unsent, &mut reactor.pending.watches.commands);
             // The engine reports when a stream is below its own limit again, but not when the
             // connection is.
-            watch.is_listed = !has_capacity && unsent.stream <= Unsent::STREAM_MAX;
-            if watch.is_listed {
+            watch.is_scheduled = !has_capacity && unsent.stream <= Unsent::STREAM_MAX;
+            if watch.is_scheduled {
                 self.ready_watch_streams.push(stream);
             }
         }
@@ -59,7 +59,7 @@ impl Http2 {
     /// one.
     pub(super) fn mark_watch_ready(&mut self, stream: StreamId) -> bool {
         let Some(watch) = self.watch(stream) else { return false };
-        if !std::mem::replace(&mut watch.is_listed, true) {
+        if !std::mem::replace(&mut watch.is_scheduled, true) {
             self.ready_watch_streams.push(stream);
         }
         true
@@ -72,13 +72,18 @@ impl Http2 {
 
     /// Encodes the queued responses and then the new ones, and sends them in batches as far as the
     /// outbox allows.
-    fn send_events(&mut self, stream: StreamId, new: &[Response], reactor: &mut ReactorState) {
+    fn send_events(
+        &mut self,
+        stream: StreamId,
+        new_responses: &[Response],
+        reactor: &mut ReactorState,
+    ) {
         reactor.frame.clear();
-        let mut new = new.iter();
+        let mut new_responses = new_responses.iter();
         let mut unsent = self.unsent_events(stream);
         while let Some(watch) = self.watch(stream) {
             let queued = watch.outbox.pop(unsent);
-            let next_new = || new.find(|response| watch.outbox.offer(response, unsent));
+            let next_new = || new_responses.find(|response| watch.outbox.offer(response, unsent));
             let Some(response) = queued.as_ref().or_else(next_new) else { break };
             if let Err(status) =
                 watch::respond(reactor, response, |reactor| self.add_to_batch(stream, reactor))
