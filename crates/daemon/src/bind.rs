@@ -69,11 +69,11 @@ pub fn unix(path: &str) -> Result<UnixListener, BindError> {
     if is_socket && UnixStream::connect(path).is_err() {
         let _ = std::fs::remove_file(path);
     }
-    let bound = UnixListener::bind(path).and_then(|listener| {
+    let result = UnixListener::bind(path).and_then(|listener| {
         listener.set_nonblocking(true)?;
         Ok(listener)
     });
-    bound.map_err(|error| bind_error("unix", path, &error))
+    result.map_err(|error| bind_error("unix", path, &error))
 }
 
 fn bind_error(network: &str, address: &str, error: &io::Error) -> BindError {

@@ -41,14 +41,14 @@ pub const HTTP2_FIELDS_TARGET: &str = "http2";
 /// How long to wait for a blocked output.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// The timeouts after a shutdown, when waiting for a slow reader harms no client.
-const FLUSH: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: None };
+const FLUSH_TIMEOUTS: Timeouts = Timeouts { stall: STALL_TIMEOUT, total: None };
 /// The timeouts of a process that may have failed, and whose other threads still run.
-const BRIEF_FLUSH: Timeouts =
+const BRIEF_FLUSH_TIMEOUTS: Timeouts =
     Timeouts { stall: STALL_TIMEOUT, total: Some(Duration::from_secs(5)) };
 
 /// The global subscriber, if [`init`] has set it. `tracing` does not find that on a thread with a
 /// subscriber of its own, nor at exit, when thread-local storage is gone.
-static INSTALLED: OnceLock<Dispatch> = OnceLock::new();
+static GLOBAL_SUBSCRIBER: OnceLock<Dispatch> = OnceLock::new();
 
 /// The log outputs, format and level.
 #[derive(Debug)]
@@ -57,7 +57,7 @@ pub struct LogOptions {
     pub level: Level,
     /// The format of a line.
     pub format: Format,
-    /// The places to which every line is written.
+    /// The destinations to which every line is written.
     pub outputs: Vec<Output>,
     /// Also write the header fields that clients send. They go to standard error in the format of
     /// Go's own log, as in etcd under `GODEBUG=http2debug=2`.
@@ -133,19 +133,19 @@ pub fn init_with_journal(options: &LogOptions, journal: Option<Journal>) -> io::
     }
     let log = Dispatch::new(Log::new(options, Writers::start(options, journal)?));
     tracing::dispatcher::set_global_default(log.clone()).map_err(io::Error::other)?;
-    INSTALLED.get_or_init(|| log);
+    GLOBAL_SUBSCRIBER.get_or_init(|| log);
     platform::at_exit(flush_at_exit)
 }
 
 /// Waits until all earlier lines are written, if [`init`] installed the logger. It gives up on an
 /// output that is blocked for 3 seconds.
 pub fn flush() {
-    with_log(|log| log.writers.flush(FLUSH));
+    with_log(|log| log.writers.flush(FLUSH_TIMEOUTS));
 }
 
 /// Like [`flush`], for a process that must exit soon. It waits for at most 5 seconds.
 pub fn flush_briefly() {
-    with_log(|log| log.writers.flush(BRIEF_FLUSH));
+    with_log(|log| log.writers.flush(BRIEF_FLUSH_TIMEOUTS));
 }
 
 /// Prints a fatal error to standard error, after any queued log lines. Unlike `eprintln!`, this
@@ -153,7 +153,7 @@ pub fn flush_briefly() {
 pub fn print_error(text: &str) {
     let print = |writers: &Writers| {
         writers.push_plain(text);
-        writers.flush(BRIEF_FLUSH);
+        writers.flush(BRIEF_FLUSH_TIMEOUTS);
     };
     if with_log(|log| print(&log.writers)).is_some() {
         return;
@@ -174,8 +174,8 @@ pub fn dropped_lines() -> Arc<AtomicU64> {
 
 /// Calls `action` if [`init`] installed the logger.
 fn with_log<T>(action: impl Fn(&Log) -> T) -> Option<T> {
-    let call = |log: &Dispatch| log.downcast_ref().map(&action);
-    tracing::dispatcher::get_default(call).or_else(|| call(INSTALLED.get()?))
+    let run_action = |log: &Dispatch| log.downcast_ref().map(&action);
+    tracing::dispatcher::get_default(run_action).or_else(|| run_action(GLOBAL_SUBSCRIBER.get()?))
 }
 
 /// The current log level if [`init`] installed the logger; otherwise the default.

@@ -25,12 +25,12 @@ fn report(state: &'static str) {
             let send = move || warn_if_failed(manager.send(state, Delivery::Required));
             warn_if_failed(thread::Builder::new().name("systemd".to_owned()).spawn(send).map(drop));
         }
-        sent => warn_if_failed(sent),
+        result => warn_if_failed(result),
     }
 }
 
-fn warn_if_failed(sent: io::Result<()>) {
-    if let Err(err) = sent {
+fn warn_if_failed(result: io::Result<()>) {
+    if let Err(err) = result {
         tracing::warn!(error = %err, "failed to notify systemd");
     }
 }

@@ -19,9 +19,9 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions};
 
-use self::source::{Launch, Source};
+use self::source::{Invocation, Source};
 use crate::commandline::{FlagError, UsageError};
-use crate::options::{self, Options, OptionsError, Request};
+use crate::options::{self, Action, Options, OptionsError};
 use crate::{Environment, commandline};
 
 pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit=NAME | --pod=PATH | --pid=ID] [flags]
@@ -62,30 +62,33 @@ pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
         print!("Usage:\n\n{USAGE}");
         return ExitCode::SUCCESS;
     }
-    let mut launch = match read_launch(&sources, process_env) {
-        Ok(launch) => launch,
+    let mut invocation = match read_invocation(&sources, process_env) {
+        Ok(invocation) => invocation,
         Err(reason) => {
             eprintln!("{reason}");
             return ExitCode::from(crate::EXIT_USAGE);
         }
     };
-    launch.flags.extend_from_slice(flags);
-    let mut problems: Vec<_> = launch.warnings.into_iter().map(Problem::warning).collect();
-    problems.extend(check(&launch.flags, &launch.variables.into_iter().collect()));
-    let starts = problems.iter().all(|problem| !problem.stops_start);
+    invocation.flags.extend_from_slice(flags);
+    let mut problems: Vec<_> = invocation.warnings.into_iter().map(Problem::warning).collect();
+    problems.extend(check(&invocation.flags, &invocation.variables.into_iter().collect()));
+    let would_start = problems.iter().all(|problem| !problem.stops_start);
     let problems: Vec<Value> = problems.iter().map(Problem::to_json).collect();
-    println!("{}", json!({"starts": starts, "problems": problems}));
-    if starts { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+    println!("{}", json!({"starts": would_start, "problems": problems}));
+    if would_start { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
 /// The settings of the sources, which take the place of this process's own variables.
-fn read_launch(sources: &[Source<'_>], process_env: Environment) -> Result<Launch, String> {
+fn read_invocation(sources: &[Source<'_>], process_env: Environment) -> Result<Invocation, String> {
     if sources.is_empty() {
-        return Ok(Launch { variables: process_env.into_iter().collect(), ..Launch::default() });
+        return Ok(Invocation {
+            variables: process_env.into_iter().collect(),
+            ..Invocation::default()
+        });
     }
-    let mut launch = source::read(sources)?;
-    launch.variables.retain(|name, _| name.starts_with("ETCD_"));
-    if let Some(directory) = &launch.directory {
+    let mut invocation = source::read(sources)?;
+    invocation.variables.retain(|name, _| name.starts_with("ETCD_"));
+    if let Some(directory) = &invocation.directory {
         let describe_error =
             |error| format!("{}: {}", directory.display(), gotext::os_error(&error));
         #[expect(
@@ -94,17 +97,17 @@ fn read_launch(sources: &[Source<'_>], process_env: Environment) -> Result<Launc
         )]
         std::env::set_current_dir(directory).map_err(describe_error)?;
     }
-    Ok(launch)
+    Ok(invocation)
 }
 
 fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
     let (flags, mut problems) = split_invalid_flags(arguments);
     match options::read(&flags, environment) {
-        Ok(Request::Run(options)) => {
+        Ok(Action::Run(options)) => {
             let (errors, warnings) = warnings::collect(|| check_options(&options));
             problems.extend(errors.into_iter().chain(warnings));
         }
-        Ok(Request::Version) => {
+        Ok(Action::Version) => {
             problems.push(Problem::error("with --version, the server prints its version and ends"));
         }
         Err(OptionsError::Usage(error)) => problems.push(usage_problem(error)),
@@ -118,25 +121,29 @@ fn check(arguments: &[String], environment: &Environment) -> Vec<Problem> {
 /// Returns the arguments without the flags that the parser rejects, and its error for each. A real
 /// startup fails at the first error.
 fn split_invalid_flags(mut arguments: &[String]) -> (Vec<String>, Vec<Problem>) {
-    let mut accepted = Vec::new();
+    let mut valid_flags = Vec::new();
     let mut problems = Vec::new();
     while let [first, rest @ ..] = arguments {
         let next = if first.contains('=') { None } else { rest.first() };
         let pair = &arguments[..1 + usize::from(next.is_some())];
-        let result = commandline::parse(&arguments[..1]).map(|_| 1);
-        let count = match result.or_else(|_| commandline::parse(pair).map(|_| pair.len())) {
-            Ok(count) => {
-                accepted.extend_from_slice(&arguments[..count]);
-                count
+        // A flag that is invalid on its own may take the next argument as its value.
+        let result = match commandline::parse(&arguments[..1]) {
+            Ok(_) => Ok(1),
+            Err(_) => commandline::parse(pair).map(|_| pair.len()),
+        };
+        let arg_count = match result {
+            Ok(arg_count) => {
+                valid_flags.extend_from_slice(&arguments[..arg_count]);
+                arg_count
             }
             Err(error) => {
                 problems.push(usage_problem(error));
                 1 + usize::from(next.is_some_and(|next| !next.starts_with('-')))
             }
         };
-        arguments = &arguments[count..];
+        arguments = &arguments[arg_count..];
     }
-    (accepted, problems)
+    (valid_flags, problems)
 }
 
 fn usage_problem(error: UsageError) -> Problem {
@@ -151,10 +158,13 @@ fn usage_problem(error: UsageError) -> Problem {
 /// Runs the checks of `run` and of the member's launch, and returns their errors.
 fn check_options(options: &Options) -> Vec<Problem> {
     options.log_diagnostics();
-    if let Some(reason) = options.invalid.clone().or(platform::Resources::check_variable().err()) {
+    if let Some(reason) =
+        options.validation_error.clone().or(platform::Resources::check_variable().err())
+    {
         return vec![Problem::error(reason)];
     }
-    let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
+    let launch_options =
+        LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
     let problem = |error: LaunchError| {
         let advice = Some(options.config.advice_for(&error));
         let mut problem = Problem { advice, ..Problem::error(error.to_string()) };
@@ -165,5 +175,5 @@ fn check_options(options: &Options) -> Vec<Problem> {
         }
         problem
     };
-    options.config.launch_errors(&launch).into_iter().map(problem).collect()
+    options.config.launch_errors(&launch_options).into_iter().map(problem).collect()
 }

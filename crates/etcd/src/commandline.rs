@@ -58,18 +58,18 @@ impl fmt::Display for FlagError {
 /// Parses the arguments after the program's name, and checks the values according to their kinds.
 pub(crate) fn parse(arguments: &[String]) -> Result<Parsed, UsageError> {
     // The parser stops at the first name that is not found.
-    let unknown = Cell::new(None);
+    let unknown_flag = Cell::new(None);
     let parsed = goflag::parse(arguments, |name| {
         let setting = settings::find_flag(name);
         if setting.is_none() {
-            unknown.set(Some(name.to_owned()));
+            unknown_flag.set(Some(name.to_owned()));
         }
         setting.map(Flag)
     });
     parsed.map_err(|error| match error {
         goflag::UsageError::Help => UsageError::Help,
         goflag::UsageError::Message(message) => {
-            let advice = unknown.take().and_then(|name| advice(&name, Origin::Flag));
+            let advice = unknown_flag.take().and_then(|name| advice(&name, Origin::Flag));
             UsageError::FlagError(FlagError { message, advice })
         }
     })

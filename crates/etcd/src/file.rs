@@ -75,26 +75,26 @@ fn parse(bytes: &[u8]) -> Result<Contents, String> {
 fn in_precedence_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
     let is_last =
         |index: usize| entries[index + 1..].iter().all(|(key, _)| *key != entries[index].0);
-    let mut last: Vec<_> =
+    let mut effective_entries: Vec<_> =
         (0..entries.len()).filter(|&index| is_last(index)).map(|index| &entries[index]).collect();
-    last.sort_by(|(a, _), (b, _)| a.cmp(b));
-    last
+    effective_entries.sort_by(|(a, _), (b, _)| a.cmp(b));
+    effective_entries
 }
 
 /// The form in which Go compares keys: in lowercase, where the long s and the Kelvin sign count as
 /// `s` and `k`.
-fn fold(key: &str) -> String {
+fn fold_case(key: &str) -> String {
     key.replace('\u{17f}', "s").replace('\u{212a}', "k").to_ascii_lowercase()
 }
 
 impl Contents {
     fn read_root(&mut self, entries: &[(String, Rc<Node>)]) {
-        self.check_repeated_rules(entries);
-        let (fields, keys): (Vec<_>, Vec<_>) = in_precedence_order(entries)
+        self.check_repeated_prefix_quotas(entries);
+        let (go_field_entries, setting_entries): (Vec<_>, Vec<_>) = in_precedence_order(entries)
             .into_iter()
-            .partition(|(key, node)| go_fields::is_field(&fold(key), node));
-        for (key, node) in keys {
-            let name = fold(key);
+            .partition(|(key, node)| go_fields::is_go_field(&fold_case(key), node));
+        for (key, node) in setting_entries {
+            let name = fold_case(key);
             if let Some(section) = FileSection::find(&name) {
                 self.read_section(section, node);
                 continue;
@@ -107,8 +107,8 @@ impl Contents {
                 _ => self.diagnostics.push(Diagnostic::unknown_key(key, node.line)),
             }
         }
-        for (key, node) in fields {
-            self.read_field(key, node);
+        for (key, node) in go_field_entries {
+            self.read_go_field(key, node);
         }
     }
 
@@ -116,8 +116,8 @@ impl Contents {
     fn check_later_documents(&mut self, text: &str, first_line: usize) {
         let key = table::PREFIX_QUOTAS.name;
         let lines = (1..).zip(text.lines()).skip(first_line);
-        let mut later = lines.skip_while(|(_, line)| !line.starts_with("---"));
-        if let Some((line, _)) = later.find(|(_, line)| fold(line).starts_with(key)) {
+        let mut later_lines = lines.skip_while(|(_, line)| !line.starts_with("---"));
+        if let Some((line, _)) = later_lines.find(|(_, line)| fold_case(line).starts_with(key)) {
             self.diagnostics.push(Diagnostic::Warning(format!(
                 "line {line}: {key} is not read after a line ---; remove that line"
             )));
@@ -125,9 +125,9 @@ impl Contents {
     }
 
     /// Warns of a second key for the per-prefix quotas, which drops the rules of the first.
-    fn check_repeated_rules(&mut self, entries: &[(String, Rc<Node>)]) {
+    fn check_repeated_prefix_quotas(&mut self, entries: &[(String, Rc<Node>)]) {
         let setting = &table::PREFIX_QUOTAS;
-        let mut occurrences = entries.iter().filter(|(key, _)| fold(key) == setting.name);
+        let mut occurrences = entries.iter().filter(|(key, _)| fold_case(key) == setting.name);
         let Some((key, last)) = occurrences.next_back() else { return };
         let rules = |node: &Node| to_text(setting, node).ok().flatten();
         let effective = rules(last);
@@ -153,11 +153,11 @@ impl Contents {
             }
         };
         for (key, node) in in_precedence_order(entries) {
-            let name = fold(key);
+            let name = fold_case(key);
             let path = format!("{section_path}.{key}");
             if let (Value::Section(_), "client") = (&node.value, name.as_str()) {
                 self.read_section(section, node);
-            } else if let Some(inner) = FileSection::find(&fold(&path)) {
+            } else if let Some(inner) = FileSection::find(&fold_case(&path)) {
                 self.read_section(inner, node);
             } else if let Some(setting) = section.setting(&name) {
                 self.read_value(setting, path, node);

@@ -29,14 +29,14 @@ pub(crate) const REQUESTS_MAX: usize = 16;
 /// The maximum number of unknown keys in a reload response. All of them are logged.
 const UNKNOWN_KEYS_MAX: usize = 100;
 
-static REVOCATION_LISTS: [&Setting<Optional<PathBuf>>; 2] =
+static CRL_SETTINGS: [&Setting<Optional<PathBuf>>; 2] =
     [&table::CLIENT_CRL_FILE, &table::PEER_CRL_FILE];
 
 /// The settings that the member runs with.
 pub(crate) struct LiveSettings {
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
-    pub(crate) file: Option<String>,
+    pub(crate) config_file: Option<String>,
     pub(crate) member: Reconfigurer,
     /// Set if the process may re-exec itself.
     pub(crate) restarter: Option<Arc<Restarter>>,
@@ -106,7 +106,7 @@ impl LiveSettings {
         };
         SettingsAnswer::List {
             settings: settings::changeable().into_iter().map(value).collect(),
-            need_restart: needing_restart().map(|setting| setting.name).collect(),
+            need_restart: settings_needing_restart().map(|setting| setting.name).collect(),
         }
     }
 
@@ -114,7 +114,7 @@ impl LiveSettings {
     /// differ, and unknown keys.
     fn reload(&mut self, force: bool) -> Result<SettingsReply, SettingsRefusal> {
         let no_file_error = || "this member was started without --config-file".to_owned();
-        let path = self.file.as_ref().ok_or_else(no_file_error)?;
+        let path = self.config_file.as_ref().ok_or_else(no_file_error)?;
         info!(path, "reading the configuration file again");
         // Opening a pipe would block this thread until a writer comes.
         if fs::metadata(path).is_ok_and(|file| !file.is_file()) {
@@ -127,17 +127,17 @@ impl LiveSettings {
             _ => None,
         });
         let unknown_keys: Vec<String> = unknown_keys.take(UNKNOWN_KEYS_MAX).collect();
-        let mut in_file = contents.values;
+        let mut file_values = contents.values;
         // A setting that the file does not override keeps its value.
-        let from_flags = self.values.0.iter().filter(|assignment| {
+        let version_pin_from_flags = self.values.0.iter().filter(|assignment| {
             assignment.setting.is(&table::MAX_CLUSTER_VERSION)
                 && !matches!(assignment.source, Source::File { .. })
         });
-        in_file.0.splice(..0, from_flags.cloned());
-        let dropped_list = REVOCATION_LISTS
+        file_values.0.splice(..0, version_pin_from_flags.cloned());
+        let removed_crl = CRL_SETTINGS
             .into_iter()
-            .find(|list| in_file.get(list).is_none() && self.values.get(list).is_some());
-        if let Some(name) = dropped_list.map(|list| list.name)
+            .find(|list| file_values.get(list).is_none() && self.values.get(list).is_some());
+        if let Some(name) = removed_crl.map(|list| list.name)
             && !unknown_keys.is_empty()
             && !force
         {
@@ -150,15 +150,16 @@ impl LiveSettings {
             // Feature gates have one entry each. For other settings, a default that is written out
             // is no change.
             if setting.is(&table::FEATURE_GATES) {
-                in_file.all(setting).ne(self.values.all(setting))
+                file_values.all(setting).ne(self.values.all(setting))
             } else {
-                in_file.text(setting) != self.values.text(setting)
+                file_values.text(setting) != self.values.text(setting)
             }
         };
-        let need_restart = needing_restart().filter(differs).map(|setting| setting.name).collect();
+        let need_restart =
+            settings_needing_restart().filter(differs).map(|setting| setting.name).collect();
         let requested = settings::changeable()
             .into_iter()
-            .map(|setting| (setting.name.to_owned(), in_file.text(setting).to_owned()))
+            .map(|setting| (setting.name.to_owned(), file_values.text(setting).to_owned()))
             .collect();
         match self.change(&requested, ChangePermissions { rights: None, force }, need_restart) {
             Ok(mut reply) => {
@@ -196,7 +197,7 @@ impl LiveSettings {
                 values.replace(assignment);
             }
         }
-        let (config, extra, log) = options::convert(&values)?;
+        let (config, extra_settings, log_options) = options::convert(&values)?;
         let config = self.member.preview(&config)?;
         // This comes before any file is opened, so that an unauthorised client learns nothing about
         // files.
@@ -204,16 +205,16 @@ impl LiveSettings {
             changed.iter().try_for_each(|change| rights.check_change(change.name))?;
         }
         self.check_quota(&config, permissions)?;
-        self.member.reconfigure_with(&config, &extra)?;
+        self.member.reconfigure_with(&config, &extra_settings)?;
         if let Some(restarter) = &self.restarter {
             restarter.record_values(values.clone());
         }
         self.values = values;
         // The change is logged at the more verbose of the old and new levels.
-        server::log::set_level(log.level.max(server::log::level()));
+        server::log::set_level(log_options.level.max(server::log::level()));
         for SettingChange { name, from, to } in &changed {
             info!(name, from, to, "changed a setting");
-            if to.is_empty() && REVOCATION_LISTS.iter().any(|list| list.name == *name) {
+            if to.is_empty() && CRL_SETTINGS.iter().any(|setting| setting.name == *name) {
                 warn!(
                     name,
                     "there is no revocation list any more, so revoked certificates are let in"
@@ -223,13 +224,14 @@ impl LiveSettings {
         for name in &need_restart {
             warn!(name, "a setting in the configuration file has changed, and needs a restart");
         }
-        let rules = changed.iter().filter(|change| change.name == table::PREFIX_QUOTAS.name);
+        let quota_changes =
+            changed.iter().filter(|change| change.name == table::PREFIX_QUOTAS.name);
         let warnings: Vec<_> =
-            rules.flat_map(|change| options::rule_warnings(&change.to)).collect();
+            quota_changes.flat_map(|change| options::prefix_quota_warnings(&change.to)).collect();
         for warning in &warnings {
             warn!("{warning}");
         }
-        server::log::set_level(log.level);
+        server::log::set_level(log_options.level);
         Ok(SettingsReply::from(SettingsAnswer::Changed { changed, need_restart })
             .with_warnings(warnings))
     }
@@ -241,27 +243,29 @@ impl LiveSettings {
         config: &Config,
         permissions: ChangePermissions,
     ) -> Result<(), SettingsRefusal> {
-        let running = self.member.config().quota();
-        let Some(quota) = config.quota().filter(|quota| Some(*quota) != running) else {
+        let current_quota = self.member.config().quota();
+        let Some(quota) = config.quota().filter(|quota| Some(*quota) != current_quota) else {
             return Ok(());
         };
-        if let Some(rights) = permissions.rights
-            && running.is_none_or(|running| quota < running)
-        {
+        let is_lowered = match current_quota {
+            Some(current_quota) => quota < current_quota,
+            None => true,
+        };
+        if is_lowered && let Some(rights) = permissions.rights {
             rights.check_lower_quota()?;
         }
-        let size = self.member.database_bytes();
-        if quota > size || permissions.force {
+        let db_size = self.member.database_bytes();
+        if quota > db_size || permissions.force {
             return Ok(());
         }
         Err(SettingsRefusal::Invalid(format!(
-            "a quota of {quota} bytes leaves no room, since the database has {size} bytes, and would stop all writes; choose a larger quota, or repeat the command with --force (\"force\": true in JSON)"
+            "a quota of {quota} bytes leaves no room, since the database has {db_size} bytes, and would stop all writes; choose a larger quota, or repeat the command with --force (\"force\": true in JSON)"
         )))
     }
 }
 
 /// The settings that a running member cannot change.
-fn needing_restart() -> impl Iterator<Item = &'static Declaration> {
+fn settings_needing_restart() -> impl Iterator<Item = &'static Declaration> {
     settings::all().filter(|setting| {
         !setting.is_changeable() && !setting.is_ignored() && !setting.is(&table::VERSION)
     })

@@ -33,7 +33,7 @@ use tracing::{error, info, warn};
 
 use crate::commandline::UsageError;
 use crate::live_settings::LiveSettings;
-use crate::options::{Diagnostic, Options, OptionsError, Request};
+use crate::options::{Action, Diagnostic, Options, OptionsError};
 use crate::restart::Restarter;
 use crate::signals::{ImmediateExit, Signals};
 
@@ -60,12 +60,13 @@ const EXIT_USAGE: u8 = 2;
 /// The exit code of a Go program that panicked.
 const EXIT_PANIC: i32 = 2;
 
-const RAISE_LIMITS: &str = "raise the limits on open files and threads that `ulimit -a` shows";
+const RAISE_LIMITS_ADVICE: &str =
+    "raise the limits on open files and threads that `ulimit -a` shows";
 
 fn main() -> ExitCode {
     tune_allocator();
     platform::raise_descriptor_limit();
-    let inherited = restart::take_options().map(|options| Request::Run(Box::new(options)));
+    let inherited_action = restart::take_options().map(|options| Action::Run(Box::new(options)));
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {
         println!("{err}");
@@ -88,12 +89,16 @@ fn main() -> ExitCode {
     if arguments.first().is_some_and(|argument| argument == "check-config") {
         return check_config::main(&arguments[1..], environment);
     }
-    match inherited.map_or_else(|| options::read(&arguments, &environment), Ok) {
-        Ok(Request::Version) => {
+    let action = match inherited_action {
+        Some(action) => Ok(action),
+        None => options::read(&arguments, &environment),
+    };
+    match action {
+        Ok(Action::Version) => {
             print!("{}", help::version());
             ExitCode::SUCCESS
         }
-        Ok(Request::Run(options)) => run(&binary, &arguments, *options),
+        Ok(Action::Run(options)) => run(&binary, &arguments, *options),
         Err(OptionsError::Usage(UsageError::Help)) => {
             println!("{}", help::help());
             ExitCode::SUCCESS
@@ -115,8 +120,10 @@ fn main() -> ExitCode {
 }
 
 fn tune_allocator() {
-    let limit = platform::Resources::read().memory_bytes.unwrap_or(u64::MAX);
-    let kib = (limit / LIMIT_BYTES_PER_THRESHOLD_KIB).clamp(1, PURGE_THRESHOLD_KIB);
+    let kib = match platform::Resources::read().memory_bytes {
+        Some(limit) => (limit / LIMIT_BYTES_PER_THRESHOLD_KIB).clamp(1, PURGE_THRESHOLD_KIB),
+        None => PURGE_THRESHOLD_KIB,
+    };
     let option = mimalloc::sys::mi_option_arena_purge_immediate_size;
     mimalloc::option_set(option, kib as std::ffi::c_long);
 }
@@ -195,36 +202,38 @@ fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
         return ExitCode::FAILURE;
     };
     options.log_diagnostics();
-    let line = std::iter::once(binary).chain(arguments.iter().map(String::as_str));
-    info!(args = ?List::new(secrets::redact_args(line)), "Running: ");
-    if let Some(reason) = options.invalid.take().or(platform::Resources::check_variable().err()) {
+    let command_line = std::iter::once(binary).chain(arguments.iter().map(String::as_str));
+    info!(args = ?List::new(secrets::redact_args(command_line)), "Running: ");
+    if let Some(reason) =
+        options.validation_error.take().or(platform::Resources::check_variable().err())
+    {
         let advice = "correct the setting. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
         warn!(error = reason.as_str(), advice, "failed to verify flags");
         return ExitCode::FAILURE;
     }
-    if let Err(error) = restart::guard(&mut options) {
+    if let Err(error) = restart::enforce_same_cluster(&mut options) {
         error!(level = "fatal", error, "failed to restart");
         return ExitCode::FAILURE;
     }
-    let (events, event_queue) = mpsc::channel();
-    let notices = events.clone();
-    let (to_settings, settings_requests) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
-    let reloads = to_settings.clone();
+    let (event_tx, event_rx) = mpsc::channel();
+    let notice_tx = event_tx.clone();
+    let (settings_tx, settings_rx) = mpsc::sync_channel(live_settings::REQUESTS_MAX);
+    let reload_tx = settings_tx.clone();
     let exit = immediate_exit.clone();
-    thread::spawn(move || forward_signals(signals, &exit, &events, &reloads));
+    thread::spawn(move || forward_signals(signals, &exit, &event_tx, &reload_tx));
     let exit = immediate_exit.clone();
     let notify = move |notice| {
         // The member may serve before its launch has returned.
         exit.disable();
         // If nothing receives the event, the process is about to exit.
-        let _ = notices.send(Event::Member(notice));
+        let _ = notice_tx.send(Event::Member(notice));
     };
-    let launch = LaunchOptions::default()
-        .with_extra_settings(options.extra)
-        .with_pages(options::debug_endpoints(&options.values).with_settings(to_settings))
+    let launch_options = LaunchOptions::default()
+        .with_extra_settings(options.extra_settings)
+        .with_pages(options::debug_endpoints(&options.values).with_settings(settings_tx))
         .reporting_to_systemd(true);
     let purge = ImmediatePurge::enable();
-    let member = match Member::try_launch(&options.config, notify, &launch) {
+    let member = match Member::try_launch(&options.config, notify, &launch_options) {
         Ok(member) => member,
         Err(err) => {
             log_failed_launch(&err, &options.config.advice_for(&err));
@@ -232,17 +241,18 @@ fn run(binary: &str, arguments: &[String], mut options: Options) -> ExitCode {
         }
     };
     if let Some(restarter) = &restarter {
-        restarter.record_directory();
+        restarter.record_data_dir();
     }
-    let Options { values, file, .. } = options;
-    let live_settings = LiveSettings { values, file, member: member.reconfigurer(), restarter };
-    if let Err(err) = live_settings.serve(settings_requests) {
+    let Options { values, config_file: file, .. } = options;
+    let live_settings =
+        LiveSettings { values, config_file: file, member: member.reconfigurer(), restarter };
+    if let Err(err) = live_settings.serve(settings_rx) {
         warn!(error = %err, "cannot start a thread; settings cannot change until a restart");
     }
     // This thread has built the key index, and would keep the memory that it needed for that.
     mimalloc::collect(true);
     immediate_exit.disable();
-    serve(member, &event_queue, purge)
+    serve(member, &event_rx, purge)
 }
 
 /// Initialises logging, and installs the handlers for panics and signals. Returns `None` after a
@@ -253,34 +263,39 @@ fn prepare_process(
 ) -> Option<(Signals, ImmediateExit, Option<Arc<Restarter>>)> {
     // This comes first, because a restart blocks signals until then, and opening the log may take
     // seconds.
-    let registration = signals::catch(options.file.is_some());
+    let registration = signals::catch(options.config_file.is_some());
     if let Err(err) = open_log(binary, options) {
         daemon::log::print_error(&format!(
             "cannot open the log: {err}; check the path in --log-outputs with `ls -ld PATH`, or start with --log-outputs=stderr"
         ));
         return None;
     }
-    let (signals, exit) = match registration {
+    let (signals, immediate_exit) = match registration {
         Ok(registration) => registration,
         Err(err) => {
-            error!(level = "fatal", error = %err, advice = RAISE_LIMITS, "cannot wait for signals");
+            error!(level = "fatal", error = %err, advice = RAISE_LIMITS_ADVICE, "cannot wait for signals");
             return None;
         }
     };
-    let heals = options.config.self_heal && !options.extra.self_heal_dry_run();
-    let restarts = heals || options.extra.standby();
-    let restarter = match restarts.then(|| Restarter::start(options, exit.clone())).transpose() {
+    let is_self_healing = options.config.self_heal && !options.extra_settings.self_heal_dry_run();
+    let may_restart = is_self_healing || options.extra_settings.standby();
+    let restarter = if may_restart {
+        Restarter::start(options, immediate_exit.clone()).map(Some)
+    } else {
+        Ok(None)
+    };
+    let restarter = match restarter {
         Ok(restarter) => restarter.map(Arc::new),
         Err(err) => {
-            error!(level = "fatal", error = %err, advice = RAISE_LIMITS, "cannot prepare for restarts");
+            error!(level = "fatal", error = %err, advice = RAISE_LIMITS_ADVICE, "cannot prepare for restarts");
             return None;
         }
     };
-    exit_on_panic(restarter.clone(), heals);
+    exit_on_panic(restarter.clone(), is_self_healing);
     if let Err(err) = server::log::report_bus_errors() {
         warn!(error = %err, "cannot catch SIGBUS; it will end the member without a line in the log");
     }
-    Some((signals, exit, restarter))
+    Some((signals, immediate_exit, restarter))
 }
 
 /// Passes each signal to the thread that handles it. A fatal one terminates the process
@@ -373,12 +388,12 @@ enum Event {
 }
 
 /// Installs a panic hook that logs the message and stack trace, and exits with Go's exit code. With
-/// a `restarter`, the process re-execs instead: for a failover, and after any panic if `heals` is
-/// set.
-fn exit_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
+/// a `restarter`, the process re-execs instead: for a failover, and after any panic if
+/// `is_self_healing` is set.
+fn exit_on_panic(restarter: Option<Arc<Restarter>>, is_self_healing: bool) {
     std::panic::set_hook(Box::new(move |panic| {
-        let takes_over = panic.payload().is::<server::RestartToTakeOver>();
-        if !takes_over && !panic.payload().is::<server::RestartToHeal>() {
+        let is_failover = panic.payload().is::<server::RestartToTakeOver>();
+        if !is_failover && !panic.payload().is::<server::RestartToHeal>() {
             let backtrace = std::backtrace::Backtrace::force_capture();
             let thread = thread::current();
             error!(
@@ -389,8 +404,8 @@ fn exit_on_panic(restarter: Option<Arc<Restarter>>, heals: bool) {
             );
         }
         match &restarter {
-            Some(restarter) if takes_over => restarter.restart("standby"),
-            Some(restarter) if heals => restarter.restart("self-heal"),
+            Some(restarter) if is_failover => restarter.restart("standby"),
+            Some(restarter) if is_self_healing => restarter.restart("self-heal"),
             _ => std::process::exit(EXIT_PANIC),
         }
     }));

@@ -27,7 +27,7 @@ pub(crate) use security::join_names;
 
 /// What the command line asks for.
 #[derive(Debug)]
-pub(crate) enum Request {
+pub(crate) enum Action {
     /// Print the version.
     Version,
     /// Run a member.
@@ -38,20 +38,20 @@ pub(crate) enum Request {
 #[derive(Debug, Default)]
 pub(crate) struct Options {
     pub(crate) config: Config,
-    pub(crate) extra: ExtraSettings,
+    pub(crate) extra_settings: ExtraSettings,
     pub(crate) log: LogOptions,
     /// The values from which these three were made.
     pub(crate) values: Values,
     /// The configuration file, if the settings came from one.
-    pub(crate) file: Option<String>,
+    pub(crate) config_file: Option<String>,
     /// The data directory that the member had before the process restarted itself.
-    pub(crate) previous_dir: Option<DirectoryId>,
+    pub(crate) previous_data_dir: Option<DirectoryId>,
     /// Whether the log also goes to systemd's journal.
     pub(crate) uses_journal: bool,
     /// Lines to log once the log is open.
     pub(crate) diagnostics: Vec<Diagnostic>,
     /// Why the configuration is invalid, if it is; logged with `failed to verify flags`.
-    pub(crate) invalid: Option<String>,
+    pub(crate) validation_error: Option<String>,
 }
 
 /// Why the process exits without running a member.
@@ -70,7 +70,7 @@ pub(crate) enum OptionsError {
 impl Options {
     /// The options for values that have been read before.
     pub(crate) fn of(values: Values, file: Option<String>) -> Self {
-        let mut options = Self { file, ..Self::default() };
+        let mut options = Self { config_file: file, ..Self::default() };
         options.fill(&values, Vec::new());
         Self { values, ..options }
     }
@@ -87,31 +87,35 @@ impl Options {
 pub(crate) fn read(
     arguments: &[String],
     environment: &[(String, String)],
-) -> Result<Request, OptionsError> {
+) -> Result<Action, OptionsError> {
     let parsed = commandline::parse(arguments).map_err(OptionsError::Usage)?;
     let mut options = Options::default();
     if let Some(argument) = parsed.rest.first() {
-        let is_limit = matches!(argument.split_once('='), Some(("bytes" | "keys" | "written", _)));
-        let advice = if is_limit { "; put quotes around '--prefix-quotas=...'" } else { "" };
-        options.invalid = Some(format!("{argument:?} is not a valid flag{advice}"));
-        return Ok(Request::Run(Box::new(options)));
+        let is_quota_limit =
+            matches!(argument.split_once('='), Some(("bytes" | "keys" | "written", _)));
+        let advice = if is_quota_limit { "; put quotes around '--prefix-quotas=...'" } else { "" };
+        options.validation_error = Some(format!("{argument:?} is not a valid flag{advice}"));
+        return Ok(Action::Run(Box::new(options)));
     }
     let mut values = commandline::values(&parsed);
     if values.get(&table::VERSION) {
-        return Ok(Request::Version);
+        return Ok(Action::Version);
     }
     let mut errors = Vec::new();
     let variable = environment.iter().find(|(name, _)| *name == table::CONFIG_FILE.variable());
-    let file = values.non_empty(&table::CONFIG_FILE);
-    let file = file.or(variable.map(|(_, path)| path.as_str()).filter(|path| !path.is_empty()));
+    let file = match (values.non_empty(&table::CONFIG_FILE), variable) {
+        (Some(path), _) => Some(path),
+        (None, Some((_, path))) if !path.is_empty() => Some(path.as_str()),
+        (None, _) => None,
+    };
     if let Some(path) = file.map(str::to_owned) {
         // A configuration file replaces all flags and variables, except for the pinned cluster
         // version.
         options.diagnostics.extend(Diagnostic::overridden_by_file(&values, environment));
-        let pinned = pinned_cluster_version(&values, environment);
+        let version_pin = pinned_cluster_version(&values, environment);
         values = Values::default();
         options.diagnostics.push(Diagnostic::File(path.clone()));
-        options.file = Some(path.clone());
+        options.config_file = Some(path.clone());
         match crate::file::read(&path) {
             Ok(contents) => {
                 values = contents.values;
@@ -119,13 +123,12 @@ pub(crate) fn read(
             }
             Err(reason) => errors.push(reason),
         }
-        if let Some(pinned) = pinned {
-            match values.non_empty(pinned.setting) {
-                None => values.0.push(pinned),
-                Some(in_file) if in_file == pinned.text => {}
-                Some(in_file) => {
-                    errors.push(format!("{pinned} contradicts {in_file} in {path}; remove one"))
-                }
+        if let Some(version_pin) = version_pin {
+            match values.non_empty(version_pin.setting) {
+                None => values.0.push(version_pin),
+                Some(file_value) if file_value == version_pin.text => {}
+                Some(file_value) => errors
+                    .push(format!("{version_pin} contradicts {file_value} in {path}; remove one")),
             }
         }
     } else {
@@ -142,18 +145,19 @@ pub(crate) fn read(
     options.diagnostics.extend(no_effect_warnings(&values));
     options.fill(&values, errors);
     options.values = values;
-    Ok(Request::Run(Box::new(options)))
+    Ok(Action::Run(Box::new(options)))
 }
 
 /// `--max-cluster-version` or its variable. Ignoring it would let the cluster's version rise, which
 /// cannot be undone.
 fn pinned_cluster_version(flags: &Values, environment: &[(String, String)]) -> Option<Given> {
     let setting: &'static Declaration = &table::MAX_CLUSTER_VERSION;
-    let flag = flags.non_empty(setting).map(|text| (text, Source::CommandLine));
-    let variable =
-        environment.iter().find(|(name, text)| *name == setting.variable() && !text.is_empty());
-    let (text, source) = flag.or(variable.map(|(_, text)| (text.as_str(), Source::Variable)))?;
-    Some(Given { setting, text: text.to_owned(), source })
+    if let Some(text) = flags.non_empty(setting) {
+        return Some(Given { setting, text: text.to_owned(), source: Source::CommandLine });
+    }
+    let (_, text) =
+        environment.iter().find(|(name, text)| *name == setting.variable() && !text.is_empty())?;
+    Some(Given { setting, text: text.clone(), source: Source::Variable })
 }
 
 /// Checks and converts the values of a running member.
@@ -164,7 +168,7 @@ pub(crate) fn convert(values: &Values) -> Result<(Config, ExtraSettings, LogOpti
 }
 
 /// A warning for each likely typo in a value of `--prefix-quotas`.
-pub(crate) fn rule_warnings(rules: &str) -> impl Iterator<Item = String> {
+pub(crate) fn prefix_quota_warnings(rules: &str) -> impl Iterator<Item = String> {
     mvcc::quota::Rules::warnings(rules)
         .into_iter()
         .map(|reason| format!("--prefix-quotas: {reason}"))
@@ -183,9 +187,10 @@ impl Options {
         let configured = settings::all().filter(|setting| values.given(setting).is_some());
         let warnings = configured.filter_map(|setting| setting.deprecation);
         self.diagnostics.extend(warnings.map(|warning| Diagnostic::Warning(warning.to_owned())));
-        self.diagnostics
-            .extend(rule_warnings(values.text(&table::PREFIX_QUOTAS)).map(Diagnostic::Warning));
-        self.extra = ExtraSettings::from_values(values);
+        self.diagnostics.extend(
+            prefix_quota_warnings(values.text(&table::PREFIX_QUOTAS)).map(Diagnostic::Warning),
+        );
+        self.extra_settings = ExtraSettings::from_values(values);
         self.uses_journal = logging::uses_journal(values);
         match logging::read(values) {
             Ok(log) => self.log = log,
@@ -196,7 +201,7 @@ impl Options {
             Err(reason) => errors.push(reason),
         }
         if !errors.is_empty() {
-            self.invalid = Some(errors.join("; "));
+            self.validation_error = Some(errors.join("; "));
             // The log settings must not hide the reason.
             self.log.level = self.log.level.max(LogOptions::default().level);
             self.log_to_stderr();

@@ -23,7 +23,7 @@ use crate::signals::ImmediateExit;
 /// The environment variable that counts the restarts after short runs.
 const RESTART_COUNT_VARIABLE: &str = "QUORATE_RESTARTS";
 /// A run longer than this resets the count.
-const SHORT_RUN: Duration = Duration::from_secs(60);
+const CRASH_LOOP_WINDOW: Duration = Duration::from_secs(60);
 /// The crash loop limit: the maximum number of consecutive restarts after short runs. Repeated
 /// member replacements stay below it because they back off.
 const RESTARTS_MAX: u32 = 8;
@@ -44,11 +44,11 @@ pub(crate) struct Restarter {
     executable: Program,
     /// A second thread that panics waits for this lock until the `exec`.
     current: Mutex<RuntimeState>,
-    file: Option<String>,
+    config_file: Option<String>,
     data_dir: PathBuf,
     /// These options keep the contents of all pipes with certificates or keys.
-    pipes: tls::Options,
-    exit: ImmediateExit,
+    tls_options: tls::Options,
+    immediate_exit: ImmediateExit,
     started_at: Instant,
 }
 
@@ -56,28 +56,28 @@ pub(crate) struct Restarter {
 #[derive(Debug)]
 struct RuntimeState {
     values: Values,
-    directory: Option<DirectoryId>,
+    data_dir_id: Option<DirectoryId>,
 }
 
 impl Restarter {
     pub(crate) fn start(options: &Options, exit: ImmediateExit) -> io::Result<Self> {
         let data_dir = options.config.data_dir();
         let current =
-            RuntimeState { values: options.values.clone(), directory: directory_id(&data_dir) };
+            RuntimeState { values: options.values.clone(), data_dir_id: directory_id(&data_dir) };
         Ok(Self {
             executable: Program::find()?,
             current: Mutex::new(current),
-            file: options.file.clone(),
+            config_file: options.config_file.clone(),
             data_dir,
-            pipes: options.config.client_tls.clone(),
-            exit,
+            tls_options: options.config.client_tls.clone(),
+            immediate_exit: exit,
             started_at: Instant::now(),
         })
     }
 
     /// Records the data directory, which the launch may have created.
-    pub(crate) fn record_directory(&self) {
-        self.current().directory = directory_id(&self.data_dir);
+    pub(crate) fn record_data_dir(&self) {
+        self.current().data_dir_id = directory_id(&self.data_dir);
     }
 
     /// Records settings that have changed.
@@ -94,7 +94,7 @@ impl Restarter {
         let current = self.current();
         // From `enable` on, a signal terminates the process without a flush.
         daemon::log::flush_briefly();
-        if let Some(signal) = self.exit.enable() {
+        if let Some(signal) = self.immediate_exit.enable() {
             warn!(signal = signal.name(), "{feature}: ending instead of a restart");
             signal.raise();
         }
@@ -105,22 +105,34 @@ impl Restarter {
 
     /// Returns only if there was no `exec`, with the reason.
     fn exec_self(&self, current: &RuntimeState, feature: &str) -> String {
-        let count =
-            env::var(RESTART_COUNT_VARIABLE).ok().and_then(|count| count.parse::<u32>().ok());
-        let count = if self.started_at.elapsed() < SHORT_RUN { count.unwrap_or(0) } else { 0 };
-        if count >= RESTARTS_MAX {
-            return format!("{count} restarts in a row have not helped; see the errors above");
+        let restart_count = env::var(RESTART_COUNT_VARIABLE)
+            .ok()
+            .and_then(|restart_count| restart_count.parse::<u32>().ok());
+        let restart_count = if self.started_at.elapsed() < CRASH_LOOP_WINDOW {
+            restart_count.unwrap_or(0)
+        } else {
+            0
+        };
+        if restart_count >= RESTARTS_MAX {
+            return format!(
+                "{restart_count} restarts in a row have not helped; see the errors above"
+            );
         }
         warn!("{feature}: restarting");
         daemon::log::flush_briefly();
         let records = current.values.0.iter().map(to_record).collect();
-        let state: InheritedState =
-            (records, self.file.clone(), current.directory, self.pipes.piped_files());
-        let count = (count + 1).to_string();
+        let state: InheritedState = (
+            records,
+            self.config_file.clone(),
+            current.data_dir_id,
+            self.tls_options.piped_files(),
+        );
+        let restart_count = (restart_count + 1).to_string();
         match serde_json::to_vec(&state) {
-            Ok(bytes) => {
-                self.executable.restart((RESTART_COUNT_VARIABLE, &count), &bytes).to_string()
-            }
+            Ok(bytes) => self
+                .executable
+                .restart((RESTART_COUNT_VARIABLE, &restart_count), &bytes)
+                .to_string(),
             Err(error) => error.to_string(),
         }
     }
@@ -131,7 +143,7 @@ pub(crate) fn take_options() -> Option<Options> {
     let inherited = Program::take_handover().transpose()?;
     Some(inherited.and_then(|bytes| to_options(&bytes)).unwrap_or_else(|error| {
         let reason = format!("cannot take the settings over after a restart: {error}");
-        Options { invalid: Some(reason), ..Options::default() }
+        Options { validation_error: Some(reason), ..Options::default() }
     }))
 }
 
@@ -139,7 +151,7 @@ fn to_options(bytes: &[u8]) -> io::Result<Options> {
     let (records, file, directory, pipes): InheritedState = serde_json::from_slice(bytes)?;
     let assignments = records.into_iter().map(from_record).collect::<Option<_>>();
     let mut options = Options::of(Values(assignments.ok_or(io::ErrorKind::InvalidData)?), file);
-    options.previous_dir = directory;
+    options.previous_data_dir = directory;
     for (path, contents) in pipes {
         options.config.client_tls.add_piped_file(path, contents);
     }
@@ -155,14 +167,17 @@ fn to_record(assignment: &Given) -> SettingRecord {
 }
 
 fn from_record((name, text, origin): SettingRecord) -> Option<Given> {
-    let source = origin.map_or(Source::CommandLine, |(key, line)| Source::File { key, line });
+    let source = match origin {
+        Some((key, line)) => Source::File { key, line },
+        None => Source::CommandLine,
+    };
     Some(Given { setting: settings::find(&name)?, text, source })
 }
 
 /// Prevents a restarted process from bootstrapping a new cluster or using another data directory.
 /// This does not rely on inherited state: an earlier release whose binary was replaced on disk
 /// re-execs into this one without passing any.
-pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
+pub(crate) fn enforce_same_cluster(options: &mut Options) -> Result<(), String> {
     if env::var_os(RESTART_COUNT_VARIABLE).is_none() {
         return Ok(());
     }
@@ -170,7 +185,7 @@ pub(crate) fn guard(options: &mut Options) -> Result<(), String> {
     options.config.force_new_cluster = false;
     options.config.initial_cluster_existing = true;
     let path = options.config.data_dir();
-    if is_same_data_dir(&path, options.previous_dir, options.config.self_heal) {
+    if is_same_data_dir(&path, options.previous_data_dir, options.config.self_heal) {
         return Ok(());
     }
     Err(format!(
@@ -190,7 +205,13 @@ fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool)
             id == previous || (is_emptied && device == previous_device)
         })
     };
-    path.join("member").is_dir() && previous.is_none_or(is_same)
+    if !path.join("member").is_dir() {
+        return false;
+    }
+    match previous {
+        Some(previous) => is_same(previous),
+        None => true,
+    }
 }
 
 fn directory_id(directory: &Path) -> Option<DirectoryId> {

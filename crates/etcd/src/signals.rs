@@ -21,9 +21,13 @@ use signal_hook::{flag, iterator};
 use stdio::stop::is_first_process;
 
 /// Signals that terminate a process by default, but that Go programs ignore.
-const IGNORED: [i32; 8] = [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
+const IGNORED_SIGNALS: [i32; 8] =
+    [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
 /// Signals that terminate Go programs with exit code 2 and a stack trace.
-const FATAL: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, FAULT.0, SIGSYS];
+const FATAL_SIGNALS: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, FAULT_SIGNAL, SIGSYS];
+/// The platform's additional fault signal, and Go's name for it.
+const FAULT_SIGNAL: i32 = FAULT.0;
+const FAULT_SIGNAL_NAME: &str = FAULT.1;
 
 /// A signal that stops the member or reloads its configuration file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +47,7 @@ pub(crate) struct ImmediateExit {
     /// again.
     is_restarting: Arc<AtomicBool>,
     /// The last of the two signals that has arrived, or 0.
-    received: Arc<AtomicUsize>,
+    last_signal: Arc<AtomicUsize>,
 }
 
 impl ImmediateExit {
@@ -61,8 +65,8 @@ impl ImmediateExit {
     /// has arrived already.
     pub(crate) fn enable(&self) -> Option<Signal> {
         self.is_restarting.store(true, Ordering::SeqCst);
-        let received = self.received.load(Ordering::SeqCst);
-        if received == 0 { None } else { Some(Signal(received as i32)) }
+        let last_signal = self.last_signal.load(Ordering::SeqCst);
+        if last_signal == 0 { None } else { Some(Signal(last_signal as i32)) }
     }
 }
 
@@ -70,13 +74,14 @@ impl ImmediateExit {
 /// settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     // Registered first, because a signal that reached only the handlers below would be lost.
-    let handled = [SIGINT, SIGTERM].into_iter().chain(FATAL).chain(reloads.then_some(SIGHUP));
+    let reload_signal = if reloads { Some(SIGHUP) } else { None };
+    let handled = [SIGINT, SIGTERM].into_iter().chain(FATAL_SIGNALS).chain(reload_signal);
     let signals = iterator::Signals::new(handled)?;
     let is_restarting = Arc::new(AtomicBool::new(false));
-    let received = Arc::new(AtomicUsize::new(0));
+    let last_signal = Arc::new(AtomicUsize::new(0));
     for signal in [SIGINT, SIGTERM] {
         // This comes first, so that a signal is either seen by `enable` or finds the flag set.
-        flag::register_usize(signal, Arc::clone(&received), signal as usize)?;
+        flag::register_usize(signal, Arc::clone(&last_signal), signal as usize)?;
         if is_first_process() {
             flag::register_conditional_shutdown(signal, 0, Arc::clone(&is_restarting))?;
         } else {
@@ -84,12 +89,12 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
         }
     }
     let ignored_flag = Arc::new(AtomicBool::new(false));
-    for signal in IGNORED.into_iter().chain(platform::signals::ignored()) {
+    for signal in IGNORED_SIGNALS.into_iter().chain(platform::signals::ignored()) {
         flag::register(signal, Arc::clone(&ignored_flag))?;
     }
     platform::Program::accept_signals();
     let is_starting = Arc::new(AtomicBool::new(true));
-    Ok((Signals(signals), ImmediateExit { is_starting, is_restarting, received }))
+    Ok((Signals(signals), ImmediateExit { is_starting, is_restarting, last_signal }))
 }
 
 impl Signals {
@@ -106,7 +111,7 @@ impl Signal {
 
     /// Whether the process must exit without stopping the member gracefully.
     pub(crate) fn is_fatal(self) -> bool {
-        FATAL.contains(&self.0)
+        FATAL_SIGNALS.contains(&self.0)
     }
 
     pub(crate) fn name(self) -> &'static str {
@@ -116,7 +121,7 @@ impl Signal {
             SIGTRAP => "trace/breakpoint trap",
             SIGABRT => "aborted",
             SIGSYS => "bad system call",
-            number if number == FAULT.0 => FAULT.1,
+            FAULT_SIGNAL => FAULT_SIGNAL_NAME,
             _ => "terminated",
         }
     }

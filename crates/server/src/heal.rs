@@ -41,7 +41,7 @@ pub struct RestartToHeal;
 /// corruption.
 pub(crate) fn launch<T>(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     tls: &Tls,
     report: &StartReport,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
@@ -49,7 +49,7 @@ pub(crate) fn launch<T>(
     let files = config.files();
     let to_launch_error = |err| disk_error(&files, err);
     loop {
-        let start_mode = recovery::admit(config, extra, tls, &files, report)?;
+        let start_mode = recovery::admit(config, extra_settings, tls, &files, report)?;
         let record = HealRecord::new(files.history().map_err(to_launch_error)?, false);
         match start(&start_mode, Some(Arc::new(record))) {
             // With `--force-new-cluster` the operator has declared this data authoritative, so
@@ -64,7 +64,7 @@ pub(crate) fn launch<T>(
 }
 
 /// Calls `start` as without self-healing, and reports a failure that self-healing would handle.
-pub(crate) fn launch_dry<T>(
+pub(crate) fn launch_dry_run<T>(
     config: &Config,
     start: impl Fn(&Start, Option<Arc<HealRecord>>) -> Result<T, LaunchError>,
 ) -> Result<T, LaunchError> {
@@ -101,7 +101,7 @@ fn is_corruption(error: &LaunchError) -> bool {
 }
 
 /// Logs the pages that were repaired with records from peers. A failing disk can have millions.
-fn log_repaired(pages: &[backend::Hole]) {
+fn log_repaired_pages(pages: &[backend::Hole]) {
     if let Some(first) = pages.first() {
         let key_range = mvcc::describe_hole(first);
         let advice = "check this member's disk and memory";
@@ -114,7 +114,7 @@ pub(crate) struct CorruptionExit(Option<Files<OsDisk>>);
 
 impl CorruptionExit {
     pub(crate) fn new(config: &Config) -> Self {
-        Self(config.self_heal.then(|| config.files()))
+        Self(if config.self_heal { Some(config.files()) } else { None })
     }
 
     pub(crate) fn exit(&self, context: &str, err: &dyn Display) -> ! {
@@ -143,10 +143,10 @@ impl CorruptionExit {
     }
 }
 
-/// Exits the process with [`RestartToHeal`]. `recorded` is the result of writing the journal.
-fn restart(reason: &str, recorded: io::Result<()>) -> ! {
+/// Exits the process with [`RestartToHeal`]. `journal_result` is the result of writing the journal.
+fn restart(reason: &str, journal_result: io::Result<()>) -> ! {
     error!(reason, "self-heal: this member stops serving to be repaired or replaced");
-    if let Err(err) = recorded {
+    if let Err(err) = journal_result {
         fatal("self-heal: failed to record the damage; repair or replace the disk", &err);
     }
     exit_with_panic(RestartToHeal)

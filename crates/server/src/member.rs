@@ -45,24 +45,24 @@ pub struct Member {
 
 /// The state prepared before the data directory is opened. Self-healing may reuse it for several
 /// startup attempts.
-struct Launch<'a> {
+struct LaunchContext<'a> {
     /// The configuration with its defaults filled in.
     config: Config,
     options: &'a LaunchOptions,
-    /// The settings with which the state machine begins.
+    /// The settings with which the state machine starts.
     apply_settings: apply::Settings,
     resources: Resources,
     security: Security,
     version_pin: VersionPin,
-    pipes: StartupPipes,
+    startup_pipes: StartupPipes,
     notices: Notices,
-    report: StartReport,
+    start_report: StartReport,
     /// The queue for requests about the settings.
-    settings: Option<SyncSender<SettingsRequest>>,
+    settings_requests: Option<SyncSender<SettingsRequest>>,
     /// Whether the data directory has been used before.
     is_initialized: bool,
     /// The last failover that the data directory has gone through.
-    failover: Option<Plan>,
+    last_failover: Option<Plan>,
 }
 
 impl Member {
@@ -144,84 +144,94 @@ impl Member {
         config: &Config,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
         options: &LaunchOptions,
-        settings: Option<SyncSender<SettingsRequest>>,
+        settings_requests: Option<SyncSender<SettingsRequest>>,
     ) -> Result<Self, LaunchError> {
-        let version_pin = VersionPin::read(&options.extra).map_err(LaunchError::Unsupported)?;
+        let version_pin =
+            VersionPin::read(&options.extra_settings).map_err(LaunchError::Unsupported)?;
         let mut config = config.clone().with_defaults();
         // Read once, because the host's limits can change and all components must agree on them.
         let resources = Resources::read();
         config.front_door_threads = options::client_io_threads(&config, resources);
-        config.self_heal &= !options.extra.self_heal_dry_run();
+        config.self_heal &= !options.extra_settings.self_heal_dry_run();
         if config.name == cluster::SHADOW_NAME {
             // DIFF(etcd): etcd gives no member name a special meaning. A member without client URLs
             // is neither discovered by clients nor promoted automatically. The flag cannot express
             // that, since an empty value means the default.
             config.advertise_client_urls.clear();
         }
-        config.check_join(&options.extra)?;
-        let apply_settings = options::apply_settings(&config, &options.extra)?;
-        Config::check_standby(&options.extra)?;
+        config.check_join(&options.extra_settings)?;
+        let apply_settings = options::apply_settings(&config, &options.extra_settings)?;
+        Config::check_standby(&options.extra_settings)?;
         announce::warnings(&config);
         let is_initialized = announce::data_dir(&config);
-        let pipes = StartupPipes::find(&config);
+        let startup_pipes = StartupPipes::find(&config);
         let security = Security::load(&config)?;
-        let report = match options.reports_to_systemd {
+        let start_report = match options.reports_to_systemd {
             // Self-healing re-executes the binary in the same process.
             true => StartReport::start(&config, config.self_heal)?,
             false => StartReport::default(),
         };
-        if options.extra.standby() {
+        if options.extra_settings.standby() {
             // A missing key must fail startup before a failover moves any file.
             options::auth_settings(&config)?;
         }
-        let failover = standby::complete_failover(&config, &report)?;
+        let last_failover = standby::complete_failover(&config, &start_report)?;
         let notices = Notices::new(&config.placeholders(), {
-            let report = report.clone();
+            let start_report = start_report.clone();
             move |notice| {
-                report.end();
+                start_report.end();
                 notify(notice);
             }
         });
-        let launch = Launch {
+        let context = LaunchContext {
             config,
             options,
             apply_settings,
             resources,
             security,
             version_pin,
-            pipes,
+            startup_pipes,
             notices,
-            report,
-            settings,
+            start_report,
+            settings_requests,
             is_initialized,
-            failover,
+            last_failover,
         };
-        let assemble = |start: &Start, record| Self::assemble(&launch, start, record);
-        let config = &launch.config;
+        let assemble =
+            |start_mode: &Start, heal_record| Self::assemble(&context, start_mode, heal_record);
+        let config = &context.config;
         match config.self_heal {
             true => heal::launch(
                 config,
-                &options.extra,
-                &launch.security.peers,
-                &launch.report,
+                &options.extra_settings,
+                &context.security.peers,
+                &context.start_report,
                 assemble,
             ),
-            false if options.extra.self_heal_dry_run() => heal::launch_dry(config, assemble),
+            false if options.extra_settings.self_heal_dry_run() => {
+                heal::launch_dry_run(config, assemble)
+            }
             false => assemble(&config.default_start_mode(), None),
         }
     }
 
-    /// Binds the ports, opens the data directory, and starts the threads. `start` is what
-    /// self-healing has decided, and `record` is set if it runs.
+    /// Binds the ports, opens the data directory, and starts the threads. `start_mode` is what
+    /// self-healing has decided, and `heal_record` is set if it runs.
     fn assemble(
-        launch: &Launch<'_>,
-        start: &Start,
-        record: Option<Arc<HealRecord>>,
+        context: &LaunchContext<'_>,
+        start_mode: &Start,
+        heal_record: Option<Arc<HealRecord>>,
     ) -> Result<Self, LaunchError> {
-        let Launch {
-            ref config, ref security, ref report, options, resources, version_pin, ..
-        } = *launch;
-        match launch.is_initialized {
+        let LaunchContext {
+            ref config,
+            ref security,
+            start_report: ref report,
+            options,
+            resources,
+            version_pin,
+            ..
+        } = *context;
+        match context.is_initialized {
             true => report.working("reading the data directory"),
             false => report.waiting("looking for the other members"),
         }
@@ -230,35 +240,49 @@ impl Member {
         announce::tokens(config);
         let ports = Ports::bind(config)?;
         let access_log = config.access_log.as_ref().map(AccessLogFile::open).transpose()?;
-        announce::configuration(config, resources, launch.is_initialized);
+        announce::configuration(config, resources, context.is_initialized);
         announce::host(config, resources);
 
-        let (disks, mut loaded) = Disks::open(launch, clock, start)?;
+        let (disks, mut loaded) = Disks::open(context, clock, start_mode)?;
         let failover_detector =
-            FailoverDetector::new(config, options.extra.standby(), loaded.cluster.id());
-        let standby = launch.prepare_standby(&mut loaded, &failover_detector);
+            FailoverDetector::new(config, options.extra_settings.standby(), loaded.cluster.id());
+        let standby = context.prepare_standby(&mut loaded, &failover_detector);
         let (tracer, exporter) =
             config.tracing.as_ref().map(threads::trace_export::start).transpose()?.unzip();
         let mut state = State::new(loaded.cluster.id(), loaded.member_id, ETCD_VERSION)
-            .with_standby(standby.as_ref().map(|tasks| Arc::clone(&tasks.role.standby)));
+            .with_standby(standby.as_ref().map(|tasks| Arc::clone(&tasks.context.standby)));
         state.login = auth;
         state.debug_pages = options.debug_endpoints.clone();
         state.range_memory = options::range_memory(resources);
-        let notices = launch.notices.clone();
-        let (shared, events, inputs) =
-            Shared::new(config, &options.extra, resources, clock, state, notices, record);
-        version_pin.show(&shared.metrics);
+        let notices = context.notices.clone();
+        let (shared, events, inputs) = Shared::new(
+            config,
+            &options.extra_settings,
+            resources,
+            clock,
+            state,
+            notices,
+            heal_record,
+        );
+        version_pin.register_metric(&shared.metrics);
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;
         let reporters = Reporters { exporter, access_log, certificate_check };
         announce::starting(config, &loaded.cluster, loaded.member_id);
-        let settings = launch.apply_settings.clone();
+        let apply_settings = context.apply_settings.clone();
         let check = data_check(config);
-        let restored =
-            restore(&shared, &security.peers, loaded, settings, start, check, version_pin)?;
-        if let Some(record) = &shared.self_heal {
-            record.start_at(&restored.applier, &restored.replica);
+        let restored = restore(
+            &shared,
+            &security.peers,
+            loaded,
+            apply_settings,
+            start_mode,
+            check,
+            version_pin,
+        )?;
+        if let Some(heal_record) = &shared.self_heal {
+            heal_record.start_at(&restored.applier, &restored.replica);
         }
 
         let (ready, became_ready) = mpsc::channel();
@@ -274,17 +298,17 @@ impl Member {
             failover_detector,
             descriptors,
         };
-        let threads = launch.start_threads(&shared, components, start, &ready)?;
+        let threads = context.start_threads(&shared, components, start_mode, &ready)?;
         let client_addresses = ports.client_addresses();
         let acceptors = ports.start(&shared, security, &threads.transport, ready, became_ready)?;
 
         let Shared { state, apply, inboxes, metrics, .. } = shared;
         let reconfigurer = Reconfigurer {
             config: config.clone(),
-            extra: options.extra.clone(),
+            extra_settings: options.extra_settings.clone(),
             security: security.clone(),
             resources,
-            pipes: launch.pipes.clone(),
+            pipes: context.startup_pipes.clone(),
             apply,
             inboxes,
             metrics,

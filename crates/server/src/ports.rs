@@ -13,7 +13,7 @@ use std::thread::JoinHandle;
 use transport::Transport;
 
 use self::client_ports::ClientPorts;
-use self::connection_limit::{ConnectionLimits, Descriptors};
+use self::connection_limit::{ConnectionLimits, FdBudget};
 use self::listener::Stopper;
 use self::peer_port::PeerPort;
 use crate::config::security::Security;
@@ -33,12 +33,12 @@ impl Ports {
         Ok(Self {
             peers: PeerPort::bind(config)?,
             clients: ClientPorts::bind(config)?,
-            limits: ConnectionLimits::by_descriptors(config)?,
+            limits: ConnectionLimits::from_fd_limit(config)?,
         })
     }
 
     /// The descriptors that the ports share with the connections to the leader.
-    pub(crate) fn descriptors(&self) -> Arc<Descriptors> {
+    pub(crate) fn descriptors(&self) -> Arc<FdBudget> {
         Arc::clone(&self.limits.peers.descriptors)
     }
 

@@ -30,7 +30,7 @@ use crate::{Config, ETCD_VERSION, GO_VERSION};
 pub(crate) struct Shared<'a> {
     pub(crate) config: &'a Config,
     /// The extra settings at startup.
-    pub(crate) extra: &'a ExtraSettings,
+    pub(crate) extra_settings: &'a ExtraSettings,
     /// The host's resource limits at startup.
     pub(crate) resources: Resources,
     pub(crate) clock: OsClock,
@@ -57,7 +57,7 @@ impl<'a> Shared<'a> {
     /// queues exist before any thread does, because the other threads send to them.
     pub(crate) fn new(
         config: &'a Config,
-        extra: &'a ExtraSettings,
+        extra_settings: &'a ExtraSettings,
         resources: Resources,
         clock: OsClock,
         state: State,
@@ -69,7 +69,7 @@ impl<'a> Shared<'a> {
         let reactors = 0..config.front_door_threads;
         let shared = Self {
             config,
-            extra,
+            extra_settings,
             resources,
             clock,
             metrics: Arc::new(new_metrics(config, state.member_id)),

@@ -67,14 +67,14 @@ pub(crate) fn complete_failover(
 }
 
 /// What the tasks of a standby share with its transport.
-pub(crate) struct Role {
+pub(crate) struct StandbyContext {
     pub(crate) standby: Arc<Standby>,
     files: StandbyFiles<OsDisk>,
     cluster_id: u64,
     /// The failover that created this cluster.
     failover: Option<Plan>,
     /// See [`Contact::Busy`].
-    is_busy: AtomicBool,
+    is_failing_over: AtomicBool,
     /// Whether the disk has had no space for a snapshot since the member was last up to date.
     pub(crate) lacks_space_for_snapshot: AtomicBool,
     /// Held while a request to `/standby` uses the disk.
@@ -83,7 +83,7 @@ pub(crate) struct Role {
     failover_detector: Arc<FailoverDetector>,
 }
 
-impl Role {
+impl StandbyContext {
     /// Records a peer's message, and returns whether to pass it to Raft.
     pub(crate) fn accepts_message(&self, message: &raft::Message, state: &State) -> bool {
         let is_admitted =
@@ -94,9 +94,9 @@ impl Role {
         is_admitted
     }
 
-    /// How this member responds to its peers.
+    /// The standby status that this member reports to its peers.
     pub(crate) fn contact(&self) -> Contact {
-        match self.is_busy.load(Ordering::SeqCst) {
+        match self.is_failing_over.load(Ordering::SeqCst) {
             true => Contact::Busy,
             false => Contact::Standby(self.cluster_id),
         }
@@ -105,38 +105,39 @@ impl Role {
 
 /// A standby's tasks, before they are spawned.
 pub(crate) struct Tasks {
-    pub(crate) role: Arc<Role>,
+    pub(crate) context: Arc<StandbyContext>,
     calls: mpsc::Receiver<StandbyCall>,
 }
 
 impl Tasks {
     pub(crate) fn new(
         config: &Config,
-        extra: &ExtraSettings,
+        extra_settings: &ExtraSettings,
         cluster_id: u64,
         failover: Option<Plan>,
         failover_detector: Arc<FailoverDetector>,
     ) -> Self {
         let files = StandbyFiles(config.files());
         let limits = config.timeouts();
-        let age = files.age(OsClock::new().unix_time(), uptime());
-        let lag = Lag::new(extra.standby_max_staleness(), limits.lookout().silence, age);
+        let data_age = files.age(OsClock::new().unix_time(), uptime());
+        let lag =
+            Lag::new(extra_settings.standby_max_staleness(), limits.lookout().silence, data_age);
         let (standby, calls) = Standby::new(lag);
         let standby = Arc::new(standby);
-        let is_busy = AtomicBool::new(false);
+        let is_failing_over = AtomicBool::new(false);
         let disk_lock = Arc::default();
-        let role = Role {
+        let context = StandbyContext {
             standby,
             files,
             cluster_id,
             failover,
-            is_busy,
+            is_failing_over,
             lacks_space_for_snapshot: AtomicBool::new(false),
             disk_lock,
             limits,
             failover_detector,
         };
-        Self { role: Arc::new(role), calls }
+        Self { context: Arc::new(context), calls }
     }
 
     pub(crate) fn start(
@@ -147,21 +148,21 @@ impl Tasks {
         guard: DiskGuard,
         runtime: &Handle,
     ) {
-        let Self { role, calls } = self;
-        metrics::show(&shared.metrics, &shared.state, &role.standby);
-        runtime.spawn(lag::measure(Arc::clone(&role), Arc::clone(requests)));
-        runtime.spawn(lag::watch(
-            Arc::clone(&role),
+        let Self { context, calls } = self;
+        metrics::register(&shared.metrics, &shared.state, &context.standby);
+        runtime.spawn(lag::measure(Arc::clone(&context), Arc::clone(requests)));
+        runtime.spawn(lag::monitor_leader_contact(
+            Arc::clone(&context),
             Arc::clone(requests),
-            role.files.current_at(),
+            context.files.current_at(),
             shared.consensus.clone(),
         ));
-        runtime.spawn(space::watch(
-            Arc::clone(&role),
+        runtime.spawn(space::monitor(
+            Arc::clone(&context),
             Arc::clone(&shared.state),
             Arc::clone(&shared.metrics),
             guard,
         ));
-        runtime.spawn(startup::run(startup, role, Arc::clone(requests), calls));
+        runtime.spawn(startup::run(startup, context, Arc::clone(requests), calls));
     }
 }

@@ -219,7 +219,8 @@ impl Declaration {
         match (self.section_key, self.go_field) {
             (Some((section, key)), _) => Some(format!("{}.{key}", section.path())),
             (None, Some(field)) => Some(field.to_owned()),
-            (None, None) => self.is_top_level_key().then(|| self.name.to_owned()),
+            (None, None) if self.is_top_level_key() => Some(self.name.to_owned()),
+            (None, None) => None,
         }
     }
 

@@ -48,25 +48,25 @@ impl fmt::Display for Given {
 #[derive(Clone, Debug, Default)]
 pub struct Values(pub Vec<Given>);
 
-const CHECKED: &str = "a given text is checked when it is read, and a default by a test";
+const VALIDATED_EARLIER: &str = "a given text is checked when it is read, and a default by a test";
 
 impl Values {
     /// The value of a setting.
     #[must_use]
     pub fn get<T: Type>(&self, setting: &Setting<T>) -> T::Value {
-        T::read(self.text(setting)).expect(CHECKED)
+        T::read(self.text(setting)).expect(VALIDATED_EARLIER)
     }
 
     /// A number as it was given, even if it does not fit into `N`.
     #[must_use]
     pub fn signed<N>(&self, setting: &Setting<Int<N>>) -> i64 {
-        Int::<i64>::read(self.text(setting)).expect(CHECKED)
+        Int::<i64>::read(self.text(setting)).expect(VALIDATED_EARLIER)
     }
 
     /// A duration in nanoseconds, which may be negative.
     #[must_use]
     pub fn nanos(&self, setting: &Setting<Duration>) -> i64 {
-        gotext::parse_duration(self.text(setting)).expect(CHECKED)
+        gotext::parse_duration(self.text(setting)).expect(VALIDATED_EARLIER)
     }
 
     /// The given string, or the default.

@@ -35,13 +35,13 @@ impl fmt::Debug for List {
 #[derive(Default)]
 pub(super) struct Fields {
     pub(super) message: String,
-    pub(super) rest: Vec<zap::Field<'static>>,
+    pub(super) key_values: Vec<zap::Field<'static>>,
     pub(super) level: Option<&'static str>,
 }
 
 impl Fields {
     fn record_unquoted(&mut self, field: &Field, value: impl fmt::Display) {
-        self.rest.push(zap::Field::raw(field.name(), value.to_string()));
+        self.key_values.push(zap::Field::raw(field.name(), value.to_string()));
     }
 }
 
@@ -53,7 +53,7 @@ impl Visit for Fields {
         }
         IS_LIST.set(false);
         let text = format!("{value:?}");
-        self.rest.push(match IS_LIST.take() {
+        self.key_values.push(match IS_LIST.take() {
             true => zap::Field::raw(field.name(), text),
             false => zap::Field::new(field.name(), &text),
         });
@@ -65,7 +65,7 @@ impl Visit for Fields {
             // zap's levels above error, which tracing does not have.
             "level" if value == "fatal" => self.level = Some("fatal"),
             "level" if value == "panic" => self.level = Some("panic"),
-            name => self.rest.push(zap::Field::new(name, value)),
+            name => self.key_values.push(zap::Field::new(name, value)),
         }
     }
 

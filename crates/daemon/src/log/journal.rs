@@ -41,7 +41,7 @@ impl Journal {
             Err(rustix::io::Errno::MSGSIZE | rustix::io::Errno::NOBUFS) => {
                 self.send_as_file(&entry)
             }
-            sent => Ok(sent.map(drop)?),
+            result => Ok(result.map(drop)?),
         }
     }
 

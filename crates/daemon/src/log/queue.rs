@@ -53,12 +53,12 @@ pub(super) struct Queue {
 #[derive(Default)]
 struct State {
     lines: VecDeque<Arc<Line>>,
-    bytes: usize,
+    queued_bytes: usize,
     /// How many lines were ever queued.
-    accepted: u64,
+    queued_lines: u64,
     /// How many of those were written, or rejected by the output.
-    finished: u64,
-    finished_at: Option<Instant>,
+    processed_lines: u64,
+    last_progress_at: Option<Instant>,
     /// A flush has timed out, and the output has taken nothing since. The next flush need not wait
     /// again.
     is_stalled: bool,
@@ -79,12 +79,12 @@ impl Queue {
     /// Queues a line, or drops it if the queue is full. A fatal line is never dropped.
     pub(super) fn push(&self, line: &Arc<Line>) {
         let mut state = self.state.lock();
-        if state.bytes >= QUEUE_BYTES_MAX && !line.is_fatal() {
+        if state.queued_bytes >= QUEUE_BYTES_MAX && !line.is_fatal() {
             self.dropped.fetch_add(1, Ordering::Relaxed);
             return;
         }
-        state.bytes += line.text.len();
-        state.accepted += 1;
+        state.queued_bytes += line.text.len();
+        state.queued_lines += 1;
         state.lines.push_back(Arc::clone(line));
         drop(state);
         self.not_empty.notify_one();
@@ -110,7 +110,7 @@ impl Queue {
             count += 1;
             bytes += line.text.len();
         }
-        state.bytes -= bytes;
+        state.queued_bytes -= bytes;
         Some(state.lines.drain(..count).collect())
     }
 
@@ -118,8 +118,8 @@ impl Queue {
     pub(super) fn finish(&self, count: usize, written: usize) {
         self.dropped.fetch_add((count - written) as u64, Ordering::Relaxed);
         let mut state = self.state.lock();
-        state.finished += count as u64;
-        state.finished_at = Some(Instant::now());
+        state.processed_lines += count as u64;
+        state.last_progress_at = Some(Instant::now());
         state.is_stalled = false;
         drop(state);
         self.progressed.notify_all();
@@ -129,9 +129,9 @@ impl Queue {
     /// `started_at`, so that those of several queues do not add up.
     pub(super) fn flush(&self, started_at: Instant, timeouts: Timeouts) {
         let mut state = self.state.lock();
-        let target = state.accepted;
-        while state.finished < target && !state.is_stalled {
-            let last_progress = state.finished_at.unwrap_or(started_at).max(started_at);
+        let target = state.queued_lines;
+        while state.processed_lines < target && !state.is_stalled {
+            let last_progress = state.last_progress_at.unwrap_or(started_at).max(started_at);
             let mut deadline = last_progress + timeouts.stall;
             if let Some(total) = timeouts.total {
                 deadline = deadline.min(started_at + total);

@@ -47,7 +47,7 @@ pub struct RotatedFile {
     path: PathBuf,
     file: File,
     len: u64,
-    max: u64,
+    max_bytes: u64,
     zone: TimeZone,
     /// Wakes the thread that compresses and removes backups.
     wake_cleaner: SyncSender<()>,
@@ -60,10 +60,10 @@ impl RotatedFile {
     /// If the file can't be opened, or no thread can be started.
     pub fn open(path: &Path, rotation: &Rotation) -> io::Result<Self> {
         let megabytes = if rotation.max_megabytes == 0 { 100 } else { rotation.max_megabytes };
-        Self::with_max(path, rotation, megabytes.saturating_mul(1 << 20))
+        Self::with_max_bytes(path, rotation, megabytes.saturating_mul(1 << 20))
     }
 
-    fn with_max(path: &Path, rotation: &Rotation, max: u64) -> io::Result<Self> {
+    fn with_max_bytes(path: &Path, rotation: &Rotation, max_bytes: u64) -> io::Result<Self> {
         let file = open_to_append(path, FILE_MODE)?;
         let len = file.metadata()?.len();
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
@@ -78,7 +78,7 @@ impl RotatedFile {
                 cleaner.clean_up();
             }
         })?;
-        Ok(Self { path: path.to_owned(), file, len, max, zone, wake_cleaner })
+        Ok(Self { path: path.to_owned(), file, len, max_bytes, zone, wake_cleaner })
     }
 
     /// Writes whole lines, or nothing. Rotates the file first if they do not fit.
@@ -86,7 +86,7 @@ impl RotatedFile {
     /// # Errors
     /// If the lines were not written.
     pub fn write(&mut self, lines: &[u8]) -> io::Result<()> {
-        let is_full = self.len > 0 && self.len + lines.len() as u64 > self.max;
+        let is_full = self.len > 0 && self.len + lines.len() as u64 > self.max_bytes;
         if is_full && let Err(err) = self.rotate() {
             // A file that can't be rotated keeps growing, which is better than losing lines. A
             // removed one would only fill the disk.
@@ -112,7 +112,7 @@ impl RotatedFile {
         Ok(())
     }
 
-    /// Begins a new file. The path may have been removed or given to another file since it was
+    /// Starts a new file. The path may have been removed or given to another file since it was
     /// opened.
     fn rotate(&mut self) -> io::Result<()> {
         match fs::metadata(&self.path) {
@@ -160,8 +160,11 @@ fn may_rename(path: &Path, target: &Metadata) -> bool {
     let is_standard_stream = || {
         [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {
             let metadata = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
-            // If in doubt, the link is not renamed.
-            metadata.ok().is_none_or(|metadata| is_same_file(&metadata, target))
+            match metadata {
+                Ok(metadata) => is_same_file(&metadata, target),
+                // It may be this stream, so the link is not renamed.
+                Err(_) => true,
+            }
         })
     };
     target.is_file() && !(path.is_symlink() && is_standard_stream())
@@ -171,19 +174,27 @@ fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
     (a.dev(), a.ino()) == (b.dev(), b.ino())
 }
 
-/// The prefix and suffix around the timestamp in a backup's name.
-fn name_parts(path: &Path) -> (String, String) {
+/// The text around the timestamp in a backup's name.
+struct BackupNameParts {
+    prefix: String,
+    suffix: String,
+}
+
+fn backup_name_parts(path: &Path) -> BackupNameParts {
     let text = |part: Option<&std::ffi::OsStr>| {
         part.map(|part| part.to_string_lossy().into_owned()).unwrap_or_default()
     };
     match path.extension() {
-        Some(extension) => (text(path.file_stem()) + "-", format!(".{}", text(Some(extension)))),
-        None => (text(path.file_name()) + "-", String::new()),
+        Some(extension) => BackupNameParts {
+            prefix: text(path.file_stem()) + "-",
+            suffix: format!(".{}", text(Some(extension))),
+        },
+        None => BackupNameParts { prefix: text(path.file_name()) + "-", suffix: String::new() },
     }
 }
 
 fn backup_path(path: &Path, zone: &TimeZone, now: Timestamp) -> PathBuf {
-    let (prefix, suffix) = name_parts(path);
+    let BackupNameParts { prefix, suffix } = backup_name_parts(path);
     let time = zone.to_datetime(now).strftime(TIME_FORMAT).to_string();
     path.with_file_name(format!("{prefix}{time}{suffix}"))
 }
@@ -212,7 +223,8 @@ impl Cleaner {
             if times.last() != Some(&time) {
                 times.push(time);
             }
-            let is_old = self.rotation.max_days > 0 && self.age(now, time) > self.rotation.max_days;
+            let is_old =
+                self.rotation.max_days > 0 && self.age_in_days(now, time) > self.rotation.max_days;
             if times.len() > max_backups || is_old {
                 let _ = fs::remove_file(path);
             } else if self.rotation.compresses && !path.to_string_lossy().ends_with(GZIP_SUFFIX) {
@@ -222,7 +234,7 @@ impl Cleaner {
     }
 
     /// The age of a file in days, rounded up. `time` is in the time zone of the file names.
-    fn age(&self, now: Timestamp, time: DateTime) -> u64 {
+    fn age_in_days(&self, now: Timestamp, time: DateTime) -> u64 {
         const DAY: i64 = 24 * 60 * 60;
         let Ok(time) = self.zone.to_timestamp(time) else { return 0 };
         let seconds = now.as_second().saturating_sub(time.as_second());
@@ -231,7 +243,7 @@ impl Cleaner {
 
     /// The backups, with the times in their names.
     fn backups(&self) -> io::Result<Vec<(DateTime, PathBuf)>> {
-        let (prefix, suffix) = name_parts(&self.path);
+        let BackupNameParts { prefix, suffix } = backup_name_parts(&self.path);
         let dir = match self.path.parent() {
             Some(dir) if !dir.as_os_str().is_empty() => dir,
             _ => Path::new("."),
@@ -330,7 +342,7 @@ mod tests {
         let dir = TestDir::new("full");
         let path = dir.0.join("new/etcd.log");
         let rotation = Rotation::default();
-        let mut file = RotatedFile::with_max(&path, &rotation, 10).expect("a file");
+        let mut file = RotatedFile::with_max_bytes(&path, &rotation, 10).expect("a file");
         for line in ["one\n", "two\n", "three\n", "longer than a file\n", "four\n"] {
             file.write(line.as_bytes()).expect("written");
         }
@@ -341,7 +353,7 @@ mod tests {
         assert_eq!(texts, ["one\ntwo\n", "three\n", "longer than a file\n", "four\n"], "{names:?}");
         // Reopening the file appends to it.
         drop(file);
-        let mut file = RotatedFile::with_max(&path, &rotation, 10).expect("a file");
+        let mut file = RotatedFile::with_max_bytes(&path, &rotation, 10).expect("a file");
         file.write(b"five\n").expect("written");
         assert_eq!(fs::read_to_string(&path).expect("a text"), "four\nfive\n");
         fs::remove_dir_all(dir.0.parent().expect("a parent")).expect("removed");
@@ -349,7 +361,7 @@ mod tests {
 
     /// Opens a file with room for two lines, and writes the first.
     fn begin(path: &Path) -> RotatedFile {
-        let mut file = RotatedFile::with_max(path, &Rotation::default(), 4).expect("a file");
+        let mut file = RotatedFile::with_max_bytes(path, &Rotation::default(), 4).expect("a file");
         write(&mut file, "1");
         file
     }

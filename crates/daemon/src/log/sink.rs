@@ -45,15 +45,15 @@ impl Sink {
     /// Writes lines, and returns how many of them the output has taken completely.
     pub(super) fn write(&mut self, lines: &[Arc<Line>]) -> usize {
         let text: String = lines.iter().map(|line| &*line.text).collect();
-        let mut bytes = match self {
+        let mut written_bytes = match self {
             Self::Stream(stream) => stream.write(text.as_bytes()),
             Self::RotatedFile(file) => file.write(text.as_bytes()).map_or(0, |()| text.len()),
         };
-        for (complete, line) in lines.iter().enumerate() {
-            if bytes < line.text.len() {
-                return complete;
+        for (complete_lines, line) in lines.iter().enumerate() {
+            if written_bytes < line.text.len() {
+                return complete_lines;
             }
-            bytes -= line.text.len();
+            written_bytes -= line.text.len();
         }
         lines.len()
     }

@@ -78,7 +78,7 @@ impl Subscriber for Log {
             logger: None,
             caller: &caller,
             message: &fields.message,
-            fields: fields.rest,
+            fields: fields.key_values,
         };
         let mut text = match self.format {
             Format::Json => line.to_json(),

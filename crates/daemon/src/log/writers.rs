@@ -20,7 +20,7 @@ pub(super) struct Writers {
     /// fallback for other outputs.
     stderr: Arc<Queue>,
     /// Held while a line is queued, so that lines have the same order everywhere.
-    order: Mutex<()>,
+    order_lock: Mutex<()>,
     pub(super) dropped: Arc<AtomicU64>,
 }
 
@@ -30,7 +30,7 @@ impl Writers {
         let dropped = Arc::default();
         let stderr = Arc::new(Queue::new(Arc::clone(&dropped)));
         start_output(Output::Stderr, Arc::clone(&stderr), None)?;
-        let mut writers = Self { outputs: Vec::new(), stderr, order: Mutex::new(()), dropped };
+        let mut writers = Self { outputs: Vec::new(), stderr, order_lock: Mutex::new(()), dropped };
         let has_stderr = options.outputs.contains(&Output::Stderr);
         for output in &options.outputs {
             if *output == Output::Stderr {
@@ -55,7 +55,7 @@ impl Writers {
     /// Queues a line for all outputs.
     pub(super) fn push(&self, line: Line) {
         let line = Arc::new(line);
-        let _same_order = self.order.lock();
+        let _same_order = self.order_lock.lock();
         self.outputs.iter().for_each(|queue| queue.push(&line));
     }
 
@@ -85,10 +85,10 @@ impl Drop for Writers {
 /// Starts the thread of an output. That thread also opens it, because opening a FIFO without a
 /// reader blocks. A fatal line that cannot be written goes to `fallback`.
 fn start_output(output: Output, queue: Arc<Queue>, fallback: Option<Arc<Queue>>) -> io::Result<()> {
-    let (report, opened) = mpsc::channel();
+    let (open_result_tx, open_result_rx) = mpsc::channel();
     spawn(move || {
         let mut sink = None;
-        let _ = report.send(Sink::open(&output).map(|open| sink = Some(open)));
+        let _ = open_result_tx.send(Sink::open(&output).map(|open| sink = Some(open)));
         while let Some(batch) = queue.next_batch() {
             if sink.is_none() {
                 sink = Sink::open(&output).ok();
@@ -104,7 +104,7 @@ fn start_output(output: Output, queue: Arc<Queue>, fallback: Option<Arc<Queue>>)
     })?;
     // A wrong path is the user's mistake. A full or stalled disk may recover, and must not prevent
     // startup.
-    match opened.recv_timeout(STALL_TIMEOUT) {
+    match open_result_rx.recv_timeout(STALL_TIMEOUT) {
         Ok(Err(err)) if !is_out_of_space(&err) => Err(err),
         _ => Ok(()),
     }

@@ -29,20 +29,20 @@ pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String
         );
     }
     let text = text.replace("\r\n", "\n");
-    let mut reader = Reader { rest: &text, line: 1, is_shell };
+    let mut parser = Parser { rest: &text, line: 1, is_shell };
     let mut warnings = Vec::new();
     loop {
-        reader.take_while(char::is_whitespace);
-        let line = reader.line;
-        if reader.rest.is_empty() {
+        parser.take_while(char::is_whitespace);
+        let line = parser.line;
+        if parser.rest.is_empty() {
             return Ok(warnings);
         }
-        if reader.rest.starts_with(['#', ';']) {
-            reader.take_while(|c| c != '\n');
+        if parser.rest.starts_with(['#', ';']) {
+            parser.take_while(|c| c != '\n');
             continue;
         }
         let (name, value) =
-            reader.assignment(variables).map_err(|reason| format!("line {line}: {reason}"))?;
+            parser.assignment(variables).map_err(|reason| format!("line {line}: {reason}"))?;
         let Some(value) = value else { continue };
         if !is_shell && name.starts_with("ETCD_") && (value.contains("${") || value.contains(" #"))
         {
@@ -62,13 +62,13 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t')
 }
 
-struct Reader<'a> {
+struct Parser<'a> {
     rest: &'a str,
     line: usize,
     is_shell: bool,
 }
 
-impl<'a> Reader<'a> {
+impl<'a> Parser<'a> {
     fn take_while(&mut self, predicate: impl Fn(char) -> bool) -> &'a str {
         let end = self.rest.find(|c| !predicate(c)).unwrap_or(self.rest.len());
         let (prefix, rest) = self.rest.split_at(end);
@@ -109,9 +109,11 @@ impl<'a> Reader<'a> {
         let is_terminator = |c| c == '\n' || is_shell && (is_blank(c) || c == ';');
         while let Some(c) = self.next_if(|c| !is_terminator(c)) {
             match c {
-                '\'' | '"' if is_shell || !has_unquoted => self.quoted(c, variables, &mut value)?,
+                '\'' | '"' if is_shell || !has_unquoted => {
+                    self.read_quoted(c, variables, &mut value)?
+                }
                 '\\' => value.extend(self.next_if(|_| true).filter(|c| *c != '\n')),
-                '$' | '`' if is_shell => self.replace(c, variables, &mut value)?,
+                '$' | '`' if is_shell => self.expand_variable(c, variables, &mut value)?,
                 c if is_blank(c) => {
                     if has_unquoted {
                         value.push(c);
@@ -133,7 +135,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads up to the closing quotation mark.
-    fn quoted(
+    fn read_quoted(
         &mut self,
         quote: char,
         variables: &Variables,
@@ -147,14 +149,14 @@ impl<'a> Reader<'a> {
                     Some('\n') => {}
                     escaped => value.push(escaped.unwrap_or('\\')),
                 },
-                c @ ('$' | '`') if self.is_shell => self.replace(c, variables, value)?,
+                c @ ('$' | '`') if self.is_shell => self.expand_variable(c, variables, value)?,
                 c => value.push(c),
             }
         }
     }
 
     /// Expands the variable after `sigil` to the value assigned on an earlier line.
-    fn replace(
+    fn expand_variable(
         &mut self,
         sigil: char,
         variables: &Variables,

@@ -2,13 +2,13 @@
 
 use std::rc::Rc;
 
-use super::source::{Launch, Variables, flags_of, is_server};
+use super::source::{Invocation, Variables, flags_of, is_server};
 use crate::file::yaml::{self, Node, Value};
 
 /// The maximum total size of the arguments and environment after expansion. This is Linux's limit.
-const BYTES_MAX: usize = 2 << 20;
+const EXPANDED_BYTES_MAX: usize = 2 << 20;
 
-pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
+pub(super) fn parse(manifest: &str) -> Result<Invocation, String> {
     let pod = yaml::parse(manifest)?.ok_or("it is empty")?;
     let containers = items(&pod, "spec.containers");
     let runs_server = |container_node: &&Rc<Node>| {
@@ -18,7 +18,7 @@ pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
     let container = containers.iter().find(runs_server);
     let container = container.ok_or("expected a pod with a container that runs etcd")?;
     if !items(container, "envFrom").is_empty() {
-        return Err(unknown("envFrom"));
+        return Err(unresolved_value_error("envFrom"));
     }
     let mut expander = Expander::default();
     for variable in items(container, "env") {
@@ -28,9 +28,9 @@ pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
                 (None, _) => expander.expand(text(variable, "value").unwrap_or_default())?,
                 (_, path) => match path.and_then(|path| text(&pod, path)) {
                     Some(value) => value.to_owned(),
-                    None if name.starts_with("ETCD_") => return Err(unknown(name)),
+                    None if name.starts_with("ETCD_") => return Err(unresolved_value_error(name)),
                     None => {
-                        expander.unknown.push(name.to_owned());
+                        expander.unresolved_names.push(name.to_owned());
                         continue;
                     }
                 },
@@ -43,11 +43,15 @@ pub(super) fn parse(manifest: &str) -> Result<Launch, String> {
     if command.first().is_none_or(|first| first.starts_with('-')) {
         command.insert(0, "etcd".to_owned());
     }
-    Ok(Launch { flags: flags_of(command)?, variables: expander.variables, ..Launch::default() })
+    Ok(Invocation {
+        flags: flags_of(command)?,
+        variables: expander.variables,
+        ..Invocation::default()
+    })
 }
 
-fn unknown(what: &str) -> String {
-    format!("only Kubernetes knows the value of {what}; name the member's process with --pid")
+fn unresolved_value_error(name: &str) -> String {
+    format!("only Kubernetes knows the value of {name}; name the member's process with --pid")
 }
 
 /// Replaces `$(NAME)` as the kubelet does.
@@ -55,8 +59,8 @@ fn unknown(what: &str) -> String {
 struct Expander {
     variables: Variables,
     /// The variables whose values are not in the manifest.
-    unknown: Vec<String>,
-    bytes: usize,
+    unresolved_names: Vec<String>,
+    expanded_bytes: usize,
 }
 
 impl Expander {
@@ -68,16 +72,18 @@ impl Expander {
                 Some((&inner[..end], &inner[end + 1..]))
             });
             let (part, tail) = match reference {
-                Some((name, _)) if self.unknown.iter().any(|unresolved| unresolved == name) => {
-                    return Err(unknown(name));
+                Some((name, _))
+                    if self.unresolved_names.iter().any(|unresolved| unresolved == name) =>
+                {
+                    return Err(unresolved_value_error(name));
                 }
                 Some((name, tail)) if self.variables.contains_key(name) => {
                     (&*self.variables[name], tail)
                 }
                 _ => ("$", after.strip_prefix('$').unwrap_or(after)),
             };
-            self.bytes += part.len();
-            if self.bytes > BYTES_MAX {
+            self.expanded_bytes += part.len();
+            if self.expanded_bytes > EXPANDED_BYTES_MAX {
                 return Err("the command and its variables are too long".to_owned());
             }
             text.extend([before, part]);

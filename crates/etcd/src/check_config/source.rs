@@ -12,7 +12,7 @@ const FLAGS_VARIABLE: &str = "DAEMON_ARGS";
 
 /// How a member is started.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(super) struct Launch {
+pub(super) struct Invocation {
     pub(super) flags: Vec<String>,
     pub(super) variables: Variables,
     /// The working directory, if the source names one.
@@ -22,7 +22,7 @@ pub(super) struct Launch {
 
 /// What reads an environment file for the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Reader {
+pub(super) enum EnvFileReader {
     Systemd,
     /// systemd or a shell, as the file's lines suggest.
     Unknown,
@@ -50,7 +50,7 @@ impl<'a> Source<'a> {
 }
 
 /// Reads any number of environment files, or one other source.
-pub(super) fn read(sources: &[Source<'_>]) -> Result<Launch, String> {
+pub(super) fn read(sources: &[Source<'_>]) -> Result<Invocation, String> {
     match *sources {
         [Source::Unit(name)] => unit::read(name),
         [Source::Pod(path)] => {
@@ -63,28 +63,30 @@ pub(super) fn read(sources: &[Source<'_>]) -> Result<Launch, String> {
     }
 }
 
-fn read_env_files(sources: &[Source<'_>]) -> Result<Launch, String> {
-    let mut launch = Launch::default();
+fn read_env_files(sources: &[Source<'_>]) -> Result<Invocation, String> {
+    let mut invocation = Invocation::default();
     let mut paths = Vec::new();
     for source in sources {
         let Source::EnvFile(path) = *source else {
             return Err("--unit, --pod and --pid each name all settings; give only one".to_owned());
         };
-        launch.add_env_file(path, Reader::Unknown)?;
+        invocation.add_env_file(path, EnvFileReader::Unknown)?;
         paths.push(path);
     }
     let in_files = |reason: &str| format!("{}: {reason}", paths.join(", "));
-    if let Some(flags) = launch.variables.get(FLAGS_VARIABLE) {
-        launch.flags = unit::split_args(flags)
+    if let Some(flags) = invocation.variables.get(FLAGS_VARIABLE) {
+        invocation.flags = unit::split_args(flags)
             .map_err(|reason| in_files(&format!("{FLAGS_VARIABLE}: {reason}")))?;
     }
-    if launch.flags.is_empty() && !launch.variables.keys().any(|name| name.starts_with("ETCD_")) {
+    if invocation.flags.is_empty()
+        && !invocation.variables.keys().any(|name| name.starts_with("ETCD_"))
+    {
         return Err(in_files("no variable begins with ETCD_"));
     }
-    Ok(launch)
+    Ok(invocation)
 }
 
-fn read_process(id: &str) -> Result<Launch, String> {
+fn read_process(id: &str) -> Result<Invocation, String> {
     let id = id.parse().map_err(|_| "expected the id of one process".to_owned())?;
     let start = platform::ProcessStart::of(id).map_err(|error| {
         format!(
@@ -93,7 +95,7 @@ fn read_process(id: &str) -> Result<Launch, String> {
         )
     })?;
     let pairs = start.variables.iter().filter_map(|entry| entry.split_once('='));
-    Ok(Launch {
+    Ok(Invocation {
         variables: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         flags: flags_of(start.arguments)?,
         directory: Some(start.directory),
@@ -101,13 +103,13 @@ fn read_process(id: &str) -> Result<Launch, String> {
     })
 }
 
-impl Launch {
-    pub(super) fn add_env_file(&mut self, path: &str, reader: Reader) -> Result<(), String> {
+impl Invocation {
+    pub(super) fn add_env_file(&mut self, path: &str, reader: EnvFileReader) -> Result<(), String> {
         let in_file = |reason: String| format!("{path}: {reason}");
         let mut bytes = read_bytes(path)?;
         let is_exported = |line: &[u8]| line.trim_ascii_start().starts_with(b"export ");
         let lines = || bytes.split(|byte| *byte == b'\n');
-        if reader == Reader::Systemd && lines().any(is_exported) {
+        if reader == EnvFileReader::Systemd && lines().any(is_exported) {
             self.warnings
                 .push(in_file("systemd ignores the lines that begin with export".to_owned()));
             let remaining_lines: Vec<_> =

@@ -94,7 +94,7 @@ fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
     assert!(matches!(&problems[..], [only] if only.message.contains("bcrypt")), "{problems:?}");
 }
 
-fn shown(launch: Result<Launch, String>) -> String {
+fn shown(launch: Result<Invocation, String>) -> String {
     launch
         .map_or_else(|reason| reason, |parsed| format!("{:?} {:?}", parsed.flags, parsed.variables))
 }

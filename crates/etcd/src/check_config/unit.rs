@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use super::source::{Launch, Reader, Variables, flags_of, read_text};
+use super::source::{EnvFileReader, Invocation, Variables, flags_of, read_text};
 
 /// systemd's search path for units and drop-ins, in order of precedence.
 const UNIT_DIRS: [&str; 5] = [
@@ -18,7 +18,7 @@ const UNIT_DIRS: [&str; 5] = [
 const COMMAND_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a unit, given its name or its path.
-pub(super) fn read(name_or_path: &str) -> Result<Launch, String> {
+pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
     let path = Path::new(name_or_path);
     let mut name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
     let is_path = path.is_file() || name_or_path.contains('/');
@@ -57,39 +57,41 @@ pub(super) fn read(name_or_path: &str) -> Result<Launch, String> {
 }
 
 /// `files` holds the contents of the unit and its drop-ins, in order.
-pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Launch, String> {
-    let mut launch = Launch::default();
+pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Invocation, String> {
+    let mut invocation = Invocation::default();
     let assignments: Vec<_> =
-        files.iter().flat_map(|text| service_section(text, &mut launch.warnings)).collect();
+        files.iter().flat_map(|text| service_section(text, &mut invocation.warnings)).collect();
     // An empty assignment clears the list.
-    let list = |key: &str| -> Result<Vec<String>, String> {
+    let values_of = |key: &str| -> Result<Vec<String>, String> {
         let values: Vec<_> =
             assignments.iter().filter(|(name, _)| name == key).map(|(_, value)| value).collect();
         let effective = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
-        effective.iter().map(|value| replace_specifiers(value, name, host)).collect()
+        effective.iter().map(|value| expand_specifiers(value, name, host)).collect()
     };
-    for line in list("Environment")? {
+    for line in values_of("Environment")? {
         for assignment in split_args(&line)? {
             let (name, value) =
                 assignment.split_once('=').ok_or("Environment= needs NAME=value")?;
-            launch.variables.insert(name.to_owned(), value.to_owned());
+            invocation.variables.insert(name.to_owned(), value.to_owned());
         }
     }
-    for file in list("EnvironmentFile")? {
+    for file in values_of("EnvironmentFile")? {
         match file.strip_prefix('-') {
             Some(optional) if Path::new(optional).try_exists().is_ok_and(|exists| !exists) => {}
-            optional => launch.add_env_file(optional.unwrap_or(&file), Reader::Systemd)?,
+            optional => {
+                invocation.add_env_file(optional.unwrap_or(&file), EnvFileReader::Systemd)?
+            }
         }
     }
-    let [command] = &list("ExecStart")?[..] else {
+    let [command] = &values_of("ExecStart")?[..] else {
         return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
     let command = split_args(command.trim_start_matches(['-', '+', '!']))?;
-    launch.flags = flags_of(replace_variables(&command, &launch.variables)?)?;
-    let directory = list("WorkingDirectory")?.pop();
-    launch.directory =
+    invocation.flags = flags_of(expand_variables(&command, &invocation.variables)?)?;
+    let directory = values_of("WorkingDirectory")?.pop();
+    invocation.directory =
         Some(directory.as_deref().map_or("/", |dir| dir.trim_start_matches('-')).into());
-    Ok(launch)
+    Ok(invocation)
 }
 
 /// The keys and values of the section `[Service]`. A warning names only the start of a line, since
@@ -115,17 +117,17 @@ fn service_section(text: &str, warnings: &mut Vec<String>) -> Vec<(String, Strin
     assignments
 }
 
-fn replace_specifiers(text: &str, name: &str, host: &str) -> Result<String, String> {
+fn expand_specifiers(text: &str, name: &str, host: &str) -> Result<String, String> {
     let stem = name.trim_end_matches(".service");
     let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
-    let mut replaced = String::new();
+    let mut expanded = String::new();
     let mut characters = text.chars();
     while let Some(c) = characters.next() {
         if c != '%' {
-            replaced.push(c);
+            expanded.push(c);
             continue;
         }
-        replaced += match characters.next() {
+        expanded += match characters.next() {
             Some('%') | None => "%",
             Some('H') => host,
             Some('l') => host.split('.').next().unwrap_or(host),
@@ -140,7 +142,7 @@ fn replace_specifiers(text: &str, name: &str, host: &str) -> Result<String, Stri
             }
         };
     }
-    Ok(replaced)
+    Ok(expanded)
 }
 
 /// Splits a string at spaces outside quotes, as systemd does.
@@ -166,19 +168,19 @@ pub(super) fn split_args(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// A word `$NAME` becomes the words of that variable. `${NAME}` stays within its word.
-fn replace_variables(command: &[String], variables: &Variables) -> Result<Vec<String>, String> {
-    let mut bytes = 0;
+fn expand_variables(command: &[String], variables: &Variables) -> Result<Vec<String>, String> {
+    let mut expanded_bytes = 0;
     let mut value = |name: &str| {
         let value = variables.get(name).map_or("", String::as_str);
-        bytes += value.len();
-        if bytes <= COMMAND_BYTES_MAX { Ok(value) } else { Err("the command is too long") }
+        expanded_bytes += value.len();
+        if expanded_bytes <= COMMAND_BYTES_MAX { Ok(value) } else { Err("the command is too long") }
     };
-    let mut replaced = Vec::new();
+    let mut expanded = Vec::new();
     for arg in command {
         if let Some(name) =
             arg.strip_prefix('$').filter(|reference| !reference.starts_with(['{', '$']))
         {
-            replaced.extend(split_args(value(name)?)?);
+            expanded.extend(split_args(value(name)?)?);
             continue;
         }
         let mut text = String::new();
@@ -194,7 +196,7 @@ fn replace_variables(command: &[String], variables: &Variables) -> Result<Vec<St
             text.extend([before, part]);
             rest = tail;
         }
-        replaced.push(text + rest);
+        expanded.push(text + rest);
     }
-    Ok(replaced)
+    Ok(expanded)
 }

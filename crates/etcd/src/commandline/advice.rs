@@ -42,7 +42,7 @@ const V2_DISCOVERY: Replacement = Replacement::None(
 /// The flags of etcd 3.4 to 3.6 that are gone, except those that have only lost the prefix
 /// `experimental-`.
 #[rustfmt::skip]
-const REMOVED: [(&str, Replacement); 20] = [
+const REMOVED_FLAGS: [(&str, Replacement); 20] = [
     ("debug", Replacement::LogLevel("debug")),
     ("discovery", V2_DISCOVERY),
     ("discovery-proxy", V2_DISCOVERY),
@@ -65,7 +65,7 @@ const REMOVED: [(&str, Replacement); 20] = [
     ("proxy-write-timeout", V2_PROXY),
 ];
 
-/// Says what to do about a name that is not accepted in this place; `None` if it resembles no
+/// Says what to do about a name that is not accepted from this origin; `None` if it resembles no
 /// setting.
 pub(crate) fn advice(name: &str, origin: Origin) -> Option<String> {
     let name = match origin {
@@ -73,11 +73,11 @@ pub(crate) fn advice(name: &str, origin: Origin) -> Option<String> {
         Origin::Flag | Origin::Key | Origin::Change => name,
     };
     let name = name.to_ascii_lowercase().replace('_', "-");
-    if let Some((_, replacement)) = REMOVED.iter().find(|(removed, _)| *removed == name) {
+    if let Some((_, replacement)) = REMOVED_FLAGS.iter().find(|(removed, _)| *removed == name) {
         return replacement.advice(origin);
     }
-    if let Some(stable) = name.strip_prefix("experimental-") {
-        return Some(origin.renamed(closest_setting(stable)?));
+    if let Some(stable_name) = name.strip_prefix("experimental-") {
+        return Some(origin.rename_hint(closest_setting(stable_name)?));
     }
     let setting = closest_setting(&name)?;
     Some(match origin.spelling(setting) {
@@ -94,7 +94,7 @@ fn closest_setting(name: &str) -> Option<&'static Declaration> {
     cobra::closest(name, names.chain(keys))
 }
 
-/// Says where to give a setting that not all places accept.
+/// Says where to give a setting that not all origins accept.
 fn wrong_origin_hint(setting: &Declaration) -> String {
     match setting.file_key() {
         Some(key) => format!("this is only a key of the configuration file: {key}"),
@@ -106,12 +106,16 @@ impl Replacement {
     fn advice(self, origin: Origin) -> Option<String> {
         Some(match self {
             Self::Gate(gate) => {
-                let gates = origin.assign(&table::FEATURE_GATES, &format!("{gate}=true"))?;
+                let gates =
+                    origin.format_assignment(&table::FEATURE_GATES, &format!("{gate}=true"))?;
                 format!("it is now a feature gate; turn it on with {gates}")
             }
-            Self::Flag(name) => origin.renamed(settings::find(name)?),
+            Self::Flag(name) => origin.rename_hint(settings::find(name)?),
             Self::LogLevel(level) => {
-                format!("it was replaced by {}", origin.assign(&table::LOG_LEVEL, level)?)
+                format!(
+                    "it was replaced by {}",
+                    origin.format_assignment(&table::LOG_LEVEL, level)?
+                )
             }
             Self::None(reason) => format!("remove it: {reason}"),
         })
@@ -119,7 +123,7 @@ impl Replacement {
 }
 
 impl Origin {
-    /// The name of a setting in this place; `None` if it cannot be given here.
+    /// The name of a setting for this origin; `None` if it cannot be given here.
     fn spelling(self, setting: &Declaration) -> Option<String> {
         match self {
             Self::Flag | Self::Variable if setting.sources == Sources::FileOnly => None,
@@ -130,18 +134,17 @@ impl Origin {
         }
     }
 
-    /// A setting with a value, as it is written in this place.
-    fn assign(self, setting: &Declaration, value: &str) -> Option<String> {
+    /// A setting with a value, as it is written for this origin.
+    fn format_assignment(self, setting: &Declaration, value: &str) -> Option<String> {
         let separator = if self == Self::Key { ": " } else { "=" };
         Some(format!("{}{separator}{value}", self.spelling(setting)?))
     }
 
-    fn renamed(self, setting: &Declaration) -> String {
-        let spelling = self.spelling(setting);
-        spelling.map_or_else(
-            || wrong_origin_hint(setting),
-            |spelling| format!("it is now called {spelling}"),
-        )
+    fn rename_hint(self, setting: &Declaration) -> String {
+        match self.spelling(setting) {
+            Some(spelling) => format!("it is now called {spelling}"),
+            None => wrong_origin_hint(setting),
+        }
     }
 }
 
@@ -163,7 +166,7 @@ mod tests {
             let found = advice(&format!("experimental-{name}"), Origin::Flag);
             assert_eq!(found, Some(format!("it is now called --{name}")));
         }
-        for (name, _) in REMOVED {
+        for (name, _) in REMOVED_FLAGS {
             assert!(settings::find(name).is_none(), "{name} exists");
             let found = advice(name, Origin::Flag).expect(name);
             if let Some(flag) = found.split(' ').find(|word| word.starts_with("--")) {

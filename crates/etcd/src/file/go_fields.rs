@@ -10,11 +10,11 @@ use settings::{Declaration, Given, Setting, Source, table};
 
 use super::value::{parse_integer, scalar, to_text};
 use super::yaml::{Node, Value};
-use super::{Contents, fold, in_precedence_order};
+use super::{Contents, fold_case, in_precedence_order};
 use crate::options::{Diagnostic, join_names};
 
 /// Lists of Go's `url.URL`, and their flags. The key with the flag's name takes precedence.
-static URLS: [(&str, &Setting<Urls>); 6] = [
+static URL_FIELDS: [(&str, &Setting<Urls>); 6] = [
     ("listenpeerurls", &table::LISTEN_PEER_URLS),
     ("listenclienturls", &table::LISTEN_CLIENT_URLS),
     ("listenclienthttpurls", &table::LISTEN_CLIENT_HTTP_URLS),
@@ -25,7 +25,7 @@ static URLS: [(&str, &Setting<Urls>); 6] = [
 
 /// Fields that etcd overwrites, or adds to a list that allows everything, and the keys to use
 /// instead.
-const OVERRIDDEN: [(&str, &str); 4] = [
+const OVERRIDDEN_FIELDS: [(&str, &str); 4] = [
     ("clientautotls", "client-transport-security.auto-tls"),
     ("peerautotls", "peer-transport-security.auto-tls"),
     ("hostwhitelist", "host-whitelist"),
@@ -33,7 +33,7 @@ const OVERRIDDEN: [(&str, &str); 4] = [
 ];
 
 /// The same for the fields of `ClientTLSInfo` and `PeerTLSInfo`, with the keys of their sections.
-const OVERRIDDEN_TLS: [(&str, &str); 9] = [
+const OVERRIDDEN_TLS_FIELDS: [(&str, &str); 9] = [
     ("certfile", "cert-file"),
     ("keyfile", "key-file"),
     ("clientcertfile", "client-cert-file"),
@@ -46,27 +46,27 @@ const OVERRIDDEN_TLS: [(&str, &str); 9] = [
 ];
 
 /// Whether this module reads a key of the top level. `name` is folded.
-pub(super) fn is_field(name: &str, node: &Node) -> bool {
+pub(super) fn is_go_field(name: &str, node: &Node) -> bool {
     match name {
         "clienttlsinfo" | "peertlsinfo" => true,
         "cors" => matches!(node.value, Value::Section(_)),
         _ => {
-            URLS.iter().any(|(field, _)| *field == name)
-                || OVERRIDDEN.iter().any(|(field, _)| *field == name)
+            URL_FIELDS.iter().any(|(field, _)| *field == name)
+                || OVERRIDDEN_FIELDS.iter().any(|(field, _)| *field == name)
         }
     }
 }
 
 impl Contents {
-    /// Reads a key for which [`is_field`] holds. All other keys must have been read.
-    pub(super) fn read_field(&mut self, key: &str, node: &Node) {
-        let name = fold(key);
+    /// Reads a key for which [`is_go_field`] holds. All other keys must have been read.
+    pub(super) fn read_go_field(&mut self, key: &str, node: &Node) {
+        let name = fold_case(key);
         if node.is_null() {
             return;
         }
-        if let Some((_, replacement)) = OVERRIDDEN.iter().find(|(field, _)| *field == name) {
+        if let Some((_, replacement)) = OVERRIDDEN_FIELDS.iter().find(|(field, _)| *field == name) {
             self.warn_without_effect(key, node, replacement);
-        } else if let Some(&(_, flag)) = URLS.iter().find(|(field, _)| *field == name) {
+        } else if let Some(&(_, flag)) = URL_FIELDS.iter().find(|(field, _)| *field == name) {
             match self.non_empty_value(flag) {
                 Some(_) => self.warn_without_effect(key, node, &format!("only {}", flag.name)),
                 None => self.set(flag, key, node, urls(flag, node)),
@@ -76,7 +76,7 @@ impl Contents {
             for (field, node) in
                 in_precedence_order(entries).into_iter().filter(|(_, node)| !node.is_null())
             {
-                self.read_tls_field(side, &fold(field), &format!("{key}.{field}"), node);
+                self.read_tls_field(side, &fold_case(field), &format!("{key}.{field}"), node);
             }
         } else {
             self.errors.push(format!("line {}: {key} must be a section with keys", node.line));
@@ -99,7 +99,7 @@ impl Contents {
             ("maxversion", _) => return self.warn_without_effect(key, node, "tls-max-version"),
             _ => {
                 let Some((_, replacement)) =
-                    OVERRIDDEN_TLS.iter().find(|(field, _)| *field == name)
+                    OVERRIDDEN_TLS_FIELDS.iter().find(|(field, _)| *field == name)
                 else {
                     return self.diagnostics.push(Diagnostic::unknown_key(key, node.line));
                 };
@@ -108,10 +108,10 @@ impl Contents {
             }
         };
         let text = match (name, scalar(node)) {
-            ("ciphersuites", _) => self.suites(key, node),
+            ("ciphersuites", _) => self.cipher_suite_names(key, node),
             // One name, even if it has a comma.
-            ("allowedcn" | "allowedhostname", Some(one)) if !one.is_empty() => {
-                Ok(Some(join_names(&[one])))
+            ("allowedcn" | "allowedhostname", Some(allowed_name)) if !allowed_name.is_empty() => {
+                Ok(Some(join_names(&[allowed_name])))
             }
             _ => to_text(flag, node),
         };
@@ -119,7 +119,7 @@ impl Contents {
     }
 
     /// Converts cipher suite IDs to names. Go skips unknown IDs.
-    fn suites(&mut self, key: &str, node: &Node) -> Result<Option<String>, String> {
+    fn cipher_suite_names(&mut self, key: &str, node: &Node) -> Result<Option<String>, String> {
         let type_error = "expected a list of numbers of cipher suites, like [0xc02f]";
         let Value::List(items) = &node.value else { return Err(type_error.to_owned()) };
         let mut names = Vec::new();
@@ -166,8 +166,8 @@ impl Contents {
 
     /// The value of a flag, unless it is missing or empty.
     fn non_empty_value(&self, flag: &Declaration) -> Option<&Given> {
-        let last = self.values.0.iter().rfind(|non_empty_value| non_empty_value.setting == flag);
-        last.filter(|non_empty_value| !non_empty_value.text.is_empty())
+        let last = self.values.0.iter().rfind(|assignment| assignment.setting == flag);
+        last.filter(|assignment| !assignment.text.is_empty())
     }
 
     fn warn_without_effect(&mut self, key: &str, node: &Node, replacement: &str) {
@@ -183,7 +183,7 @@ fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
         let Value::Section(entries) = &item.value else { return None };
         let part = |name| {
             let entry =
-                in_precedence_order(entries).into_iter().rfind(|(key, _)| fold(key) == name);
+                in_precedence_order(entries).into_iter().rfind(|(key, _)| fold_case(key) == name);
             entry
                 .and_then(|(_, node)| if node.is_null() { None } else { scalar(node) })
                 .unwrap_or_default()

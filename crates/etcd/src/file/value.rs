@@ -48,7 +48,7 @@ pub(super) fn to_text(flag: &Declaration, node: &Node) -> Result<Option<String>,
     }
     let type_error = || format!("{text:?} is not {}", flag.expected());
     let value = match flag.kind {
-        Kind::Bool => boolean(&text).ok_or_else(type_error)?.to_string(),
+        Kind::Bool => parse_bool_value(&text).ok_or_else(type_error)?.to_string(),
         Kind::Int | Kind::Uint | Kind::Uint32 => {
             let with_unit = || if flag.is_size() { size::parse(&text) } else { None };
             let number = parse_integer(&text).or_else(|| with_unit().map(i128::from));
@@ -101,7 +101,7 @@ pub(super) fn scalar(node: &Node) -> Option<&str> {
 }
 
 /// Parses a boolean of YAML 1.1, which etcd uses, or of Go.
-fn boolean(text: &str) -> Option<bool> {
+fn parse_bool_value(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "y" | "yes" | "on" => Some(true),
         "n" | "no" | "off" => Some(false),
@@ -119,5 +119,5 @@ pub(super) fn parse_integer(text: &str) -> Option<i128> {
     }
     let number: f64 = text.replace('_', "").parse().ok()?;
     let is_exact = number.fract() == 0.0 && (number.abs() <= EXACT_MAX || !text.contains('.'));
-    (is_exact && number.abs() < 1e30).then_some(number as i128)
+    if is_exact && number.abs() < 1e30 { Some(number as i128) } else { None }
 }

@@ -10,6 +10,8 @@ use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Span, StrInp
 
 /// The deepest nesting of values. Settings need three levels.
 const DEPTH_MAX: usize = 32;
+/// The parser's anchor ID for a node that has no anchor.
+const NO_ANCHOR: usize = 0;
 
 /// A value and the line on which it begins.
 #[derive(Debug)]
@@ -118,7 +120,7 @@ impl<'a> Reader<'a> {
             other => return Err(ScanError::new(start, format!("unexpected {other:?}"))),
         };
         let node = Rc::new(Node { line: start.line(), value });
-        if anchor != 0 {
+        if anchor != NO_ANCHOR {
             self.anchors.insert(anchor, Rc::clone(&node));
         }
         Ok(node)

@@ -47,7 +47,7 @@ pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result
     security::complete(&mut config.client_tls, &security::CLIENTS, values, diagnostics)?;
     let ratio = values.text(&table::AUTO_DEFRAG_RATIO).parse();
     config.auto_defrag_ratio = ratio.map_err(|reason| format!("--auto-defrag-ratio: {reason}"))?;
-    check_space(values)?;
+    check_space_settings(values)?;
     config.auto_compaction = auto_compaction(values)?;
     config.access_log = logging::access_log(values)?;
     config.tracing = traces::read(values)?;
@@ -164,14 +164,16 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
         let formatted = go::duration(nanos);
         return Err(format!("--compact-hash-check-time must be >0 (set to {formatted})"));
     }
-    let learners = values.signed(&table::MAX_LEARNERS);
-    if learners < 0 {
-        return Err(format!("--max-learners must be >=0 (set to {learners})"));
+    let max_learners = values.signed(&table::MAX_LEARNERS);
+    if max_learners < 0 {
+        return Err(format!("--max-learners must be >=0 (set to {max_learners})"));
     }
-    let threads = config.front_door_threads;
-    let max = Config::FRONT_DOOR_THREADS_MAX;
-    if threads > max {
-        return Err(format!("--front-door-threads must be <={max} (set to {threads})"));
+    let client_io_threads = config.front_door_threads;
+    let max_threads = Config::FRONT_DOOR_THREADS_MAX;
+    if client_io_threads > max_threads {
+        return Err(format!(
+            "--front-door-threads must be <={max_threads} (set to {client_io_threads})"
+        ));
     }
     config.validate()
 }
@@ -180,7 +182,7 @@ fn validate(values: &Values, config: &Config) -> Result<(), String> {
 mod tests;
 
 /// Rejects what would silently leave a protection off. The server checks the values themselves.
-fn check_space(values: &Values) -> Result<(), String> {
+fn check_space_settings(values: &Values) -> Result<(), String> {
     if values.nanos(&table::AUTO_FREE_RETENTION) < 0 {
         return Err(
             "--auto-free-retention is negative; give a time like 5m, or 0 to turn it off".into()

@@ -7,9 +7,9 @@ pub(super) fn read(values: &Values) -> Result<Option<Discovery>, String> {
     let methods: [&Declaration; 3] =
         [&table::INITIAL_CLUSTER, &table::DISCOVERY_ENDPOINTS, &table::DISCOVERY_SRV];
     if methods.iter().filter(|method| values.is_changed(method)).count() > 1 {
-        let [list, service, dns] = methods.map(|method| method.name);
+        let [static_flag, service_flag, dns_flag] = methods.map(|method| method.name);
         return Err(format!(
-            "multiple discovery or bootstrap flags are set. Choose one of {list:?}, {service:?} or {dns:?}"
+            "multiple discovery or bootstrap flags are set. Choose one of {static_flag:?}, {service_flag:?} or {dns_flag:?}"
         ));
     }
     let has_token = values.is_changed(&table::DISCOVERY_TOKEN);

@@ -6,10 +6,10 @@ use super::{Diagnostic, OptionsError};
 use crate::{commandline, secrets};
 
 /// Variables that etcd uses, but that are not settings.
-const NOT_SETTINGS: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
+const NON_SETTING_VARIABLES: [&str; 2] = ["ETCD_UNSUPPORTED_ARCH", "ETCD_VERIFY"];
 
 /// etcd's message about variables for flags that the command line has, too.
-const SHADOWED: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
+const SHADOWED_VARIABLE_ERROR: &str = "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))";
 
 /// Adds the variables to the values of the command line. Empty variables count as unset.
 ///
@@ -30,7 +30,7 @@ pub(super) fn merge(
             continue;
         }
         let Some(flag) = settings::flags().find(|flag| flag.variable() == *name) else {
-            if !NOT_SETTINGS.contains(&name.as_str()) {
+            if !NON_SETTING_VARIABLES.contains(&name.as_str()) {
                 diagnostics.push(Diagnostic::UnknownVariable(format!("{name}={value}")));
             }
             continue;
@@ -61,5 +61,5 @@ pub(super) fn merge(
     if conflicts.is_empty() {
         return Ok(());
     }
-    Err(OptionsError::Variables { message: SHADOWED, names: conflicts.join(",") })
+    Err(OptionsError::Variables { message: SHADOWED_VARIABLE_ERROR, names: conflicts.join(",") })
 }

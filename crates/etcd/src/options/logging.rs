@@ -30,7 +30,7 @@ pub(super) fn read(values: &Values) -> Result<LogOptions, String> {
     let mut outputs: Vec<Output> =
         values.get(&table::LOG_OUTPUTS).iter().filter_map(|output| self::output(output)).collect();
     if values.get(&table::ENABLE_LOG_ROTATION) {
-        rotate(&mut outputs, values.text(&table::LOG_ROTATION_CONFIG_JSON))?;
+        enable_rotation(&mut outputs, values.text(&table::LOG_ROTATION_CONFIG_JSON))?;
     }
     if outputs.is_empty() && !uses_journal(values) {
         outputs.push(Output::Stderr);
@@ -68,7 +68,7 @@ fn output(text: &str) -> Option<Output> {
 }
 
 /// Enables rotation for the log file, which must be the only one among the outputs.
-fn rotate(outputs: &mut [Output], config: &str) -> Result<(), String> {
+fn enable_rotation(outputs: &mut [Output], config: &str) -> Result<(), String> {
     let rotation = rotation(config)?;
     let mut files = outputs.iter_mut().filter(|output| matches!(output, Output::File(_)));
     let (Some(file), None) = (files.next(), files.next()) else {

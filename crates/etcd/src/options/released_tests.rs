@@ -11,28 +11,28 @@ use mvcc::quota::Rules;
 use server::LaunchOptions;
 use settings::table;
 
-use super::{Diagnostic, Request, read};
+use super::{Action, Diagnostic, read};
 
 /// The settings that a command line gives, in a form that does not depend on their spelling.
 fn meaning(command_line: &str) -> Vec<String> {
     let arguments = command_line.lines().filter(|line| !line.starts_with('#')).map(str::to_owned);
-    let Ok(Request::Run(options)) = read(&Vec::from_iter(arguments), &[]) else {
+    let Ok(Action::Run(options)) = read(&Vec::from_iter(arguments), &[]) else {
         panic!("refused: {command_line}")
     };
-    assert_eq!(options.invalid, None, "{command_line}");
+    assert_eq!(options.validation_error, None, "{command_line}");
     let has_unknown_key = options
         .diagnostics
         .iter()
         .any(|diagnostic| matches!(diagnostic, Diagnostic::UnknownKey { .. }));
     assert!(!has_unknown_key, "{:?}", options.diagnostics);
-    let launch = LaunchOptions::default().with_extra_settings(options.extra.clone());
+    let launch = LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
     let errors = options.config.launch_errors(&launch);
     assert!(errors.is_empty(), "{command_line}: {errors:?}");
 
     let value = |setting: &settings::Declaration| {
         let text = options.values.text(setting);
         if setting.is(&table::PREFIX_QUOTAS) {
-            format!("{:?}", Rules::parse(&options.extra.prefix_quotas()))
+            format!("{:?}", Rules::parse(&options.extra_settings.prefix_quotas()))
         } else {
             gotext::parse_duration(text).map_or_else(|_| text.to_owned(), |nanos| nanos.to_string())
         }

@@ -47,9 +47,11 @@ pub(super) fn complete(
             CipherSuite::parse_list(&names).map_err(|error| error.to_string())?;
         options.cipher_suites = suites;
         // Clients and peers usually have the same list.
-        let warning =
-            warning.map(Diagnostic::Warning).filter(|warning| !diagnostics.contains(warning));
-        diagnostics.extend(warning);
+        if let Some(warning) = warning.map(Diagnostic::Warning)
+            && !diagnostics.contains(&warning)
+        {
+            diagnostics.push(warning);
+        }
     }
     Ok(())
 }

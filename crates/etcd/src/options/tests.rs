@@ -13,14 +13,14 @@ fn run(line: &str, environment: &[(&str, &str)]) -> Result<Options, OptionsError
     let environment: Vec<(String, String)> =
         environment.iter().map(|(k, v)| ((*k).to_owned(), (*v).to_owned())).collect();
     match read(&arguments, &environment)? {
-        Request::Run(options) => Ok(*options),
-        Request::Version => panic!("asked for the version"),
+        Action::Run(options) => Ok(*options),
+        Action::Version => panic!("asked for the version"),
     }
 }
 
 /// The error for an invalid command line.
 fn rejection(line: &str) -> String {
-    run(line, &[]).expect("options").invalid.unwrap_or_default()
+    run(line, &[]).expect("options").validation_error.unwrap_or_default()
 }
 
 fn defaults() -> Config {
@@ -31,7 +31,7 @@ fn defaults() -> Config {
 fn defaults_are_etcds() {
     let options = run("", &[]).expect("options");
     assert_eq!(options.config, defaults());
-    assert_eq!(options.invalid, None);
+    assert_eq!(options.validation_error, None);
     assert_eq!(options.diagnostics, []);
     // These types belong to crates that do not read the table.
     assert_eq!(format!("{:?}", options.log), format!("{:?}", LogOptions::default()));
@@ -51,7 +51,7 @@ fn bounds_of_tls_versions_are_etcds() {
     ];
     for (line, rejection) in table {
         let options = run(line, &[]).expect("options");
-        assert_eq!(options.invalid.as_deref(), rejection, "{line}");
+        assert_eq!(options.validation_error.as_deref(), rejection, "{line}");
     }
 }
 
@@ -59,7 +59,7 @@ fn bounds_of_tls_versions_are_etcds() {
 fn what_has_no_effect_here_is_accepted_with_a_warning() {
     for line in ["--enable-pprof", "--backend-bbolt-freelist-type=array"] {
         let options = run(line, &[]).expect("options");
-        assert_eq!(options.invalid, None, "{line}");
+        assert_eq!(options.validation_error, None, "{line}");
         let [Diagnostic::Warning(text)] = &options.diagnostics[..] else {
             panic!("{:?}", options.diagnostics)
         };
@@ -75,7 +75,7 @@ fn settings_of_tls_are_those_of_clients_or_of_members() {
         --self-signed-cert-validity=3 --tls-min-version=TLS1.3 --auth-token=jwt,sign-method=RS256 --bcrypt-cost=12 \
         --auth-token-ttl=7";
     let options = run(line, &[]).expect("options");
-    assert_eq!((options.invalid, options.diagnostics), (None, Vec::new()));
+    assert_eq!((options.validation_error, options.diagnostics), (None, Vec::new()));
     let config = options.config;
     let shown = "cert = a, key = b, client-cert=, client-key=, trusted-ca = c, client-cert-auth = true, crl-file = d";
     assert_eq!(config.client_tls.to_string(), shown);
@@ -108,7 +108,7 @@ fn zero_is_the_default_where_it_would_make_no_sense() {
     ] {
         let options = run(&format!("--{flag}=0"), &[]).expect("options");
         assert_eq!(options.config, defaults(), "{flag}");
-        assert_eq!(options.invalid, None, "{flag}");
+        assert_eq!(options.validation_error, None, "{flag}");
     }
 }
 
@@ -143,7 +143,7 @@ fn a_variable_sets_a_flag_but_conflicts_with_an_explicit_one() {
 fn variables_that_are_no_settings_do_no_harm() {
     let variables = [("ETCD_NOPE", "1"), ("ETCD_VERSION", "v3.5.9"), ("ETCD_FORCE", "x")];
     let options = run("", &variables).expect("options");
-    assert_eq!(options.invalid, None);
+    assert_eq!(options.validation_error, None);
     let [unknown, special, used] = &options.diagnostics[..] else {
         panic!("{:?}", options.diagnostics)
     };
@@ -156,7 +156,7 @@ fn variables_that_are_no_settings_do_no_harm() {
 fn all_option_errors_are_reported_together() {
     let variables = [("ETCD_SNAPSHOT_COUNT", "many")];
     let options = run("--discovery-token=a --log-format=xml", &variables).expect("options");
-    let text = options.invalid.expect("a refusal");
+    let text = options.validation_error.expect("a refusal");
     for part in [
         "both --discovery-token and --discovery-endpoints must be set",
         "invalid value \"many\" for ETCD_SNAPSHOT_COUNT: parse error (expected a whole number of 0 or more)",
@@ -218,7 +218,7 @@ fn deprecated_flags_are_warned_of() {
 fn outputs_of_the_log() {
     let outputs = |line: &str| {
         let options = run(line, &[]).expect("options");
-        assert_eq!(options.invalid, None, "{line}");
+        assert_eq!(options.validation_error, None, "{line}");
         options.log.outputs
     };
     let file = |path: &str| Output::File(PathBuf::from(path));
@@ -273,7 +273,7 @@ fn cipher_suites_go_by_gos_names() {
         ("TLS_RSA_WITH_AES_128_CBC_SHA", None),
     ] {
         let options = run(&format!("--cipher-suites {suites}"), &[]).expect("options");
-        assert_eq!(options.invalid.as_deref(), expected);
+        assert_eq!(options.validation_error.as_deref(), expected);
     }
     for flag in ["--auto-tls", "--peer-cert-file=a"] {
         let text = rejection(&format!("{flag} --cipher-suites TLS_RSA_WITH_AES_128_CBC_SHA"));
@@ -306,7 +306,7 @@ fn contradictions_have_etcds_texts() {
     ];
     for (line, expected) in table {
         let options = run(line, &[]).expect("options");
-        assert_eq!(options.invalid.as_deref(), Some(expected), "{line}");
+        assert_eq!(options.validation_error.as_deref(), Some(expected), "{line}");
     }
 }
 
@@ -326,7 +326,7 @@ fn retention_is_hours_a_duration_or_revisions() {
         let line = format!("--auto-compaction-mode={mode} --auto-compaction-retention={retention}");
         let options = run(&line, &[]).expect("options");
         assert_eq!(options.config.auto_compaction, expected, "{line}");
-        assert_eq!(options.invalid, None, "{line}");
+        assert_eq!(options.validation_error, None, "{line}");
     }
     for (retention, expected) in [
         ("-1", "error parsing CompactionRetention: time: missing unit in duration \"-1\""),

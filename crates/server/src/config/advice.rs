@@ -15,9 +15,11 @@ impl Config {
     pub fn advice_for(&self, error: &LaunchError) -> String {
         let data_dir = self.data_dir();
         // The path itself is missing if the member could not create it.
-        let existing = error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
-        let placeholders =
-            self.placeholders().with("PATH", shell::path(existing.unwrap_or(Path::new("."))));
+        let existing_ancestor =
+            error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
+        let placeholders = self
+            .placeholders()
+            .with("PATH", shell::path(existing_ancestor.unwrap_or(Path::new("."))));
         placeholders.fill(&error.advice().unwrap_or_default())
     }
 
@@ -49,7 +51,7 @@ impl Config {
                         .map_or("CLIENT-URL", String::as_str),
                 ),
             )
-            .with("PEER-URL", self.other_peer_for_curl(&urls))
+            .with("PEER-URL", self.curl_args_for_peer(&urls))
             .with("DATA-DIR", data_dir)
             .with(
                 "[--wal-dir=WAL-DIR]",
@@ -60,7 +62,7 @@ impl Config {
 
     /// The peer URL of another member, after the options with which curl presents this member's
     /// certificate.
-    fn other_peer_for_curl(&self, local_urls: &[String]) -> String {
+    fn curl_args_for_peer(&self, local_urls: &[String]) -> String {
         let tls = self.peer_tls.as_ref().map_or_else(|| self.peer_security.clone(), Into::into);
         let mut args = Vec::new();
         for (option, file) in [
@@ -73,8 +75,8 @@ impl Config {
         let initial_urls = InitialCluster::parse(&self.initial_cluster)
             .map(|cluster| cluster.urls())
             .unwrap_or_default();
-        let other = initial_urls.iter().find(|url| !local_urls.contains(url));
-        args.push(shell::word(other.map_or("PEER-URL", String::as_str)));
+        let other_url = initial_urls.iter().find(|url| !local_urls.contains(url));
+        args.push(shell::word(other_url.map_or("PEER-URL", String::as_str)));
         args.join(" ")
     }
 }

@@ -72,7 +72,11 @@ impl FeatureGates {
 
     /// Like [`FeatureGates::list`], followed by the enabled gates that etcd does not have.
     pub(crate) fn reported(&self) -> impl Iterator<Item = (&'static str, &'static str, bool)> {
-        let non_etcd = self.auto_promote_learners.then_some((AUTO_PROMOTE_LEARNERS, "ALPHA", true));
+        let non_etcd = if self.auto_promote_learners {
+            Some((AUTO_PROMOTE_LEARNERS, "ALPHA", true))
+        } else {
+            None
+        };
         self.list().into_iter().chain(non_etcd)
     }
 
@@ -88,19 +92,19 @@ impl FeatureGates {
             };
             let name = name.trim();
             let value = value.trim();
-            let Some(on) = parse_bool(value) else {
+            let Some(is_enabled) = parse_bool(value) else {
                 return Err(format!(
                     "invalid value of {name}={value}, err: strconv.ParseBool: parsing {value:?}: invalid syntax"
                 ));
             };
-            gates.push((name, on));
+            gates.push((name, is_enabled));
         }
         // A gate that is named takes precedence over `AllAlpha` and `AllBeta`.
         gates.sort_by_key(|(name, _)| !matches!(*name, "AllAlpha" | "AllBeta"));
-        gates.into_iter().try_for_each(|(name, on)| self.set_one(name, on))
+        gates.into_iter().try_for_each(|(name, is_enabled)| self.set_one(name, is_enabled))
     }
 
-    fn set_one(&mut self, name: &str, on: bool) -> Result<(), String> {
+    fn set_one(&mut self, name: &str, is_enabled: bool) -> Result<(), String> {
         let gates: &mut [&mut bool] = match name {
             "AllAlpha" => &mut [
                 &mut self.compact_hash_check,
@@ -126,7 +130,7 @@ impl FeatureGates {
             "SetMemberLocalAddr" => &mut [&mut self.set_member_local_addr],
             _ => return Err(format!("unrecognized feature gate: {name}")),
         };
-        gates.iter_mut().for_each(|gate| **gate = on);
+        gates.iter_mut().for_each(|gate| **gate = is_enabled);
         Ok(())
     }
 }

@@ -8,7 +8,7 @@ use settings::ExtraSettings;
 #[derive(Clone, Debug, Default)]
 pub struct LaunchOptions {
     pub(crate) debug_endpoints: DebugPages,
-    pub(crate) extra: ExtraSettings,
+    pub(crate) extra_settings: ExtraSettings,
     pub(crate) reports_to_systemd: bool,
 }
 
@@ -24,8 +24,8 @@ impl LaunchOptions {
     /// let options = LaunchOptions::default().with_extra_settings(extra);
     /// ```
     #[must_use]
-    pub fn with_extra_settings(self, extra: ExtraSettings) -> Self {
-        Self { extra, ..self }
+    pub fn with_extra_settings(self, extra_settings: ExtraSettings) -> Self {
+        Self { extra_settings, ..self }
     }
 
     /// The options of the endpoints under `/debug` that etcd does not have.
@@ -47,6 +47,6 @@ impl LaunchOptions {
     /// [`Config::self_heal`](crate::Config::self_heal), even if that is set.
     #[must_use]
     pub fn self_heal_dry_run(self, is_dry_run: bool) -> Self {
-        Self { extra: self.extra.with_self_heal_dry_run(is_dry_run), ..self }
+        Self { extra_settings: self.extra_settings.with_self_heal_dry_run(is_dry_run), ..self }
     }
 }

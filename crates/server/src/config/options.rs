@@ -19,7 +19,7 @@ const DEFAULT_THREADS_MAX: usize = 16;
 const BYTES_PER_THREAD: u64 = 128 << 20;
 /// Under a memory limit, one in-flight RPC is allowed per this many bytes. An RPC needs about a
 /// quarter of them.
-const BYTES_PER_CALL: u64 = 4 << 10;
+const BYTES_PER_RPC: u64 = 4 << 10;
 /// The memory limit divided by this number is [`replica::Options::log_bytes`], which is also the
 /// volume of entries that triggers a snapshot.
 const LOG_MEMORY_DIVISOR: u64 = 32;
@@ -69,7 +69,7 @@ pub(crate) fn auth_settings(config: &Config) -> Result<Login, LaunchError> {
 /// The options of the replica, which runs Raft.
 pub(crate) fn replica(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     resources: Resources,
     member_id: u64,
     leases: lease::Reader,
@@ -80,8 +80,8 @@ pub(crate) fn replica(
         id: member_id,
         tick,
         election_ticks: config.election_ticks() as u32,
-        leader_priority: extra.leader_priority(),
-        hands_over_when_slow: extra.slow_leader_transfer(),
+        leader_priority: extra_settings.leader_priority(),
+        hands_over_when_slow: extra_settings.slow_leader_transfer(),
         pre_vote: config.pre_vote,
         change_ticks: config.timeouts().request_ticks(tick),
         catchup_entries: config.snapshot_catchup_entries,
@@ -103,10 +103,12 @@ pub(crate) fn replica(
 /// The backend options. An explicit batch interval applies to every batch, as in etcd.
 pub(crate) fn backend(config: &Config) -> backend::Options {
     let defaults = backend::Options::default();
-    let configured = Some(config.backend_batch_interval).filter(|interval| !interval.is_zero());
+    let is_default_interval = config.backend_batch_interval.is_zero();
+    let batch_interval =
+        if is_default_interval { defaults.batch_interval } else { config.backend_batch_interval };
     backend::Options {
-        batch_interval: configured.unwrap_or(defaults.batch_interval),
-        small_batches_wait: configured.is_none(),
+        batch_interval,
+        small_batches_wait: is_default_interval,
         batch_limit: config.backend_batch_limit,
         ..defaults
     }
@@ -116,8 +118,8 @@ pub(crate) fn backend(config: &Config) -> backend::Options {
 /// work.
 const DELETION_STEP_KEYS: usize = 1024;
 
-fn learner_space(config: &Config, extra: &ExtraSettings) -> apply::LearnerSpace {
-    if extra.standby() {
+fn learner_space(config: &Config, extra_settings: &ExtraSettings) -> apply::LearnerSpace {
+    if extra_settings.standby() {
         apply::LearnerSpace::FallsBehind
     } else if config.self_heal {
         apply::LearnerSpace::IgnoresQuota
@@ -132,14 +134,14 @@ pub(crate) fn apply(
     settings: apply::Settings,
     resources: Resources,
     member_id: u64,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     cluster_version: Version,
     clock: OsClock,
 ) -> apply::Options {
     apply::Options {
         member_id,
         settings,
-        learner_space: learner_space(config, extra),
+        learner_space: learner_space(config, extra_settings),
         snapshot_count: config.snapshot_count,
         snapshot_bytes: log_bytes(resources),
         defers_long_ranges: true,
@@ -166,7 +168,7 @@ pub(crate) fn apply(
 /// The limits of the RPC layer, shared by all its threads.
 pub(crate) fn client_limits(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     resources: Resources,
 ) -> Limits {
     let limits = Limits {
@@ -190,7 +192,7 @@ pub(crate) fn client_limits(
         stop_grpc_service_on_defrag: config.feature_gates.stop_grpc_service_on_defrag,
         priority_request: config.feature_gates.priority_request,
         drain_timeout: config.request_timeout(),
-        extra: extra.clone(),
+        extra: extra_settings.clone(),
         ..Limits::default()
     };
     fit_into_memory(limits, resources)
@@ -213,17 +215,19 @@ pub(crate) fn range_memory(resources: Resources) -> Option<RangeMemory> {
 ///
 /// DIFF(etcd): etcd accepts requests until it is OOM-killed.
 fn fit_into_memory(limits: Limits, resources: Resources) -> Limits {
-    let two_requests = limits.max_receive_bytes().saturating_mul(2);
+    let two_requests_bytes = limits.max_receive_bytes().saturating_mul(2);
     let budget = |divisor| {
-        memory_fraction(resources, divisor).map_or(usize::MAX, |bytes| bytes.max(two_requests))
+        memory_fraction(resources, divisor)
+            .map_or(usize::MAX, |bytes| bytes.max(two_requests_bytes))
     };
-    let calls = memory_fraction(resources, BYTES_PER_CALL).map_or(usize::MAX, |calls| calls.max(1));
+    let max_rpcs =
+        memory_fraction(resources, BYTES_PER_RPC).map_or(usize::MAX, |max_rpcs| max_rpcs.max(1));
     Limits {
-        calls_max: limits.calls_max.min(calls),
+        calls_max: limits.calls_max.min(max_rpcs),
         incomplete_bytes_max: limits.incomplete_bytes_max.min(budget(8)),
         unwritten_bytes_max: limits.unwritten_bytes_max.min(budget(8)),
         // The Raft log and the backend each hold a copy of an in-flight write.
-        proposal_bytes_max: limits.proposal_bytes_max.max(two_requests).min(budget(16)),
+        proposal_bytes_max: limits.proposal_bytes_max.max(two_requests_bytes).min(budget(16)),
         ..limits
     }
 }

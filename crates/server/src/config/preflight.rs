@@ -24,12 +24,12 @@ impl Config {
         let config = self.clone().with_defaults().without_auto_tls();
         let is_first_start = wal::exists(&OsDisk, &config.wal_dir()).is_ok_and(|exists| !exists);
         let uses_initial_cluster =
-            is_first_start && config.discovery.is_none() && !options.extra.join();
+            is_first_start && config.discovery.is_none() && !options.extra_settings.join();
         let errors = [
-            VersionPin::read(&options.extra).err().map(LaunchError::Unsupported),
-            config.check_join(&options.extra).err(),
-            options::apply_settings(&config, &options.extra).err(),
-            Self::check_standby(&options.extra).err(),
+            VersionPin::read(&options.extra_settings).err().map(LaunchError::Unsupported),
+            config.check_join(&options.extra_settings).err(),
+            options::apply_settings(&config, &options.extra_settings).err(),
+            Self::check_standby(&options.extra_settings).err(),
             Security::load(&config).err(),
             options::auth_settings(&config).err(),
             if uses_initial_cluster {
@@ -42,16 +42,16 @@ impl Config {
     }
 
     /// Rejects `--join` without self-healing, which carries it out.
-    pub(crate) fn check_join(&self, extra: &ExtraSettings) -> Result<(), LaunchError> {
-        if extra.join() && (!self.self_heal || extra.self_heal_dry_run()) {
+    pub(crate) fn check_join(&self, extra_settings: &ExtraSettings) -> Result<(), LaunchError> {
+        if extra_settings.join() && (!self.self_heal || extra_settings.self_heal_dry_run()) {
             let text = "--join needs --self-heal, without --self-heal-dry-run";
             return Err(LaunchError::Unsupported(text.to_owned()));
         }
         Ok(())
     }
 
-    pub(crate) fn check_standby(extra: &ExtraSettings) -> Result<(), LaunchError> {
-        if extra.standby_max_staleness().as_millis() < 100 {
+    pub(crate) fn check_standby(extra_settings: &ExtraSettings) -> Result<(), LaunchError> {
+        if extra_settings.standby_max_staleness().as_millis() < 100 {
             let text = "--standby-max-staleness must be at least 100ms; choose several round trips to the first site";
             return Err(LaunchError::Unsupported(text.to_owned()));
         }

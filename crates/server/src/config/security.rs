@@ -105,32 +105,32 @@ fn or_self_signed<'a>(
     config: &Config,
     configured: Options,
     auto_tls: bool,
-    role: &str,
+    side: &str,
     urls: impl Iterator<Item = &'a Url>,
 ) -> Result<Options, LaunchError> {
     if !auto_tls {
         return Ok(configured);
     }
     if configured.has_cert() {
-        warn!("ignoring {role} auto TLS since certs given");
+        warn!("ignoring {side} auto TLS since certs given");
         return Ok(configured);
     }
-    let dir = config.data_dir().join("fixtures").join(role);
+    let dir = config.data_dir().join("fixtures").join(side);
     let hosts: Vec<&str> = urls.filter(|url| !url.is_unix()).map(Url::address).collect();
     let mut self_signed = Options::self_signed(&dir, &hosts, config.self_signed_cert_validity)
         .map_err(|error| {
-            LaunchError::Tls(format!("failed to get {role} self-signed certs: {error}"))
+            LaunchError::Tls(format!("failed to get {side} self-signed certs: {error}"))
         })?;
     // No client certificate is requested, because there is no CA that could have issued one.
-    let has_names =
+    let has_allowed_names =
         !configured.allowed_common_names.is_empty() || !configured.allowed_host_names.is_empty();
     if configured.client_cert_auth
         || configured.trusted_ca.is_some()
         || configured.crl.is_some()
-        || has_names
+        || has_allowed_names
     {
         warn!(
-            "{role} auto TLS asks for no certificates, as in etcd: the CA bundle, the revocation list and the allowed \
+            "{side} auto TLS asks for no certificates, as in etcd: the CA bundle, the revocation list and the allowed \
              names are ignored; give a certificate and a key to enforce them"
         );
     }

@@ -18,8 +18,8 @@ impl VersionPin {
     ///
     /// # Errors
     /// If it is not a version whose data this release can write.
-    pub(crate) fn read(extra: &ExtraSettings) -> Result<Self, String> {
-        let text = extra.max_cluster_version();
+    pub(crate) fn read(extra_settings: &ExtraSettings) -> Result<Self, String> {
+        let text = extra_settings.max_cluster_version();
         if text.is_empty() {
             return Ok(Self(None));
         }
@@ -58,7 +58,7 @@ impl VersionPin {
 
     /// Adds the metric `etcd_server_max_cluster_version`, if there is a limit.
     /// `etcdctl migrate plan` reads it.
-    pub(crate) fn show(self, metrics: &Metrics) {
+    pub(crate) fn register_metric(self, metrics: &Metrics) {
         let Some(version) = self.0 else { return };
         let help =
             "1 for the highest version to which this member lets the cluster's version rise.";

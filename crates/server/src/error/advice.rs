@@ -12,27 +12,27 @@ use rustix::io::Errno;
 use super::LaunchError;
 
 pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
-pub(super) const FOREIGN_ADDRESS: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
-pub(super) const FORBIDDEN_ADDRESS: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
-pub(super) const OTHER_MEMBERS: &str = "add a new member with `etcdctl member add --learner --peer-urls=URL -- NAME` before its first start, and run `etcdctl member promote ID` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
+pub(super) const ADDRESS_NOT_AVAILABLE: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
+pub(super) const BIND_PERMISSION_DENIED: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
+pub(super) const MEMBERSHIP_MISMATCH: &str = "add a new member with `etcdctl member add --learner --peer-urls=URL -- NAME` before its first start, and run `etcdctl member promote ID` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
 pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl PEER-URL/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
 pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with --initial-cluster-state=existing, then `etcdctl member promote ID` unless it is a standby";
 pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h PATH` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
 pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
-const SETTINGS: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
+const CORRECT_SETTING: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
 const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
-const LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
-const VERIFY: &str = "run `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]`. It changes nothing, and prints the commands that repair the directory";
+const FILE_LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
+const VERIFY_DATA_DIR: &str = "run `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]`. It changes nothing, and prints the commands that repair the directory";
 const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`";
 const NEWER_RELEASE: &str = "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
-const REPLACE: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote ID` unless it is a standby";
-const RESTORE: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir DATA-DIR.restored --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
+const REPLACE_MEMBER: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote ID` unless it is a standby";
+const RESTORE_SNAPSHOT: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir DATA-DIR.restored --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
 
 impl LaunchError {
     /// What the operator does next, with a command. Every error has advice.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
-        Some(remedy(self))
+        Some(launch_advice(self))
     }
 
     /// The file or directory that `PATH` stands for in the advice, if the error has one.
@@ -49,8 +49,8 @@ impl LaunchError {
 }
 
 /// The matches in this file list every case, so that a new error does not compile without its
-/// remedy.
-fn remedy(error: &LaunchError) -> String {
+/// advice.
+fn launch_advice(error: &LaunchError) -> String {
     use LaunchError as E;
     let advice = match error {
         E::DataDir { .. } | E::Disk { .. } => return disk_advice(error),
@@ -64,16 +64,16 @@ fn remedy(error: &LaunchError) -> String {
         }
         E::Corrupt(_) => {
             return format!(
-                "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {REPLACE}"
+                "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {REPLACE_MEMBER}"
             );
         }
         E::Database(_) => {
             return recovery_advice(&format!(
-                "{VERIFY}. If the database is missing or older than the WAL, {STALE_DATABASE}"
+                "{VERIFY_DATA_DIR}. If the database is missing or older than the WAL, {STALE_DATABASE}"
             ));
         }
         E::Initial(cause) => initial_cluster_advice(cause),
-        E::OtherMembers(_) => OTHER_MEMBERS,
+        E::OtherMembers(_) => MEMBERSHIP_MISMATCH,
         E::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
         E::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
         E::TooManyLearners => TOO_MANY_LEARNERS,
@@ -82,8 +82,8 @@ fn remedy(error: &LaunchError) -> String {
         }
         E::InvalidDowngrade(_) => NEWER_RELEASE,
         E::Bind { kind: Some(ErrorKind::AddrInUse), .. } => ADDRESS_IN_USE,
-        E::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => FOREIGN_ADDRESS,
-        E::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => FORBIDDEN_ADDRESS,
+        E::Bind { kind: Some(ErrorKind::AddrNotAvailable), .. } => ADDRESS_NOT_AVAILABLE,
+        E::Bind { kind: Some(ErrorKind::PermissionDenied), .. } => BIND_PERMISSION_DENIED,
         E::Bind { .. } | E::Listen(_) => {
             "give each of the --listen-*-urls its own port at an address that `ip address` shows, or a Unix socket in a directory that exists"
         }
@@ -101,7 +101,7 @@ fn remedy(error: &LaunchError) -> String {
         }
         E::Unsupported(_) => {
             return format!(
-                "{SETTINGS}. If the error is about the storage version, {NEWER_RELEASE}"
+                "{CORRECT_SETTING}. If the error is about the storage version, {NEWER_RELEASE}"
             );
         }
     };
@@ -109,8 +109,8 @@ fn remedy(error: &LaunchError) -> String {
 }
 
 /// The advice for data that needs recovery before the member can start.
-fn recovery_advice(first: &str) -> String {
-    format!("{first}. {REPLACE}. {RESTORE}")
+fn recovery_advice(first_step: &str) -> String {
+    format!("{first_step}. {REPLACE_MEMBER}. {RESTORE_SNAPSHOT}")
 }
 
 fn stale_database_advice() -> String {
@@ -119,8 +119,8 @@ fn stale_database_advice() -> String {
 
 fn boot_advice(cause: &BootError) -> String {
     match cause {
-        BootError::Config(_) | BootError::Bootstrap(_) => SETTINGS.to_owned(),
-        BootError::Storage(_) => VERIFY.to_owned(),
+        BootError::Config(_) | BootError::Bootstrap(_) => CORRECT_SETTING.to_owned(),
+        BootError::Storage(_) => VERIFY_DATA_DIR.to_owned(),
         BootError::BackendBehindLog { .. } => stale_database_advice(),
         BootError::LogBehindBackend { .. } => recovery_advice(
             "the WAL is older than the database, or they are from different clusters. Check --wal-dir, or copy both again from the stopped member",
@@ -132,7 +132,7 @@ fn wal_advice(cause: &wal::Error, error: &LaunchError) -> String {
     use wal::Error as E;
     match cause {
         E::Io { .. } | E::Poisoned => disk_advice(error),
-        E::Locked(_) | E::Exists(_) => LOCKED.to_owned(),
+        E::Locked(_) | E::Exists(_) => FILE_LOCKED.to_owned(),
         E::NoDbSnapshot => stale_database_advice(),
         E::FileNotFound
         | E::NoSegment { .. }
@@ -152,8 +152,8 @@ fn backend_advice(cause: &backend::Error, error: &LaunchError) -> String {
     match cause {
         Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => disk_advice(error),
         NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h PATH` shows how much is free".to_owned(),
-        Bolt(E::Locked(_)) => LOCKED.to_owned(),
-        Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY.to_owned(),
+        Bolt(E::Locked(_)) => FILE_LOCKED.to_owned(),
+        Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY_DATA_DIR.to_owned(),
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) fn initial_cluster_advice(error: &InitialError) -> &'static str {
         E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
             "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
         }
-        E::UnequalCount | E::NoMatch { .. } => OTHER_MEMBERS,
+        E::UnequalCount | E::NoMatch { .. } => MEMBERSHIP_MISMATCH,
     }
 }
 
@@ -247,7 +247,7 @@ mod tests {
             (E::Resources(text()), "ulimit"),
             (E::Unsupported(text()), "etcd check-config"),
         ] {
-            let advice = remedy(&error);
+            let advice = launch_advice(&error);
             assert!(advice.contains(&format!("`{command}")), "{error:?}: {advice}");
         }
     }

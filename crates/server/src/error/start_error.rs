@@ -91,15 +91,15 @@ impl From<LaunchError> for StartError {
 }
 
 /// Substrings of the messages of [`StartError::Listen`], and the advice for them.
-const LISTEN: [(&str, &str); 3] = [
+const LISTEN_ADVICE: [(&str, &str); 3] = [
     ("bind: address already in use", advice::ADDRESS_IN_USE),
-    ("bind: cannot assign requested address", advice::FOREIGN_ADDRESS),
-    ("bind: permission denied", advice::FORBIDDEN_ADDRESS),
+    ("bind: cannot assign requested address", advice::ADDRESS_NOT_AVAILABLE),
+    ("bind: permission denied", advice::BIND_PERMISSION_DENIED),
 ];
 
 /// Substrings of the messages of [`StartError::Join`], and the advice for them.
-const JOIN: [(&str, &str); 4] = [
-    ("error validating peerURLs", advice::OTHER_MEMBERS),
+const JOIN_ADVICE: [(&str, &str); 4] = [
+    ("error validating peerURLs", advice::MEMBERSHIP_MISMATCH),
     ("cannot fetch cluster info from peer urls", advice::CLUSTER_UNREACHABLE),
     ("has already been bootstrapped", advice::ALREADY_BOOTSTRAPPED),
     ("too many learner members", advice::TOO_MANY_LEARNERS),
@@ -130,8 +130,8 @@ impl StartError {
             entry.map(|(_, advice)| (*advice).to_owned())
         };
         match self {
-            Self::Listen(_) => look_up(&LISTEN),
-            Self::Join(_) => look_up(&JOIN),
+            Self::Listen(_) => look_up(&LISTEN_ADVICE),
+            Self::Join(_) => look_up(&JOIN_ADVICE),
             Self::Initial(error) => Some(advice::initial_cluster_advice(error).to_owned()),
             Self::DataDir(_)
             | Self::Disk(_)
@@ -139,9 +139,8 @@ impl StartError {
             | Self::Backend(_)
             | Self::Database(_) => {
                 // Go's OS error messages are lowercase, and Rust's are not.
-                text.to_ascii_lowercase()
-                    .contains(": permission denied")
-                    .then(advice::ownership_advice)
+                let is_denied = text.to_ascii_lowercase().contains(": permission denied");
+                if is_denied { Some(advice::ownership_advice()) } else { None }
             }
             Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,
         }

@@ -32,7 +32,7 @@ impl Donor for DataSnapshot {
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
         let file = self.reader.snapshot();
         let revision = replica::heal::revision_to_compare(&file)?;
-        Some((Box::new(Database(file.image())), revision))
+        Some((Box::new(DatabaseImage(file.image())), revision))
     }
 }
 
@@ -42,7 +42,7 @@ pub(crate) struct RunningMember(pub(crate) Arc<PeerRequests>);
 
 impl RunningMember {
     /// Must be called on the runtime's blocking thread pool.
-    fn committed(&self) -> DataSnapshot {
+    fn committed_snapshot(&self) -> DataSnapshot {
         let requests = Arc::clone(&self.0);
         let committing = async move {
             let view = requests.command(apply::Command::View);
@@ -61,17 +61,17 @@ impl Donor for RunningMember {
     }
 
     fn rows(&self, request: &[u8]) -> Bytes {
-        self.committed().rows(request)
+        self.committed_snapshot().rows(request)
     }
 
     fn database(&self) -> Option<(Box<dyn SnapshotDb>, i64)> {
-        self.committed().database()
+        self.committed_snapshot().database()
     }
 }
 
-struct Database(bolt::Image);
+struct DatabaseImage(bolt::Image);
 
-impl SnapshotDb for Database {
+impl SnapshotDb for DatabaseImage {
     fn size(&self) -> u64 {
         self.0.size()
     }

@@ -26,13 +26,14 @@ impl HashChecker {
     /// Returns the findings. Unless `wait_for_all` is set, it does not wait for voters that cannot
     /// change a confirmation.
     pub(super) async fn run(&self, revisions: Vec<i64>, wait_for_all: bool) -> Audit {
-        let read =
+        let read_result =
             timeout(self.querier.peer_client.timeout, self.requests.linearizable_read()).await;
-        let is_current = matches!(read, Ok(Ok(())));
+        let is_caught_up = matches!(read_result, Ok(Ok(())));
         let Some(local_report) = self.requests.self_heal_report(&self.record).await else {
             return Audit::default();
         };
-        let mut audit = Audit { is_current, own: local_report, ..Audit::default() };
+        let mut hash_check =
+            Audit { is_current: is_caught_up, own: local_report, ..Audit::default() };
 
         // All members hash concurrently, so that a compaction rarely intervenes.
         let state = &self.requests.state;
@@ -49,7 +50,7 @@ impl HashChecker {
             let querier = self.querier.clone();
             let query = query.clone();
             in_flight.spawn(async move {
-                Some((id, fetch_hash(&querier, &urls, &query, is_current).await?))
+                Some((id, fetch_hash(&querier, &urls, &query, is_caught_up).await?))
             });
         }
         let hash_checker = self.clone();
@@ -57,15 +58,15 @@ impl HashChecker {
         let result =
             spawn_blocking(move || hash_checker.check_and_repair(&revisions, &runtime)).await;
         match result.unwrap_or_else(|panic| Err(panic.to_string())) {
-            Ok(hashes) => audit.hashes = hashes,
-            Err(corruption) => audit.damage = Some(corruption),
+            Ok(hashes) => hash_check.hashes = hashes,
+            Err(corruption) => hash_check.damage = Some(corruption),
         }
-        while (wait_for_all || !audit.is_confirmed(&cluster))
+        while (wait_for_all || !hash_check.is_confirmed(&cluster))
             && let Some(response) = in_flight.join_next().await
         {
-            audit.witnesses.extend(response.ok().flatten());
+            hash_check.witnesses.extend(response.ok().flatten());
         }
-        audit
+        hash_check
     }
 
     /// Like [`check_database`], but repairs corrupted pages while the member goes on serving.
@@ -83,8 +84,8 @@ impl HashChecker {
         let mut repairer = Mender::new(bolt::ReadTx::clone(&reader.backend().snapshot()));
         // Learners come last, since they may be in a site that is distant or down.
         let members = cluster.voters().chain(cluster.members().filter(|member| member.is_learner));
-        let others = members.filter(|member| member.id != cluster.local_id());
-        for url in others.flat_map(|member| &member.peer_urls) {
+        let peers = members.filter(|member| member.id != cluster.local_id());
+        for url in peers.flat_map(|member| &member.peer_urls) {
             let query = |request| {
                 let querier = self.querier.clone();
                 let url = url.clone();
@@ -94,20 +95,20 @@ impl HashChecker {
                     async move { querier.fetch_records(&url, cluster_id, request).await };
                 runtime.block_on(runtime.spawn(in_flight)).ok().flatten()
             };
-            let written = repairer.write_pages(query);
-            let is_unchanged = written.as_ref().is_ok_and(Vec::is_empty);
+            let write_result = repairer.write_pages(query);
+            let is_unchanged = write_result.as_ref().is_ok_and(Vec::is_empty);
             if !is_unchanged && let Err(err) = repairer.sync() {
                 fatal("self-heal: failed to sync mended pages", &err);
             }
-            let repaired = match written {
-                Ok(repaired) => repaired,
+            let repaired_pages = match write_result {
+                Ok(repaired_pages) => repaired_pages,
                 Err(error) => {
                     tracing::warn!(%error, "self-heal: failed to mend a page; check this member's disk");
                     break;
                 }
             };
-            super::log_repaired(&repaired);
-            self.record.repaired_pages.fetch_add(repaired.len() as u64, Ordering::Relaxed);
+            super::log_repaired_pages(&repaired_pages);
+            self.record.repaired_pages.fetch_add(repaired_pages.len() as u64, Ordering::Relaxed);
         }
         check_database(&reader, revisions)
     }
@@ -121,8 +122,8 @@ async fn fetch_hash(
     has_quorum: bool,
 ) -> Option<Witness> {
     for url in urls {
-        let is_current = has_quorum && querier.peer_client.catch_up(url).await.is_ok();
-        if let Some(report) = querier.fetch_hash(url, query, is_current).await {
+        let is_caught_up = has_quorum && querier.peer_client.catch_up(url).await.is_ok();
+        if let Some(report) = querier.fetch_hash(url, query, is_caught_up).await {
             return Some(report);
         }
     }

@@ -15,7 +15,7 @@ use rpc::State;
 /// # Panics
 /// If it is called twice.
 // DIFF(etcd): etcd has no such metrics.
-pub(super) fn show(metrics: &Metrics, state: &Arc<State>) {
+pub(super) fn register(metrics: &Metrics, state: &Arc<State>) {
     let prototypes = collectors(&Status::default(), Repairs::default());
     let descriptions = prototypes.iter().flat_map(|collector| collector.desc()).cloned().collect();
     metrics.show(vec![Box::new(SelfHealCollector { state: Arc::clone(state), descriptions })]);
@@ -43,35 +43,35 @@ impl Collector for SelfHealCollector {
 }
 
 fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
-    let audit = status.last_audit;
+    let last_check = status.last_audit;
     let verified_at =
         status.last_replacement.as_ref().and_then(|replacement| replacement.verified_at);
     let help = "The total number of audits of this member's data, by verdict.";
-    let audits =
+    let checks_total =
         IntCounterVec::new(options("audits_total", help), &["verdict"]).expect(STATIC_DESCRIPTION);
     let help = "1 for the verdict of the last audit, 0 for the others.";
-    let last = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"])
+    let last_outcome = IntGaugeVec::new(options("last_audit_verdict", help), &["verdict"])
         .expect(STATIC_DESCRIPTION);
     for outcome in Verdict::ALL {
         let count = status.audits.get(&outcome).copied().unwrap_or(0);
-        audits.with_label_values(&[outcome.name()]).inc_by(count);
-        let is_last = audit.is_some_and(|audit| audit.verdict == outcome);
-        last.with_label_values(&[outcome.name()]).set(is_last.into());
+        checks_total.with_label_values(&[outcome.name()]).inc_by(count);
+        let is_last = last_check.is_some_and(|last_check| last_check.verdict == outcome);
+        last_outcome.with_label_values(&[outcome.name()]).set(is_last.into());
     }
     let help = "The total number of replacements that this data directory has seen.";
-    let replacements =
+    let replacements_total =
         IntCounter::with_opts(options("replacements_total", help)).expect(STATIC_DESCRIPTION);
-    replacements.inc_by(status.replacements);
+    replacements_total.inc_by(status.replacements);
     let help = "The total number of pages and databases that were repaired in this data directory.";
-    let repaired =
+    let repairs_total =
         IntCounterVec::new(options("repairs_total", help), &["kind"]).expect(STATIC_DESCRIPTION);
-    repaired.with_label_values(&["page"]).inc_by(repairs.pages);
-    repaired.with_label_values(&["database"]).inc_by(repairs.databases);
+    repairs_total.with_label_values(&["page"]).inc_by(repairs.pages);
+    repairs_total.with_label_values(&["database"]).inc_by(repairs.databases);
     vec![
-        Box::new(repaired),
-        Box::new(audits),
-        Box::new(last),
-        Box::new(replacements),
+        Box::new(repairs_total),
+        Box::new(checks_total),
+        Box::new(last_outcome),
+        Box::new(replacements_total),
         gauge("alarm", "1 if this member needs an operator.", status.alarm.is_some().into()),
         gauge(
             "dry_run",
@@ -81,12 +81,12 @@ fn collectors(status: &Status, repairs: Repairs) -> Vec<Box<dyn Collector>> {
         gauge(
             "last_audit_revision",
             "The revision that the last audit has compared, or 0.",
-            audit.map_or(0, |audit| audit.revision),
+            last_check.map_or(0, |last_check| last_check.revision),
         ),
         gauge(
             "last_audit_timestamp_seconds",
             "The unix time at which the last audit has ended, or 0.",
-            audit.map_or(0, |audit| audit.time.as_secs().cast_signed()),
+            last_check.map_or(0, |last_check| last_check.time.as_secs().cast_signed()),
         ),
         gauge(
             "last_replacement_timestamp_seconds",

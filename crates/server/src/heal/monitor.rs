@@ -29,11 +29,13 @@ use crate::shared::notices::Notices;
 use crate::shared::spawn::{join, new_runtime, start_thread};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The value of [`HealRecord::rejected_peer`] if no message was rejected.
+const NO_MEMBER: u64 = 0;
 /// The interval of the periodic hash check, unless `--corrupt-check-time` sets it.
 const HASH_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// The time after which an alarm is logged again.
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
-const JOURNAL_UNSAFE: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
+const JOURNAL_REVOKE_FAILED: &str = "self-heal: failed to revoke a note in the journal that is no longer safe; free some space on the disk, or repair it";
 
 /// Notifications from other threads. The queue needs no bound: Raft has at most one snapshot in
 /// flight per member.
@@ -66,22 +68,23 @@ pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
     record: &Arc<HealRecord>,
-    start: &Start,
+    start_mode: &Start,
     published: Receiver<bool>,
     ready: Sender<bool>,
 ) -> Result<MonitorHandle, LaunchError> {
     let config = shared.config;
     let files = config.files();
-    let interval = Some(config.corrupt_check_time).filter(|time| !time.is_zero());
-    let options = MonitorOptions {
-        interval: interval.unwrap_or(HASH_CHECK_INTERVAL),
-        is_dry_run: record.is_dry_run,
+    let interval = if config.corrupt_check_time.is_zero() {
+        HASH_CHECK_INTERVAL
+    } else {
+        config.corrupt_check_time
     };
-    let monitor = Monitor::new(files.clone(), options, start);
+    let options = MonitorOptions { interval, is_dry_run: record.is_dry_run };
+    let monitor = Monitor::new(files.clone(), options, start_mode);
     let monitor = monitor.map_err(|err| super::disk_error(&files, err))?;
     shared.state.set_self_heal(monitor.status());
     shared.state.set_repairs(monitor.repairs());
-    super::metrics::show(&shared.metrics, &shared.state);
+    super::metrics::register(&shared.metrics, &shared.state);
     let (queue, inputs) = mpsc::channel();
     let mut thread = MonitorThread {
         monitor,
@@ -91,7 +94,11 @@ pub(crate) fn start(
             querier: PeerQuerier::new(&requests.tls, config.timeouts().short_request()),
         },
         checks_before_serving: config.feature_gates.initial_corrupt_check && !record.is_dry_run,
-        incarnation: shared.extra.join().then(|| shared.extra.join_incarnation()),
+        join_incarnation: if shared.extra_settings.join() {
+            Some(shared.extra_settings.join_incarnation())
+        } else {
+            None
+        },
         was_rejected_as_removed: false,
         has_journal_failed: false,
         placeholders: config.placeholders(),
@@ -128,7 +135,7 @@ struct MonitorThread {
     /// `InitialCorruptCheck`.
     checks_before_serving: bool,
     /// `--join-incarnation`, if the member has `--join`.
-    incarnation: Option<String>,
+    join_incarnation: Option<String>,
     /// Whether a peer reported this member as removed, for a reason other than its replacement.
     was_rejected_as_removed: bool,
     /// Whether a journal write failure was the last outcome logged.
@@ -160,8 +167,8 @@ impl MonitorThread {
     async fn on_removed(&mut self) {
         let local_cluster = self.hash_checker.requests.state.cluster();
         let mut in_flight = JoinSet::new();
-        let others = local_cluster.members().filter(|member| member.id != local_cluster.local_id());
-        for url in others.flat_map(|member| member.peer_urls.clone()) {
+        let peers = local_cluster.members().filter(|member| member.id != local_cluster.local_id());
+        for url in peers.flat_map(|member| member.peer_urls.clone()) {
             let querier = self.hash_checker.querier.clone();
             let local_cluster = local_cluster.clone();
             in_flight.spawn(async move {
@@ -170,7 +177,7 @@ impl MonitorThread {
                 querier
                     .fetch_report(&url)
                     .await
-                    .is_some_and(|log_outcome| log_outcome.keeps_place_of(&local_cluster))
+                    .is_some_and(|heal_report| heal_report.keeps_place_of(&local_cluster))
                     || querier.peer_client.members(&url).await.is_ok_and(|remote_cluster| {
                         heal::is_replaced(&local_cluster, &remote_cluster)
                     })
@@ -190,7 +197,7 @@ impl MonitorThread {
     /// applied its removal, or was rejected first.
     fn record_removal(&self) {
         let cluster = self.hash_checker.requests.state.cluster();
-        if let Some(incarnation) = &self.incarnation
+        if let Some(incarnation) = &self.join_incarnation
             && (self.was_rejected_as_removed || cluster.is_removed(cluster.local_id()))
             && let Err(err) = self.monitor.record_removal(incarnation)
         {
@@ -212,14 +219,14 @@ impl MonitorThread {
             }
             self.collect_updates();
             let action_due = self.with_member_state(Monitor::poll);
-            self.publish();
+            self.publish_status();
             self.log_journal_state();
             self.admit_clients();
             match action_due {
                 Ok(Some(Action::Audit(revisions))) => self.run_hash_check(revisions).await,
                 Ok(Some(action)) => self.perform(action),
                 Ok(None) => tokio::time::sleep(POLL_INTERVAL).await,
-                Err(err) => fatal(JOURNAL_UNSAFE, &err),
+                Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
             }
         }
     }
@@ -228,8 +235,8 @@ impl MonitorThread {
     fn collect_updates(&mut self) {
         let record = &self.hash_checker.record;
         self.monitor.note_mended(record.repaired_pages.swap(0, Ordering::Relaxed));
-        let rejected_peer = record.rejected_peer.swap(0, Ordering::Relaxed);
-        if rejected_peer != 0 && self.monitor.note_refusal(self.started_at.elapsed()) {
+        let rejected_peer = record.rejected_peer.swap(NO_MEMBER, Ordering::Relaxed);
+        if rejected_peer != NO_MEMBER && self.monitor.note_refusal(self.started_at.elapsed()) {
             warn!(
                 "remote-peer-id" = hex(rejected_peer),
                 advice = "one of the two was restored, rolled back or founded again; see what the one without a quorum logs",
@@ -250,7 +257,7 @@ impl MonitorThread {
             uptime: self.started_at.elapsed(),
             time: self.clock.unix_time(),
             cluster: &requests.state.cluster(),
-            alarms: &self.alarms(),
+            alarms: &self.corrupt_alarm_members(),
             reader: &requests.reader(),
             history: &history,
         };
@@ -258,24 +265,25 @@ impl MonitorThread {
     }
 
     /// Publishes the monitor's state to other members and to operators, and logs changes.
-    fn publish(&mut self) {
+    fn publish_status(&mut self) {
         self.hash_checker.record.is_verified.store(self.monitor.is_sound(), Ordering::SeqCst);
         let state = &self.hash_checker.requests.state;
-        let old = state.self_heal().unwrap_or_default();
-        let new = self.monitor.status();
+        let old_status = state.self_heal().unwrap_or_default();
+        let new_status = self.monitor.status();
         if let Some(outcome) = self.monitor.verdict()
-            && old.last_audit.is_none_or(|audit| audit.verdict != outcome)
+            && old_status.last_audit.is_none_or(|last_check| last_check.verdict != outcome)
         {
             log_outcome(outcome);
         }
-        if let Some(alarm) = &new.alarm
-            && (old.alarm != new.alarm || self.alarm_logged_at.elapsed() > LOG_REPEAT_INTERVAL)
+        if let Some(alarm) = &new_status.alarm
+            && (old_status.alarm != new_status.alarm
+                || self.alarm_logged_at.elapsed() > LOG_REPEAT_INTERVAL)
         {
             let alarm = self.placeholders.fill(alarm);
             error!(alarm, "self-heal: this member needs an operator");
             self.alarm_logged_at = Instant::now();
         }
-        state.set_self_heal(new);
+        state.set_self_heal(new_status);
         state.set_repairs(self.monitor.repairs());
     }
 
@@ -293,16 +301,16 @@ impl MonitorThread {
         self.has_journal_failed = error.is_some();
     }
 
-    fn alarms(&self) -> Vec<u64> {
+    fn corrupt_alarm_members(&self) -> Vec<u64> {
         let alarms = self.hash_checker.requests.state.alarms.read();
         let corrupt = alarms.iter().filter(|alarm| alarm.alarm == i32::from(AlarmType::Corrupt));
         corrupt.map(|alarm| alarm.member_id).collect()
     }
 
     fn admit_clients(&self) {
-        let is_clean =
+        let has_passed_check =
             matches!(self.monitor.verdict(), Some(Verdict::Confirmed | Verdict::Unknown));
-        if (is_clean || !self.checks_before_serving)
+        if (has_passed_check || !self.checks_before_serving)
             && self.monitor.may_serve(&self.hash_checker.requests.state.cluster())
             && let Ok(is_ready) = self.published.try_recv()
         {
@@ -311,11 +319,12 @@ impl MonitorThread {
     }
 
     async fn run_hash_check(&mut self, revisions: Vec<i64>) {
-        let audit = self.hash_checker.run(revisions, self.monitor.must_hear_all()).await;
-        match self.with_member_state(|monitor, member_state| monitor.on_audit(member_state, audit))
+        let hash_check = self.hash_checker.run(revisions, self.monitor.must_hear_all()).await;
+        match self
+            .with_member_state(|monitor, member_state| monitor.on_audit(member_state, hash_check))
         {
             Ok(actions) => actions.into_iter().for_each(|action| self.perform(action)),
-            Err(err) => fatal(JOURNAL_UNSAFE, &err),
+            Err(err) => fatal(JOURNAL_REVOKE_FAILED, &err),
         }
     }
 

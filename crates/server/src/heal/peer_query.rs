@@ -19,19 +19,19 @@ use transport::{Call, Download, HashKv, PeerUrl, SUCCESSOR_HEADER, Tls};
 use crate::peers::http_client::{HashError, PeerHttpClient, PeerHttpError, expect_status};
 
 /// The minimum hashing throughput expected of a member, in bytes per second.
-const HASH_SPEED_MIN: u64 = 20 << 20;
+const HASH_BYTES_PER_SEC_MIN: u64 = 20 << 20;
 /// The revision of the first write.
-const FIRST_WRITE: i64 = 2;
+const FIRST_WRITE_REVISION: i64 = 2;
 
 /// The 503 response of an initial member that has no data yet. The other initial members recognise
 /// it by this message.
-pub(super) const EMPTY: &str = "this member has no data and waits for the other founders";
+pub(super) const NO_DATA_MESSAGE: &str = "this member has no data and waits for the other founders";
 /// The 503 response of any other member that does not know its cluster.
-pub(super) const WAITING: &str = "this member waits to join";
+pub(super) const JOINING_MESSAGE: &str = "this member waits to join";
 /// The response of a member that knows its cluster, but has no usable data.
-pub(super) const HEALING: &str = "this member waits to heal";
+pub(super) const HEALING_MESSAGE: &str = "this member waits to heal";
 /// Why a URL has no `/members` endpoint.
-const NOT_A_PEER: &str = "status 404: this is not a peer port. Is it the one for clients?";
+const NOT_A_PEER_PORT: &str = "status 404: this is not a peer port. Is it the one for clients?";
 
 /// The hashes to request from a peer.
 #[derive(Clone, Debug)]
@@ -52,12 +52,12 @@ pub(super) struct HashTarget {
 
 /// The result of [`PeerQuerier::query_all`].
 #[derive(Debug, Default)]
-pub(super) struct Replies {
-    pub(super) round: Round,
+pub(super) struct QueryResults {
+    pub(super) responses: Round,
     /// Why the other URLs did not respond.
     pub(super) failures: Vec<String>,
     /// The URLs that have responded, even if only with an error.
-    pub(super) reached: BTreeSet<String>,
+    pub(super) reachable_urls: BTreeSet<String>,
     /// The longest time that a member has spent on its hash.
     pub(super) hash_duration: Duration,
 }
@@ -86,7 +86,7 @@ impl PeerQuerier {
         &self,
         urls: BTreeSet<String>,
         hash_target: Option<HashTarget>,
-    ) -> Replies {
+    ) -> QueryResults {
         let mut in_flight = JoinSet::new();
         for url in urls {
             let querier = self.clone();
@@ -94,38 +94,38 @@ impl PeerQuerier {
                 let result = querier.query_member(&url).await;
                 let started_at = Instant::now();
                 let membership = result.as_ref().ok().map(|response| &response.body);
-                let report = querier.fetch_sender_hash(&url, membership, hash_target).await;
+                let report = querier.fetch_responder_hash(&url, membership, hash_target).await;
                 (url, result, report, started_at.elapsed())
             });
         }
-        let mut replies = Replies::default();
+        let mut results = QueryResults::default();
         for (url, result, report, hash_duration) in in_flight.join_all().await {
-            replies.hash_duration = replies.hash_duration.max(hash_duration);
-            replies.round.witnesses.extend(report.map(|report| (url.clone(), report)));
+            results.hash_duration = results.hash_duration.max(hash_duration);
+            results.responses.witnesses.extend(report.map(|report| (url.clone(), report)));
             if !matches!(result, Err(PeerHttpError::Unreachable(_))) {
-                replies.reached.insert(url.clone());
+                results.reachable_urls.insert(url.clone());
             }
-            if matches!(&result, Err(PeerHttpError::Status(503, text)) if text == WAITING) {
-                replies.round.waiting_urls.insert(url.clone());
+            if matches!(&result, Err(PeerHttpError::Status(503, text)) if text == JOINING_MESSAGE) {
+                results.responses.waiting_urls.insert(url.clone());
             }
             match result {
-                Ok(PeerResponse { body: result, is_fenced }) => {
+                Ok(PeerResponse { body: membership, is_fenced }) => {
                     if is_fenced {
-                        replies.round.superseded_urls.insert(url.clone());
+                        results.responses.superseded_urls.insert(url.clone());
                     }
-                    replies.round.answers.insert(url, result);
+                    results.responses.answers.insert(url, membership);
                 }
                 Err(PeerHttpError::Status(404, _)) => {
-                    replies.failures.push(format!("{url}: {NOT_A_PEER}"))
+                    results.failures.push(format!("{url}: {NOT_A_PEER_PORT}"))
                 }
-                Err(reason) => replies.failures.push(format!("{url}: {reason}")),
+                Err(reason) => results.failures.push(format!("{url}: {reason}")),
             }
         }
-        replies
+        results
     }
 
-    /// Records in `round` which peers run quorate, which are standbys, and the cluster version.
-    pub(super) async fn query_releases(&self, urls: BTreeSet<String>, round: &mut Round) {
+    /// Records in `responses` which peers run quorate, which are standbys, and the cluster version.
+    pub(super) async fn query_releases(&self, urls: BTreeSet<String>, responses: &mut Round) {
         let mut in_flight = JoinSet::new();
         for url in urls {
             let peer_client = self.peer_client.clone();
@@ -134,15 +134,16 @@ impl PeerQuerier {
             });
         }
         for (url, response) in in_flight.join_all().await.into_iter().flatten() {
-            let is_healing =
-                response.status == 503 && [EMPTY, WAITING, HEALING].contains(&response.text.trim());
+            let is_healing = response.status == 503
+                && [NO_DATA_MESSAGE, JOINING_MESSAGE, HEALING_MESSAGE]
+                    .contains(&response.text.trim());
             if !matches!(response.contact, Contact::Silent | Contact::Ordinary) {
-                round.standby_urls.insert(url.clone());
+                responses.standby_urls.insert(url.clone());
             }
             if is_healing || matches!(response.release, Some(PeerRelease::Quorate { .. })) {
-                round.quorate_urls.insert(url);
+                responses.quorate_urls.insert(url);
             }
-            round.cluster_version = round.cluster_version.max(response.cluster);
+            responses.cluster_version = responses.cluster_version.max(response.cluster);
         }
     }
 
@@ -150,25 +151,25 @@ impl PeerQuerier {
     /// voters that could block the member's admission.
     pub(super) async fn fetch_reports(
         &self,
-        check: &Precheck<'_, OsDisk>,
+        precheck_state: &Precheck<'_, OsDisk>,
     ) -> BTreeMap<String, Testimony> {
         let started_at = Instant::now();
-        let mut pending = BTreeSet::from_iter(check.urls());
+        let mut pending_urls = BTreeSet::from_iter(precheck_state.urls());
         let mut in_flight = JoinSet::new();
-        for url in pending.clone() {
+        for url in pending_urls.clone() {
             let querier = self.clone();
             in_flight.spawn(async move { (querier.fetch_report(&url).await, url) });
         }
         let mut reports = BTreeMap::new();
         loop {
-            let next = if check.is_in_doubt(&reports, &pending) {
+            let next = if precheck_state.is_in_doubt(&reports, &pending_urls) {
                 in_flight.join_next().await
             } else {
                 let remaining = TimeLimits::GRACE.saturating_sub(started_at.elapsed());
                 timeout(remaining, in_flight.join_next()).await.ok().flatten()
             };
             let Some(Ok((heal_report, url))) = next else { return reports };
-            pending.remove(&url);
+            pending_urls.remove(&url);
             reports.extend(heal_report.map(|heal_report| (url, heal_report)));
         }
     }
@@ -179,25 +180,25 @@ impl PeerQuerier {
 
     /// Fetches a member's view of the membership, and determines whether it is up to date.
     async fn query_member(&self, url: &str) -> Result<PeerResponse<Answer>, PeerHttpError> {
-        let PeerResponse { body: stale, is_fenced } = match self.members(url).await {
-            Err(PeerHttpError::Status(503, text)) if text == EMPTY => {
+        let PeerResponse { body: cached_view, is_fenced } = match self.members(url).await {
+            Err(PeerHttpError::Status(503, text)) if text == NO_DATA_MESSAGE => {
                 return Ok(PeerResponse { body: Answer::Empty, is_fenced: false });
             }
             result => result?,
         };
         // A cluster that is bootstrapping may have no leader, and a read would wait for one.
-        let membership = if !stale.members().any(Member::is_published) {
-            self.probe_for_keys(url, stale).await?
+        let membership = if !cached_view.members().any(Member::is_published) {
+            self.probe_for_keys(url, cached_view).await?
         } else if self.peer_client.catch_up(url).await.is_err() {
-            Answer::Stale(stale)
+            Answer::Stale(cached_view)
         } else {
             Answer::Current(self.members(url).await?.body)
         };
         Ok(PeerResponse { body: membership, is_fenced })
     }
 
-    /// Like [`PeerHttpClient::members`], with the barred URLs, and with whether the member knows of
-    /// a failover.
+    /// Like [`PeerHttpClient::members`], with the blocked peer URLs, and with whether the member
+    /// knows of a failover.
     async fn members(&self, url: &str) -> Result<PeerResponse<Cluster>, PeerHttpError> {
         let response = expect_status(self.peer_client.get(url, PeerPage::Members).await?, 200)?;
         let id = response.headers.get("x-etcd-cluster-id").and_then(|id| id.to_str().ok());
@@ -213,7 +214,9 @@ impl PeerQuerier {
     /// Checks whether a member has keys even though its cluster has never served clients.
     async fn probe_for_keys(&self, url: &str, cluster: Cluster) -> Result<Answer, PeerHttpError> {
         // A member with a large database is slow to hash it, but one without keys responds at once.
-        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE).await == Err(HashError::Future) {
+        if self.peer_client.hash(url, cluster.id(), FIRST_WRITE_REVISION).await
+            == Err(HashError::Future)
+        {
             return Ok(Answer::Stale(cluster));
         }
         // The keys may also have been written since the first response, or the member may be gone.
@@ -222,30 +225,30 @@ impl PeerQuerier {
         Ok(if has_served { Answer::Stale(cluster) } else { Answer::Restored(cluster) })
     }
 
-    async fn fetch_sender_hash(
+    async fn fetch_responder_hash(
         &self,
         url: &str,
         membership: Option<&Answer>,
         hash_target: Option<HashTarget>,
     ) -> Option<Witness> {
         let HashTarget { revision, database_bytes } = hash_target?;
-        let (cluster, is_current) = match membership? {
+        let (cluster, is_caught_up) = match membership? {
             Answer::Empty => return None,
             Answer::Restored(cluster) | Answer::Stale(cluster) => (cluster, false),
             Answer::Current(cluster) => (cluster, true),
         };
         let query =
             PeerQuery { cluster_id: cluster.id(), revisions: vec![revision], database_bytes };
-        self.fetch_hash(url, &query, is_current).await
+        self.fetch_hash(url, &query, is_caught_up).await
     }
 
-    /// Fetches a member's self-healing report and hashes. `is_current` says whether it has just
+    /// Fetches a member's self-healing report and hashes. `is_caught_up` says whether it has just
     /// [caught up](PeerHttpClient::catch_up).
     pub(super) async fn fetch_hash(
         &self,
         url: &str,
         query: &PeerQuery,
-        is_current: bool,
+        is_caught_up: bool,
     ) -> Option<Witness> {
         let response = self.peer_client.get(url, PeerPage::History).await.ok()?;
         let heal_report = match response.status {
@@ -253,7 +256,7 @@ impl PeerQuerier {
             404 => None,
             _ => return None,
         };
-        let hash_duration = Duration::from_secs(query.database_bytes / HASH_SPEED_MIN);
+        let hash_duration = Duration::from_secs(query.database_bytes / HASH_BYTES_PER_SEC_MIN);
         let long_timeout_client =
             self.peer_client.with_timeout(2 * self.peer_client.timeout + hash_duration);
         let mut hashes = Vec::new();
@@ -268,7 +271,7 @@ impl PeerQuerier {
                 Err(HashError::OtherCluster) => return None,
             });
         }
-        Some(Witness { is_current, testimony: heal_report, hashes })
+        Some(Witness { is_current: is_caught_up, testimony: heal_report, hashes })
     }
 
     pub(super) async fn propose(
@@ -297,7 +300,11 @@ impl PeerQuerier {
     }
 
     /// Requests a member's database.
-    pub(super) async fn database(&self, url: &str, cluster_id: u64) -> io::Result<Download> {
+    pub(super) async fn download_database(
+        &self,
+        url: &str,
+        cluster_id: u64,
+    ) -> io::Result<Download> {
         let url = PeerUrl::parse(url).map_err(io::Error::other)?;
         Download::begin(url, Some(&self.peer_client.tls), cluster_id, self.peer_client.timeout)
             .await

@@ -17,8 +17,10 @@ use tracing::{info, warn};
 use transport::{Declined, Donor, Tls};
 
 use super::donor::DataSnapshot;
-use super::peer_query::{EMPTY, HEALING, HashTarget, PeerQuerier, Replies, WAITING};
-use super::{disk_error, log_repaired};
+use super::peer_query::{
+    HEALING_MESSAGE, HashTarget, JOINING_MESSAGE, NO_DATA_MESSAGE, PeerQuerier, QueryResults,
+};
+use super::{disk_error, log_repaired_pages};
 use crate::ports::connection_limit::ConnectionLimits;
 use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;
@@ -50,53 +52,54 @@ struct IncomingRequest {
 /// Returns how the member starts. Blocks until it is safe to start.
 pub(super) fn admit(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     tls: &Tls,
     files: &Files<OsDisk>,
     report: &StartReport,
 ) -> Result<Start, LaunchError> {
     report.working("self-heal: checking the data directory");
     let to_launch_error = |err| disk_error(files, err);
-    let resumed = Clearance::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
-    if config.force_new_cluster && !matches!(resumed, Some(Start::Forced)) {
+    let resumed_mode =
+        Clearance::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
+    if config.force_new_cluster && !matches!(resumed_mode, Some(Start::Forced)) {
         warn!(
             advice = "remove the flag. To force a new cluster from this data all the same, start once without --self-heal",
             "self-heal: ignoring --force-new-cluster, because this member has no sound data"
         );
     }
     let request_timeout = config.timeouts().short_request();
-    match resumed {
+    match resumed_mode {
         Some(Start::Ordinary) if !precheck(PeerQuerier::new(tls, request_timeout), files)? => {}
-        Some(start) => return Ok(start),
+        Some(start_mode) => return Ok(start_mode),
         None => {}
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
-    let _probes = if extra.join() { Some(ProbePort::open(config)?) } else { None };
+    let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(to_launch_error)?;
     let mut recovery =
-        Clearance::new(files.clone(), local_member_info(config, extra, has_journal)?)
+        Clearance::new(files.clone(), local_member_info(config, extra_settings, has_journal)?)
             .map_err(to_launch_error)?;
-    if extra.join() {
-        recovery = recovery.with_join(join_options(config, extra));
+    if extra_settings.join() {
+        recovery = recovery.with_join(join_options(config, extra_settings));
     }
     let cluster_id = recovery.cluster_id();
     let unavailable_message = match cluster_id {
-        0 if recovery.is_empty_founder() => EMPTY,
-        0 => WAITING,
-        _ => HEALING,
+        0 if recovery.is_empty_founder() => NO_DATA_MESSAGE,
+        0 => JOINING_MESSAGE,
+        _ => HEALING_MESSAGE,
     };
     let runtime = new_runtime()?;
     let stopper = Stopper::new().map_err(LaunchError::resources)?;
     let handle = runtime.handle().clone();
     let port_tls = tls.clone();
-    let limit = ConnectionLimits::by_descriptors(config)?.peers;
+    let connection_limit = ConnectionLimits::from_fd_limit(config)?.peers;
     let (incoming_tx, mut incoming) = mpsc::channel(INCOMING_REQUESTS_MAX);
     let donor = recovery
         .rows()
         .map(|reader| Arc::new(DataSnapshot { cluster_id, reader }) as Arc<dyn Donor>);
-    let acceptor = port.accept(limit, &stopper, move |socket, permit, is_secure| {
-        let tls = is_secure.then(|| port_tls.clone());
+    let acceptor = port.accept(connection_limit, &stopper, move |socket, permit, is_secure| {
+        let tls = if is_secure { Some(port_tls.clone()) } else { None };
         let incoming_tx = incoming_tx.clone();
         let donor = donor.clone();
         handle.spawn(async move {
@@ -111,7 +114,7 @@ pub(super) fn admit(
         });
     })?;
     let querier = PeerQuerier::new(tls, request_timeout);
-    let work = move || {
+    let run_recovery = move || {
         // If there are other members, they dial this one ten times a second.
         if !recovery.knows_others()
             && let Ok(Some(request)) =
@@ -130,24 +133,24 @@ pub(super) fn admit(
         }
         .run(incoming)
     };
-    let start = on_scoped_thread(work);
+    let start_mode = on_scoped_thread(run_recovery);
     stopper.stop();
     join(acceptor);
-    start
+    start_mode
 }
 
 /// Returns whether a member with intact data may join the members that run at the URLs of its
 /// cluster.
 fn precheck(querier: PeerQuerier, files: &Files<OsDisk>) -> Result<bool, LaunchError> {
     let to_launch_error = |err| disk_error(files, err);
-    let check = Precheck::new(files).map_err(to_launch_error)?;
+    let precheck_state = Precheck::new(files).map_err(to_launch_error)?;
     let runtime = new_runtime()?;
-    let check_ref = &check;
+    let check_ref = &precheck_state;
     let reports = on_scoped_thread(move || runtime.block_on(querier.fetch_reports(check_ref)));
-    check.finish(&reports).map_err(to_launch_error)
+    precheck_state.finish(&reports).map_err(to_launch_error)
 }
 
-/// The calling thread may belong to another runtime, inside which ours must not block.
+/// The calling thread may belong to another runtime, inside which this one must not block.
 fn on_scoped_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
     let result = thread::scope(|scope| scope.spawn(work).join());
     result.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
@@ -155,12 +158,12 @@ fn on_scoped_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
 
 fn local_member_info(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
     has_journal: bool,
 ) -> Result<Applicant, LaunchError> {
     let mut peer_urls: Vec<_> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
-    let mut others: Vec<Member> = Vec::new();
+    let mut other_members: Vec<Member> = Vec::new();
     // The journal lists the members, and the discovery service may no longer exist.
     if !has_journal || config.discovery.is_none() {
         let (initial, token) = discovery::initial_cluster(config)?;
@@ -169,7 +172,7 @@ fn local_member_info(
         }
         for member in Cluster::bootstrap(&initial, token)?.members() {
             if member.name != config.name {
-                others.push(member.clone());
+                other_members.push(member.clone());
             } else if is_advertised(config, &initial, &peer_urls) {
                 peer_urls.extend(member.peer_urls.iter().cloned());
             }
@@ -179,23 +182,25 @@ fn local_member_info(
         name: config.name.clone(),
         peer_urls,
         is_founder: !config.initial_cluster_existing,
-        is_standby: extra.standby(),
-        others,
+        is_standby: extra_settings.standby(),
+        others: other_members,
         max_learners: config.max_learners,
         patience: 2 * config.timeouts().short_request(),
     })
 }
 
-fn join_options(config: &Config, extra: &ExtraSettings) -> Join {
+fn join_options(config: &Config, extra_settings: &ExtraSettings) -> Join {
     let initial = InitialCluster::parse(&config.initial_cluster);
-    let is_named = initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
+    let is_in_initial_cluster =
+        initial.is_ok_and(|initial| initial.verify_join(&config.name).is_ok());
+    let token = &config.initial_cluster_token;
+    let has_custom_token =
+        config.discovery.is_none() && *token != Config::default().initial_cluster_token;
     Join {
-        incarnation: extra.join_incarnation(),
-        is_wanted: is_named || config.discovery.is_some(),
+        incarnation: extra_settings.join_incarnation(),
+        is_wanted: is_in_initial_cluster || config.discovery.is_some(),
         seed: OsClock::new().unix_time().as_nanos() as u64,
-        token: Some(config.initial_cluster_token.clone()).filter(|token| {
-            config.discovery.is_none() && *token != Config::default().initial_cluster_token
-        }),
+        token: if has_custom_token { Some(token.clone()) } else { None },
     }
 }
 
@@ -231,23 +236,23 @@ impl RecoveryLoop<'_> {
             let hash_target = recovery
                 .revision_to_compare()
                 .map(|revision| HashTarget { revision, database_bytes });
-            let Replies { mut round, failures, reached, hash_duration } =
+            let QueryResults { mut responses, failures, reachable_urls, hash_duration } =
                 runtime.block_on(querier.query_all(recovery.urls(), hash_target));
-            if recovery.needs_releases(&round) {
-                runtime.block_on(querier.query_releases(reached, &mut round));
+            if recovery.needs_releases(&responses) {
+                runtime.block_on(querier.query_releases(reachable_urls, &mut responses));
             }
-            round.elapsed = started_at.elapsed();
+            responses.elapsed = started_at.elapsed();
             while let Ok(request) = incoming.try_recv() {
                 recovery.on_call(request.from, request.to, request.peer_urls);
             }
-            let mut step = recovery.step(&round).map_err(to_launch_error)?;
+            let mut step = recovery.step(&responses).map_err(to_launch_error)?;
             if let Step::Copy(url) = &step {
-                step = self.copy(url).map_err(to_launch_error)?;
+                step = self.copy_database(url).map_err(to_launch_error)?;
             }
             match step {
-                Step::Start(start) => {
-                    log_start_mode(&start);
-                    return Ok(start);
+                Step::Start(start_mode) => {
+                    log_start_mode(&start_mode);
+                    return Ok(start_mode);
                 }
                 Step::Propose { url, cluster_id, purpose, message } => {
                     report.working(&format!("self-heal: proposing to {purpose}"));
@@ -267,11 +272,13 @@ impl RecoveryLoop<'_> {
                         _ => report.waiting(&format!("self-heal: {reason}")),
                     }
                     // The first requests from peers may take a moment to arrive.
-                    let is_early = matches!(blocker, Obstacle::NotCalled | Obstacle::Unasked)
-                        && round.elapsed < self.querier.peer_client.timeout;
-                    if !is_early && log_throttle.is_due(&reason) {
-                        let corrupted = self.recovery.holes().first().map(mvcc::describe_hole);
-                        warn!(reason, damaged = corrupted, unanswered = ?List::new(&failures), "self-heal: waiting");
+                    let is_in_grace_period =
+                        matches!(blocker, Obstacle::NotCalled | Obstacle::Unasked)
+                            && responses.elapsed < self.querier.peer_client.timeout;
+                    if !is_in_grace_period && log_throttle.is_due(&reason) {
+                        let corrupted_range =
+                            self.recovery.holes().first().map(mvcc::describe_hole);
+                        warn!(reason, damaged = corrupted_range, unanswered = ?List::new(&failures), "self-heal: waiting");
                     }
                 }
                 Step::Refuse(rejection) => {
@@ -290,15 +297,15 @@ impl RecoveryLoop<'_> {
         let cluster_id = recovery.cluster_id();
         let query =
             |url: &str, request| runtime.block_on(querier.fetch_records(url, cluster_id, request));
-        recovery.mend(query).map(|repaired| log_repaired(&repaired))
+        recovery.mend(query).map(|repaired| log_repaired_pages(&repaired))
     }
 
     /// Fetches a member's database. The others hash its revision meanwhile, so that a compaction
     /// rarely intervenes.
-    fn copy(&mut self, url: &str) -> io::Result<Step> {
+    fn copy_database(&mut self, url: &str) -> io::Result<Step> {
         self.report.working("self-heal: copying the database of another member");
         let fetch = async {
-            let download = self.querier.database(url, self.recovery.cluster_id()).await?;
+            let download = self.querier.download_database(url, self.recovery.cluster_id()).await?;
             let revision = download.revision;
             let bytes = download.bytes;
             let file = self.files.receive_copy(bytes)?;
@@ -315,15 +322,15 @@ impl RecoveryLoop<'_> {
                 self.recovery.urls(),
                 Some(HashTarget { revision, database_bytes: bytes }),
             );
-            let (written, replies) = tokio::join!(write, in_flight);
-            written.and_then(|()| file.sync_all()).map(|()| replies.round)
+            let (write_result, results) = tokio::join!(write, in_flight);
+            write_result.and_then(|()| file.sync_all()).map(|()| results.responses)
         };
-        let round = self.runtime.block_on(fetch).unwrap_or_else(|error| {
+        let responses = self.runtime.block_on(fetch).unwrap_or_else(|error| {
             warn!(from = url, %error, "self-heal: failed to copy the database");
             Round::default()
         });
         let step =
-            self.recovery.take_copy(&Round { elapsed: self.started_at.elapsed(), ..round })?;
+            self.recovery.take_copy(&Round { elapsed: self.started_at.elapsed(), ..responses })?;
         if matches!(step, Step::Start(_)) {
             info!("self-heal: a majority confirms the copy, and it has replaced the database");
         }
@@ -331,15 +338,15 @@ impl RecoveryLoop<'_> {
     }
 }
 
-fn log_start_mode(start: &Start) {
-    match start {
+fn log_start_mode(start_mode: &Start) {
+    match start_mode {
         Start::Successor(cluster) => {
-            let role = if cluster.is_local_learner() {
+            let description = if cluster.is_local_learner() {
                 "returning as a learner"
             } else {
                 "starting without data, to take that of a running member"
             };
-            info!("local-member-id" = hex(cluster.local_id()), "self-heal: {role}");
+            info!("local-member-id" = hex(cluster.local_id()), "self-heal: {description}");
         }
         Start::Damaged(reason) => {
             warn!(
@@ -357,9 +364,12 @@ struct LogThrottle(Option<(String, Instant)>);
 
 impl LogThrottle {
     fn is_due(&mut self, line: &str) -> bool {
-        let last = self.0.as_ref();
-        let is_due =
-            last.is_none_or(|(last, at)| last != line || at.elapsed() > LOG_REPEAT_INTERVAL);
+        let is_due = match &self.0 {
+            Some((last_line, logged_at)) => {
+                last_line != line || logged_at.elapsed() > LOG_REPEAT_INTERVAL
+            }
+            None => true,
+        };
         if is_due {
             self.0 = Some((line.to_owned(), Instant::now()));
         }

@@ -1,4 +1,4 @@
-//! Collects the local member's [`Testimony`].
+//! Collects the local member's self-healing report ([`Testimony`]).
 
 use std::sync::atomic::Ordering;
 

@@ -14,9 +14,9 @@ use replica::{Event, LogWriter};
 use rpc::Tracer;
 use wal::snap::Snapshotter;
 
-use super::Launch;
+use super::LaunchContext;
 use crate::peers::Peers;
-use crate::ports::connection_limit::Descriptors;
+use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
 use crate::standby::{FailoverDetector, Startup};
 use crate::start::data_dir::{self, Loaded};
@@ -48,16 +48,16 @@ pub(super) struct Components {
     pub(super) reporters: Reporters,
     pub(super) standby: Option<standby::Tasks>,
     pub(super) failover_detector: Arc<FailoverDetector>,
-    pub(super) descriptors: Arc<Descriptors>,
+    pub(super) descriptors: Arc<FdBudget>,
 }
 
-impl Launch<'_> {
+impl LaunchContext<'_> {
     /// Starts the threads. `ready` is notified when the member may serve.
     pub(super) fn start_threads(
         &self,
         shared: &Shared<'_>,
         components: Components,
-        start: &Start,
+        start_mode: &Start,
         ready: &Sender<bool>,
     ) -> Result<Threads, LaunchError> {
         let Components {
@@ -71,16 +71,24 @@ impl Launch<'_> {
             failover_detector,
             descriptors,
         } = components;
-        let Restored { applier, hub, replica, committer, mut writer, wal_dir, forced, peers } =
-            restored;
+        let Restored {
+            applier,
+            hub,
+            replica,
+            committer,
+            mut writer,
+            wal_dir,
+            forced: forced_cluster,
+            peers,
+        } = restored;
         let self_heal = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
         // The readiness notification is gated by self-healing, and then by standby startup.
-        let (to_monitor, published) = mpsc::channel();
-        let (to_standby, admitted) = mpsc::channel();
-        let admit = if standby.is_some() { to_standby } else { ready.clone() };
+        let (published_tx, published_rx) = mpsc::channel();
+        let (to_standby_startup, admit_rx) = mpsc::channel();
+        let admit_tx = if standby.is_some() { to_standby_startup } else { ready.clone() };
         let mut publisher =
-            Publisher::new(shared, if self_heal { to_monitor } else { admit.clone() });
+            Publisher::new(shared, if self_heal { published_tx } else { admit_tx.clone() });
         publisher.publish_all(&applier);
         if standby.is_some() {
             // A standby may never have a leader, so the attributes published by an earlier run make
@@ -88,14 +96,17 @@ impl Launch<'_> {
             publisher.report_ready(&applier);
         }
 
-        let role = standby.as_ref().map(|tasks| Arc::clone(&tasks.role));
-        let identity =
-            PeerIdentity { version_pin: self.version_pin, standby: role, failover_detector };
+        let standby_context = standby.as_ref().map(|tasks| Arc::clone(&tasks.context));
+        let identity = PeerIdentity {
+            version_pin: self.version_pin,
+            standby: standby_context,
+            failover_detector,
+        };
         let peers = self.start_peers(shared, &applier, &peers, &reporters, identity)?;
         let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
         if let Some(tasks) = standby {
-            let committed = replica.logged_commit();
-            let startup = Startup { committed, published: admitted, ready: ready.clone() };
+            let commit_index = replica.logged_commit();
+            let startup = Startup { commit_index, published: admit_rx, ready: ready.clone() };
             tasks.start(
                 shared,
                 &peers.requests,
@@ -104,15 +115,23 @@ impl Launch<'_> {
                 peers.transport.handle(),
             );
         }
-        let start_monitor =
-            |record| heal::monitor::start(shared, &peers.requests, record, start, published, admit);
+        let start_monitor = |heal_record| {
+            heal::monitor::start(
+                shared,
+                &peers.requests,
+                heal_record,
+                start_mode,
+                published_rx,
+                admit_tx,
+            )
+        };
         let monitor = shared.self_heal.as_ref().map(start_monitor).transpose()?;
         let monitor_queue = monitor.as_ref().map(|monitor| monitor.queue.clone());
         // A dry run does not delay snapshots.
-        let snapshots = if self_heal { monitor_queue.clone() } else { None };
-        if let Some(forced) = forced {
+        let snapshot_gate = if self_heal { monitor_queue.clone() } else { None };
+        if let Some(forced_cluster) = forced_cluster {
             // From here on, startup cannot be rejected.
-            forced.write(&mut writer.log)?;
+            forced_cluster.write(&mut writer.log)?;
         }
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();
@@ -130,12 +149,24 @@ impl Launch<'_> {
         };
         let apply = threads::apply::start(shared, inputs, applier, publisher, outputs, watchers)?;
         let consensus = threads::consensus::start(
-            shared, events, replica, to_disk, wal_dir, &peers, snapshots,
+            shared,
+            events,
+            replica,
+            to_disk,
+            wal_dir,
+            &peers,
+            snapshot_gate,
         )?;
         let access_log = reporters.access_log_queue();
-        let settings = self.settings.clone();
+        let settings_requests = self.settings_requests.clone();
         let client_io = threads::client_io::start(
-            shared, to_watch, forwarder, readers, tracer, access_log, settings,
+            shared,
+            to_watch,
+            forwarder,
+            readers,
+            tracer,
+            access_log,
+            settings_requests,
         )?;
         Ok(Threads {
             inboxes: Arc::clone(&shared.inboxes),
@@ -163,7 +194,7 @@ impl Launch<'_> {
         failover_detector: &Arc<FailoverDetector>,
     ) -> Option<standby::Tasks> {
         let cluster_id = loaded.cluster.id();
-        let failover = self.failover.clone().filter(|plan| plan.cluster_id == cluster_id);
+        let failover = self.last_failover.clone().filter(|plan| plan.cluster_id == cluster_id);
         if let Some(plan) = &failover
             && loaded.cluster.members().len() == 0
             && loaded.peers.is_empty()
@@ -171,16 +202,18 @@ impl Launch<'_> {
             let others = plan.members.iter().filter(|member| member.id != loaded.member_id);
             loaded.peers = others.map(|member| (member.id, member.peer_urls.clone())).collect();
         }
-        let extra = &self.options.extra;
-        extra.standby().then(|| {
-            standby::Tasks::new(
-                &self.config,
-                extra,
-                cluster_id,
-                failover,
-                Arc::clone(failover_detector),
-            )
-        })
+        let extra_settings = &self.options.extra_settings;
+        if !extra_settings.standby() {
+            return None;
+        }
+        let failover_detector = Arc::clone(failover_detector);
+        Some(standby::Tasks::new(
+            &self.config,
+            extra_settings,
+            cluster_id,
+            failover,
+            failover_detector,
+        ))
     }
 
     fn start_peers(
@@ -220,19 +253,21 @@ struct Writers {
 impl Disks {
     /// Opens the data directory, or creates it.
     pub(super) fn open(
-        launch: &Launch<'_>,
+        context: &LaunchContext<'_>,
         clock: OsClock,
-        start: &Start,
+        start_mode: &Start,
     ) -> Result<(Self, Loaded<MemberDisk>), LaunchError> {
-        let Launch { config, security, options, .. } = launch;
+        let LaunchContext { config, security, options, .. } = context;
         let guard = DiskGuard::new(config.files(), config.request_timeout(), clock);
-        let guarded = || Layered::new(SystemDisk::default(), guard.clone());
-        let wal = MeteredDisk::new(guarded(), Metered::new(clock));
-        let backend = MeteredDisk::new(guarded(), Metered::new(clock));
+        let guarded_disk = || Layered::new(SystemDisk::default(), guard.clone());
+        let wal = MeteredDisk::new(guarded_disk(), Metered::new(clock));
+        let backend = MeteredDisk::new(guarded_disk(), Metered::new(clock));
         // A standby that has lost its directory may have left this cluster in a failover.
-        let reject_rejoin = options.extra.standby();
-        let loaded = data_dir::load(&wal, &backend, config, reject_rejoin, &security.peers, start)?;
-        let memory_lock = config.memory_mlock.then(|| MemoryLock::new(&loaded.storage));
+        let reject_rejoin = options.extra_settings.standby();
+        let loaded =
+            data_dir::load(&wal, &backend, config, reject_rejoin, &security.peers, start_mode)?;
+        let memory_lock =
+            if config.memory_mlock { Some(MemoryLock::new(&loaded.storage)) } else { None };
         let reclaimer = threads::reclaim::start(clock)?;
         Ok((Self { wal, backend, guard, memory_lock, reclaimer }, loaded))
     }

@@ -16,28 +16,28 @@ use tracing::{info, warn};
 use super::leader_timer::LeaderTimer;
 use crate::VERSION;
 use crate::config::version_pin::VersionPin;
-use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::hedging::{is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
 /// The time between two checks, as in etcd.
-const INTERVAL: Duration = Duration::from_secs(4);
+const CHECK_INTERVAL: Duration = Duration::from_secs(4);
 /// The time between two checks at the beginning of a term.
-const INTERVAL_SHORT: Duration = Duration::from_millis(20);
+const FAST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// How many checks at the beginning of a term have the short interval.
-const SHORT_INTERVALS: u32 = 100;
+const FAST_CHECKS_PER_TERM: u32 = 100;
 
 /// Checks the cluster version while this member leads. Runs as long as the runtime.
 pub(crate) async fn run(requests: Arc<PeerRequests>, version_pin: VersionPin) {
-    let highest = version_pin.highest();
+    let max_version = version_pin.highest();
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let mut has_warned = false;
     let mut term = 0;
     let mut checks_in_term = 0;
-    let mut proposed = None;
+    let mut last_proposal = None;
     loop {
-        let is_new_term = checks_in_term < SHORT_INTERVALS;
-        tokio::time::sleep(if is_new_term { INTERVAL_SHORT } else { INTERVAL }).await;
+        let is_new_term = checks_in_term < FAST_CHECKS_PER_TERM;
+        tokio::time::sleep(if is_new_term { FAST_CHECK_INTERVAL } else { CHECK_INTERVAL }).await;
         let current_term = requests.state.term.load(Ordering::Relaxed);
         checks_in_term = if current_term == term { checks_in_term + 1 } else { 0 };
         term = current_term;
@@ -47,18 +47,18 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, version_pin: VersionPin) {
         // starting, so they are queried only if the version may have to change.
         if !requests.state.is_leader()
             || cluster.version().is_none()
-            || is_new_term && !may_change(&cluster, highest)
+            || is_new_term && !may_change(&cluster, max_version)
         {
             continue;
         }
         let versions = versions(&cluster, &requests.state, &peer_client, !is_new_term).await;
-        if let Some(version) = target_version(&cluster, &versions, highest) {
+        if let Some(version) = target_version(&cluster, &versions, max_version) {
             let proposal = Some((term, version));
-            if is_new_term && proposed == proposal {
+            if is_new_term && last_proposal == proposal {
                 // The same proposal is already in flight.
                 continue;
             }
-            proposed = proposal;
+            last_proposal = proposal;
             info!(
                 from = cluster.version().map(Version::major_minor),
                 to = version.major_minor(),
@@ -115,24 +115,29 @@ pub(crate) async fn end_downgrades(requests: Arc<PeerRequests>, interval: Durati
 
 /// Whether the version may have to change. Otherwise a check only shows whether all members
 /// respond.
-fn may_change(cluster: &Cluster, highest: Version) -> bool {
-    cluster.downgrade().enabled || cluster.version().is_some_and(|version| version < highest)
+fn may_change(cluster: &Cluster, max_version: Version) -> bool {
+    cluster.downgrade().enabled || cluster.version().is_some_and(|version| version < max_version)
 }
 
 /// The version that the cluster should have, if it differs from the current one. `versions` has
-/// those of all members, or is empty if one is unknown. The version does not rise above `highest`.
-fn target_version(cluster: &Cluster, versions: &[Version], highest: Version) -> Option<Version> {
+/// those of all members, or is empty if one is unknown. The version does not rise above
+/// `max_version`.
+fn target_version(
+    cluster: &Cluster,
+    versions: &[Version],
+    max_version: Version,
+) -> Option<Version> {
     let current = cluster.version()?;
-    let lowest = versions.iter().min()?.cluster();
+    let min_version = versions.iter().min()?.cluster();
     let downgrade = cluster.downgrade();
     if downgrade.enabled {
         let target = Version::parse(&downgrade.target_version)?;
         // This member counts with its pinned version, as the others do.
-        let lowest = lowest.min(highest.max(current));
-        let is_valid = current.is_safe_downgrade(target) && lowest.is_valid_downgrade(target);
+        let min_version = min_version.min(max_version.max(current));
+        let is_valid = current.is_safe_downgrade(target) && min_version.is_valid_downgrade(target);
         return if is_valid { Some(target) } else { None };
     }
-    let next = lowest.min(highest);
+    let next = min_version.min(max_version);
     if current < next && current.is_valid_change(next) { Some(next) } else { None }
 }
 
@@ -161,8 +166,8 @@ async fn versions(
             log_failures,
         ));
     }
-    let others = in_flight.join_all().await;
-    others.into_iter().chain([Some(VERSION)]).collect::<Option<_>>().unwrap_or_default()
+    let peer_versions = in_flight.join_all().await;
+    peer_versions.into_iter().chain([Some(VERSION)]).collect::<Option<_>>().unwrap_or_default()
 }
 
 async fn server_version(
@@ -172,7 +177,7 @@ async fn server_version(
     log_failures: bool,
 ) -> Option<Version> {
     let in_flight = peer_client.version_of(&member, log_failures);
-    let error = match while_expected(in_flight, || is_connected(&state, member.id)).await {
+    let error = match wait_while_expected(in_flight, || is_connected(&state, member.id)).await {
         Some(Ok(response)) if response.server.is_some() => return response.server,
         Some(Ok(response)) => format!("not a version: {}", response.text),
         Some(Err(error)) => error.to_string(),

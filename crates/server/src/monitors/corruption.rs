@@ -27,17 +27,25 @@ use crate::peers::requests::PeerRequests;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Intervals {
     /// The interval for comparing all revisions; `None` means never.
-    revisions: Option<Duration>,
+    periodic_check: Option<Duration>,
     /// The interval for comparing the hashes that compactions computed; `None` means never.
-    compactions: Option<Duration>,
+    compact_hash_check: Option<Duration>,
 }
 
 impl Intervals {
     pub(crate) fn new(config: &Config) -> Self {
         let checks_compactions = config.feature_gates.compact_hash_check;
         Self {
-            revisions: Some(config.corrupt_check_time).filter(|time| !time.is_zero()),
-            compactions: checks_compactions.then_some(config.compact_hash_check_time),
+            periodic_check: if config.corrupt_check_time.is_zero() {
+                None
+            } else {
+                Some(config.corrupt_check_time)
+            },
+            compact_hash_check: if checks_compactions {
+                Some(config.compact_hash_check_time)
+            } else {
+                None
+            },
         }
     }
 }
@@ -45,27 +53,27 @@ impl Intervals {
 /// Compares the members at intervals while this one leads. Runs as long as the runtime, if any
 /// check is on.
 pub(crate) async fn run(requests: Arc<PeerRequests>, intervals: Intervals, metrics: Arc<Metrics>) {
-    if intervals.revisions.is_none() && intervals.compactions.is_none() {
+    if intervals.periodic_check.is_none() && intervals.compact_hash_check.is_none() {
         return;
     }
     let learners = DifferingLearners::new(Arc::clone(&requests.state));
     metrics.show(vec![Box::new(learners.clone())]);
     let mut verified_revision = 0;
-    let mut revisions = intervals.revisions.map(LeaderTimer::new);
-    let mut compactions = intervals.compactions.map(LeaderTimer::new);
-    if let Some(interval) = intervals.revisions {
+    let mut periodic_timer = intervals.periodic_check.map(LeaderTimer::new);
+    let mut compaction_timer = intervals.compact_hash_check.map(LeaderTimer::new);
+    if let Some(interval) = intervals.periodic_check {
         let local_id = hex(requests.state.member_id);
         let interval = std_duration(interval);
         info!("local-member-id" = local_id, interval, "enabled corruption checking");
     }
     loop {
         tokio::select! {
-            () = wait(&mut revisions, &requests.state) => {
+            () = wait(&mut periodic_timer, &requests.state) => {
                 if let Err(error) = revisions::check(&requests, &learners).await {
                     warn!(error, "failed to check hash KV");
                 }
             }
-            () = wait(&mut compactions, &requests.state) => {
+            () = wait(&mut compaction_timer, &requests.state) => {
                 compactions::check(&requests, &learners, &mut verified_revision).await;
             }
         }

@@ -1,5 +1,5 @@
 //! Agrees on slots for automatic defragmentation with the other members: fetches their reports,
-//! serves this member's, and tells apply when to begin. [`DefragSlots`] makes the decisions. The
+//! serves this member's, and tells apply when to start. [`DefragSlots`] makes the decisions. The
 //! same reports tell a member that is short of disk space how much the others have.
 
 use std::collections::BTreeMap;
@@ -18,13 +18,13 @@ use tokio::task::JoinSet;
 use tracing::{info, warn};
 use transport::Call;
 
-use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::hedging::{is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::Shared;
 
 /// The polling interval while the member waits for a slot.
-const INTERVAL: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The longest report that is read.
 const REPORT_BYTES_MAX: usize = 16 << 10;
 
@@ -60,8 +60,8 @@ impl DefragCoordinator {
     /// Takes a slot whenever the database needs one. Ends with the apply thread.
     pub(crate) async fn run(self: Arc<Self>) {
         tokio::spawn(Arc::clone(&self).poll_peer_space());
-        let mut changes = self.state.clone();
-        while changes.changed().await.is_ok() {
+        let mut state_changes = self.state.clone();
+        while state_changes.changed().await.is_ok() {
             let mut waiting_for = None;
             while self.updated_slots().is_waiting() {
                 let responses = self.query_all(DefragSlots::asks).await;
@@ -74,7 +74,7 @@ impl DefragCoordinator {
                     }
                     SlotStep::Wait(_) => {}
                 }
-                tokio::time::sleep(INTERVAL).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         }
     }
@@ -82,8 +82,8 @@ impl DefragCoordinator {
     /// Polls the other voters for their reports for as long as apply needs them, even during a
     /// defragmentation.
     async fn poll_peer_space(self: Arc<Self>) {
-        let mut changes = self.state.clone();
-        while changes.wait_for(|state| state.asks_for_room).await.is_ok() {
+        let mut state_changes = self.state.clone();
+        while state_changes.wait_for(|state| state.asks_for_room).await.is_ok() {
             let responses = self.query_all(|_, member| !member.is_learner).await;
             // If the queue is full, the next round delivers newer responses.
             if let Err(TrySendError::Disconnected(_)) =
@@ -91,7 +91,7 @@ impl DefragCoordinator {
             {
                 return;
             }
-            tokio::time::sleep(INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -129,7 +129,8 @@ impl DefragCoordinator {
             let state = Arc::clone(&self.requests.state);
             in_flight.spawn(async move {
                 let response = Box::pin(fetch_report(&member, &peer_client));
-                let response = while_expected(response, || is_connected(&state, member.id)).await;
+                let response =
+                    wait_while_expected(response, || is_connected(&state, member.id)).await;
                 (member.id, response.unwrap_or(SlotAnswer::Silent))
             });
         }

@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 use tracing::warn;
 
 use super::defrag_slots::fetch_report;
-use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::hedging::{is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
@@ -79,7 +79,7 @@ async fn query_cause(requests: &PeerRequests, id: u64) -> Cause {
     let Some(member) = cluster.member(id) else { return Cause::Unknown };
     let peer_client = PeerHttpClient::new(&requests.tls, requests.timeout);
     let in_flight = Box::pin(fetch_report(member, &peer_client));
-    match while_expected(in_flight, || is_connected(&requests.state, id)).await {
+    match wait_while_expected(in_flight, || is_connected(&requests.state, id)).await {
         Some(SlotAnswer::Report(report)) if report.is_disk_full() => Cause::Disk,
         // A member without a report never raises the alarm for its disk.
         Some(SlotAnswer::Report(_) | SlotAnswer::Absent) => Cause::Database,

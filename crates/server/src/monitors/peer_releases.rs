@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use tracing::{info, warn};
 
-use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::hedging::{is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
@@ -27,16 +27,21 @@ const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 const RETRY_INTERVAL: Duration = Duration::from_secs(4);
 
 /// The release and standby status of each member, by ID.
-type Responses = BTreeMap<u64, (PeerRelease, Contact)>;
+type Responses = BTreeMap<u64, PeerInfo>;
+
+struct PeerInfo {
+    release: PeerRelease,
+    standby_status: Contact,
+}
 
 /// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
-struct Gauges {
+struct UnsafePeerGauges {
     peers: IntGauge,
     causes: IntGaugeVec,
 }
 
-impl Gauges {
-    fn show(metrics: &Metrics) -> Self {
+impl UnsafePeerGauges {
+    fn register(metrics: &Metrics) -> Self {
         let help = "The number of other members whose release may apply writes differently from this member.";
         let peers = IntGauge::new("etcd_server_unsafe_peers", help).expect("the name is valid");
         let help =
@@ -64,28 +69,28 @@ impl Gauges {
 #[derive(Default)]
 struct FeatureUsage {
     /// The learners' peer URLs at the last check.
-    learners: BTreeMap<u64, Vec<String>>,
+    learner_urls: BTreeMap<u64, Vec<String>>,
     /// The members whose peer URLs were updated while they were learners. They stay here after a
     /// promotion, since old releases reject it.
-    updated: BTreeSet<u64>,
+    updated_learners: BTreeSet<u64>,
 }
 
 impl FeatureUsage {
     /// The conditions that the cluster meets now.
     fn conditions(&mut self, state: &State, cluster: &Cluster) -> Vec<Condition> {
-        let previous_learners = std::mem::take(&mut self.learners);
+        let previous_learners = std::mem::take(&mut self.learner_urls);
         for learner in cluster.members().filter(|member| member.is_learner) {
             if previous_learners.get(&learner.id).is_some_and(|urls| *urls != learner.peer_urls) {
-                self.updated.insert(learner.id);
+                self.updated_learners.insert(learner.id);
             }
-            self.learners.insert(learner.id, learner.peer_urls.clone());
+            self.learner_urls.insert(learner.id, learner.peer_urls.clone());
         }
-        self.updated.retain(|id| cluster.member(*id).is_some());
+        self.updated_learners.retain(|id| cluster.member(*id).is_some());
         let is_met = |condition: &Condition| match condition {
             Condition::Users => state.auth.read().is_enabled(),
             Condition::Alarm => !state.alarms.read().is_empty(),
             Condition::NestedTransactions => state.peer_releases().has_nested_transactions(),
-            Condition::UpdatedLearner => !self.updated.is_empty(),
+            Condition::UpdatedLearner => !self.updated_learners.is_empty(),
         };
         Condition::ALL.into_iter().filter(is_met).collect()
     }
@@ -102,17 +107,19 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
     let mut gauges = None;
     let mut log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
     loop {
-        let refresh = state.peer_releases().pending_renewal();
-        let refresh_all = refresh.is_some();
+        let pending_refresh = state.peer_releases().pending_renewal();
+        let refresh_all = pending_refresh.is_some();
         let connections = state.active_since.read().clone();
         responded.retain(|id, since| connections.get(id) == Some(since));
         let cluster = state.cluster();
-        let others = || cluster.members().filter(|member| member.id != state.member_id);
-        let due = others().filter(|member| match connections.contains_key(&member.id) {
-            true => refresh_all || !responded.contains_key(&member.id),
-            false => refresh_all && member.is_started(),
-        });
-        let responses = query_releases(due.cloned().collect(), &responded, &requests).await;
+        let peers = || cluster.members().filter(|member| member.id != state.member_id);
+        let members_to_query =
+            peers().filter(|member| match connections.contains_key(&member.id) {
+                true => refresh_all || !responded.contains_key(&member.id),
+                false => refresh_all && member.is_started(),
+            });
+        let responses =
+            query_releases(members_to_query.cloned().collect(), &responded, &requests).await;
         responded.extend(responses.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
         record_non_standby_peers(&requests, &responses, &connections);
 
@@ -122,11 +129,12 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         let conditions_met = usage.conditions(state, &cluster);
         let previous_compatibilities = std::mem::take(&mut compatibilities);
         let mut releases = BTreeMap::new();
-        for member in others() {
+        for member in peers() {
             let previous = previous_releases.get(&member.id);
-            let Some(release) = responses.get(&member.id).map(|(release, _)| release).or(previous)
-            else {
-                continue;
+            let release = match (responses.get(&member.id), previous) {
+                (Some(info), _) => &info.release,
+                (None, Some(previous)) => previous,
+                (None, None) => continue,
             };
             let compatibility = check_release(*release, &conditions_met);
             let is_new = previous != Some(release)
@@ -138,15 +146,17 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
             releases.insert(member.id, *release);
         }
         if gauges.is_some() || compatibilities.values().any(is_unsafe) {
-            gauges.get_or_insert_with(|| Gauges::show(&metrics)).set(&compatibilities);
+            gauges
+                .get_or_insert_with(|| UnsafePeerGauges::register(&metrics))
+                .set(&compatibilities);
         }
-        state.peer_releases().publish(releases, refresh);
+        state.peer_releases().publish(releases, pending_refresh);
 
         if should_log_again {
             log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
         }
-        let is_complete = connections.keys().all(|id| responded.contains_key(id));
-        let wake_at = if is_complete { log_again_at } else { Instant::now() + RETRY_INTERVAL };
+        let all_responded = connections.keys().all(|id| responded.contains_key(id));
+        let wake_at = if all_responded { log_again_at } else { Instant::now() + RETRY_INTERVAL };
         let _ = timeout_at(wake_at, state.peer_releases().notified()).await;
     }
 }
@@ -167,9 +177,11 @@ async fn query_releases(
         let has_responded = responded.contains_key(&member.id);
         in_flight.spawn(async move {
             let is_expected = || !has_responded && is_connected(&state, member.id);
-            let response =
-                while_expected(peer_client.version_of(&member, false), is_expected).await?.ok()?;
-            Some((member.id, (response.release?, response.contact)))
+            let response = wait_while_expected(peer_client.version_of(&member, false), is_expected)
+                .await?
+                .ok()?;
+            let info = PeerInfo { release: response.release?, standby_status: response.contact };
+            Some((member.id, info))
         });
     }
     in_flight.join_all().await.into_iter().flatten().collect()
@@ -182,7 +194,8 @@ fn record_non_standby_peers(
 ) {
     let mut non_standby = requests.non_standby_peers.lock();
     non_standby.retain(|id, _| connections.contains_key(id) && !responses.contains_key(id));
-    let is_non_standby = |id| matches!(responses.get(id), Some((_, Contact::Ordinary)));
+    let is_non_standby =
+        |id| matches!(responses.get(id), Some(PeerInfo { standby_status: Contact::Ordinary, .. }));
     non_standby.extend(connections.iter().filter(|(id, _)| is_non_standby(*id)));
 }
 

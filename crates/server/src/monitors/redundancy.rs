@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tracing::info;
 use transport::Transport;
 
-use crate::peers::hedging::{is_connected, while_expected};
+use crate::peers::hedging::{is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 
@@ -41,9 +41,9 @@ pub(crate) async fn run(
                 cluster.is_ready_for_restart(peer_statuses)
             }
         };
-        let others = || cluster.voters().filter(|member| member.id != state.member_id);
+        let other_voters = || cluster.voters().filter(|member| member.id != state.member_id);
         let mut in_flight = JoinSet::new();
-        for member in others() {
+        for member in other_voters() {
             in_flight.spawn(query_member(
                 member.clone(),
                 Arc::clone(state),
@@ -55,8 +55,8 @@ pub(crate) async fn run(
         while let Some(result) = in_flight.join_next().await {
             peer_statuses.extend(result.ok().flatten());
             // Once a quorum is connected, no further response can change a positive result.
-            let connected = peer_statuses.iter().filter(|peer| peer.has_connected).count();
-            if cluster.is_quorum(connected) && is_ready(&peer_statuses) {
+            let connected_count = peer_statuses.iter().filter(|peer| peer.has_connected).count();
+            if cluster.is_quorum(connected_count) && is_ready(&peer_statuses) {
                 break;
             }
         }
@@ -66,14 +66,16 @@ pub(crate) async fn run(
         }
         let has_connected =
             |id| peer_statuses.iter().any(|peer| peer.id == id && peer.has_connected);
-        let missing: Vec<_> =
-            others().filter(|peer| !has_connected(peer.id)).map(|peer| peer.name.clone()).collect();
-        if missing != last_logged {
+        let missing_members: Vec<_> = other_voters()
+            .filter(|peer| !has_connected(peer.id))
+            .map(|peer| peer.name.clone())
+            .collect();
+        if missing_members != last_logged {
             info!(
-                "missing-members" = missing.join(","),
+                "missing-members" = missing_members.join(","),
                 "not ready until the cluster could lose another member"
             );
-            last_logged = missing;
+            last_logged = missing_members;
         }
         tokio::time::sleep(RETRY_DELAY).await;
     }
@@ -90,7 +92,7 @@ async fn query_member(
     let queries = async {
         tokio::join!(peer_client.version_of(&member, false), peer_client.catch_up_member(&member))
     };
-    let (version, caught_up) = while_expected(queries, || is_connected(&state, id)).await?;
+    let (version, caught_up) = wait_while_expected(queries, || is_connected(&state, id)).await?;
     let is_waiting = caught_up.and(version.ok())?.awaits_redundancy;
     let has_connected = transport.upgrade().is_some_and(|strong| strong.open_streams(id) > 0);
     Some(Partner { id, has_connected, is_waiting })

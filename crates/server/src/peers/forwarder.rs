@@ -23,7 +23,7 @@ use transport::{Call, Connections, PeerUrl, RENEWALS_PER_REQUEST_MAX, Refusal};
 use self::attempt::{AttemptTask, Progress};
 use super::promotion::LocalPromoter;
 use super::requests::PeerRequests;
-use crate::ports::connection_limit::Descriptors;
+use crate::ports::connection_limit::FdBudget;
 use crate::shared::inboxes::deliver;
 
 /// The maximum number of in-flight promotions from this member's clients.
@@ -35,7 +35,7 @@ pub(crate) async fn run(
     requests: Arc<PeerRequests>,
     local_promoter: LocalPromoter,
     inboxes: Arc<[Arc<Inbox>]>,
-    descriptors: Arc<Descriptors>,
+    descriptors: Arc<FdBudget>,
 ) {
     // It holds at most one message for each in-flight request, and one for each attempt.
     let (progress_sender, mut progress) = mpsc::unbounded_channel();
@@ -44,11 +44,11 @@ pub(crate) async fn run(
     let mut timer = std::pin::pin!(sleep(Duration::ZERO));
     loop {
         let now = forwarder.epoch.elapsed();
-        forwarder.advance(now);
+        forwarder.tick(now);
         let deadline = forwarder.relay.next_due(now).map(|deadline| forwarder.epoch + deadline);
         // Resetting the timer can cost a system call, so an earlier deadline is kept.
-        if let Some(deadline) =
-            deadline.filter(|deadline| *deadline < timer.deadline() || timer.is_elapsed())
+        if let Some(deadline) = deadline
+            && (deadline < timer.deadline() || timer.is_elapsed())
         {
             timer.as_mut().reset(deadline);
         }
@@ -83,11 +83,11 @@ struct Forwarder {
     relay: Relay,
     /// The relay's times count from here.
     epoch: Instant,
-    descriptors: Arc<Descriptors>,
+    descriptors: Arc<FdBudget>,
     connections: Connections,
     attempts: JoinSet<()>,
     progress: mpsc::UnboundedSender<Progress>,
-    promotions: Arc<Semaphore>,
+    promotion_permits: Arc<Semaphore>,
     local_promoter: Arc<LocalPromoter>,
 }
 
@@ -96,7 +96,7 @@ impl Forwarder {
         requests: Arc<PeerRequests>,
         local_promoter: LocalPromoter,
         inboxes: Arc<[Arc<Inbox>]>,
-        descriptors: Arc<Descriptors>,
+        descriptors: Arc<FdBudget>,
         progress: mpsc::UnboundedSender<Progress>,
     ) -> Self {
         Self {
@@ -108,7 +108,7 @@ impl Forwarder {
             inboxes,
             attempts: JoinSet::new(),
             progress,
-            promotions: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
+            promotion_permits: Arc::new(Semaphore::new(PROMOTIONS_MAX)),
             local_promoter: Arc::new(local_promoter),
         }
     }
@@ -129,7 +129,7 @@ impl Forwarder {
     }
 
     /// Handles a leader change, fails expired requests, and starts the attempts that are due.
-    fn advance(&mut self, now: Duration) {
+    fn tick(&mut self, now: Duration) {
         if self.relay.follow(self.requests.state.leader.load(Ordering::Relaxed)) {
             self.attempts.abort_all();
             self.connections = new_connections(&self.requests, &self.descriptors);
@@ -138,8 +138,8 @@ impl Forwarder {
             respond(&self.inboxes, token, Err(deadline_error(&self.requests)));
         }
         while self.attempts.try_join_next().is_some() {}
-        let extra_max = self.descriptors.extra_attempts_max();
-        while let Some(attempt) = self.relay.begin(extra_max, now) {
+        let extra_attempts_max = self.descriptors.extra_attempts_max();
+        while let Some(attempt) = self.relay.begin(extra_attempts_max, now) {
             let task = AttemptTask {
                 attempt,
                 connections: self.connections.clone(),
@@ -164,11 +164,11 @@ impl Forwarder {
     fn spawn_promotion(&self, id: u64, forwarded: AskLeader) {
         let requests = Arc::clone(&self.requests);
         let inboxes = Arc::clone(&self.inboxes);
-        let promotions = Arc::clone(&self.promotions);
+        let promotion_permits = Arc::clone(&self.promotion_permits);
         let local_promoter = Arc::clone(&self.local_promoter);
         tokio::spawn(async move {
             let auth_token = forwarded.auth_token.as_ref().map(auth::Token::as_str);
-            let result = match timeout_at(forwarded.deadline, promotions.acquire()).await {
+            let result = match timeout_at(forwarded.deadline, promotion_permits.acquire()).await {
                 // The RPC layer has already checked the user, who presented a client certificate.
                 Ok(_permit) if auth_token.is_none() && requests.state.auth.read().is_enabled() => {
                     let promotion = Box::pin(local_promoter.promote(id));
@@ -188,7 +188,7 @@ impl Forwarder {
     }
 }
 
-fn new_connections(requests: &PeerRequests, descriptors: &Descriptors) -> Connections {
+fn new_connections(requests: &PeerRequests, descriptors: &FdBudget) -> Connections {
     Connections::new(Some(&requests.tls))
         .with_round_trip(requests.limits.round_trip())
         .counted_in(Arc::clone(&descriptors.to_leader))

@@ -29,8 +29,8 @@ impl PeerRequests {
             }
             Request::HashKv { revision, reply } => {
                 let result = self.hash_kv(revision).await;
-                let result = result.map(|(hash, current)| HashKv {
-                    revision: current,
+                let result = result.map(|(hash, current_revision)| HashKv {
+                    revision: current_revision,
                     hash: hash.hash,
                     compact_revision: hash.compact_revision,
                     hash_revision: hash.revision,

@@ -22,7 +22,7 @@ pub(crate) fn is_connected(state: &State, id: u64) -> bool {
 
 /// Waits for a response for [`TimeLimits::GRACE`], and then for as long as it is expected. The
 /// request must have a timeout of its own.
-pub(crate) async fn while_expected<T>(
+pub(crate) async fn wait_while_expected<T>(
     response: impl Future<Output = T>,
     is_expected: impl Fn() -> bool,
 ) -> Option<T> {
@@ -89,7 +89,7 @@ mod tests {
             let started_at = Instant::now();
             let response = sleep(Duration::from_millis(answer_at));
             let response =
-                while_expected(response, || started_at.elapsed().as_millis() < expected_until)
+                wait_while_expected(response, || started_at.elapsed().as_millis() < expected_until)
                     .await;
             assert_eq!((response.is_some(), started_at.elapsed().as_millis()), (counts, end));
         }

@@ -14,7 +14,7 @@ use transport::{
 
 use super::hedging::hedged_request;
 
-const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
+const CLUSTER_ID_HEADER: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 
 /// An HTTP client for peers. It keeps its connections until its last clone is dropped.
 #[derive(Clone)]
@@ -147,7 +147,7 @@ impl PeerHttpClient {
         let content =
             if revision == 0 { "{}".to_owned() } else { format!("{{\"revision\":{revision}}}") };
         let call = Call {
-            headers: vec![(CLUSTER_ID, cluster_id)],
+            headers: vec![(CLUSTER_ID_HEADER, cluster_id)],
             content: Some(("application/json", content.into())),
             ..self.call(url, PeerPage::HashKv).map_err(|err| to_error(&err))?
         };
@@ -224,7 +224,7 @@ pub(crate) fn expect_status(response: Answer, status: u16) -> Result<Answer, Pee
 }
 
 fn cluster_id(response: &Answer) -> Result<u64, PeerHttpError> {
-    let text = response.headers.get(CLUSTER_ID).and_then(|id| id.to_str().ok());
+    let text = response.headers.get(CLUSTER_ID_HEADER).and_then(|id| id.to_str().ok());
     let text = text.unwrap_or("no such header");
     u64::from_str_radix(text, 16).map_err(|_| PeerHttpError::ClusterId(text.to_owned()))
 }

@@ -28,9 +28,9 @@ pub(crate) fn add(transport: &Transport, peers: &[(u64, Vec<String>)]) {
 
 /// Replaces all members of the transport by those of the state, at startup and after a snapshot.
 pub(crate) fn replace(transport: &Transport, cluster: &Cluster) {
-    let others = cluster.members().filter(|member| member.id != cluster.local_id());
-    let others: Vec<_> = others.map(|member| (member.id, member.peer_urls.clone())).collect();
-    log_error(transport.replace_peers(&others, cluster.removed()));
+    let peers = cluster.members().filter(|member| member.id != cluster.local_id());
+    let peers: Vec<_> = peers.map(|member| (member.id, member.peer_urls.clone())).collect();
+    log_error(transport.replace_peers(&peers, cluster.removed()));
 }
 
 fn log_error(result: Result<(), cluster::InitialError>) {

@@ -16,7 +16,7 @@ use replica::{ConfProposal, Event};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
-use super::hedging::{is_connected, while_expected};
+use super::hedging::{is_connected, wait_while_expected};
 use super::http_client::PeerHttpClient;
 use super::requests::PeerRequests;
 use crate::shared::Shared;
@@ -29,7 +29,7 @@ pub(crate) struct LocalPromoter {
     requests: Arc<PeerRequests>,
     consensus: mpsc::Sender<Event>,
     metrics: Arc<Metrics>,
-    is_strict: bool,
+    strict_reconfig_check: bool,
     /// A learner that takes longer for a read is not ready.
     read_timeout: Duration,
 }
@@ -40,7 +40,7 @@ impl LocalPromoter {
             requests,
             consensus: shared.consensus.clone(),
             metrics: Arc::clone(&shared.metrics),
-            is_strict: shared.config.strict_reconfig_check,
+            strict_reconfig_check: shared.config.strict_reconfig_check,
             read_timeout: shared.config.timeouts().short_request(),
         }
     }
@@ -69,7 +69,7 @@ impl LocalPromoter {
         if !self.is_ready(&learner).await {
             return Err(Error::LearnerNotReady);
         }
-        rpc::may_promote(state, self.is_strict, id)?;
+        rpc::may_promote(state, self.strict_reconfig_check, id)?;
         let proposal =
             ConfProposal { needs_ready_learner: false, ..ConfProposal::promotion(id, 0) };
         self.consensus
@@ -94,7 +94,8 @@ impl LocalPromoter {
         let state = &self.requests.state;
         let peer_client = PeerHttpClient::new(&self.requests.tls, self.read_timeout);
         let read = peer_client.catch_up_member(learner);
-        let response = while_expected(read, || is_connected(state, learner.id)).await.flatten();
+        let response =
+            wait_while_expected(read, || is_connected(state, learner.id)).await.flatten();
         response.is_some_and(|response| response.cluster_id == Some(state.cluster_id))
     }
 }

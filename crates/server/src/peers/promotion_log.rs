@@ -11,21 +11,21 @@ use super::requests::PeerRequests;
 pub(super) struct PromotionLogEntry<'a> {
     /// `None` if the access log is off.
     log: Option<(&'a AccessLog, Requester)>,
-    member: u64,
+    member_id: u64,
     result: Result<(), Error>,
 }
 
 impl<'a> PromotionLogEntry<'a> {
     pub(super) fn start(
         requests: &'a PeerRequests,
-        member: u64,
+        member_id: u64,
         caller: &Caller,
         token: Option<&str>,
     ) -> Self {
         let requester =
             || Requester::peer(caller.address(), caller.common_name(), token, &requests.state);
         let log = requests.access_log.as_deref().map(|log| (log, requester()));
-        Self { log, member, result: Err(Error::Stopped) }
+        Self { log, member_id, result: Err(Error::Stopped) }
     }
 
     pub(super) fn finish(mut self, result: Result<(), Error>) {
@@ -36,7 +36,7 @@ impl<'a> PromotionLogEntry<'a> {
 impl Drop for PromotionLogEntry<'_> {
     fn drop(&mut self) {
         if let Some((log, requester)) = &self.log {
-            log.record_promotion(requester, self.member, self.result);
+            log.record_promotion(requester, self.member_id, self.result);
         }
     }
 }

@@ -35,7 +35,7 @@ pub(crate) struct PeerRequests {
     pub(crate) state: Arc<State>,
     metrics: Arc<Metrics>,
     pub(super) access_log: Option<Arc<AccessLog>>,
-    is_strict: bool,
+    strict_reconfig_check: bool,
     /// TLS for requests of this member to others.
     pub(crate) tls: Tls,
     /// The proposal timeout.
@@ -46,9 +46,9 @@ pub(crate) struct PeerRequests {
     reader: Mutex<mvcc::Reader>,
     pending: Mutex<PendingRequests>,
     /// Permits for in-flight lease requests, and for those in the consensus queue.
-    open_lease_requests: Semaphore,
-    queued_lease_requests: Semaphore,
-    key_lists: Semaphore,
+    in_flight_lease_permits: Semaphore,
+    queued_lease_permits: Semaphore,
+    key_list_permits: Semaphore,
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
     pub(crate) non_standby_peers: Mutex<BTreeMap<u64, Instant>>,
@@ -67,16 +67,16 @@ impl PeerRequests {
             state: Arc::clone(&shared.state),
             metrics: Arc::clone(&shared.metrics),
             access_log,
-            is_strict: shared.config.strict_reconfig_check,
+            strict_reconfig_check: shared.config.strict_reconfig_check,
             tls,
             timeout,
             limits: shared.config.timeouts(),
             consensus: shared.consensus.clone(),
             apply: shared.apply.clone(),
             reader: Mutex::new(reader),
-            open_lease_requests: Semaphore::new(forwarded_requests_max(shared.resources)),
-            queued_lease_requests: Semaphore::new(LEASE_REQUESTS_MAX),
-            key_lists: Semaphore::new(KEY_LISTS_MAX),
+            in_flight_lease_permits: Semaphore::new(forwarded_requests_max(shared.resources)),
+            queued_lease_permits: Semaphore::new(LEASE_REQUESTS_MAX),
+            key_list_permits: Semaphore::new(KEY_LISTS_MAX),
             non_standby_peers: Mutex::default(),
             pending: Mutex::new(PendingRequests::new(
                 ids,
@@ -203,7 +203,7 @@ impl PeerRequests {
         if !self.state.is_leader() {
             return Err(Error::NotLeader);
         }
-        rpc::may_promote(&self.state, self.is_strict, id)?;
+        rpc::may_promote(&self.state, self.strict_reconfig_check, id)?;
         let (request_id, receiver) = self.pending.lock().add_proposal();
         let proposal = ConfProposal::promotion(id, request_id);
         self.consensus

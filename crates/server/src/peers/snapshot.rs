@@ -14,33 +14,36 @@ pub(crate) fn send(
     message: raft::Message,
     view: apply::SnapshotView,
 ) {
-    let db =
-        Database { image: view.tx.image(), metrics: Arc::clone(metrics), opened: Instant::now() };
+    let db = SnapshotDatabase {
+        image: view.tx.image(),
+        metrics: Arc::clone(metrics),
+        opened_at: Instant::now(),
+    };
     transport.send_resumable_snapshot(message, db);
 }
 
 /// The whole file of a database as a transaction sees it.
-struct Database {
+struct SnapshotDatabase {
     image: bolt::Image,
     metrics: Arc<Metrics>,
-    opened: Instant,
+    opened_at: Instant,
 }
 
-impl Drop for Database {
+impl Drop for SnapshotDatabase {
     /// As in etcd, the duration of a snapshot is the time that its database is open, even if
     /// sending fails.
     fn drop(&mut self) {
-        let took = self.opened.elapsed();
+        let took = self.opened_at.elapsed();
         self.metrics.disk_backend_snapshot_duration_seconds.observe(took.as_secs_f64());
     }
 }
 
-impl SnapshotDb for Database {
+impl SnapshotDb for SnapshotDatabase {
     fn size(&self) -> u64 {
         self.image.size()
     }
 
-    fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
-        self.image.read_at(offset, into).map_err(io::Error::other)
+    fn read_at(&mut self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
+        self.image.read_at(offset, buf).map_err(io::Error::other)
     }
 }

@@ -89,7 +89,7 @@ impl ClientPorts {
             clients.listeners.iter().map(|(listener, protocols)| (listener.address(), *protocols));
         let ports: Vec<_> = ports.collect();
         let announce = move || announce_ready(&became_ready, &notices, &ports);
-        let mut threads = if shared.extra.standby() {
+        let mut threads = if shared.extra_settings.standby() {
             // A failover must reach a standby that cannot become ready. The RPC layer rejects other
             // requests until then.
             let announce = move || {
@@ -151,8 +151,8 @@ fn client_ports<'a>(
 ) -> Result<Vec<(&'a Url, Protocols)>, LaunchError> {
     let port = if http_urls.is_empty() { Port::Client } else { Port::Grpc };
     let mut ports: Vec<(&Url, Protocols)> = Vec::new();
-    let all = urls.iter().map(|url| (url, port));
-    for (url, port) in all.chain(http_urls.iter().map(|url| (url, Port::Http))) {
+    let client_urls = urls.iter().map(|url| (url, port));
+    for (url, port) in client_urls.chain(http_urls.iter().map(|url| (url, Port::Http))) {
         let protocols = Protocols::new(url, port);
         let is_ephemeral = url.host_port().is_some_and(|(_, port)| matches!(port, "" | "0"));
         match ports.iter_mut().find(|(other, _)| other.address() == url.address()) {

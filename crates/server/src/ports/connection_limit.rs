@@ -12,7 +12,7 @@ use rpc::ConnectionPermit;
 use crate::{Config, LaunchError};
 
 /// etcd does not start with this many descriptors or fewer.
-const TOO_FEW_FDS: usize = 150;
+const ETCD_RESERVED_FDS: usize = 150;
 /// The descriptors for the member's files, the runtimes of its other threads, name lookups, and the
 /// connections that it opens to other members. An idle member has about 30 of these.
 const INTERNAL_FDS: usize = 80;
@@ -32,7 +32,7 @@ const CONNECTIONS_MIN: usize = 60;
 
 /// How the descriptors for connections are divided, and how many are in use.
 #[derive(Debug, Default)]
-pub(crate) struct Descriptors {
+pub(crate) struct FdBudget {
     /// The maximum number of client connections. Other connections may borrow three quarters of
     /// these.
     clients_max: usize,
@@ -50,8 +50,8 @@ pub(crate) struct Descriptors {
     pub(crate) to_leader: Arc<AtomicUsize>,
 }
 
-impl Descriptors {
-    fn persistent(&self) -> usize {
+impl FdBudget {
+    fn persistent_connections(&self) -> usize {
         self.peers.others().saturating_sub(self.short_lived.others())
     }
 
@@ -59,20 +59,21 @@ impl Descriptors {
         self.to_leader.load(Ordering::Relaxed).saturating_sub(RESERVED_ATTEMPTS)
     }
 
-    fn borrowed(&self) -> usize {
-        self.persistent().saturating_sub(self.persistent_reserved) + self.borrowed_to_leader()
+    fn borrowed_fds(&self) -> usize {
+        self.persistent_connections().saturating_sub(self.persistent_reserved)
+            + self.borrowed_to_leader()
     }
 
     /// How many more descriptors can be borrowed; `None` if the limit is exceeded.
-    fn spare(&self) -> Option<usize> {
-        let for_clients = self.clients.others().max(self.clients_max / 4);
-        self.clients_max.checked_sub(for_clients + self.borrowed())
+    fn borrowable(&self) -> Option<usize> {
+        let client_fds = self.clients.others().max(self.clients_max / 4);
+        self.clients_max.checked_sub(client_fds + self.borrowed_fds())
     }
 
     /// The maximum number of requests to the leader that may be in flight beyond
     /// [`RESERVED_ATTEMPTS`].
     pub(crate) fn extra_attempts_max(&self) -> usize {
-        (self.borrowed_to_leader() + self.spare().unwrap_or(0)).min(BORROWED_TO_LEADER_MAX)
+        (self.borrowed_to_leader() + self.borrowable().unwrap_or(0)).min(BORROWED_TO_LEADER_MAX)
     }
 }
 
@@ -80,7 +81,7 @@ impl Descriptors {
 /// one is closed.
 #[derive(Clone, Debug)]
 pub(crate) struct ConnectionLimit {
-    pub(crate) descriptors: Arc<Descriptors>,
+    pub(crate) descriptors: Arc<FdBudget>,
     is_peer_port: bool,
     /// The maximum number of connections, if no others are open.
     pub(crate) max: usize,
@@ -90,15 +91,15 @@ impl ConnectionLimit {
     pub(crate) fn is_reached(&self) -> bool {
         let descriptors = &self.descriptors;
         if !self.is_peer_port {
-            return descriptors.clients.others() + descriptors.borrowed() >= self.max;
+            return descriptors.clients.others() + descriptors.borrowed_fds() >= self.max;
         }
-        descriptors.persistent() >= descriptors.persistent_reserved
-            && descriptors.spare().unwrap_or(0) == 0
+        descriptors.persistent_connections() >= descriptors.persistent_reserved
+            && descriptors.borrowable().unwrap_or(0) == 0
             && descriptors.short_lived.others() >= descriptors.short_lived_max
     }
 
     /// Counts a connection until the returned value is dropped.
-    pub(crate) fn count(&self) -> ConnectionPermit {
+    pub(crate) fn acquire(&self) -> ConnectionPermit {
         let descriptors = &self.descriptors;
         if self.is_peer_port { descriptors.peers.clone() } else { descriptors.clients.clone() }
     }
@@ -107,8 +108,8 @@ impl ConnectionLimit {
     /// persistent one.
     pub(crate) fn acquire_if_short_lived(&self) -> Option<ConnectionPermit> {
         let descriptors = &self.descriptors;
-        if descriptors.persistent() > descriptors.persistent_reserved
-            && descriptors.spare().is_none()
+        if descriptors.persistent_connections() > descriptors.persistent_reserved
+            && descriptors.borrowable().is_none()
         {
             Some(descriptors.short_lived.clone())
         } else {
@@ -127,37 +128,37 @@ pub(crate) struct ConnectionLimits {
 
 impl ConnectionLimits {
     /// Divides the descriptors of this process among the ports.
-    pub(crate) fn by_descriptors(config: &Config) -> Result<Self, LaunchError> {
+    pub(crate) fn from_fd_limit(config: &Config) -> Result<Self, LaunchError> {
         let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
-        Self::divide(limit, config)
+        Self::with_fd_limit(limit, config)
     }
 
-    fn divide(limit: usize, config: &Config) -> Result<Self, LaunchError> {
-        let listeners = config.listen_client_urls.len()
+    fn with_fd_limit(limit: usize, config: &Config) -> Result<Self, LaunchError> {
+        let listener_count = config.listen_client_urls.len()
             + config.listen_client_http_urls.len()
             + config.listen_metrics_urls.len()
             + config.listen_peer_urls.len();
         let threads = config.front_door_threads;
-        let internal = INTERNAL_FDS + listeners + THREAD_FDS * threads;
-        let required = TOO_FEW_FDS.max(internal + CONNECTIONS_MIN);
-        if limit <= required {
-            let hint = match required > TOO_FEW_FDS && threads > 1 {
+        let internal_fds = INTERNAL_FDS + listener_count + THREAD_FDS * threads;
+        let required_fds = ETCD_RESERVED_FDS.max(internal_fds + CONNECTIONS_MIN);
+        if limit <= required_fds {
+            let hint = match required_fds > ETCD_RESERVED_FDS && threads > 1 {
                 true => format!(", or set --front-door-threads to less than {threads}"),
                 false => String::new(),
             };
             return Err(LaunchError::Resources(format!(
-                "file descriptor limit of etcd process is too low; please set higher (limit {limit}, recommended-limit {required}){hint}"
+                "file descriptor limit of etcd process is too low; please set higher (limit {limit}, recommended-limit {required_fds}){hint}"
             )));
         }
-        let connections = limit - internal;
-        let for_peers = PEER_CONNECTIONS_RESERVED.min(connections / 3);
-        let clients_max = connections - for_peers - METRICS_CONNECTIONS_MIN;
-        let descriptors = Arc::new(Descriptors {
+        let connection_fds = limit - internal_fds;
+        let peer_fds = PEER_CONNECTIONS_RESERVED.min(connection_fds / 3);
+        let clients_max = connection_fds - peer_fds - METRICS_CONNECTIONS_MIN;
+        let descriptors = Arc::new(FdBudget {
             clients_max,
-            persistent_reserved: for_peers - for_peers / 2,
-            short_lived_max: for_peers / 2,
-            ..Descriptors::default()
+            persistent_reserved: peer_fds - peer_fds / 2,
+            short_lived_max: peer_fds / 2,
+            ..FdBudget::default()
         });
         let limit = |is_peer_port, max| ConnectionLimit {
             descriptors: Arc::clone(&descriptors),
@@ -167,7 +168,7 @@ impl ConnectionLimits {
         Ok(Self {
             clients: limit(false, clients_max),
             metrics: limit(false, clients_max + METRICS_CONNECTIONS_MIN),
-            peers: limit(true, for_peers + clients_max - clients_max / 4),
+            peers: limit(true, peer_fds + clients_max - clients_max / 4),
         })
     }
 }
@@ -176,16 +177,16 @@ impl ConnectionLimits {
 mod tests {
     use super::*;
 
-    fn divide(limit: usize, front_door_threads: usize) -> Result<ConnectionLimits, String> {
+    fn with_fd_limit(limit: usize, front_door_threads: usize) -> Result<ConnectionLimits, String> {
         let config = Config { front_door_threads, ..Config::default() };
-        ConnectionLimits::divide(limit, &config).map_err(|err| err.to_string())
+        ConnectionLimits::with_fd_limit(limit, &config).map_err(|err| err.to_string())
     }
 
     /// Opens all connections that a port takes. Each has its permit, and another if it is brief.
     fn fill(limit: &ConnectionLimit) -> Vec<(ConnectionPermit, Option<ConnectionPermit>)> {
         let mut open = Vec::new();
         while !limit.is_reached() {
-            let permit = limit.count();
+            let permit = limit.acquire();
             open.push((
                 permit,
                 if limit.is_peer_port { limit.acquire_if_short_lived() } else { None },
@@ -197,10 +198,12 @@ mod tests {
     #[test]
     fn connections_leave_descriptors_for_any_number_of_threads() {
         for threads in 1..=Config::FRONT_DOOR_THREADS_MAX {
-            assert!(divide(usize::MAX, threads).is_ok_and(|limits| !limits.peers.is_reached()));
+            assert!(
+                with_fd_limit(usize::MAX, threads).is_ok_and(|limits| !limits.peers.is_reached())
+            );
             for limit in (0..400).chain([1024, 2000]) {
                 for are_peers_first in [false, true] {
-                    let Ok(limits) = divide(limit, threads) else {
+                    let Ok(limits) = with_fd_limit(limit, threads) else {
                         assert!(limit < 400, "{threads} threads do not start with {limit}");
                         continue;
                     };
@@ -219,7 +222,7 @@ mod tests {
 
     #[test]
     fn the_peer_port_borrows_from_clients_and_keeps_moving_when_it_is_full() {
-        let limits = divide(1024, 1).expect("enough");
+        let limits = with_fd_limit(1024, 1).expect("enough");
         let mut peers = fill(&limits.peers);
         assert_eq!(peers.len(), limits.peers.max);
         let _clients = fill(&limits.clients);
@@ -234,24 +237,24 @@ mod tests {
 
     #[test]
     fn connections_to_the_leader_borrow_what_clients_leave() {
-        let limits = divide(1024, 1).expect("enough");
+        let limits = with_fd_limit(1024, 1).expect("enough");
         let descriptors = &limits.peers.descriptors;
         let clients = fill(&limits.clients);
         assert_eq!(descriptors.extra_attempts_max(), 0);
         drop(clients);
-        let extra = descriptors.extra_attempts_max();
-        assert!(extra > 600);
-        descriptors.to_leader.store(RESERVED_ATTEMPTS + extra, Ordering::Relaxed);
-        assert_eq!(descriptors.extra_attempts_max(), extra);
-        assert_eq!(fill(&limits.clients).len(), limits.clients.max - extra);
+        let extra_settings = descriptors.extra_attempts_max();
+        assert!(extra_settings > 600);
+        descriptors.to_leader.store(RESERVED_ATTEMPTS + extra_settings, Ordering::Relaxed);
+        assert_eq!(descriptors.extra_attempts_max(), extra_settings);
+        assert_eq!(fill(&limits.clients).len(), limits.clients.max - extra_settings);
         assert_eq!(fill(&limits.peers).len(), PEER_CONNECTIONS_RESERVED);
     }
 
     #[test]
     fn too_few_descriptors_are_reported_with_the_ways_out() {
-        assert!(divide(151, 1).is_ok());
-        assert!(divide(150, 1).expect_err("too few").ends_with("recommended-limit 150)"));
-        let error = divide(200, 32).expect_err("too few");
+        assert!(with_fd_limit(151, 1).is_ok());
+        assert!(with_fd_limit(150, 1).expect_err("too few").ends_with("recommended-limit 150)"));
+        let error = with_fd_limit(200, 32).expect_err("too few");
         assert!(
             error.ends_with("limit 270), or set --front-door-threads to less than 32"),
             "{error}"

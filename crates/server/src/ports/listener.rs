@@ -132,7 +132,8 @@ pub(crate) fn accept_loop<A: Copy>(
         let mut fds: Vec<PollFd<'_>> =
             listeners.iter().map(|(listener, _)| PollFd::new(listener, PollFlags::IN)).collect();
         fds.push(PollFd::new(&stopper.0.reader, PollFlags::IN));
-        if let Err(err) = rustix::event::poll(&mut fds, is_full.then_some(&timeout)) {
+        let timeout = if is_full { Some(&timeout) } else { None };
+        if let Err(err) = rustix::event::poll(&mut fds, timeout) {
             if err == Errno::INTR {
                 continue;
             }
@@ -157,7 +158,7 @@ fn accept_all(
 ) {
     while !limit.is_reached() {
         match listener.accept() {
-            Ok(socket) => on_accept(socket, limit.count()),
+            Ok(socket) => on_accept(socket, limit.acquire()),
             Err(err) if err.kind() == io::ErrorKind::WouldBlock => return,
             Err(err) if err.kind() == io::ErrorKind::ConnectionAborted => {}
             Err(err) => {

@@ -15,7 +15,7 @@ use crate::{Config, LaunchError, Url};
 
 /// Counts a connection to the peer port until it is dropped.
 pub(crate) struct PeerPermit {
-    _all: ConnectionPermit,
+    _connection: ConnectionPermit,
     /// Set if the connection must end after one request or stream.
     short_lived: Option<ConnectionPermit>,
 }
@@ -85,7 +85,7 @@ impl PeerPort {
                 };
                 serve(
                     socket,
-                    PeerPermit { _all: permit, short_lived: limit.acquire_if_short_lived() },
+                    PeerPermit { _connection: permit, short_lived: limit.acquire_if_short_lived() },
                     is_secure,
                 );
             };

@@ -35,7 +35,7 @@ impl ProbePort {
             Listener::bind(url, config.socket_reuse_port).map(|listener| (listener, ()))
         };
         let listeners = urls.map(bind).collect::<Result<Vec<_>, _>>()?;
-        let mut limit = ConnectionLimits::by_descriptors(config)?.metrics;
+        let mut limit = ConnectionLimits::from_fd_limit(config)?.metrics;
         limit.max = limit.max.min(CONNECTIONS_MAX);
         let stopper = Stopper::new().map_err(LaunchError::resources)?;
         let stopped = stopper.share();

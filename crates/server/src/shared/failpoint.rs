@@ -31,7 +31,7 @@ pub(crate) use {failpoint, failpoint_async};
 #[derive(Debug)]
 pub(crate) struct CompactionSteps {
     is_scheduled: bool,
-    removes: bool,
+    removes_revisions: bool,
     is_finished: bool,
 }
 
@@ -42,7 +42,7 @@ impl CompactionSteps {
         Self {
             is_scheduled: batch.sets(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY),
             // Only compactions remove records of revisions.
-            removes: batch.removes_from(Bucket::Key),
+            removes_revisions: batch.removes_from(Bucket::Key),
             is_finished: batch.sets(Bucket::Meta, mvcc::FINISHED_COMPACT_KEY),
         }
     }
@@ -51,7 +51,7 @@ impl CompactionSteps {
         if self.is_scheduled {
             failpoint!(compactBeforeCommitScheduledCompact);
         }
-        if self.removes {
+        if self.removes_revisions {
             failpoint!(compactBeforeCommitBatch);
         }
         if self.is_finished {
@@ -63,7 +63,7 @@ impl CompactionSteps {
         if self.is_scheduled {
             failpoint!(compactAfterCommitScheduledCompact);
         }
-        if self.removes {
+        if self.removes_revisions {
             failpoint!(compactAfterCommitBatch);
         }
         if self.is_finished {

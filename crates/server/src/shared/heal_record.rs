@@ -37,7 +37,7 @@ impl HealRecord {
         }
     }
 
-    /// Records in the history where the restored member begins. No thread may have started yet.
+    /// Records in the history where the restored member starts. No thread may have started yet.
     pub(crate) fn start_at(&self, applier: &Applier, replica: &Replica) {
         let mut history = self.history.lock();
         history.start_at(applier.applied(), applier.reader().current_revision());

@@ -40,10 +40,11 @@ const BYTES_PER_FORWARDED_REQUEST: u64 = 4 << 10;
 
 /// [`FORWARDED_REQUESTS_MAX`], lowered to fit the memory limit.
 pub(crate) fn forwarded_requests_max(resources: platform::Resources) -> usize {
-    let by_memory = resources
-        .memory_bytes
-        .and_then(|bytes| usize::try_from(bytes / BYTES_PER_FORWARDED_REQUEST).ok());
-    by_memory.map_or(FORWARDED_REQUESTS_MAX, |count| count.clamp(1, FORWARDED_REQUESTS_MAX))
+    let Some(memory_bytes) = resources.memory_bytes else { return FORWARDED_REQUESTS_MAX };
+    match usize::try_from(memory_bytes / BYTES_PER_FORWARDED_REQUEST) {
+        Ok(count) => count.clamp(1, FORWARDED_REQUESTS_MAX),
+        Err(_) => FORWARDED_REQUESTS_MAX,
+    }
 }
 
 /// Lease requests in the consensus queue. Further ones wait outside it, so that a burst cannot fill

@@ -14,8 +14,8 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep, timeout_at};
 use tracing::{error, info, warn};
 
-use super::{RestartToTakeOver, Role, lag};
-use crate::peers::hedging::{hedged_request, is_connected, while_expected};
+use super::{RestartToTakeOver, StandbyContext, lag};
+use crate::peers::hedging::{hedged_request, is_connected, wait_while_expected};
 use crate::peers::http_client::PeerHttpClient;
 use crate::peers::requests::PeerRequests;
 use crate::shared::fatal::exit_with_panic;
@@ -23,73 +23,79 @@ use crate::shared::fatal::exit_with_panic;
 /// The maximum time that a report waits for its linearizable read, and for members that are not
 /// connected. Either may never respond, and the report must still arrive within the default
 /// `--command-timeout` of `etcdctl`.
-const TIMEOUT_MAX: Duration = Duration::from_secs(4);
+const REPORT_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// The time allowed to send the response before restarting. A command that misses it retries.
 const RESPONSE_GRACE_PERIOD: Duration = Duration::from_millis(200);
 /// The maximum number of concurrent requests.
-const RUNNING_MAX: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// Runs as long as the runtime.
 pub(super) async fn serve(
-    role: Arc<Role>,
+    context: Arc<StandbyContext>,
     requests: Arc<PeerRequests>,
     mut calls: mpsc::Receiver<StandbyCall>,
 ) {
-    let mut running = JoinSet::new();
+    let mut in_flight = JoinSet::new();
     while let Some(call) = calls.recv().await {
-        if running.len() == RUNNING_MAX {
-            running.join_next().await;
+        if in_flight.len() == CONCURRENT_REQUESTS_MAX {
+            in_flight.join_next().await;
         }
-        running.spawn(handle_request(Arc::clone(&role), Arc::clone(&requests), call));
+        in_flight.spawn(handle_request(Arc::clone(&context), Arc::clone(&requests), call));
     }
 }
 
-async fn handle_request(role: Arc<Role>, requests: Arc<PeerRequests>, call: StandbyCall) {
+async fn handle_request(
+    context: Arc<StandbyContext>,
+    requests: Arc<PeerRequests>,
+    call: StandbyCall,
+) {
     match call {
         // A report would be out of date at once, and make the command retry its plan.
-        StandbyCall::Report(_) if role.contact() == Contact::Busy => {}
+        StandbyCall::Report(_) if context.contact() == Contact::Busy => {}
         StandbyCall::Report(reply) => {
             let list_members =
                 || requests.state.cluster().members().cloned().map(Seat::from).collect();
             let members: Vec<Seat> = list_members();
-            let mut status = report(&role, &requests, members.clone()).await;
+            let mut status = report(&context, &requests, members.clone()).await;
             // The command ranks the lists by the applied index, so a list must not be older than
             // that.
             if list_members() != members {
-                status = report(&role, &requests, list_members()).await;
+                status = report(&context, &requests, list_members()).await;
             }
             let _ = reply.send(status);
         }
         StandbyCall::Announce(announcement, reply) => {
-            drop(reply.send(persist_announcement(role, announcement).await))
+            drop(reply.send(persist_announcement(context, announcement).await))
         }
-        StandbyCall::Takeover(plan, reply) => accept_failover(&role, &requests, plan, reply).await,
+        StandbyCall::Takeover(plan, reply) => {
+            accept_failover(&context, &requests, plan, reply).await
+        }
     }
 }
 
 /// Queries these members and the quorum, and then inspects this member.
-async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Report {
+async fn report(context: &StandbyContext, requests: &PeerRequests, members: Vec<Seat>) -> Report {
     let state = &requests.state;
-    let peer_client = PeerHttpClient::new(&requests.tls, role.limits.request());
-    let deadline = Instant::now() + role.limits.short_request().min(TIMEOUT_MAX);
+    let peer_client = PeerHttpClient::new(&requests.tls, context.limits.request());
+    let deadline = Instant::now() + context.limits.short_request().min(REPORT_TIMEOUT_MAX);
     let in_flight: JoinSet<_> = members
         .into_iter()
         .map(|member| query_member(member, Arc::clone(state), peer_client.clone(), deadline))
         .collect();
-    let has_quorum = timeout_at(deadline, lag::read(role, requests)).await.unwrap_or(false);
-    let disk_fault = if has_quorum { None } else { find_disk_fault(role).await };
+    let has_quorum = timeout_at(deadline, lag::read(context, requests)).await.unwrap_or(false);
+    let disk_fault = if has_quorum { None } else { find_disk_fault(context).await };
     let mut responses = in_flight.join_all().await;
     responses.sort_by(|(a, _), (b, _)| (&a.name, a.id).cmp(&(&b.name, b.id)));
-    let (members, listings): (Vec<Seat>, Vec<Option<Listing>>) = responses.into_iter().unzip();
+    let (members, member_lists): (Vec<Seat>, Vec<Option<Listing>>) = responses.into_iter().unzip();
     let is_local_corruption = |alarm: &apply::Alarm| {
         alarm.member_id == state.member_id && alarm.alarm == i32::from(AlarmType::Corrupt)
     };
-    let lag = *role.standby.lag();
-    let now = role.standby.now();
+    let lag = *context.standby.lag();
+    let now = context.standby.now();
     let applied = state.applied.load(Ordering::Relaxed);
     let reader = requests.reader();
     let alarms = state.alarms.read().clone();
-    let failover_detector = role.failover_detector.lock();
+    let failover_detector = context.failover_detector.lock();
     Report {
         id: state.member_id,
         cluster_id: state.cluster_id,
@@ -101,17 +107,17 @@ async fn report(role: &Role, requests: &PeerRequests, members: Vec<Seat>) -> Rep
         is_damaged: reader.has_met_damage() || alarms.iter().any(is_local_corruption),
         has_alarm: !alarms.is_empty(),
         members,
-        takeover: role.failover.clone(),
-        listings: listings.into_iter().flatten().collect(),
+        takeover: context.failover.clone(),
+        listings: member_lists.into_iter().flatten().collect(),
         successor: failover_detector.known_successor(),
         disk_fault,
         announcement: Some(failover_detector.announcement().clone()),
     }
 }
 
-async fn find_disk_fault(role: &Role) -> Option<String> {
-    let guard = Arc::clone(&role.disk_lock).lock_owned().await;
-    let files = role.files.clone();
+async fn find_disk_fault(context: &StandbyContext) -> Option<String> {
+    let guard = Arc::clone(&context.disk_lock).lock_owned().await;
+    let files = context.files.clone();
     let task = spawn_blocking(move || {
         let _guard = guard;
         files.check_room()
@@ -120,17 +126,21 @@ async fn find_disk_fault(role: &Role) -> Option<String> {
 }
 
 /// Persists the announcement of a planned switchover, and then passes it to failover detection.
-async fn persist_announcement(role: Arc<Role>, announcement: Announcement) -> Result<(), String> {
-    if announcement.cluster_id != role.cluster_id {
+async fn persist_announcement(
+    context: Arc<StandbyContext>,
+    announcement: Announcement,
+) -> Result<(), String> {
+    if announcement.cluster_id != context.cluster_id {
         return Err("it is in another cluster".to_owned());
     }
-    let guard = Arc::clone(&role.disk_lock).lock_owned().await;
+    let guard = Arc::clone(&context.disk_lock).lock_owned().await;
     let task = spawn_blocking(move || {
         let _guard = guard;
-        role.files
+        context
+            .files
             .note_announcement(&announcement)
             .map_err(|error| format!("its disk has failed: {error}"))?;
-        role.failover_detector.lock().on_announcement(announcement);
+        context.failover_detector.lock().on_announcement(announcement);
         info!("standby: a move to this member's site begins");
         Ok(())
     });
@@ -139,43 +149,47 @@ async fn persist_announcement(role: Arc<Role>, announcement: Announcement) -> Re
 
 /// A standby that has left for a failover is not connected, so such members have until `deadline`.
 async fn query_member(
-    entry: Seat,
+    member_status: Seat,
     state: Arc<State>,
     peer_client: PeerHttpClient,
     deadline: Instant,
 ) -> (Seat, Option<Listing>) {
-    let member = Member::from(entry.clone());
+    let member = Member::from(member_status.clone());
     let is_expected = || Instant::now() < deadline || is_connected(&state, member.id);
-    let response = while_expected(peer_client.version_of(&member, false), is_expected).await;
-    let contact =
-        response.and_then(Result::ok).map_or(Contact::Silent, |response| response.contact);
-    let entry = Seat { contact, ..entry };
-    if contact == Contact::Silent || member.id == state.member_id {
-        return (entry, None);
+    let response = wait_while_expected(peer_client.version_of(&member, false), is_expected).await;
+    let standby_status = match response {
+        Some(Ok(response)) => response.contact,
+        Some(Err(_)) | None => Contact::Silent,
+    };
+    let member_status = Seat { contact: standby_status, ..member_status };
+    if standby_status == Contact::Silent || member.id == state.member_id {
+        return (member_status, None);
     }
     // Only this endpoint shows the cluster of a member without `--standby`.
-    let read = |url: String| {
+    let fetch_members = |url: String| {
         let peer_client = peer_client.clone();
         async move { peer_client.members(&url).await }
     };
-    let response =
-        while_expected(hedged_request(&member.peer_urls, read), || Instant::now() < deadline).await;
-    (entry, response.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
+    let response = wait_while_expected(hedged_request(&member.peer_urls, fetch_members), || {
+        Instant::now() < deadline
+    })
+    .await;
+    (member_status, response.and_then(Result::ok).map(|cluster| Listing::new(member.id, &cluster)))
 }
 
 /// Exits the process, unless the plan is rejected. A plan that arrives while another is being
 /// checked gets no response.
 async fn accept_failover(
-    role: &Role,
+    context: &StandbyContext,
     requests: &PeerRequests,
     plan: Plan,
     reply: oneshot::Sender<Result<(), Refusal>>,
 ) {
-    if role.is_busy.swap(true, Ordering::SeqCst) {
+    if context.is_failing_over.swap(true, Ordering::SeqCst) {
         return;
     }
-    if let Err(rejection) = prepare_failover(role, requests, &plan).await {
-        role.is_busy.store(false, Ordering::SeqCst);
+    if let Err(rejection) = prepare_failover(context, requests, &plan).await {
+        context.is_failing_over.store(false, Ordering::SeqCst);
         warn!(refusal = %rejection, "standby: refused a takeover");
         let _ = reply.send(Err(rejection));
         return;
@@ -184,10 +198,10 @@ async fn accept_failover(
         "new-cluster-id" = cluster::hex(plan.cluster_id),
         source = plan.source_name(),
         "kept-revision" = plan.kept_revision,
-        "old-files" = %role.files.aside(&plan).display(),
+        "old-files" = %context.files.aside(&plan).display(),
         "standby: leaving the cluster for a takeover"
     );
-    let files = role.files.clone();
+    let files = context.files.clone();
     let id = requests.state.member_id;
     match spawn_blocking(move || files.accept(id, &plan)).await {
         Ok(Ok(())) => drop(reply.send(Ok(()))),
@@ -201,11 +215,12 @@ async fn accept_failover(
 
 /// Validates a plan, and commits all applied entries to the backend.
 async fn prepare_failover(
-    role: &Role,
+    context: &StandbyContext,
     requests: &PeerRequests,
     plan: &Plan,
 ) -> Result<(), Refusal> {
-    let local_report = report(role, requests, plan.members_to_ask(&requests.state.cluster())).await;
+    let local_report =
+        report(context, requests, plan.members_to_ask(&requests.state.cluster())).await;
     plan.accept(&local_report)?;
     match requests.command(apply::Command::View).await {
         Some(apply::Answer::DiskFull) => {

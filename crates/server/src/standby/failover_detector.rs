@@ -32,8 +32,8 @@ const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// The failover detector, which its task shares with the transport.
 pub(crate) struct FailoverDetector {
     failover_detector: Mutex<Lookout>,
-    /// Notified when the messages of a leader wait for a round.
-    round_needed: Notify,
+    /// Notified when the messages of a leader wait for a failover check.
+    check_needed: Notify,
     files: StandbyFiles<OsDisk>,
 }
 
@@ -48,7 +48,7 @@ impl FailoverDetector {
         }
         Arc::new(Self {
             failover_detector: Mutex::new(failover_detector),
-            round_needed: Notify::new(),
+            check_needed: Notify::new(),
             files,
         })
     }
@@ -61,7 +61,7 @@ impl FailoverDetector {
     pub(super) fn admits(&self, message: &raft::Message, is_learner: bool) -> bool {
         let is_admitted = self.lock().admits(message, is_learner, uptime());
         if !is_admitted {
-            self.round_needed.notify_one();
+            self.check_needed.notify_one();
         }
         is_admitted
     }
@@ -75,8 +75,14 @@ impl FailoverDetector {
         runtime: &Handle,
     ) {
         self.update(&requests.state, |_, _| ());
-        let stored = self.lock().successor().cloned();
-        let reporter = Reporter { metrics, gauge: None, logged: None, stored, has_failed: false };
+        let persisted_successor = self.lock().successor().cloned();
+        let reporter = Reporter {
+            metrics,
+            gauge: None,
+            last_warning: None,
+            persisted_successor,
+            has_persist_failed: false,
+        };
         runtime.spawn(self.run(requests, reporter));
     }
 
@@ -115,7 +121,7 @@ impl FailoverDetector {
                     queries =
                         self.update(state, |detector, local_cluster| detector.on_answer(local_cluster, query, response, uptime()));
                 }
-                () = self.round_needed.notified() => {}
+                () = self.check_needed.notified() => {}
                 () = state.peer_releases().members_changed() => {}
                 () = sleep(delay.unwrap_or_default()), if delay.is_some() => {}
             }
@@ -129,34 +135,35 @@ struct Reporter {
     /// Until there is a successor, the member has only etcd's metrics.
     gauge: Option<IntGauge>,
     /// The successor that the last warning has named, and the time of that warning.
-    logged: Option<(u64, Duration)>,
-    stored: Option<Successor>,
+    last_warning: Option<(u64, Duration)>,
+    persisted_successor: Option<Successor>,
     /// Whether the last attempt to persist the result failed.
-    has_failed: bool,
+    has_persist_failed: bool,
 }
 
 impl Reporter {
     async fn report(&mut self, failover_detector: &FailoverDetector, state: &State) {
         let successor = failover_detector.lock().successor().cloned();
-        if successor != self.stored {
+        if successor != self.persisted_successor {
             self.store(failover_detector.files.clone(), successor).await;
         }
-        let id = failover_detector.lock().successor_id();
-        if id.is_some() || self.gauge.is_some() {
+        let successor_id = failover_detector.lock().successor_id();
+        if successor_id.is_some() || self.gauge.is_some() {
             let gauge = self.gauge.get_or_insert_with(|| register_gauge(&self.metrics));
-            gauge.set(i64::from(id.is_some()));
+            gauge.set(i64::from(successor_id.is_some()));
         }
         let now = uptime();
-        match (id, self.logged) {
+        match (successor_id, self.last_warning) {
             (None, None) => {}
             (None, Some((previous, _))) => {
                 info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
-                self.logged = None;
+                self.last_warning = None;
             }
-            (Some(id), Some((logged, at))) if id == logged && now < at + LOG_REPEAT_INTERVAL => {}
-            (Some(id), _) => {
-                log_successor(id, state.is_superseded());
-                self.logged = Some((id, now));
+            (Some(successor_id), Some((logged_id, logged_at)))
+                if successor_id == logged_id && now < logged_at + LOG_REPEAT_INTERVAL => {}
+            (Some(successor_id), _) => {
+                log_successor(successor_id, state.is_superseded());
+                self.last_warning = Some((successor_id, now));
             }
         }
     }
@@ -166,12 +173,12 @@ impl Reporter {
             spawn_blocking(move || files.note_successor(successor.as_ref()).map(|()| successor));
         match task.await {
             Ok(Ok(successor)) => {
-                self.stored = successor;
-                self.has_failed = false;
+                self.persisted_successor = successor;
+                self.has_persist_failed = false;
             }
-            Ok(Err(error)) if !self.has_failed => {
+            Ok(Err(error)) if !self.has_persist_failed => {
                 error!(%error, "standby: failed to record what is known of a takeover; check the disk");
-                self.has_failed = true;
+                self.has_persist_failed = true;
             }
             Ok(Err(_)) | Err(_) => {}
         }

@@ -10,7 +10,7 @@ use prometheus::proto::MetricFamily;
 use rpc::{Standby, State};
 
 /// Adds the metrics `etcd_server_standby_*`. They are exported while the member is a learner.
-pub(super) fn show(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>) {
+pub(super) fn register(metrics: &Metrics, state: &Arc<State>, standby: &Arc<Standby>) {
     let gauge = |name: &str, help: &str| {
         Gauge::new(format!("etcd_server_standby_{name}"), help).expect("a fixed description")
     };

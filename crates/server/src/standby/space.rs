@@ -11,7 +11,7 @@ use rpc::State;
 use tokio::time::{Instant, sleep};
 use tracing::{info, warn};
 
-use super::Role;
+use super::StandbyContext;
 use crate::storage::disk_guard::DiskGuard;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
@@ -19,40 +19,48 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 const LOG_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Runs until the member is a voter.
-pub(super) async fn watch(
-    role: Arc<Role>,
+pub(super) async fn monitor(
+    context: Arc<StandbyContext>,
     state: Arc<State>,
     metrics: Arc<Metrics>,
-    guard: DiskGuard,
+    disk_guard: DiskGuard,
 ) {
     let help = "1 if this standby's disk is full, or its database has reached its quota.";
     let gauges = IntGaugeVec::new(Opts::new(Shortage::METRIC, help), &["cause"]);
     let gauges = gauges.expect("the names are valid");
     metrics.show(vec![Box::new(gauges.clone())]);
     let mut log_again_at = Instant::now();
-    while state.cluster().member(state.member_id).is_none_or(|member| member.is_learner) {
+    let is_voter =
+        || state.cluster().member(state.member_id).is_some_and(|member| !member.is_learner);
+    while !is_voter() {
         let quota = metrics.server_quota_backend_bytes.get();
-        let current = if guard.is_full() || role.lacks_space_for_snapshot.load(Ordering::Relaxed) {
-            Some(Shortage::Disk)
-        } else if quota > 0 && state.db_size.load(Ordering::Relaxed) >= quota {
-            Some(Shortage::Quota)
-        } else {
-            None
-        };
-        let previous = std::mem::replace(&mut *role.standby.shortage(), current);
+        let current_shortage =
+            if disk_guard.is_full() || context.lacks_space_for_snapshot.load(Ordering::Relaxed) {
+                Some(Shortage::Disk)
+            } else if quota > 0 && state.db_size.load(Ordering::Relaxed) >= quota {
+                Some(Shortage::Quota)
+            } else {
+                None
+            };
+        let previous_shortage =
+            std::mem::replace(&mut *context.standby.shortage(), current_shortage);
         for shortage in Shortage::ALL {
-            gauges.with_label_values(&[shortage.label()]).set(i64::from(current == Some(shortage)));
+            gauges
+                .with_label_values(&[shortage.label()])
+                .set(i64::from(current_shortage == Some(shortage)));
         }
-        match current {
-            Some(shortage) if current != previous || Instant::now() >= log_again_at => {
+        match current_shortage {
+            Some(shortage)
+                if current_shortage != previous_shortage || Instant::now() >= log_again_at =>
+            {
                 warn!(advice = shortage.advice(), "standby: this member has no space: {shortage}");
                 log_again_at = Instant::now() + LOG_REPEAT_INTERVAL;
             }
-            None if previous.is_some() => info!("standby: this member has space again"),
+            None if previous_shortage.is_some() => info!("standby: this member has space again"),
             _ => {}
         }
         sleep(CHECK_INTERVAL).await;
     }
-    *role.standby.shortage() = None;
+    *context.standby.shortage() = None;
     gauges.reset();
 }

@@ -18,7 +18,7 @@ use crate::{AutoCompaction, Config, Discovery, ETCD_VERSION, FeatureGates, GO_VE
 const V2_DEPRECATION: &str = "write-only";
 
 /// The names that a data directory may contain. `proxy` belongs to the proxy of etcd 2.
-const KNOWN_NAMES: [&str; 2] = ["member", "proxy"];
+const DATA_DIR_ENTRIES: [&str; 2] = ["member", "proxy"];
 /// Below this memory limit, startup may fail: it loads the key index, and up to 128 MiB of a WAL
 /// that was written without a limit. An OOM kill leaves no time to log an error, so the member
 /// warns in advance.
@@ -72,7 +72,7 @@ pub(crate) fn data_dir(config: &Config) -> bool {
     }
     // If the directory can't be listed, startup soon fails with the reason.
     let names = OsDisk.list(&data_dir).unwrap_or_default();
-    for name in names.iter().filter(|name| !KNOWN_NAMES.contains(&name.as_str())) {
+    for name in names.iter().filter(|name| !DATA_DIR_ENTRIES.contains(&name.as_str())) {
         warn!(filename = name, "data-dir" = %path, "found invalid file under data directory");
     }
     for dir in [data_dir.clone(), data_dir.join("member"), data_dir.join("member/snap")] {

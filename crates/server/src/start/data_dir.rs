@@ -30,26 +30,27 @@ pub(crate) fn load<D: Disk>(
     config: &Config,
     reject_rejoin: bool,
     tls: &Tls,
-    start: &Start,
+    start_mode: &Start,
 ) -> Result<Loaded<D>, LaunchError> {
     let member_dir = config.data_dir().join("member");
     let files = Files { disk: disk.clone(), member_dir, wal_dir: config.wal_dir() };
-    let db = files.database_path();
-    let to_launch_error = |err| launch_error(err, &db);
-    boot::prepare(&files, start).map_err(to_launch_error)?;
-    let choose_bootstrap = || match Beginning::admitted(start) {
+    let db_path = files.database_path();
+    let to_launch_error = |err| launch_error(err, &db_path);
+    boot::prepare(&files, start_mode).map_err(to_launch_error)?;
+    let choose_bootstrap = || match Beginning::admitted(start_mode) {
         Some(bootstrap) => Ok(bootstrap),
         None => first_start::from_config(config, reject_rejoin, tls),
     };
     // DIFF(etcd): etcd creates the database before it contacts the other members, and leaves it if
     // they reject it or do not respond. k0s takes that file for proof that the member has joined,
     // and next starts it without the flags for joining.
-    let has_database = disk.exists(&db).map_err(|err| LaunchError::data_dir("open", &db, err))?;
+    let has_database =
+        disk.exists(&db_path).map_err(|err| LaunchError::data_dir("open", &db_path, err))?;
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
-    let early_choice = if is_new { Some(choose_bootstrap()?) } else { None };
+    let early_bootstrap = if is_new { Some(choose_bootstrap()?) } else { None };
     let mut opened = open_database(&files, backend_disk, config)?;
     let inspection = opened.inspect().map_err(to_launch_error)?;
-    prepare_database(&mut opened, config, &db)?;
+    prepare_database(&mut opened, config, &db_path)?;
     let state = match inspection {
         Some(inspection) => open_wal(&mut opened, inspection, config).map_err(to_launch_error)?,
         None => None,
@@ -58,11 +59,14 @@ pub(crate) fn load<D: Disk>(
         warn!(path = %files.wal_dir.display(), "repaired the torn tail of the log");
     }
     if let Some(state) = state {
-        return restart::resume(opened, state, start, &db);
+        return restart::resume(opened, state, start_mode, &db_path);
     }
-    let bootstrap = early_choice.map_or_else(choose_bootstrap, Ok)?;
+    let bootstrap = match early_bootstrap {
+        Some(bootstrap) => bootstrap,
+        None => choose_bootstrap()?,
+    };
     let was_interrupted = opened.logged_ids.is_some();
-    let loaded = opened.begin(bootstrap, start).map_err(to_launch_error)?;
+    let loaded = opened.begin(bootstrap, start_mode).map_err(to_launch_error)?;
     if was_interrupted {
         warn!(path = %files.wal_dir.display(), "resuming an interrupted first start");
     }
@@ -79,22 +83,22 @@ fn open_database<D: Disk>(
     disk: &D,
     config: &Config,
 ) -> Result<Opened<D>, LaunchError> {
-    let db = files.database_path();
+    let db_path = files.database_path();
     let options = boot::Options {
         backend: options::backend(config),
         log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
         max_learners: config.max_learners,
     };
     let started_at = Instant::now();
-    let opened = lock::wait(&db, || Opened::open(files, disk, &options));
-    let opened = opened.map_err(|err| launch_error(err, &db))?;
+    let opened = lock::wait(&db_path, || Opened::open(files, disk, &options));
+    let opened = opened.map_err(|err| launch_error(err, &db_path))?;
     let took = started_at.elapsed();
     let Opened { backend, discarded, .. } = &opened;
     if let Some(err) = discarded {
-        warn!(path = %db.display(), error = %err, "removing the database of an interrupted first start");
+        warn!(path = %db_path.display(), error = %err, "removing the database of an interrupted first start");
     }
-    version_check::check_database(&backend.reader(), &db)?;
-    info!(path = %db.display(), took = std_duration(took), "opened backend db");
+    version_check::check_database(&backend.reader(), &db_path)?;
+    info!(path = %db_path.display(), took = std_duration(took), "opened backend db");
     info!(index = backend.consistent_index().index, "restore consistentIndex");
     Ok(opened)
 }
@@ -103,17 +107,17 @@ fn open_database<D: Disk>(
 fn prepare_database<D: Disk>(
     opened: &mut Opened<D>,
     config: &Config,
-    db: &Path,
+    db_path: &Path,
 ) -> Result<(), LaunchError> {
     let Opened { backend, committer, snapshotter, .. } = opened;
     for name in snapshotter.remove_orphans()? {
-        info!(path = %db.with_file_name(&name).display(), "removed orphaned temporary file");
+        info!(path = %db_path.with_file_name(&name).display(), "removed orphaned temporary file");
     }
     defrag::at_start(backend, committer, config.bootstrap_defrag_threshold_bytes)?;
     if backend.reader().get(Bucket::Auth, AUTH_REVISION_KEY)?.is_none() {
         // etcd's auth store begins at revision 1 even while authentication is off.
-        let first = Bytes::copy_from_slice(&1_u64.to_be_bytes());
-        backend.put(Bucket::Auth, AUTH_REVISION_KEY, first);
+        let first_revision = Bytes::copy_from_slice(&1_u64.to_be_bytes());
+        backend.put(Bucket::Auth, AUTH_REVISION_KEY, first_revision);
     }
     Ok(())
 }
@@ -140,7 +144,7 @@ fn open_wal<D: Disk>(
 }
 
 /// Converts an error, and logs the line that etcd has for it.
-fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
+fn launch_error(err: boot::Error, db_path: &Path) -> LaunchError {
     use boot::Error as E;
     if let E::Force(ForceError::CommitBeyondLog { commit, last }) = err {
         error!(
@@ -151,19 +155,19 @@ fn launch_error(err: boot::Error, db: &Path) -> LaunchError {
     }
     match err {
         E::Folder { operation, path, source } => LaunchError::data_dir(operation, &path, source),
-        E::Discard(source) => LaunchError::disk("remove", db, source),
+        E::Discard(source) => LaunchError::disk("remove", db_path, source),
         E::Log(err) => err.into(),
         E::Backend(err) => err.into(),
-        E::State(err) => LaunchError::database(db, &err),
-        E::Replay(err) => LaunchError::database(db, &err),
-        E::DatabaseBehind { .. } => LaunchError::database(db, &err),
+        E::State(err) => LaunchError::database(db_path, &err),
+        E::Replay(err) => LaunchError::database(db_path, &err),
+        E::DatabaseBehind { .. } => LaunchError::database(db_path, &err),
         E::Foreign(_) => LaunchError::Log(format!(
             "{}: {err}. Check --data-dir and --wal-dir, or put this member's own member/snap/db back",
-            db.display()
+            db_path.display()
         )),
         E::DatabaseAhead { wal_dir, applied, last } => {
             let source = replica::BootError::LogBehindBackend { applied, last };
-            LaunchError::Boot { wal_dir, db: db.to_owned(), source }
+            LaunchError::Boot { wal_dir, db: db_path.to_owned(), source }
         }
         E::LostLog { .. } => {
             LaunchError::Log(format!("{err}. Check --wal-dir, and that its volume is mounted"))

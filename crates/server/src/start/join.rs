@@ -37,16 +37,16 @@ pub(crate) fn join(
     let peer_client = || PeerHttpClient::new(tls, config.request_timeout());
     let long_timeout_client =
         peer_client().with_timeout(config.request_timeout().max(MEMBERS_TIMEOUT_MIN));
-    let existing = block_on(fetch_cluster(&urls, long_timeout_client, true))
+    let existing_cluster = block_on(fetch_cluster(&urls, long_timeout_client, true))
         .map_err(LaunchError::resources)?
         .map_err(|err| LaunchError::ClusterUnreachable(err.to_string()))?;
-    let names = resolve::look_up(cluster.names_to_resolve(&existing));
-    cluster.assign_ids(&existing, &names).map_err(|err| {
-        log_membership_mismatch(config, &existing);
-        LaunchError::OtherMembers(format!("{}: {err}", describe(&existing)))
+    let names = resolve::look_up(cluster.names_to_resolve(&existing_cluster));
+    cluster.assign_ids(&existing_cluster, &names).map_err(|err| {
+        log_membership_mismatch(config, &existing_cluster);
+        LaunchError::OtherMembers(format!("{}: {err}", describe(&existing_cluster)))
     })?;
     let local_id = cluster.member_by_name(&config.name).expect("verified above").id;
-    let has_run = existing.member(local_id).is_some_and(Member::is_published);
+    let has_run = existing_cluster.member(local_id).is_some_and(Member::is_published);
     if reject_rejoin && has_run && !wal::exists(&OsDisk, &config.wal_dir())? {
         return Err(LaunchError::AlreadyBootstrapped(local_id));
     }
@@ -55,22 +55,22 @@ pub(crate) fn join(
     {
         return Err(LaunchError::Join("incompatible with current running cluster".to_owned()));
     }
-    if !accepts_learners(&existing, config.max_learners) {
+    if !accepts_learners(&existing_cluster, config.max_learners) {
         return Err(LaunchError::TooManyLearners);
     }
-    Ok(Beginning::join(&existing, local_id))
+    Ok(Beginning::join(&existing_cluster, local_id))
 }
 
 /// Logs how the running cluster's membership differs from the flags.
-fn log_membership_mismatch(config: &Config, existing: &Cluster) {
+fn log_membership_mismatch(config: &Config, existing_cluster: &Cluster) {
     let local_urls: Vec<String> =
         config.advertise_peer_urls.iter().map(ToString::to_string).collect();
     let cluster_urls: Vec<&String> =
-        existing.members().flat_map(|member| &member.peer_urls).collect();
+        existing_cluster.members().flat_map(|member| &member.peer_urls).collect();
     let has_same_name = |member: &&Member| {
         member.name == config.name && !member.peer_urls.iter().any(|url| local_urls.contains(url))
     };
-    if let Some(duplicate) = existing.members().find(has_same_name) {
+    if let Some(duplicate) = existing_cluster.members().find(has_same_name) {
         error!(
             name = config.name,
             "remote-member-id" = cluster::hex(duplicate.id),
@@ -93,21 +93,22 @@ fn log_membership_mismatch(config: &Config, existing: &Cluster) {
 /// Whether an initial member was started before and has lost its data: another member knows it with
 /// client URLs.
 pub(crate) fn is_bootstrapped(cluster: &Cluster, name: &str, tls: &Tls) -> bool {
-    let Some(local_id) = cluster.member_by_name(name) else { return false };
+    let Some(local_member) = cluster.member_by_name(name) else { return false };
     // The other members of a new cluster may start later, so the timeout is short, and failures are
     // not logged.
     let urls = remote_peer_urls(cluster, name);
     let in_flight = fetch_cluster(&urls, PeerHttpClient::new(tls, TimeLimits::GRACE), false);
-    let Ok(Ok(Ok(existing))) = block_on(async { timeout(TimeLimits::GRACE, in_flight).await })
+    let Ok(Ok(Ok(existing_cluster))) =
+        block_on(async { timeout(TimeLimits::GRACE, in_flight).await })
     else {
         return false;
     };
-    existing.member(local_id.id).is_some_and(|member| !member.client_urls.is_empty())
+    existing_cluster.member(local_member.id).is_some_and(|member| !member.client_urls.is_empty())
 }
 
 fn remote_peer_urls(cluster: &Cluster, name: &str) -> Vec<String> {
-    let others = cluster.members().filter(|member| member.name != name);
-    let mut urls: Vec<String> = others.flat_map(|member| member.peer_urls.clone()).collect();
+    let peers = cluster.members().filter(|member| member.name != name);
+    let mut urls: Vec<String> = peers.flat_map(|member| member.peer_urls.clone()).collect();
     urls.sort_unstable();
     urls
 }
@@ -155,11 +156,9 @@ async fn is_compatible(
     local_id: u64,
     peer_client: PeerHttpClient,
 ) -> bool {
-    let others: Vec<&Member> = cluster.members().filter(|member| member.id != local_id).collect();
-    let (versions, is_downgrading) = tokio::join!(
-        cluster_versions(&others, &peer_client),
-        is_downgrading(&others, &peer_client)
-    );
+    let peers: Vec<&Member> = cluster.members().filter(|member| member.id != local_id).collect();
+    let (versions, is_downgrading) =
+        tokio::join!(cluster_versions(&peers, &peer_client), is_downgrading(&peers, &peer_client));
     let range = versions_to_join(is_downgrading);
     for (id, version) in &versions {
         if !range.contains(version) {
@@ -206,8 +205,8 @@ fn versions_to_join(is_downgrading: bool) -> RangeInclusive<Version> {
 }
 
 /// Whether a downgrade is enabled, according to the first member that responds.
-async fn is_downgrading(others: &[&Member], peer_client: &PeerHttpClient) -> bool {
-    let urls: Vec<String> = others.iter().flat_map(|member| member.peer_urls.clone()).collect();
+async fn is_downgrading(peers: &[&Member], peer_client: &PeerHttpClient) -> bool {
+    let urls: Vec<String> = peers.iter().flat_map(|member| member.peer_urls.clone()).collect();
     let query = |url: String| {
         let peer_client = peer_client.clone();
         async move {
@@ -227,11 +226,11 @@ async fn is_downgrading(others: &[&Member], peer_client: &PeerHttpClient) -> boo
 /// The cluster version that each member reports. One is enough, so each further one has only
 /// [`TimeLimits::GRACE`].
 async fn cluster_versions(
-    others: &[&Member],
+    peers: &[&Member],
     peer_client: &PeerHttpClient,
 ) -> BTreeMap<u64, Version> {
     let mut in_flight = JoinSet::new();
-    for member in others {
+    for member in peers {
         let member = Member::clone(member);
         let peer_client = peer_client.clone();
         in_flight.spawn(async move {

@@ -51,23 +51,31 @@ pub(crate) fn restore<D: Disk>(
     tls: &Tls,
     loaded: Loaded<D>,
     settings: apply::Settings,
-    start: &Start,
-    check: DataCheck,
+    start_mode: &Start,
+    data_check: DataCheck,
     version_pin: VersionPin,
 ) -> Result<Restored<D>, LaunchError> {
-    let Shared { config, extra, resources, clock, .. } = *shared;
+    let Shared { config, extra_settings, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
     let Storage { mut backend, mut committer, log: wal, snapshotter, wal_dir, db } = storage;
     add_checksums(&mut backend, &mut committer)?;
-    if check == DataCheck::Pages {
-        check_pages(start, &backend.reader()).map_err(LaunchError::Database)?;
+    if data_check == DataCheck::Pages {
+        check_pages(start_mode, &backend.reader()).map_err(LaunchError::Database)?;
     }
     // With several members, the version is raised once the versions of all of them are known.
     let is_single_member = peers.is_empty() && cluster.members().len() < 2;
     let first_version = if is_single_member { version_pin.highest() } else { Version::CLUSTER_MIN };
     let (mut applier, hub) = Applier::restore(
         backend,
-        options::apply(config, settings, resources, member_id, extra, first_version, clock),
+        options::apply(
+            config,
+            settings,
+            resources,
+            member_id,
+            extra_settings,
+            first_version,
+            clock,
+        ),
         cluster,
         loaded.conf_state,
         loaded.snapshot_index,
@@ -85,12 +93,13 @@ pub(crate) fn restore<D: Disk>(
         revision_ages.remove();
     }
     let reader = applier.reader();
-    if check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
+    if data_check == DataCheck::Hashes && matches!(boot, Boot::Restart { .. }) {
         corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
     announce::quota(config);
-    let options = options::replica(config, extra, resources, member_id, applier.leases(), clock);
+    let options =
+        options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);
     let replica = match Replica::new(options, boot) {
         Ok(replica) => replica,
         Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),

@@ -21,7 +21,7 @@ use crate::shared::spawn::{join, start_thread};
 use crate::{Config, LaunchError};
 
 /// The interval between reports. A faster startup sends none.
-const INTERVAL: Duration = Duration::from_secs(1);
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 /// A report extends the timeout by as much time as startup has taken, within these bounds. The
 /// lower one leaves a short timeout of the unit in force for a member that had little to do. The
 /// upper one is systemd's default timeout.
@@ -106,16 +106,16 @@ impl Reporter {
         let started_at = Instant::now();
         let mut stage = Stage::Working("starting".to_owned());
         let mut formatter = StatusFormatter::default();
-        let mut next_report = INTERVAL;
+        let mut next_report_at = REPORT_INTERVAL;
         loop {
-            match stages.recv_timeout(next_report.saturating_sub(started_at.elapsed())) {
+            match stages.recv_timeout(next_report_at.saturating_sub(started_at.elapsed())) {
                 Ok(next) => stage = next,
                 Err(RecvTimeoutError::Timeout) => {
                     let elapsed = started_at.elapsed();
                     let message = formatter.next(&stage, received_bytes(&self.snap_dir), elapsed);
                     let _ = self.manager.send(&message, Delivery::Optional);
                     self.has_status = true;
-                    next_report = elapsed + INTERVAL;
+                    next_report_at = elapsed + REPORT_INTERVAL;
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             }
@@ -129,8 +129,8 @@ impl Reporter {
 /// The size of the snapshot that is being received.
 fn received_bytes(snap_dir: &Path) -> u64 {
     let files = fs::read_dir(snap_dir).into_iter().flatten().flatten();
-    let partial = files.filter(|file| file.file_name().as_encoded_bytes().starts_with(b"tmp"));
-    partial.filter_map(|file| Some(file.metadata().ok()?.len())).max().unwrap_or(0)
+    let temp_files = files.filter(|file| file.file_name().as_encoded_bytes().starts_with(b"tmp"));
+    temp_files.filter_map(|file| Some(file.metadata().ok()?.len())).max().unwrap_or(0)
 }
 
 /// Decides what is reported.
@@ -143,17 +143,18 @@ struct StatusFormatter {
 }
 
 impl StatusFormatter {
-    /// The message for a startup that has taken `elapsed`, and has `received` bytes of a snapshot.
-    fn next(&mut self, stage: &Stage, received: u64, elapsed: Duration) -> String {
+    /// The message for a startup that has taken `elapsed`, and has `received_len` bytes of a
+    /// snapshot.
+    fn next(&mut self, stage: &Stage, received_len: u64, elapsed: Duration) -> String {
         let (status, is_working) = match stage {
             Stage::Working(status) => (status.clone(), true),
             Stage::Waiting(status) => (status.clone(), false),
-            Stage::Running(_) if received > 0 => {
-                if received > self.max_received_bytes {
-                    self.max_received_bytes = received;
+            Stage::Running(_) if received_len > 0 => {
+                if received_len > self.max_received_bytes {
+                    self.max_received_bytes = received_len;
                     self.last_growth_at = elapsed;
                 }
-                (format!("receiving a snapshot: {} MiB so far", received >> 20), true)
+                (format!("receiving a snapshot: {} MiB so far", received_len >> 20), true)
             }
             Stage::Running(state) => match state.progress() {
                 (committed, applied) if applied < committed => {
@@ -164,7 +165,7 @@ impl StatusFormatter {
                 _ => ("waiting for a quorum of the members".to_owned(), false),
             },
         };
-        // A line break would begin another assignment.
+        // A line break would start another assignment.
         let status = status.replace('\n', " ");
         if is_working && elapsed < self.last_growth_at + STALL_TIMEOUT {
             let extension = elapsed.clamp(EXTENSION_MIN, EXTENSION_MAX).as_micros();
@@ -197,7 +198,7 @@ mod tests {
 
     #[test]
     fn work_extends_the_limit_and_waiting_does_not() {
-        for (stage, received, status, extends) in [
+        for (stage, received_len, status, extends) in [
             (Stage::Working("a".to_owned()), 0, "a", true),
             (Stage::Waiting("a\nREADY=1".to_owned()), 1, "a READY=1", false),
             (running(0, 9, 9), 0, "waiting for a quorum of the members", false),
@@ -205,7 +206,7 @@ mod tests {
             (running(2, 9, 9), 0, "catching up with the leader", true),
             (running(0, 0, 0), 5 << 20, "receiving a snapshot: 5 MiB so far", true),
         ] {
-            let message = StatusFormatter::default().next(&stage, received, INTERVAL);
+            let message = StatusFormatter::default().next(&stage, received_len, REPORT_INTERVAL);
             assert_eq!(message.lines().next(), Some(&*format!("STATUS={status}")));
             assert_eq!(extension(&message).is_some(), extends, "{status}");
         }
@@ -215,7 +216,7 @@ mod tests {
     fn only_a_growing_snapshot_is_extended_for_more_than_an_hour() {
         let mut messages = StatusFormatter::default();
         let stage = running(2, 0, 0);
-        for (second, received, expected) in [
+        for (second, received_len, expected) in [
             (1, 0, Some(15)),
             (40, 0, Some(40)),
             (3599, 0, Some(90)),
@@ -226,7 +227,7 @@ mod tests {
             (10_000, 50, Some(90)),
             (10_600, 200, None),
         ] {
-            let message = messages.next(&stage, received, Duration::from_secs(second));
+            let message = messages.next(&stage, received_len, Duration::from_secs(second));
             assert_eq!(extension(&message), expected, "{second}");
         }
     }

@@ -10,9 +10,9 @@ use crate::{ETCD_VERSION, LaunchError, VERSION};
 
 /// Rejects a database whose format this release does not know, as etcd does.
 pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchError> {
-    let corrupted = |err: cluster::RestoreError| LaunchError::database(db, &err);
-    if let Some(storage) = cluster::load_storage_version(reader).map_err(corrupted)? {
-        check_storage_version(storage.cluster()).inspect_err(|err| {
+    let to_launch_error = |err: cluster::RestoreError| LaunchError::database(db, &err);
+    if let Some(storage_version) = cluster::load_storage_version(reader).map_err(to_launch_error)? {
+        check_storage_version(storage_version.cluster()).inspect_err(|err| {
             error!(error = %err, path = %db.display(), "Failed to validate schema");
         })?;
     }

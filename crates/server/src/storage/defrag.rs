@@ -29,10 +29,12 @@ impl CommitTimes {
     /// Updates the times after a commit. The latency estimate falls immediately and rises
     /// gradually.
     pub(crate) fn after(previous: Option<Self>, started_at: Duration, end: Duration) -> Self {
-        let max_latency = previous.map_or(Duration::MAX, |previous| {
-            previous.typical_latency + previous.typical_latency / 4
-        });
-        Self { last_end: end, typical_latency: max_latency.min(end - started_at) }
+        let latency = end - started_at;
+        let typical_latency = match previous {
+            Some(previous) => latency.min(previous.typical_latency + previous.typical_latency / 4),
+            None => latency,
+        };
+        Self { last_end: end, typical_latency }
     }
 }
 
@@ -44,29 +46,29 @@ pub(crate) struct Defragmentation {
     /// When the next step is due.
     pub(crate) next_step_at: Duration,
     step_size: StepSize,
-    progress_at: Duration,
+    log_progress_at: Duration,
     size_before: u64,
     in_use_before: u64,
 }
 
 impl Defragmentation {
     /// Logs etcd's message for the start of a defragmentation.
-    pub(crate) fn start(before: &bolt::ReadTx, now: Duration) -> Self {
+    pub(crate) fn start(old_db: &bolt::ReadTx, now: Duration) -> Self {
         info!(
-            path = %before.path().display(),
-            "current-db-size-bytes" = before.size(),
-            "current-db-size" = human_size(before.size()),
-            "current-db-size-in-use-bytes" = before.live_size(),
-            "current-db-size-in-use" = human_size(before.live_size()),
+            path = %old_db.path().display(),
+            "current-db-size-bytes" = old_db.size(),
+            "current-db-size" = human_size(old_db.size()),
+            "current-db-size-in-use-bytes" = old_db.live_size(),
+            "current-db-size-in-use" = human_size(old_db.live_size()),
             "defragmenting"
         );
         Self {
             started_at: now,
             next_step_at: now,
             step_size: StepSize::new(STEP_BYTES),
-            progress_at: now + PROGRESS_INTERVAL,
-            size_before: before.size(),
-            in_use_before: before.live_size(),
+            log_progress_at: now + PROGRESS_INTERVAL,
+            size_before: old_db.size(),
+            in_use_before: old_db.live_size(),
         }
     }
 
@@ -81,11 +83,12 @@ impl Defragmentation {
         clock: &impl Clock,
     ) -> Result<Option<Committed>, backend::Error> {
         let started_at = clock.monotonic();
-        let commits = commits.filter(|commits| started_at < commits.last_end + IDLE_TIME);
-        let bytes = if commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
+        let recent_commits = commits.filter(|commits| started_at < commits.last_end + IDLE_TIME);
+        let bytes =
+            if recent_commits.is_some() { self.step_size.bytes() } else { *STEP_BYTES.end() };
         let progress = committer.defrag_step(bytes)?;
         let now = clock.monotonic();
-        if let Some(commits) = commits {
+        if let Some(commits) = recent_commits {
             self.step_size.adapt(now - started_at, commits.typical_latency);
             self.next_step_at = now + commits.typical_latency.min(now - started_at);
         }
@@ -94,8 +97,8 @@ impl Defragmentation {
                 self.log_end(&committer.view(), now);
                 return Ok(Some(committed));
             }
-            DefragProgress::Copied(bytes) if now >= self.progress_at => {
-                self.progress_at = now + PROGRESS_INTERVAL;
+            DefragProgress::Copied(bytes) if now >= self.log_progress_at => {
+                self.log_progress_at = now + PROGRESS_INTERVAL;
                 info!(
                     copied = human_size(bytes),
                     "of-at-most" = human_size(committer.view().live_size()),
@@ -108,13 +111,13 @@ impl Defragmentation {
     }
 
     fn log_end(&self, after: &bolt::ReadTx, now: Duration) {
-        let difference = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
+        let size_diff = |after: u64, before: u64| after.cast_signed() - before.cast_signed();
         info!(
             path = %after.path().display(),
-            "current-db-size-bytes-diff" = difference(after.size(), self.size_before),
+            "current-db-size-bytes-diff" = size_diff(after.size(), self.size_before),
             "current-db-size-bytes" = after.size(),
             "current-db-size" = human_size(after.size()),
-            "current-db-size-in-use-bytes-diff" = difference(after.live_size(), self.in_use_before),
+            "current-db-size-in-use-bytes-diff" = size_diff(after.live_size(), self.in_use_before),
             "current-db-size-in-use-bytes" = after.live_size(),
             "current-db-size-in-use" = human_size(after.live_size()),
             took = std_duration(now - self.started_at),

@@ -22,9 +22,9 @@ use tracing::warn;
 /// The retry interval of a write.
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The number of failures after which a blocked write is logged.
-const LOGGED_FAILURES: u32 = 5;
+const FAILURES_BEFORE_WARNING: u32 = 5;
 /// How long the disk counts as full after a write attempt.
-const FULL_AFTER_WRITE: Duration = Duration::from_secs(1);
+const FULL_STATE_DURATION: Duration = Duration::from_secs(1);
 
 /// What apply, the disk thread and the commit thread share about the disks. It does nothing until
 /// the member watches its disks.
@@ -34,7 +34,7 @@ pub(crate) struct DiskGuard(Arc<Inner>);
 #[derive(Debug)]
 struct Inner {
     clock: OsClock,
-    reserve: Mutex<Reserve<OsDisk>>,
+    space_reserve: Mutex<Reserve<OsDisk>>,
     full_until: Mutex<Duration>,
     /// The disk thread uses these for each append, and must not wait for a measurement.
     is_enabled: AtomicBool,
@@ -48,7 +48,7 @@ impl DiskGuard {
     pub(crate) fn new(files: Files<OsDisk>, request_timeout: Duration, clock: OsClock) -> Self {
         Self(Arc::new(Inner {
             clock,
-            reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
+            space_reserve: Mutex::new(Reserve::new(files, wal::SEGMENT_BYTES, request_timeout)),
             full_until: Mutex::default(),
             is_enabled: AtomicBool::new(false),
             short_segments: AtomicBool::new(false),
@@ -90,23 +90,26 @@ impl DiskGuard {
         self.0.snapshot_index.store(index, Ordering::Relaxed);
     }
 
-    /// See [`Reserve::set_dispensable`].
+    /// Sets whether a blocked write may time out. See [`Reserve::set_dispensable`].
     pub(crate) fn set_dispensable(&self, is_dispensable: bool) {
-        self.0.reserve.lock().set_dispensable(is_dispensable);
+        self.0.space_reserve.lock().set_dispensable(is_dispensable);
     }
 
     /// See [`Reserve::measure`].
     pub(crate) fn measure(&self, needed_bytes: u64) -> DiskSpace {
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
-        let space =
-            self.0.reserve.lock().measure(self.0.clock.monotonic(), needed_bytes, snapshot_index);
+        let space = self.0.space_reserve.lock().measure(
+            self.0.clock.monotonic(),
+            needed_bytes,
+            snapshot_index,
+        );
         self.0.short_segments.store(space.is_log_short(), Ordering::Relaxed);
         space
     }
 
     /// See [`Reserve::stop`].
     pub(crate) fn stop(&self) {
-        self.0.reserve.lock().stop();
+        self.0.space_reserve.lock().stop();
     }
 }
 
@@ -118,7 +121,8 @@ impl Layer for DiskGuard {
         let now = self.0.clock.monotonic();
         let snapshot_index = self.0.snapshot_index.load(Ordering::Relaxed);
         let waited = RETRY_INTERVAL * failures;
-        let action = self.0.reserve.lock().handle_full(now, path, call, waited, snapshot_index);
+        let action =
+            self.0.space_reserve.lock().handle_full(now, path, call, waited, snapshot_index);
         let dir = path.parent().unwrap_or(path).display();
         let prefix = if self.0.has_auto_free.load(Ordering::Relaxed) { "auto-free: " } else { "" };
         match action {
@@ -129,15 +133,15 @@ impl Layer for DiskGuard {
                 "{prefix}a write has found the disk full, so this member has given up its reserve and the old files of its log"
             ),
             Recourse::Wait => {
-                if failures == LOGGED_FAILURES {
+                if failures == FAILURES_BEFORE_WARNING {
                     warn!(
                         folder = %dir,
                         %error,
                         "{prefix}the disk is full, and a write waits for room; enlarge the disk, or delete other files from it"
                     );
                 }
-                if failures >= LOGGED_FAILURES {
-                    *self.0.full_until.lock() = now + FULL_AFTER_WRITE;
+                if failures >= FAILURES_BEFORE_WARNING {
+                    *self.0.full_until.lock() = now + FULL_STATE_DURATION;
                 }
                 sleep(RETRY_INTERVAL);
             }

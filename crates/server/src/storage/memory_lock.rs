@@ -17,7 +17,7 @@ const HINT: &str = "--memory-mlock needs a limit for locked memory above the siz
 #[derive(Debug)]
 pub(crate) struct MemoryLock {
     path: PathBuf,
-    locked: Option<LockedMap>,
+    locked_map: Option<LockedMap>,
     has_failed: bool,
 }
 
@@ -30,7 +30,7 @@ struct LockedMap {
 impl MemoryLock {
     /// Locks the pages that the database has at startup.
     pub(crate) fn new<D: Disk>(storage: &Storage<D>) -> Self {
-        let mut lock = Self { path: storage.db.clone(), locked: None, has_failed: false };
+        let mut lock = Self { path: storage.db.clone(), locked_map: None, has_failed: false };
         lock.update(storage.committer.view().size(), true);
         lock
     }
@@ -40,7 +40,7 @@ impl MemoryLock {
     /// DIFF(etcd): etcd stops if it can't lock the pages.
     pub(crate) fn update(&mut self, size: u64, is_new_file: bool) {
         if is_new_file {
-            self.locked = None;
+            self.locked_map = None;
             self.has_failed = false;
         }
         if !self.has_failed
@@ -52,7 +52,7 @@ impl MemoryLock {
     }
 
     fn extend(&mut self, size: u64) -> io::Result<()> {
-        let LockedMap { map, locked_bytes } = match &mut self.locked {
+        let LockedMap { map, locked_bytes } = match &mut self.locked_map {
             Some(current) if current.map.len() >= size => current,
             slot => {
                 let map = OsDisk.open(&self.path, Open::Read)?.map(size.next_power_of_two())?;

@@ -31,7 +31,7 @@ struct Totals {
 #[derive(Debug)]
 pub(crate) struct Meter {
     totals: Arc<Totals>,
-    last: IoTime,
+    last_reading: IoTime,
 }
 
 /// Time spent in system calls.
@@ -48,7 +48,7 @@ impl<C: Clock> Metered<C> {
 
     /// Creates a meter that counts from now on.
     pub(crate) fn meter(&self) -> Meter {
-        let mut meter = Meter { totals: Arc::clone(&self.totals), last: IoTime::default() };
+        let mut meter = Meter { totals: Arc::clone(&self.totals), last_reading: IoTime::default() };
         meter.take();
         meter
     }
@@ -58,9 +58,13 @@ impl Meter {
     /// The time that was spent since the last call.
     pub(crate) fn take(&mut self) -> IoTime {
         let load = |sum: &AtomicU64| Duration::from_nanos(sum.load(Ordering::Relaxed));
-        let now = IoTime { writes: load(&self.totals.writes), syncs: load(&self.totals.syncs) };
-        let last = std::mem::replace(&mut self.last, now);
-        IoTime { writes: now.writes - last.writes, syncs: now.syncs - last.syncs }
+        let current_reading =
+            IoTime { writes: load(&self.totals.writes), syncs: load(&self.totals.syncs) };
+        let last_reading = std::mem::replace(&mut self.last_reading, current_reading);
+        IoTime {
+            writes: current_reading.writes - last_reading.writes,
+            syncs: current_reading.syncs - last_reading.syncs,
+        }
     }
 }
 

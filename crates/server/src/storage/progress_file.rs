@@ -70,13 +70,17 @@ impl ProgressFile {
     }
 
     pub(crate) fn replace(&self, record: &[u8]) {
-        let new = self.path.with_extension("new");
-        let file =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&new);
-        let written = file.and_then(|mut file| file.write_all(record));
-        if let Err(error) = written.and_then(|()| fs::rename(&new, &self.path)) {
+        let temp_path = self.path.with_extension("new");
+        let file = fs::OpenOptions::new()
+            .write(true)
+            .create(true)
+            .truncate(true)
+            .mode(0o600)
+            .open(&temp_path);
+        let write_result = file.and_then(|mut file| file.write_all(record));
+        if let Err(error) = write_result.and_then(|()| fs::rename(&temp_path, &self.path)) {
             debug!(%error, "failed to save {}", self.content);
-            let _ = fs::remove_file(&new);
+            let _ = fs::remove_file(&temp_path);
         }
     }
 }

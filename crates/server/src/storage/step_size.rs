@@ -11,7 +11,7 @@ pub(crate) struct StepSize {
 }
 
 impl StepSize {
-    /// Begins with the smallest size.
+    /// Starts with the smallest size.
     pub(crate) fn new(limits: RangeInclusive<usize>) -> Self {
         Self { bytes: *limits.start(), limits }
     }

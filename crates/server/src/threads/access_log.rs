@@ -33,7 +33,7 @@ pub(crate) struct AccessLogWriter {
     pub(crate) queue: Arc<AccessLog>,
     stop: Sender<()>,
     /// Disconnects when the thread ends. The lock only keeps a member `Sync`.
-    ended: Mutex<Receiver<()>>,
+    thread_exit: Mutex<Receiver<()>>,
     thread: JoinHandle<()>,
 }
 
@@ -41,23 +41,23 @@ impl AccessLogWriter {
     pub(crate) fn start(file: RotatedFile, metrics: &Metrics) -> Result<Self, LaunchError> {
         let queue = Arc::new(AccessLog::default());
         let (stop, stopped) = mpsc::channel();
-        let (running, ended) = mpsc::channel();
-        let source = Arc::clone(&queue);
+        let (running, thread_exit) = mpsc::channel();
+        let writer_queue = Arc::clone(&queue);
         let dropped_lines = metrics.count_dropped_access_lines();
         let thread = start_thread("access-log", move || {
             let _running = running;
             let mut output = Output::new(file);
             let mut lines = Lines::default();
             let write = |file: &mut RotatedFile, chunk: &[u8]| {
-                file.write(chunk).inspect(|()| source.note_progress())
+                file.write(chunk).inspect(|()| writer_queue.note_progress())
             };
             loop {
                 let result = stopped.recv_timeout(WRITE_INTERVAL);
                 let is_last = result != Err(RecvTimeoutError::Timeout);
                 if is_last {
-                    source.take_last(&mut lines)
+                    writer_queue.take_last(&mut lines)
                 } else {
-                    source.take(&mut lines)
+                    writer_queue.take(&mut lines)
                 }
                 dropped_lines.inc_by(output.write(&lines, write));
                 lines.dropped = 0;
@@ -70,14 +70,14 @@ impl AccessLogWriter {
                 }
             }
         })?;
-        Ok(Self { queue, stop, ended: Mutex::new(ended), thread })
+        Ok(Self { queue, stop, thread_exit: Mutex::new(thread_exit), thread })
     }
 
     /// Writes the lines that are left, unless the disk has stalled.
     pub(crate) fn stop(self) {
         drop(self.stop);
-        let ended = self.ended.into_inner();
-        while ended.recv_timeout(STALL_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
+        let thread_exit = self.thread_exit.into_inner();
+        while thread_exit.recv_timeout(STALL_CHECK_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             if self.queue.is_stalled() {
                 warn!("the access log has stalled; stopping without its last lines");
                 return;
@@ -91,13 +91,13 @@ impl AccessLogWriter {
 struct Output<F> {
     file: F,
     /// Lines that were lost since the last one in the file.
-    gap: u64,
+    gap_lines: u64,
     warned_at: Option<Instant>,
 }
 
 impl<F> Output<F> {
     fn new(file: F) -> Self {
-        Self { file, gap: 0, warned_at: None }
+        Self { file, gap_lines: 0, warned_at: None }
     }
 
     /// Writes lines with `write`, which writes all that it is given or nothing. Returns how many
@@ -105,9 +105,9 @@ impl<F> Output<F> {
     fn write(&mut self, lines: &Lines, write: impl Fn(&mut F, &[u8]) -> io::Result<()>) -> u64 {
         let mut rest = lines.text.as_bytes();
         let mut write_all = || {
-            if self.gap > 0 {
-                write(&mut self.file, AccessLog::gap(self.gap).as_bytes())?;
-                self.gap = 0;
+            if self.gap_lines > 0 {
+                write(&mut self.file, AccessLog::gap(self.gap_lines).as_bytes())?;
+                self.gap_lines = 0;
             }
             while !rest.is_empty() {
                 let line_end = rest.iter().skip(WRITE_BYTES).position(|byte| *byte == b'\n');
@@ -119,20 +119,20 @@ impl<F> Output<F> {
             Ok::<_, io::Error>(())
         };
         let failure = write_all().err();
-        let lost = lines.dropped + rest.iter().filter(|byte| **byte == b'\n').count() as u64;
-        self.gap += lost;
-        if lost > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
+        let lost_lines = lines.dropped + rest.iter().filter(|byte| **byte == b'\n').count() as u64;
+        self.gap_lines += lost_lines;
+        if lost_lines > 0 && self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL) {
             self.warned_at = Some(Instant::now());
             let error = failure.map_or("the disk has stalled".to_owned(), |err| err.to_string());
             warn!(
                 error,
-                "dropped-lines" = self.gap,
+                "dropped-lines" = self.gap_lines,
                 "cannot write the access log; requests are served without it until its disk takes lines again"
             );
-        } else if self.gap == 0 && self.warned_at.take().is_some() {
+        } else if self.gap_lines == 0 && self.warned_at.take().is_some() {
             info!("the access log is written again");
         }
-        lost
+        lost_lines
     }
 }
 

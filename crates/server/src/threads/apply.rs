@@ -46,7 +46,7 @@ const REMOVAL_DELAY: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// How often the gauge of open read transactions is set while another thread has one.
-const READERS_INTERVAL: Duration = Duration::from_secs(1);
+const READ_TX_GAUGE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How often the ages of revisions are saved in one `--auto-free-retention`. A crash loses the time
 /// since the last record.
@@ -80,12 +80,12 @@ pub(crate) fn start(
 ) -> Result<JoinHandle<()>, LaunchError> {
     let stage = ApplyStage {
         applier,
-        intake: Intake::default(),
+        entry_queue: Intake::default(),
         clock: shared.clock,
         warning_duration: shared.config.warning_apply_duration,
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
-        applied: Arc::clone(&shared.applied),
+        shared_applied_index: Arc::clone(&shared.applied),
         // Only the reactor in the ID matters.
         consensus_outbox: Untold::new(RequestIds::new(0, SERVER_REACTOR, Duration::ZERO).next_id()),
         outputs,
@@ -94,7 +94,7 @@ pub(crate) fn start(
         notices: shared.notices.clone(),
         publisher,
         save_quota_usage_at: Duration::ZERO,
-        ages_saved_at: Duration::ZERO,
+        revision_ages_saved_at: Duration::ZERO,
         self_heal: shared.self_heal.clone(),
         internal_requests: InternalRequestDurations::new(
             &shared.metrics,
@@ -107,13 +107,13 @@ pub(crate) fn start(
 /// The applier and its connections to the rest of the member.
 struct ApplyStage {
     applier: Applier,
-    intake: Intake,
+    entry_queue: Intake,
     clock: OsClock,
     /// An entry that takes longer to apply is logged.
     warning_duration: Duration,
     consensus: mpsc::Sender<Event>,
     consensus_task: SharedTask,
-    applied: Arc<AppliedIndex>,
+    shared_applied_index: Arc<AppliedIndex>,
     consensus_outbox: Untold,
     outputs: Outputs,
     watchers: Watchers,
@@ -122,7 +122,7 @@ struct ApplyStage {
     publisher: Publisher,
     /// The time after which a tick saves the bytes that count against `written=`.
     save_quota_usage_at: Duration,
-    ages_saved_at: Duration,
+    revision_ages_saved_at: Duration,
     self_heal: Option<Arc<HealRecord>>,
     internal_requests: InternalRequestDurations,
 }
@@ -130,12 +130,12 @@ struct ApplyStage {
 impl ApplyStage {
     fn run(mut self, inputs: &Receiver<Input>) {
         let mut out = Output::default();
-        let mut first = None;
+        let mut first_input = None;
         loop {
             let queued = std::iter::from_fn(|| inputs.try_recv().ok());
-            let batch = first.into_iter().chain(queued).take(APPLY_BATCH_MAX);
+            let batch = first_input.into_iter().chain(queued).take(APPLY_BATCH_MAX);
             let Some(idle_time) = self.run_iteration(batch, &mut out) else { break };
-            first = match inputs.recv_timeout(idle_time) {
+            first_input = match inputs.recv_timeout(idle_time) {
                 Ok(input) => Some(input),
                 Err(RecvTimeoutError::Timeout) => None,
                 Err(RecvTimeoutError::Disconnected) => break,
@@ -158,7 +158,7 @@ impl ApplyStage {
         for input in inputs {
             is_stopping |= matches!(input, Input::Stop);
             let is_reconfigured = matches!(input, Input::Reconfigure(_));
-            if let Some(input) = self.intake.push(input) {
+            if let Some(input) = self.entry_queue.push(input) {
                 self.handle(input, self.clock.monotonic(), out);
             }
             self.apply_admitted(out);
@@ -172,10 +172,10 @@ impl ApplyStage {
         let mut now = self.clock.monotonic();
         let mut wakes_at = self.next_wakeup(now);
         if wakes_at <= now {
-            let checks_space = self.applier.is_space_check_due(now);
-            if checks_space {
-                let disk = self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes());
-                self.handle(Input::Disk(disk), self.clock.monotonic(), out);
+            let is_space_check_due = self.applier.is_space_check_due(now);
+            if is_space_check_due {
+                let disk_space = self.outputs.disk_guard.measure(self.applier.wanted_disk_bytes());
+                self.handle(Input::Disk(disk_space), self.clock.monotonic(), out);
                 now = self.clock.monotonic();
             }
             if !self.applier.is_committing() {
@@ -184,7 +184,7 @@ impl ApplyStage {
             let is_compacting = self.applier.is_busy();
             self.applier.tick(now, out);
             let took = self.clock.monotonic() - now;
-            if checks_space {
+            if is_space_check_due {
                 self.outputs.disk_guard.set_dispensable(self.applier.is_dispensable());
                 // The member may have been promoted.
                 self.outputs.disk_guard.configure(&self.applier);
@@ -201,13 +201,14 @@ impl ApplyStage {
 
     /// Saves the records that are due. They must not pile up behind a stalled disk, so this is
     /// called only while no commit is in progress, or when one ends. Under load, the next one
-    /// begins at once.
+    /// starts at once.
     fn save_progress(&mut self, now: Duration) {
         if now >= self.save_quota_usage_at {
             self.save_quota_usage(now);
         }
         if let Some(retention) = self.applier.settings().auto_free_retention
-            && now >= self.ages_saved_at + SAVE_INTERVAL.max(retention / SAVES_PER_RETENTION)
+            && now
+                >= self.revision_ages_saved_at + SAVE_INTERVAL.max(retention / SAVES_PER_RETENTION)
         {
             self.save_revision_ages(now);
         }
@@ -215,7 +216,7 @@ impl ApplyStage {
 
     fn save_revision_ages(&mut self, now: Duration) {
         if let Some(record) = self.applier.save_revision_ages(now) {
-            self.ages_saved_at = now;
+            self.revision_ages_saved_at = now;
             let _ = self.outputs.commit.send(CommitInput::RevisionAges(record));
         }
     }
@@ -234,17 +235,17 @@ impl ApplyStage {
         let times = [
             self.applier.next_tick(),
             self.publisher.next_warning(&self.applier),
-            has_unsent.then(|| now + RETRY_INTERVAL),
-            has_readers.then(|| now + READERS_INTERVAL),
+            if has_unsent { Some(now + RETRY_INTERVAL) } else { None },
+            if has_readers { Some(now + READ_TX_GAUGE_INTERVAL) } else { None },
         ];
         times.into_iter().flatten().min().unwrap_or(Duration::MAX)
     }
 
     /// Applies the entries that need not wait any longer.
     fn apply_admitted(&mut self, out: &mut Output) {
-        while !self.intake.is_empty() {
+        while !self.entry_queue.is_empty() {
             let now = self.clock.monotonic();
-            let Some(input) = self.intake.pop(&mut self.applier, now) else { return };
+            let Some(input) = self.entry_queue.pop(&mut self.applier, now) else { return };
             let was_freeing_space = self.applier.is_making_room();
             self.handle(input, now, out);
             if !was_freeing_space && self.applier.is_making_room() {
@@ -261,7 +262,8 @@ impl ApplyStage {
             Input::Committed(_) => self.save_progress(self.clock.monotonic()),
             _ => {}
         }
-        let entries = if let Input::Entries(entries) = &input { entries.len() } else { 0 };
+        let entry_count =
+            if let Input::Entries(entry_count) = &input { entry_count.len() } else { 0 };
         if let Some(record) = &self.self_heal {
             record.history.lock().follow(&input);
         }
@@ -271,19 +273,19 @@ impl ApplyStage {
             clock: &self.clock,
             state: &self.publisher.state,
             metrics: &self.publisher.metrics,
-            expected: self.warning_duration,
-            since: started_at,
-            expensive: Vec::new(),
+            warning_duration: self.warning_duration,
+            last_applied_at: started_at,
+            expensive_requests: Vec::new(),
         };
         let earlier_replies = out.replies.len();
         self.applier.handle_observed(input, started_at, out, &mut |entry, result| {
             stopwatch.on_applied(entry, result);
         });
         stopwatch.attribute_times(&mut out.replies[earlier_replies..]);
-        if entries > 0 {
+        if entry_count > 0 {
             failpoint!(afterWritebackBuf);
             let took = self.clock.monotonic() - started_at;
-            self.publisher.on_applied(&self.applier, entries, took);
+            self.publisher.on_applied(&self.applier, entry_count, took);
         }
         // The applier freezes a batch only after the previous one was committed, so there is at
         // most one here.
@@ -372,7 +374,7 @@ impl ApplyStage {
                 _ => None,
             }
         };
-        self.consensus_outbox.tell(|index| self.applied.publish(index), send);
+        self.consensus_outbox.tell(|index| self.shared_applied_index.publish(index), send);
     }
 
     /// Publishes how far the backend commit lags. The reactors throttle writes while the lag is
@@ -451,7 +453,7 @@ impl ApplyStage {
     fn deliver_command_responses(&self, out: &mut Output) {
         for (token, response) in out.answers.drain(..) {
             if matches!(response, apply::Answer::Defragmented(_)) {
-                // The next defragmentation may have begun already.
+                // The next defragmentation may have started already.
                 let is_active = self.applier.is_defragmenting();
                 self.publisher.state.defragmenting.store(is_active, Ordering::Relaxed);
             }

@@ -16,12 +16,12 @@ use crate::shared::Shared;
 use crate::shared::fatal::fatal;
 use crate::shared::spawn::start_thread;
 
-/// Starts one thread for each inbox. `watch` is the queue of the watch thread, `leader` the queue
-/// for requests to the leader, and `settings` that for requests about the settings.
+/// Starts one thread for each inbox. `forwarder_queue` takes the requests to the leader, and
+/// `settings` takes the requests about the settings.
 pub(crate) fn start(
     shared: &Shared<'_>,
-    watch: SyncSender<WatchInput>,
-    leader: tokio::sync::mpsc::Sender<AskLeader>,
+    watch_queue: SyncSender<WatchInput>,
+    forwarder_queue: tokio::sync::mpsc::Sender<AskLeader>,
     (reader, leases): (mvcc::Reader, lease::Reader),
     tracer: Option<Tracer>,
     access_log: Option<Arc<AccessLog>>,
@@ -31,21 +31,25 @@ pub(crate) fn start(
         consensus: shared.consensus.clone(),
         consensus_task: shared.consensus_task.clone(),
         apply: shared.apply.clone(),
-        watch,
-        leader,
+        watch: watch_queue,
+        leader: forwarder_queue,
         reader,
         leases,
         state: Arc::clone(&shared.state),
-        limits: Arc::new(options::client_limits(shared.config, shared.extra, shared.resources)),
+        limits: Arc::new(options::client_limits(
+            shared.config,
+            shared.extra_settings,
+            shared.resources,
+        )),
         metrics: Arc::clone(&shared.metrics),
         tracer,
         activity: Arc::new(Activity::new(access_log)),
         settings,
     };
-    let start = |(number, inbox): (u8, &Arc<Inbox>)| {
-        let ids = RequestIds::new(shared.state.member_id, number, shared.clock.unix_time());
+    let start = |(reactor_id, inbox): (u8, &Arc<Inbox>)| {
+        let ids = RequestIds::new(shared.state.member_id, reactor_id, shared.clock.unix_time());
         let reactor = Reactor::new(link.clone(), ids, Arc::clone(inbox));
-        start_thread(&format!("front-door-{number}"), move || {
+        start_thread(&format!("front-door-{reactor_id}"), move || {
             if let Err(err) = reactor.run() {
                 fatal("a front-door thread failed", &err);
             }

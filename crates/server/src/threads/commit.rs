@@ -30,7 +30,7 @@ use crate::storage::progress_file::ProgressFile;
 pub(crate) enum CommitInput {
     /// Write a batch.
     Commit(Batch),
-    /// Begin to defragment the file. Later inputs are handled between the steps.
+    /// Start to defragment the file. Later inputs are handled between the steps.
     Defragment,
     /// Replace the file by the database that came with a snapshot.
     Install(raft::Snapshot),
@@ -95,10 +95,12 @@ struct CommitThread<D: Disk, C> {
 impl<D: Disk, C: Clock> CommitThread<D, C> {
     fn run(mut self) {
         loop {
-            let wait =
-                self.defragmentation.as_ref().map_or(Duration::MAX, |(defragmentation, _)| {
+            let wait = match &self.defragmentation {
+                Some((defragmentation, _)) => {
                     defragmentation.next_step_at.saturating_sub(self.clock.monotonic())
-                });
+                }
+                None => Duration::MAX,
+            };
             match self.inputs.recv_timeout(wait) {
                 Ok(input) => self.handle(input),
                 Err(RecvTimeoutError::Timeout) => {}
@@ -113,14 +115,14 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         match input {
             CommitInput::Commit(batch) => {
                 let committed = self.commit(batch, started_at);
-                self.report(apply::Input::Committed(committed));
+                self.notify_apply(apply::Input::Committed(committed));
             }
             CommitInput::Install(snapshot) => {
                 let backend = self.install(&snapshot.metadata);
                 if let Some((_, old_file)) = &mut self.defragmentation {
                     *old_file = OldFile::open(self.committer.view().path());
                 }
-                self.report(apply::Input::Installed(backend));
+                self.notify_apply(apply::Input::Installed(backend));
             }
             CommitInput::QuotaUsage(record) => self.quota_usage.replace(&record),
             CommitInput::RevisionAges(record) => self.revision_ages.replace(&record),
@@ -134,7 +136,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         }
     }
 
-    fn report(&mut self, result: apply::Input) {
+    fn notify_apply(&mut self, result: apply::Input) {
         if let Some(lock) = &mut self.memory_lock {
             let is_new_file = !matches!(result, apply::Input::Committed(_));
             lock.update(self.committer.view().size(), is_new_file);
@@ -171,7 +173,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
         #[cfg(feature = "failpoints")]
         compaction.after_commit();
         let end = self.clock.monotonic();
-        self.measure(end - started_at, merged_at - records_set_at);
+        self.observe_durations(end - started_at, merged_at - records_set_at);
         self.commit_times = Some(CommitTimes::after(self.commit_times, started_at, end));
         // etcd opens its next transaction here. This thread does so with the next batch, and has
         // nothing to do between the failpoints.
@@ -182,7 +184,7 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
     /// Records the durations of a commit. All time that is not spent on merging pages or on writing
     /// counts as splitting pages. That includes setting the records, which etcd does before the
     /// commit.
-    fn measure(&mut self, took: Duration, merge_time: Duration) {
+    fn observe_durations(&mut self, took: Duration, merge_time: Duration) {
         let io_time = self.meter.take();
         let write_time = io_time.writes + io_time.syncs;
         let metrics = &self.metrics;
@@ -198,29 +200,29 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
             .observe(merge_time.as_secs_f64());
     }
 
-    fn install(&mut self, incoming: &raft::SnapshotMetadata) -> Backend {
+    fn install(&mut self, incoming_snapshot: &raft::SnapshotMetadata) -> Backend {
         failpoint!(applyBeforeOpenSnapshot);
-        let path = match self.snapshotter.db_path(incoming.index) {
+        let path = match self.snapshotter.db_path(incoming_snapshot.index) {
             Ok(path) => path,
             Err(err) => fatal("failed to find database snapshot file", &err),
         };
-        let installed =
+        let install_result =
             self.committer.install(&path, self.options.clone()).and_then(|mut backend| {
                 add_checksums(&mut backend, &mut self.committer)?;
                 Ok(backend)
             });
         failpoint!(applyAfterOpenSnapshot);
         self.meter.take();
-        match installed {
+        match install_result {
             Ok(backend) => {
                 info!(
-                    "incoming-leader-snapshot-index" = incoming.index,
-                    "incoming-leader-snapshot-term" = incoming.term,
+                    "incoming-leader-snapshot-index" = incoming_snapshot.index,
+                    "incoming-leader-snapshot-term" = incoming_snapshot.term,
                     "applied snapshot"
                 );
                 // A member that keeps receiving snapshots from the leader takes none of its own,
                 // which would otherwise remove these files.
-                if let Err(err) = self.snapshotter.release_dbs(incoming.index) {
+                if let Err(err) = self.snapshotter.release_dbs(incoming_snapshot.index) {
                     warn!(error = %err, "failed to remove the databases of earlier snapshots");
                 }
                 backend
@@ -231,10 +233,10 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
 
     /// Does the next step of a defragmentation if it is due.
     fn continue_defragmentation(&mut self) {
-        let due = self
+        let due_defragmentation = self
             .defragmentation
             .take_if(|(pending, _)| pending.next_step_at <= self.clock.monotonic());
-        let Some((mut defragmentation, old_file)) = due else { return };
+        let Some((mut defragmentation, old_file)) = due_defragmentation else { return };
         let old_view = self.committer.view();
         let step = defragmentation.step(&mut self.committer, self.commit_times, &self.clock);
         self.meter.take();
@@ -251,6 +253,6 @@ impl<D: Disk, C: Clock> CommitThread<D, C> {
             }
             Err(err) => error!(error = %err, "failed to defragment"),
         }
-        self.report(apply::Input::Defragmented(result.map_err(|err| err.to_string())));
+        self.notify_apply(apply::Input::Defragmented(result.map_err(|err| err.to_string())));
     }
 }

@@ -47,10 +47,10 @@ use crate::shared::inboxes::{deliver, deliver_all};
 use crate::shared::queues::CONSENSUS_BATCH_MAX;
 
 /// How long after startup a peer connection can still fast-forward the election ticks, as in etcd.
-const ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
+const TICK_ADVANCE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The retry interval when the apply queue is full.
-const APPLY_RETRY: Duration = Duration::from_millis(1);
+const APPLY_RETRY_INTERVAL: Duration = Duration::from_millis(1);
 
 /// A handle that stops consensus.
 #[derive(Debug)]
@@ -59,18 +59,18 @@ pub(crate) struct ConsensusHandle {
     events: tokio::sync::mpsc::Sender<Event>,
     /// Closed when the task has ended. The lock is never taken: it only lets threads share a
     /// [`crate::Member`].
-    running: Mutex<mpsc::Receiver<()>>,
+    task_exit: Mutex<mpsc::Receiver<()>>,
 }
 
 impl ConsensusHandle {
     /// Transfers leadership, if another member can lead, which may take one election timeout.
     /// Returns when consensus has ended.
     pub(crate) fn stop(self) {
-        let Self { runtime, events, running } = self;
+        let Self { runtime, events, task_exit } = self;
         // The caller may be a task of another runtime, in which a blocking send on a tokio channel
         // panics.
         runtime.spawn(async move { drop(events.send(Event::Stop).await) });
-        let _ = running.into_inner().recv();
+        let _ = task_exit.into_inner().recv();
     }
 }
 
@@ -92,7 +92,7 @@ pub(crate) fn start(
         tick: Duration::from_millis(shared.config.heartbeat_ms),
         events,
         timer: Timer::start(shared.consensus_task.clone(), shared.clock)?,
-        messages: Vec::new(),
+        outgoing_messages: Vec::new(),
         applied: Arc::clone(&shared.applied),
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
@@ -103,19 +103,27 @@ pub(crate) fn start(
         monitor,
         heal_record,
         on_corruption: CorruptionExit::new(shared.config),
-        promoter: shared.config.feature_gates.auto_promote_learners.then(Promoter::default),
+        promoter: if shared.config.feature_gates.auto_promote_learners {
+            Some(Promoter::default())
+        } else {
+            None
+        },
         election_ticks: shared.config.election_ticks() as u32,
         should_advance_ticks: shared.config.initial_election_tick_advance,
         state: Arc::clone(&shared.state),
         metrics: Arc::clone(&shared.metrics),
     };
-    let (is_running, running) = mpsc::channel();
+    let (is_running, task_exit) = mpsc::channel();
     let runtime = peers.transport.handle().clone();
     runtime.spawn(SharedTask::run(shared.consensus_task.clone(), async move {
         consensus.run().await;
         drop(is_running);
     }));
-    Ok(ConsensusHandle { runtime, events: shared.consensus.clone(), running: Mutex::new(running) })
+    Ok(ConsensusHandle {
+        runtime,
+        events: shared.consensus.clone(),
+        task_exit: Mutex::new(task_exit),
+    })
 }
 
 struct Consensus<C> {
@@ -125,7 +133,7 @@ struct Consensus<C> {
     events: tokio::sync::mpsc::Receiver<Event>,
     timer: Timer,
     /// Consecutive outgoing messages, which are batched into one write per stream.
-    messages: Vec<raft::Message>,
+    outgoing_messages: Vec<raft::Message>,
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
     log_reader: LogReader,
@@ -135,7 +143,7 @@ struct Consensus<C> {
     peers: Peers,
     /// The queue of the thread `self-heal`, if it runs.
     monitor: Option<Sender<MonitorInput>>,
-    /// With self-healing, its record and the opening that it was last given.
+    /// With self-healing, its record and the term start that it was last given.
     heal_record: Option<(Arc<HealRecord>, Opening)>,
     on_corruption: CorruptionExit,
     /// Set if learners are promoted automatically.
@@ -155,7 +163,7 @@ impl<C: Clock> Consensus<C> {
         let metrics = Arc::clone(&self.metrics);
         let mut observer = Observer::new(self.tick, state, metrics);
         let first_tick = self.clock.monotonic() + self.tick;
-        let advance_until = first_tick + ADVANCE_TIMEOUT;
+        let advance_until = first_tick + TICK_ADVANCE_TIMEOUT;
         let mut next_tick = Some(first_tick);
         let mut stop_at = None;
         self.replica.flush(&mut effects);
@@ -211,8 +219,12 @@ impl<C: Clock> Consensus<C> {
     /// Sets the timer to the earliest deadline.
     fn set_timer(&mut self, next_tick: Option<Duration>) {
         self.apply.retry();
-        let retry = (!self.apply.is_empty()).then(|| self.clock.monotonic() + APPLY_RETRY);
-        let deadlines = [next_tick, self.replica.pace_due(), self.replica.leases_due(), retry];
+        let retry_at = if self.apply.is_empty() {
+            None
+        } else {
+            Some(self.clock.monotonic() + APPLY_RETRY_INTERVAL)
+        };
+        let deadlines = [next_tick, self.replica.pace_due(), self.replica.leases_due(), retry_at];
         if let Some(deadline) = deadlines.into_iter().flatten().min() {
             self.timer.set(deadline);
         }
@@ -308,11 +320,11 @@ impl<C: Clock> Consensus<C> {
     async fn dispatch(&mut self, effects: &mut Vec<Effect>, observer: &mut Observer) {
         #[cfg(feature = "failpoints")]
         self.send_failpoints(effects).await;
-        if let Some((record, last_opening)) = &mut self.heal_record
-            && *last_opening != self.replica.opening()
+        if let Some((record, last_term_start)) = &mut self.heal_record
+            && *last_term_start != self.replica.opening()
         {
-            *last_opening = self.replica.opening();
-            record.history.lock().set_opening(*last_opening);
+            *last_term_start = self.replica.opening();
+            record.history.lock().set_opening(*last_term_start);
         }
         // This comes first, so that no client sees an entry applied before it is committed.
         let committed = self.replica.committed();
@@ -365,7 +377,7 @@ impl<C: Clock> Consensus<C> {
                 drop(self.disk.send(DiskInput::SaveSnapshot { snapshot, keep_from }));
             }
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
-            Effect::Send(message) => self.messages.push(message),
+            Effect::Send(message) => self.outgoing_messages.push(message),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
                 None => self.apply.send(apply::Input::SendSnapshot(message)),
@@ -426,8 +438,8 @@ impl<C: Clock> Consensus<C> {
     }
 
     fn send_messages(&mut self) {
-        if !self.messages.is_empty() {
-            self.peers.transport.send(self.messages.drain(..));
+        if !self.outgoing_messages.is_empty() {
+            self.peers.transport.send(self.outgoing_messages.drain(..));
         }
     }
 
@@ -452,11 +464,11 @@ impl<C: Clock> Consensus<C> {
     }
 
     fn on_leader_changed(&self, term: u64, leader: u64, is_leader: bool) {
-        let previous = self.state.leader.swap(leader, Ordering::Relaxed);
+        let previous_leader = self.state.leader.swap(leader, Ordering::Relaxed);
         self.state.term.store(term, Ordering::Relaxed);
         self.metrics.server_has_leader.set(i64::from(leader != 0));
         self.metrics.server_is_leader.set(i64::from(is_leader));
-        if leader != 0 && leader != previous {
+        if leader != 0 && leader != previous_leader {
             self.metrics.server_leader_changes_seen_total.inc();
         }
     }

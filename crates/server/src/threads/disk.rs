@@ -58,7 +58,7 @@ pub(crate) fn start<D: Disk>(
             unguarded,
             &shared.config.data_dir().join("member/snap"),
         ),
-        postponed: None,
+        postponed_snapshot: None,
         meter: disk.layer().meter(),
         disk: Layered::new(disk, reclaimer.clone()),
         writer,
@@ -89,7 +89,7 @@ struct DiskThread<D: Disk, C> {
     /// Saves the member's own snapshots. It does not wait for space, which would hold up appends to
     /// a preallocated segment.
     local_snapshotter: Snapshotter<MeteredDisk<SystemDisk, OsClock>>,
-    postponed: Option<PostponedSnapshot>,
+    postponed_snapshot: Option<PostponedSnapshot>,
     guard: DiskGuard,
     wal_dir: PathBuf,
     max_wals: usize,
@@ -169,15 +169,15 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
 
     fn append(&mut self, persist: Persist) {
         let must_sync = persist.must_sync;
-        let written = self.writer.log.bytes_written();
+        let bytes_before = self.writer.log.bytes_written();
         if let Err(err) = self.perform(&persist) {
             fail("failed to save hard state and entries", &err);
         }
         let responses = persist.responses;
-        let written = self.writer.log.bytes_written() - written;
+        let written_bytes = self.writer.log.bytes_written() - bytes_before;
         let io_time = self.meter.take();
-        if written > 0 || must_sync {
-            self.measure(io_time, must_sync, written);
+        if written_bytes > 0 || must_sync {
+            self.observe_write(io_time, must_sync, written_bytes);
         }
         if !responses.is_empty() {
             self.notify_consensus(Event::Persisted(responses));
@@ -188,9 +188,9 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     /// need the event then.
     fn notify_consensus(&self, event: Event) {
         let inline_run = self.consensus_task.visit();
-        let sent = self.consensus.try_send(event);
+        let result = self.consensus.try_send(event);
         drop(inline_run);
-        if let Err(TrySendError::Full(event)) = sent {
+        if let Err(TrySendError::Full(event)) = result {
             let _ = self.consensus.blocking_send(event);
         }
     }
@@ -200,7 +200,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
             match step {
                 LogStep::RecordSnapshot(_) => {
                     // The leader's snapshot is newer.
-                    self.postponed = None;
+                    self.postponed_snapshot = None;
                     failpoint!(raftBeforeSaveSnap);
                     self.writer.perform(step)?;
                     failpoint!(raftAfterSaveSnap);
@@ -217,7 +217,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         Ok(())
     }
 
-    fn measure(&self, io_time: IoTime, was_synced: bool, bytes: u64) {
+    fn observe_write(&self, io_time: IoTime, was_synced: bool, bytes: u64) {
         self.metrics.disk_wal_write_bytes_total.add(bytes as i64);
         self.metrics.disk_wal_write_duration_seconds.observe(io_time.writes.as_secs_f64());
         if !was_synced {
@@ -234,7 +234,7 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 
     fn retry_snapshot(&mut self) {
-        if let Some(PostponedSnapshot { snapshot, keep_from }) = self.postponed.take() {
+        if let Some(PostponedSnapshot { snapshot, keep_from }) = self.postponed_snapshot.take() {
             self.save_snapshot(snapshot, keep_from);
         }
     }
@@ -245,10 +245,10 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
         let started_at = self.clock.monotonic();
         self.meter.take();
         match self.local_snapshotter.save(&snapshot) {
-            Ok(()) => self.postponed = None,
+            Ok(()) => self.postponed_snapshot = None,
             // Until it is saved, the WAL keeps the entries that it covers.
             Err(err) if err.is_disk_full() && self.guard.is_enabled() => {
-                self.postponed = Some(PostponedSnapshot { snapshot, keep_from });
+                self.postponed_snapshot = Some(PostponedSnapshot { snapshot, keep_from });
                 return;
             }
             Err(err) => fail("failed to save snapshot", &err),
@@ -276,18 +276,18 @@ impl<D: Disk, C: Clock> DiskThread<D, C> {
     }
 
     fn purge(&self) {
-        let wals = match self.max_wals {
+        let purged_wals = match self.max_wals {
             0 => Ok(Vec::new()),
             keep => wal::purge(&self.disk, &self.wal_dir, keep),
         };
-        let snaps = match self.max_snapshots {
+        let purged_snapshots = match self.max_snapshots {
             0 => Ok(Vec::new()),
             keep => {
                 let snapshot_index = self.writer.log.snapshot_index();
                 self.writer.snapshotter.purge(keep, snapshot_index)
             }
         };
-        for result in [wals, snaps] {
+        for result in [purged_wals, purged_snapshots] {
             match result {
                 Ok(names) => names.iter().for_each(|name| info!(path = %name, "purged")),
                 Err(err) => warn!(error = %err, "failed to purge files"),

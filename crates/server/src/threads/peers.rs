@@ -22,18 +22,18 @@ use crate::monitors::{cluster_version, corruption, nospace_cause, peer_releases,
 use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, forwarder, members};
-use crate::ports::connection_limit::Descriptors;
+use crate::ports::connection_limit::FdBudget;
 use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::shared::queues::forwarded_requests_max;
-use crate::standby::{FailoverDetector, Role};
+use crate::standby::{FailoverDetector, StandbyContext};
 
 /// What this member advertises to its peers.
 pub(crate) struct PeerIdentity {
     pub(crate) version_pin: VersionPin,
     /// Set with `--standby`.
-    pub(crate) standby: Option<Arc<Role>>,
+    pub(crate) standby: Option<Arc<StandbyContext>>,
     pub(crate) failover_detector: Arc<FailoverDetector>,
 }
 
@@ -72,10 +72,13 @@ pub(crate) fn start<D: Disk>(
     transport.handle().spawn(cluster_version::end_downgrades(Arc::clone(&requests), check_time));
     let metrics = Arc::clone(&shared.metrics);
     transport.handle().spawn(corruption::run(Arc::clone(&requests), intervals, metrics));
-    let redundancy =
-        redundancy::run(Arc::clone(&requests), Arc::downgrade(&transport), shared.extra.standby());
-    let disks = shared.defrag_state.subscribe();
-    transport.handle().spawn(nospace_cause::run(Arc::clone(&requests), disks));
+    let redundancy = redundancy::run(
+        Arc::clone(&requests),
+        Arc::downgrade(&transport),
+        shared.extra_settings.standby(),
+    );
+    let defrag_state = shared.defrag_state.subscribe();
+    transport.handle().spawn(nospace_cause::run(Arc::clone(&requests), defrag_state));
     transport.handle().spawn(redundancy);
     failover_detector.start(Arc::clone(&requests), Arc::clone(&shared.metrics), transport.handle());
     Ok(Peers { transport, requests })
@@ -85,13 +88,13 @@ pub(crate) fn start<D: Disk>(
 pub(crate) fn start_forwarder(
     shared: &Shared<'_>,
     peers: &Peers,
-    descriptors: Arc<Descriptors>,
+    descriptors: Arc<FdBudget>,
 ) -> mpsc::Sender<AskLeader> {
     let (sender, receiver) = mpsc::channel(forwarded_requests_max(shared.resources));
     let requests = Arc::clone(&peers.requests);
-    let promotions = LocalPromoter::new(shared, Arc::clone(&requests));
+    let local_promoter = LocalPromoter::new(shared, Arc::clone(&requests));
     let inboxes = Arc::clone(&shared.inboxes);
-    let task = forwarder::run(receiver, requests, promotions, inboxes, descriptors);
+    let task = forwarder::run(receiver, requests, local_promoter, inboxes, descriptors);
     peers.transport.handle().spawn(task);
     sender
 }
@@ -102,7 +105,7 @@ fn start_transport<D: Disk>(
     snapshotter: Snapshotter<D>,
     requests: Arc<PeerRequests>,
     version: cluster::Version,
-    standby: Option<Arc<Role>>,
+    standby: Option<Arc<StandbyContext>>,
     failover_detector: Arc<FailoverDetector>,
 ) -> Result<Arc<Transport>, LaunchError> {
     let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
@@ -121,7 +124,7 @@ fn start_transport<D: Disk>(
     let consensus = shared.consensus.clone();
     let notices = shared.notices.clone();
     let defrag_coordinator = DefragCoordinator::new(shared, &requests);
-    let owner = Arc::new(EventReceiver {
+    let event_receiver = Arc::new(EventReceiver {
         requests,
         consensus,
         notices,
@@ -131,8 +134,8 @@ fn start_transport<D: Disk>(
         standby,
         failover_detector,
     });
-    let transport =
-        Transport::start(config, owner, snapshotter, metrics).map_err(LaunchError::resources)?;
+    let transport = Transport::start(config, event_receiver, snapshotter, metrics)
+        .map_err(LaunchError::resources)?;
     transport.handle().spawn(defrag_coordinator.run());
     Ok(Arc::new(transport))
 }
@@ -145,7 +148,7 @@ struct EventReceiver {
     defrag_coordinator: Arc<DefragCoordinator>,
     self_heal: Option<Arc<HealRecord>>,
     max_learners: usize,
-    standby: Option<Arc<Role>>,
+    standby: Option<Arc<StandbyContext>>,
     failover_detector: Arc<FailoverDetector>,
 }
 
@@ -160,8 +163,8 @@ impl Owner for EventReceiver {
     fn event(&self, event: transport::Event) -> Option<transport::Event> {
         let event = match event {
             transport::Event::Message(message) => {
-                if let Some(role) = &self.standby
-                    && !role.accepts_message(&message, &self.requests.state)
+                if let Some(standby_context) = &self.standby
+                    && !standby_context.accepts_message(&message, &self.requests.state)
                 {
                     return None;
                 }
@@ -229,8 +232,8 @@ impl Owner for EventReceiver {
     }
 
     fn snapshot_found_no_room(&self) {
-        if let Some(role) = &self.standby {
-            role.lacks_space_for_snapshot.store(true, Ordering::Relaxed);
+        if let Some(standby_context) = &self.standby {
+            standby_context.lacks_space_for_snapshot.store(true, Ordering::Relaxed);
         }
     }
 

@@ -39,13 +39,13 @@ pub(crate) struct Publisher {
     publish_timeout: Duration,
     /// When to warn next that the member's attributes are not published yet.
     warn_at: Duration,
-    compactions: CompactionMeter,
-    series: MemberSeries,
-    space: SpaceMeter,
+    compaction_meter: CompactionMeter,
+    member_series: MemberSeries,
+    space_meter: SpaceMeter,
     defrag_state: tokio::sync::watch::Sender<apply::DefragState>,
-    last: Stats,
+    last_stats: Stats,
     /// The requests already recorded in the apply duration histogram.
-    last_timed: Stats,
+    last_timed_stats: Stats,
 }
 
 impl Publisher {
@@ -57,15 +57,15 @@ impl Publisher {
             metrics: Arc::clone(&shared.metrics),
             ready: Some(ready),
             client_urls: client_urls.map(ToString::to_string).collect(),
-            is_standby: shared.extra.standby(),
+            is_standby: shared.extra_settings.standby(),
             publish_timeout,
             warn_at: shared.clock.monotonic() + publish_timeout,
-            compactions: CompactionMeter::default(),
-            series: MemberSeries::default(),
-            space: SpaceMeter::new(&shared.metrics),
+            compaction_meter: CompactionMeter::default(),
+            member_series: MemberSeries::default(),
+            space_meter: SpaceMeter::new(&shared.metrics),
             defrag_state: shared.defrag_state.clone(),
-            last: Stats::default(),
-            last_timed: Stats::default(),
+            last_stats: Stats::default(),
+            last_timed_stats: Stats::default(),
         }
     }
 
@@ -81,7 +81,7 @@ impl Publisher {
 
     /// Publishes the space settings and the free disk space.
     pub(crate) fn publish_space(&self, applier: &Applier) {
-        self.space.publish(applier);
+        self.space_meter.publish(applier);
     }
 
     /// Publishes what has changed.
@@ -97,7 +97,7 @@ impl Publisher {
     /// Publishes what the applier's counters show to have changed.
     fn publish_stats(&mut self, applier: &Applier) {
         let current = *applier.stats();
-        let last = std::mem::replace(&mut self.last, current);
+        let last = std::mem::replace(&mut self.last_stats, current);
         if current == last {
             return;
         }
@@ -134,8 +134,8 @@ impl Publisher {
         );
         self.state.add_apply_time(took);
         let per_entry = took.as_secs_f64() / entries.max(1) as f64;
-        let last_timed = std::mem::replace(&mut self.last_timed, *applier.stats());
-        for (count, (op, succeeded)) in applier.stats().newer_than(&last_timed) {
+        let last_timed_stats = std::mem::replace(&mut self.last_timed_stats, *applier.stats());
+        for (count, (op, succeeded)) in applier.stats().newer_than(&last_timed_stats) {
             let labels = ["v3", op, if succeeded { "true" } else { "false" }];
             let histogram =
                 self.metrics.server_apply_duration_seconds.with_label_values(&labels).local();
@@ -163,7 +163,13 @@ impl Publisher {
             self.metrics.debugging_lease_ttl_total.observe(ttl as f64);
         }
         for compacted in out.compacted.drain(..) {
-            self.compactions.on_compacted(&self.state, &self.metrics, &compacted, now, unix_time);
+            self.compaction_meter.on_compacted(
+                &self.state,
+                &self.metrics,
+                &compacted,
+                now,
+                unix_time,
+            );
         }
         if let Some(reader) = out.auth.take() {
             self.state.set_auth(reader);
@@ -173,16 +179,16 @@ impl Publisher {
         }
     }
 
-    /// Measures a tick, which took this long. `was_busy` says whether a compaction was in progress
-    /// before it.
+    /// Measures a tick, which took this long. `was_compacting` says whether a compaction was in
+    /// progress before it.
     pub(crate) fn on_tick(
         &mut self,
         applier: &Applier,
-        was_busy: bool,
+        was_compacting: bool,
         now: Duration,
         took: Duration,
     ) {
-        self.compactions.on_tick(&self.metrics, applier.stats(), was_busy, now, took);
+        self.compaction_meter.on_tick(&self.metrics, applier.stats(), was_compacting, now, took);
         if self.next_warning(applier).is_some_and(|at| at <= now) {
             self.warn_at = now + self.publish_timeout;
             let cluster = applier.cluster();
@@ -279,17 +285,22 @@ impl Publisher {
         let is_learner = cluster.is_local_learner();
         self.state.is_learner.store(is_learner, Ordering::Relaxed);
         self.metrics.server_is_learner.set(i64::from(is_learner));
-        let previous =
+        let previous_cluster =
             std::mem::replace(&mut *self.state.cluster.write(), Arc::new(cluster.clone()));
         self.state.peer_releases().notify();
         // The ID is 0 until a cluster has been published.
-        if previous.id() == 0 {
+        if previous_cluster.id() == 0 {
             members::log_recovered(cluster);
         } else {
-            members::log_changes(&previous, cluster);
+            members::log_changes(&previous_cluster, cluster);
         }
-        let current = cluster.members().map(|member| member.id).collect();
-        self.series.set_members(&self.metrics, cluster.local_id(), current, cluster.removed());
+        let member_ids = cluster.members().map(|member| member.id).collect();
+        self.member_series.set_members(
+            &self.metrics,
+            cluster.local_id(),
+            member_ids,
+            cluster.removed(),
+        );
         self.publish_version(cluster);
     }
 
@@ -350,7 +361,7 @@ impl Publisher {
             .into_iter()
             .map(|(member_id, alarm)| apply::Alarm { member_id, alarm })
             .collect();
-        self.series.set_alarms(&self.metrics, &self.state.alarms.read(), &alarms);
+        self.member_series.set_alarms(&self.metrics, &self.state.alarms.read(), &alarms);
         let lacks_space =
             |alarms: &[apply::Alarm]| alarms.iter().any(|entry| entry.alarm == NOSPACE);
         if lacks_space(&alarms) && !lacks_space(&self.state.alarms.read()) {

@@ -23,7 +23,7 @@ const RECLAIM_FILES_MAX: usize = 16;
 /// freed blocks: a disk can stall for hundreds of milliseconds under thousands of discards.
 const STEP_BYTES: u64 = 1 << 20;
 /// The longest pause between two steps. Below that, it is as long as the step.
-const PAUSE_MAX: Duration = Duration::from_millis(5);
+const STEP_DELAY_MAX: Duration = Duration::from_millis(5);
 /// The time after which requests have stopped reading a replaced file.
 const READER_GRACE_PERIOD: Duration = Duration::from_millis(100);
 
@@ -62,7 +62,7 @@ fn truncate_gradually(file: &OsFile, clock: OsClock) -> io::Result<()> {
     for step in (0..file.len()?.div_ceil(STEP_BYTES)).rev() {
         let started_at = clock.monotonic();
         file.set_len(step * STEP_BYTES)?;
-        sleep((clock.monotonic() - started_at).min(PAUSE_MAX));
+        sleep((clock.monotonic() - started_at).min(STEP_DELAY_MAX));
     }
     Ok(())
 }
@@ -72,20 +72,24 @@ impl OldFile {
     pub(crate) fn open(path: &Path) -> Option<Self> {
         let file = OsDisk.open(path, Open::ReadWrite).ok()?;
         let len = file.len().ok()?;
-        let free = OsDisk.free_bytes(path.parent()?)?;
-        if len > STEP_BYTES && free / 4 > len { Some(Self { file, view: None }) } else { None }
+        let free_bytes = OsDisk.free_bytes(path.parent()?)?;
+        if len > STEP_BYTES && free_bytes / 4 > len {
+            Some(Self { file, view: None })
+        } else {
+            None
+        }
     }
 }
 
 impl Reclaimer {
     /// Reclaims a database that was replaced. `view` is its last state.
-    pub(crate) fn reclaim_database(&self, old: Option<OldFile>, view: bolt::ReadTx) {
-        self.reclaim(old.map(|old| OldFile { view: Some(view), ..old }));
+    pub(crate) fn reclaim_database(&self, old_file: Option<OldFile>, view: bolt::ReadTx) {
+        self.reclaim(old_file.map(|old_file| OldFile { view: Some(view), ..old_file }));
     }
 
-    fn reclaim(&self, old: Option<OldFile>) {
-        if let Some(old) = old {
-            let _ = self.0.try_send(old);
+    fn reclaim(&self, old_file: Option<OldFile>) {
+        if let Some(old_file) = old_file {
+            let _ = self.0.try_send(old_file);
         }
     }
 }
@@ -97,8 +101,8 @@ impl Layer for Reclaimer {
         call: Call<'_>,
         operation: impl FnOnce() -> io::Result<T>,
     ) -> io::Result<T> {
-        let old = if call == Call::Remove { OldFile::open(path) } else { None };
-        operation().inspect(|_| self.reclaim(old))
+        let old_file = if call == Call::Remove { OldFile::open(path) } else { None };
+        operation().inspect(|_| self.reclaim(old_file))
     }
 }
 

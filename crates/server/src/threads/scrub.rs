@@ -21,8 +21,8 @@ use crate::shared::spawn::{join, start_thread};
 use crate::storage::progress_file::ProgressFile;
 
 /// How many corrupted pages a step logs. A corrupted disk can have millions.
-const LOGGED_MAX: usize = 10;
-const ADVICE: &str = "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS=CLIENT-URL etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
+const LOGGED_PAGES_MAX: usize = 10;
+const CORRUPTION_ADVICE: &str = "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS=CLIENT-URL etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
     Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. Do not just restart it: it will not start";
 const HEALING_ADVICE: &str =
     "check this member's disk. Self-healing repairs the page, or raises an alarm";
@@ -48,7 +48,7 @@ pub(crate) fn start(
     shared: &Shared<'_>,
     requests: &Arc<PeerRequests>,
 ) -> Result<ScrubHandle, LaunchError> {
-    let interval = shared.extra.scrub_interval();
+    let interval = shared.extra_settings.scrub_interval();
     let now = shared.clock.monotonic();
     let mut thread = ScrubThread {
         scrubber: Scrubber::new(interval, now),
@@ -58,7 +58,7 @@ pub(crate) fn start(
         has_read_cache: false,
         logged_reasons: Vec::new(),
         heal_record: shared.self_heal.clone().filter(|record| !record.is_dry_run),
-        advice: shared.config.placeholders().fill(ADVICE),
+        advice: shared.config.placeholders().fill(CORRUPTION_ADVICE),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
     };
@@ -120,11 +120,11 @@ impl ScrubThread {
         let corrupted_before = scrubber.damaged_pages();
         let file = store.backend().snapshot();
         let advice = if heal_record.is_some() { HEALING_ADVICE } else { &self.advice };
-        let mut corrupted = 0;
-        let mut repaired = 0;
-        let report = |page: &bolt::Hole| {
-            corrupted += 1;
-            if corrupted <= LOGGED_MAX {
+        let mut corrupted_pages = 0;
+        let mut repaired_pages = 0;
+        let on_corrupted_page = |page: &bolt::Hole| {
+            corrupted_pages += 1;
+            if corrupted_pages <= LOGGED_PAGES_MAX {
                 let key_range = mvcc::describe_hole(page);
                 error!(error = %page.damage, rows = key_range, advice, "scrub: found a damaged page");
             }
@@ -132,15 +132,15 @@ impl ScrubThread {
             // members.
             if heal_record.is_some() {
                 match file.mend_from_cache(page) {
-                    Ok(is_repaired) => repaired += u64::from(is_repaired),
-                    Err(error) if corrupted <= LOGGED_MAX => {
+                    Ok(is_repaired) => repaired_pages += u64::from(is_repaired),
+                    Err(error) if corrupted_pages <= LOGGED_PAGES_MAX => {
                         warn!(%error, advice = self.advice.as_str(), "scrub: failed to mend a page");
                     }
                     Err(_) => {}
                 }
             }
         };
-        if let Some(reason) = scrubber.step(&file, clock.monotonic(), report) {
+        if let Some(reason) = scrubber.step(&file, clock.monotonic(), on_corrupted_page) {
             self.has_read_cache = true;
             metrics.reads_cache.set(1);
             let kind = mem::discriminant(&reason);
@@ -150,17 +150,20 @@ impl ScrubThread {
             }
         }
         if let Some(record) = heal_record.as_ref()
-            && repaired > 0
+            && repaired_pages > 0
         {
             // The error may be that of a commit's pages, and the system reports it only once.
             if let Err(err) = file.sync_mended() {
                 fatal("scrub: failed to sync mended pages", &err);
             }
-            record.repaired_pages.fetch_add(repaired, Ordering::Relaxed);
-            info!(pages = repaired, "scrub: wrote damaged pages again from the system's cache");
+            record.repaired_pages.fetch_add(repaired_pages, Ordering::Relaxed);
+            info!(
+                pages = repaired_pages,
+                "scrub: wrote damaged pages again from the system's cache"
+            );
         }
         // Corruption that the scrub found itself must not speed it up.
-        self.has_seen_corruption |= corrupted > 0;
+        self.has_seen_corruption |= corrupted_pages > 0;
         if corrupted_before > 0 && scrubber.damaged_pages() == 0 {
             info!("scrub: the damaged pages are gone");
         }

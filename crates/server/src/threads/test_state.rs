@@ -1,4 +1,4 @@
-//! The empty state with which the tests of the threads begin.
+//! The empty state with which the tests of the threads start.
 
 use std::path::Path;
 use std::time::Duration;

@@ -29,7 +29,7 @@ const BATCH_DELAY: Duration = Duration::from_secs(1);
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The names of the libraries that record etcd's spans. Queries and filters use them.
-const CALL_SCOPE: &str =
+const RPC_SCOPE: &str =
     "go.opentelemetry.io/contrib/instrumentation/google.golang.org/grpc/otelgrpc";
 const OPERATION_SCOPE: &str = "go.etcd.io/etcd";
 
@@ -110,9 +110,9 @@ async fn next_batch(queue: &mut mpsc::Receiver<Span>) -> Option<Vec<Span>> {
 }
 
 fn request(settings: &Tracing, spans: Vec<Span>) -> ExportRequest {
-    let (calls, operations): (Vec<_>, _) =
+    let (rpc_spans, operation_spans): (Vec<_>, _) =
         spans.into_iter().partition(|span| span.kind == Span::SERVER);
-    let scope_spans = [(CALL_SCOPE, calls), (OPERATION_SCOPE, operations)]
+    let scope_spans = [(RPC_SCOPE, rpc_spans), (OPERATION_SCOPE, operation_spans)]
         .into_iter()
         .filter(|(_, spans)| !spans.is_empty())
         .map(|(name, spans)| ScopeSpans { scope: Scope { name: name.to_owned() }, spans })

@@ -1,5 +1,7 @@
 //! Validates and converts the state machine's settings, at startup and on each change.
 
+use std::time::Duration;
+
 use settings::ExtraSettings;
 
 use crate::{Config, LaunchError};
@@ -10,16 +12,21 @@ use crate::{Config, LaunchError};
 /// If the prefix quotas are malformed, or the retention is too short.
 pub(crate) fn apply_settings(
     config: &Config,
-    extra: &ExtraSettings,
+    extra_settings: &ExtraSettings,
 ) -> Result<apply::Settings, LaunchError> {
-    let auto_free_retention = Some(extra.auto_free_retention()).filter(|time| !time.is_zero());
+    let auto_free_retention = match extra_settings.auto_free_retention() {
+        Duration::ZERO => None,
+        time => Some(time),
+    };
     // In a configuration file, a number without a unit means nanoseconds.
-    if let Some(time) = auto_free_retention.filter(|time| time.as_secs() == 0) {
+    if let Some(time) = auto_free_retention
+        && time.as_secs() == 0
+    {
         return Err(LaunchError::Unsupported(format!(
             "--auto-free-retention is {time:?}, which would keep no history; give at least 1s with its unit, like 5m, or 0 to turn it off"
         )));
     }
-    let prefix_quotas = mvcc::quota::Rules::parse(&extra.prefix_quotas())
+    let prefix_quotas = mvcc::quota::Rules::parse(&extra_settings.prefix_quotas())
         .map_err(|reason| LaunchError::Unsupported(format!("--prefix-quotas: {reason}")))?;
     Ok(apply::Settings {
         quota: config.quota(),

@@ -76,17 +76,23 @@ pub(super) fn paths(options: &Options) -> [Option<&Path>; 6] {
 
 /// Checks that the path names a regular file that can be read, without opening anything else.
 fn check_file(path: &Path) -> Result<(), String> {
-    let unusable = |reason: &str| format!("cannot use {path:?}: {reason}");
-    let io_error = |error| unusable(&format!("{}; check the path", gotext::os_error(&error)));
+    let unusable_file_error = |reason: &str| format!("cannot use {path:?}: {reason}");
+    let io_error =
+        |error| unusable_file_error(&format!("{}; check the path", gotext::os_error(&error)));
     let file = fs::metadata(path).map_err(io_error)?;
     if !file.is_file() {
-        return Err(unusable("it is a directory, a pipe or a device; name a regular file"));
+        return Err(unusable_file_error(
+            "it is a directory, a pipe or a device; name a regular file",
+        ));
     }
     if file.len() == 0 {
-        return Err(unusable("the file is empty"));
+        return Err(unusable_file_error("the file is empty"));
     }
     if file.len() > FILE_BYTES_MAX {
-        return Err(unusable(&format!("the file is larger than {} MiB", FILE_BYTES_MAX >> 20)));
+        return Err(unusable_file_error(&format!(
+            "the file is larger than {} MiB",
+            FILE_BYTES_MAX >> 20
+        )));
     }
     File::open(path).map(drop).map_err(io_error)
 }

@@ -9,10 +9,10 @@ use settings::{Declaration, Destination, Given, Kind, Source, Values};
 use super::*;
 
 /// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
-fn handed_over(config: &Config, extra: &ExtraSettings) -> String {
+fn handed_over(config: &Config, extra_settings: &ExtraSettings) -> String {
     let resources = Resources::new(1, None);
-    let limits = options::client_limits(config, extra, resources);
-    let apply = options::apply_settings(config, extra).expect("valid settings");
+    let limits = options::client_limits(config, extra_settings, resources);
+    let apply = options::apply_settings(config, extra_settings).expect("valid settings");
     let tls_options = files::tls_options(config);
     format!("{limits:?} {apply:?} {:?}", tls_options.each_ref().map(files::paths))
 }
@@ -53,9 +53,9 @@ fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
         let (requested_config, requested_extra) = with_other_value(setting);
         let mut config = Config::default();
         config.take_changeable(&requested_config);
-        let mut extra = ExtraSettings::default();
-        extra.take_changeable(&requested_extra);
-        let is_reached = handed_over(&config, &extra) != before;
+        let mut extra_settings = ExtraSettings::default();
+        extra_settings.take_changeable(&requested_extra);
+        let is_reached = handed_over(&config, &extra_settings) != before;
         assert_eq!(is_reached, setting.is_changeable(), "{}", setting.name);
     }
 }

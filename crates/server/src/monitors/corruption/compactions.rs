@@ -30,7 +30,7 @@ pub(super) async fn check(
     let mut hashes = requests.reader().compaction_hashes();
     hashes.retain(|hash| hash.revision > *verified_revision);
     hashes.sort_unstable_by_key(|hash| std::cmp::Reverse(hash.revision));
-    let mut count = hashes.len();
+    let mut hashes_checked = hashes.len();
     for (number, local) in (1..).zip(hashes) {
         let PeerHashes { peers, differing_learners } =
             fetch_all(&requests.state.cluster(), local, requests.timeout, &requests.tls).await;
@@ -47,10 +47,10 @@ pub(super) async fn check(
             CheckResult::Equal => *verified_revision = local.revision,
             CheckResult::Differ(ids) => ids.iter().for_each(|id| requests.raise_corrupt_alarm(*id)),
         }
-        count = number;
+        hashes_checked = number;
         break;
     }
-    info!("number-of-hashes-checked" = count, "finished compaction hash check");
+    info!("number-of-hashes-checked" = hashes_checked, "finished compaction hash check");
 }
 
 /// The result of comparing the hashes of a compaction.
@@ -114,9 +114,9 @@ fn minority_members(
     local_id: u64,
     local: KvHash,
     votes: &[(u64, u32)],
-    members: usize,
+    member_count: usize,
 ) -> Vec<u64> {
-    let majority_hash = majority(votes.iter().copied(), members);
+    let majority_hash = majority(votes.iter().copied(), member_count);
     let mut by_hash = tally(votes.iter().copied().filter(|(_, hash)| Some(*hash) != majority_hash));
     by_hash.sort_unstable();
     if majority_hash.is_none() {

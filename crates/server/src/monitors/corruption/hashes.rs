@@ -77,7 +77,7 @@ pub(super) async fn fetch_all(
                 // A learner that returned a hash counts unless it reports being a standby. The
                 // query is retried once, since an alarm stops all writes.
                 None if response.is_ok() => {
-                    is_alarm_eligible(&member, &peer_client).await.unwrap_or(true)
+                    is_alarm_eligible(&member, &peer_client).await != Some(false)
                 }
                 None => false,
             };

@@ -67,14 +67,14 @@ impl AttemptTask {
     async fn forward_to_leader(&self) -> io::Result<End> {
         let url = self.url()?;
         let mut renew_ids = Vec::new();
-        let mut times_to_live = Vec::new();
+        let mut ttl_requests = Vec::new();
         for request in &self.attempt.requests {
             match *request {
                 Request::Renew(id) => renew_ids.push(id),
-                Request::TimeToLive { id, keys } => times_to_live.push((id, keys)),
+                Request::TimeToLive { id, keys } => ttl_requests.push((id, keys)),
             }
         }
-        let batching = if times_to_live.is_empty() {
+        let batching = if ttl_requests.is_empty() {
             let on_responses = |responses: Vec<Renewed>| {
                 for Renewed { position, ttl, .. } in responses {
                     self.respond(position, LeaderAnswer::Renewed(ttl));
@@ -89,7 +89,7 @@ impl AttemptTask {
                 });
                 self.respond(position, LeaderAnswer::LeaseTtl(lease));
             };
-            self.connections.times_to_live(url, &times_to_live, self.timeout(), on_response).await?
+            self.connections.times_to_live(url, &ttl_requests, self.timeout(), on_response).await?
         };
         Ok(match batching {
             LeasesPerRequest::One => End::Single,
@@ -118,15 +118,18 @@ impl AttemptTask {
 /// This member's response as the leader; `None` if it has none now.
 async fn handle_locally(request: Request, requests: &PeerRequests) -> Option<LeaderAnswer> {
     match request {
-        Request::Renew(id) => conclusive(requests.renew(id).await).map(LeaderAnswer::Renewed),
+        Request::Renew(id) => {
+            to_definitive_response(requests.renew(id).await).map(LeaderAnswer::Renewed)
+        }
         Request::TimeToLive { id, keys } => {
-            conclusive(requests.time_to_live(id, keys).await).map(LeaderAnswer::LeaseTtl)
+            to_definitive_response(requests.time_to_live(id, keys).await)
+                .map(LeaderAnswer::LeaseTtl)
         }
     }
 }
 
 /// `Some(None)` if the lease does not exist, and `None` if the request must be retried.
-fn conclusive<T>(result: Result<T, LeaseRefusal>) -> Option<Option<T>> {
+fn to_definitive_response<T>(result: Result<T, LeaseRefusal>) -> Option<Option<T>> {
     match result {
         Ok(value) => Some(Some(value)),
         Err(LeaseRefusal::NotFound) => Some(None),

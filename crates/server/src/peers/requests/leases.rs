@@ -13,7 +13,7 @@ pub(super) const KEY_LISTS_MAX: usize = 64;
 impl PeerRequests {
     /// Records that consensus has dequeued a lease request.
     pub(crate) fn on_lease_request_dequeued(&self) {
-        self.queued_lease_requests.add_permits(1);
+        self.queued_lease_permits.add_permits(1);
     }
 
     /// Passes the response from consensus to the task that waits for it.
@@ -42,7 +42,7 @@ impl PeerRequests {
             return self.query_consensus(LeaseQuestion::TimeToLive(id)).await;
         }
         let lease = self.query_consensus(LeaseQuestion::TimeToLiveBeforeKeys(id)).await?;
-        let _permit = self.key_lists.acquire().await;
+        let _permit = self.key_list_permits.acquire().await;
         // Without the box, every keep-alive future would be large enough for a command.
         let list_keys = Box::pin(self.command(apply::Command::KeysOfLease(id)));
         let Some(apply::Answer::KeysOfLease(keys)) = list_keys.await else {
@@ -57,9 +57,10 @@ impl PeerRequests {
         &self,
         request: LeaseQuestion,
     ) -> Result<apply::LeaseTtl, LeaseRefusal> {
-        let _open = self.open_lease_requests.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
+        let _open =
+            self.in_flight_lease_permits.try_acquire().map_err(|_| LeaseRefusal::Timeout)?;
         let queued =
-            self.queued_lease_requests.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
+            self.queued_lease_permits.acquire().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let slot = self.consensus.reserve().await.map_err(|_| LeaseRefusal::NotPrimary)?;
         let (token, response) = self.pending.lock().add_lease_request();
         // Consensus gives the permit back, so a request holds none while it waits for a quorum.

@@ -16,7 +16,10 @@ const LOCK_WARNING_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Opens the database, and waits while another process has it locked, because that process may be
 /// about to exit.
-pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> Result<T, Error> {
+pub(super) fn wait<T>(
+    db_path: &Path,
+    mut open: impl FnMut() -> Result<T, Error>,
+) -> Result<T, Error> {
     let started_at = Instant::now();
     let mut has_warned = false;
     let mut has_logged = false;
@@ -29,8 +32,8 @@ pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> 
         }
         if !has_warned && started_at.elapsed() > LOCK_WARNING_THRESHOLD {
             warn!(
-                path = %db.display(),
-                advice = format!("stop that process, which `fuser {}` shows, or give this member its own --data-dir", shell::path(db)),
+                path = %db_path.display(),
+                advice = format!("stop that process, which `fuser {}` shows, or give this member its own --data-dir", shell::path(db_path)),
                 "another process uses the data directory; waiting until it ends"
             );
             has_warned = true;
@@ -38,7 +41,7 @@ pub(super) fn wait<T>(db: &Path, mut open: impl FnMut() -> Result<T, Error>) -> 
         if !has_logged && started_at.elapsed() > SLOW_LOCK_THRESHOLD {
             let took = format!("{:?}", started_at.elapsed());
             let message = "db file is flocked by another process, or taking too long";
-            info!(path = %db.display(), took, "{message}");
+            info!(path = %db_path.display(), took, "{message}");
             has_logged = true;
         }
     }

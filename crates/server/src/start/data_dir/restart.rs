@@ -15,11 +15,11 @@ use crate::start::version_check;
 pub(super) fn resume<D: Disk>(
     opened: Opened<D>,
     state: State,
-    start: &Start,
-    db: &Path,
+    start_mode: &Start,
+    db_path: &Path,
 ) -> Result<Loaded<D>, LaunchError> {
     // Checked again, because the database may just have been replaced by that of a snapshot.
-    version_check::check_database(&opened.backend.reader(), db)?;
+    version_check::check_database(&opened.backend.reader(), db_path)?;
     version_check::check_cluster(&state.cluster)?;
     state.corrections.iter().for_each(log_correction);
     if state.has_v2_keys {
@@ -29,7 +29,7 @@ pub(super) fn resume<D: Disk>(
         );
     }
     let commit = state.hard_state.commit;
-    let loaded = opened.resume(state, start).map_err(|err| launch_error(err, db))?;
+    let loaded = opened.resume(state, start_mode).map_err(|err| launch_error(err, db_path))?;
     if let Some(forced) = &loaded.forced {
         info!(
             "cluster-id" = format!("{:x}", loaded.cluster.id()),

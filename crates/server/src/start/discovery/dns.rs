@@ -11,7 +11,7 @@ use crate::{Config, LaunchError, Url};
 
 /// As in etcd, only `resolv.conf` limits the lookups: a member that skips a slow record would
 /// bootstrap another cluster.
-const NO_LIMIT: Duration = Duration::MAX;
+const NO_TIMEOUT: Duration = Duration::MAX;
 
 /// Looks up the members. Records have no member names: this member recognizes its own by the
 /// address, and numbers the others until they publish their names.
@@ -29,21 +29,21 @@ pub(super) fn members(
         warn!(domain, advice, "DNS does not provide the initial cluster");
         LaunchError::Join(format!("error setting up initial cluster: {reason}"))
     };
-    let endpoints = dial::wait(srv::peers(domain, suffix, NO_LIMIT));
+    let endpoints = dial::wait(srv::peers(domain, suffix, NO_TIMEOUT));
     let endpoints = endpoints
         .map_err(|err| discovery_error(format!("error querying DNS SRV records: {err}")))?;
     let advertised =
         config.advertise_peer_urls.iter().map(|url| Ok((url, resolve(url.address())?)));
     let advertised: Vec<_> = advertised.collect::<Result<_, _>>().map_err(discovery_error)?;
     // DIFF(etcd): etcd numbers each of the two services from 0, and so merges different members.
-    let mut numbers =
+    let mut generated_names =
         (0_u32..).map(|number| number.to_string()).filter(|name| *name != config.name);
     let mut entries = Vec::new();
     for endpoint in &endpoints {
         let url = format!("{}://{}", endpoint.scheme(), address(endpoint));
         let name = match is_local(endpoint, &advertised) {
             Ok(true) => config.name.clone(),
-            Ok(false) => numbers.next().expect("an endless sequence"),
+            Ok(false) => generated_names.next().expect("an endless sequence"),
             Err(error) => {
                 warn!(url, error, "failed to resolve during SRV discovery");
                 continue;
@@ -87,5 +87,5 @@ fn is_local(endpoint: &Endpoint, advertised: &[(&Url, Vec<SocketAddr>)]) -> Resu
 }
 
 fn resolve(address: &str) -> Result<Vec<SocketAddr>, String> {
-    dial::wait(dial::resolve(address, NO_LIMIT)).map_err(|err| err.to_string())
+    dial::wait(dial::resolve(address, NO_TIMEOUT)).map_err(|err| err.to_string())
 }

@@ -53,9 +53,15 @@ impl Keys {
 /// The state of a token.
 pub(super) struct Registry {
     pub(super) size: usize,
-    /// The keys and values of the first `size` registrations. All members agree on them, because
-    /// the service has ordered them by revision.
-    pub(super) initial_members: Vec<(String, String)>,
+    /// The first `size` registrations. All members agree on them, because the service has ordered
+    /// them by revision.
+    pub(super) initial_members: Vec<Registration>,
+}
+
+/// The key-value pair that a member has written.
+pub(super) struct Registration {
+    pub(super) key: String,
+    pub(super) value: String,
 }
 
 impl Registry {
@@ -68,7 +74,9 @@ impl Registry {
         let initial_members = members.iter().filter(|kv| kv.value.contains(&b'=')).take(size);
         Ok(Self {
             size,
-            initial_members: initial_members.map(|kv| (text(&kv.key), text(&kv.value))).collect(),
+            initial_members: initial_members
+                .map(|kv| Registration { key: text(&kv.key), value: text(&kv.value) })
+                .collect(),
         })
     }
 
@@ -78,12 +86,12 @@ impl Registry {
 
     /// Whether this is the key of an initial member.
     pub(super) fn contains(&self, key: &str) -> bool {
-        self.initial_members.iter().any(|(other, _)| other == key)
+        self.initial_members.iter().any(|member| member.key == key)
     }
 
     pub(super) fn initial_cluster(&self) -> Result<InitialCluster, Error> {
         let mut cluster = InitialCluster::default();
-        for (_, value) in &self.initial_members {
+        for Registration { value, .. } in &self.initial_members {
             let initial_member =
                 InitialCluster::parse(value).map_err(|_| Error::InvalidUrl(value.clone()))?;
             for (name, urls) in initial_member.members {

@@ -11,7 +11,7 @@ use daemon::log::List;
 use gotext::std_duration;
 use tracing::{info, warn};
 
-use super::registry::{Error, Keys, Registry};
+use super::registry::{Error, Keys, Registration, Registry};
 use crate::shared::spawn::new_runtime;
 use crate::{Config, DiscoveryLogin, DiscoveryService, LaunchError};
 
@@ -57,8 +57,13 @@ async fn join(
     registration: String,
 ) -> Result<InitialCluster, Error> {
     let client = Client::connect(client_config(settings)).await?;
-    let mut registrant =
-        Registrant { client, keys, registration, has_registered: false, logged: BTreeSet::new() };
+    let mut registrant = Registrant {
+        client,
+        keys,
+        registration,
+        has_registered: false,
+        logged_keys: BTreeSet::new(),
+    };
     let mut backoff = BACKOFF_MIN;
     loop {
         match registrant.step().await {
@@ -83,7 +88,7 @@ struct Registrant<'a> {
     /// Whether this run has written the value. An earlier one may have used another name.
     has_registered: bool,
     /// The keys of the initial members that have been logged.
-    logged: BTreeSet<String>,
+    logged_keys: BTreeSet<String>,
 }
 
 impl Registrant<'_> {
@@ -95,8 +100,8 @@ impl Registrant<'_> {
         let size = self.client.get(size.as_str()).await?;
         let registrations = self.client.get(members.as_str()).prefix().await?;
         let registry = Registry::new(size.kvs.first(), registrations.kvs)?;
-        for (key, value) in &registry.initial_members {
-            if self.logged.insert(key.clone()) {
+        for Registration { key, value } in &registry.initial_members {
+            if self.logged_keys.insert(key.clone()) {
                 info!(memberKey = key, memberInfo = value, "found peer from discovery service");
             }
         }

@@ -22,11 +22,11 @@ pub(super) struct Stopwatch<'a, C> {
     pub(super) state: &'a State,
     pub(super) metrics: &'a Metrics,
     /// A longer duration is logged.
-    pub(super) expected: Duration,
+    pub(super) warning_duration: Duration,
     /// When the previous entry was applied.
-    pub(super) since: Duration,
+    pub(super) last_applied_at: Duration,
     /// The IDs of the requests that took at least [`CHARGE_THRESHOLD`], with their times.
-    pub(super) expensive: Vec<(u64, Duration)>,
+    pub(super) expensive_requests: Vec<(u64, Duration)>,
 }
 
 impl<C: Clock> Stopwatch<'_, C> {
@@ -38,15 +38,15 @@ impl<C: Clock> Stopwatch<'_, C> {
         result: Option<&Result<Outcome, api::Error>>,
     ) {
         let now = self.clock.monotonic();
-        let took = now.saturating_sub(std::mem::replace(&mut self.since, now));
-        let is_slow = took > self.expected;
+        let took = now.saturating_sub(std::mem::replace(&mut self.last_applied_at, now));
+        let is_slow = took > self.warning_duration;
         let failure = result.and_then(|result| result.as_ref().err());
         let is_request = entry.entry_type == EntryType::Normal && !entry.data.is_empty();
         if took >= CHARGE_THRESHOLD
             && is_request
             && let Ok(request) = InternalRequestRef::decode(&entry.data)
         {
-            self.expensive.push((request.id, took));
+            self.expensive_requests.push((request.id, took));
         }
         if !is_request || (!is_slow && failure.is_none()) {
             return;
@@ -62,7 +62,7 @@ impl<C: Clock> Stopwatch<'_, C> {
         let error = failure.map(|err| err.internal_message());
         if is_slow {
             self.metrics.server_slow_apply_total.inc();
-            let expected = format!("{:?}", self.expected);
+            let expected = format!("{:?}", self.warning_duration);
             warn!(
                 took,
                 "expected-duration" = expected,
@@ -80,10 +80,12 @@ impl<C: Clock> Stopwatch<'_, C> {
 
     /// Writes the times into the replies of the batch.
     pub(super) fn attribute_times(mut self, replies: &mut [Reply]) {
-        self.expensive.sort_unstable();
+        self.expensive_requests.sort_unstable();
         for reply in replies {
-            if let Ok(index) = self.expensive.binary_search_by_key(&reply.id, |(id, _)| *id) {
-                let (_, took) = self.expensive[index];
+            if let Ok(index) =
+                self.expensive_requests.binary_search_by_key(&reply.id, |(id, _)| *id)
+            {
+                let (_, took) = self.expensive_requests[index];
                 reply.took = reply.took.max(took);
             }
         }

@@ -20,7 +20,7 @@ impl Heartbeats {
     }
 
     /// The longest time between two heartbeats to a follower that counts as normal, as in etcd.
-    pub(super) fn expected(&self) -> Duration {
+    pub(super) fn expected_duration(&self) -> Duration {
         2 * self.interval
     }
 
@@ -32,7 +32,7 @@ impl Heartbeats {
             self.sent_at.retain(|_, at| *at >= oldest);
             return None;
         };
-        let exceeded = now.saturating_sub(previous).saturating_sub(self.expected());
+        let exceeded = now.saturating_sub(previous).saturating_sub(self.expected_duration());
         if exceeded.is_zero() { None } else { Some(exceeded) }
     }
 

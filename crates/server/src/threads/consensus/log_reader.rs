@@ -17,12 +17,12 @@ pub(super) struct LogReader {
 }
 
 impl LogReader {
-    /// Begins a lookup. Its result arrives as [`Event::LogRead`].
+    /// Starts a lookup. Its result arrives as [`Event::LogRead`].
     pub(super) fn read(&self, follower: u64, lookup: Lookup) {
         let Self { wal_dir, consensus } = self.clone();
         tokio::task::spawn_blocking(move || {
             let index = lookup.first.index;
-            let excerpt = lookup.read(&OsDisk, &wal_dir).unwrap_or_else(|error| {
+            let wal_entries = lookup.read(&OsDisk, &wal_dir).unwrap_or_else(|error| {
                 match error {
                     wal::Error::NoSegment { .. } => info!(
                         "remote-peer-id" = hex(follower),
@@ -41,7 +41,7 @@ impl LogReader {
             let _ = consensus.blocking_send(Event::LogRead {
                 follower,
                 index,
-                excerpt: excerpt.into(),
+                excerpt: wal_entries.into(),
             });
         });
     }

@@ -15,7 +15,7 @@ use tracing::{debug, info, warn};
 use super::heartbeats::Heartbeats;
 
 /// A transfer of leadership that is in progress.
-struct Transfer {
+struct LeaderTransfer {
     from: u64,
     to: u64,
     started_at: Duration,
@@ -27,7 +27,7 @@ pub(super) struct Observer {
     state: Arc<State>,
     metrics: Arc<Metrics>,
     heartbeats: Heartbeats,
-    transfer: Option<Transfer>,
+    transfer: Option<LeaderTransfer>,
 }
 
 impl Observer {
@@ -91,7 +91,7 @@ impl Observer {
         warn!(
             to = hex(follower),
             "heartbeat-interval" = std_duration(self.tick),
-            "expected-duration" = std_duration(self.heartbeats.expected()),
+            "expected-duration" = std_duration(self.heartbeats.expected_duration()),
             "exceeded-duration" = std_duration(exceeded),
             "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk"
         );
@@ -99,19 +99,21 @@ impl Observer {
 
     fn on_leader_changed(&mut self, term: u64, leader: u64, now: Duration) {
         self.heartbeats.clear();
-        let id = self.state.member_id;
-        let previous = self.state.leader.load(Ordering::Relaxed);
-        match (previous, leader) {
-            _ if previous == leader => {}
-            (_, 0) => info!("raft.node: {id:x} lost leader {previous:x} at term {term}"),
-            (0, _) => info!("raft.node: {id:x} elected leader {leader:x} at term {term}"),
+        let local_id = self.state.member_id;
+        let previous_leader = self.state.leader.load(Ordering::Relaxed);
+        match (previous_leader, leader) {
+            _ if previous_leader == leader => {}
+            (_, 0) => {
+                info!("raft.node: {local_id:x} lost leader {previous_leader:x} at term {term}")
+            }
+            (0, _) => info!("raft.node: {local_id:x} elected leader {leader:x} at term {term}"),
             _ => info!(
-                "raft.node: {id:x} changed leader from {previous:x} to {leader:x} at term {term}"
+                "raft.node: {local_id:x} changed leader from {previous_leader:x} to {leader:x} at term {term}"
             ),
         }
         if let Some(finished) = self.transfer.take_if(|transfer| transfer.to == leader) {
             info!(
-                "local-member-id" = hex(id),
+                "local-member-id" = hex(local_id),
                 "old-leader-member-id" = hex(finished.from),
                 "new-leader-member-id" = hex(leader),
                 took = std_duration(now.saturating_sub(finished.started_at)),
@@ -133,7 +135,7 @@ impl Observer {
 
     fn log_transfer(&mut self, target: u64, now: Duration) {
         let leader = self.state.leader.load(Ordering::Relaxed);
-        self.transfer = Some(Transfer { from: leader, to: target, started_at: now });
+        self.transfer = Some(LeaderTransfer { from: leader, to: target, started_at: now });
         info!(
             "local-member-id" = hex(self.state.member_id),
             "current-leader-member-id" = hex(leader),

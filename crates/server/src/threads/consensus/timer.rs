@@ -14,24 +14,25 @@ use crate::shared::spawn::start_thread;
 
 /// Runs consensus at a given time. The thread ends when this is dropped.
 pub(super) struct Timer {
-    thread: Sender<Duration>,
+    deadline_tx: Sender<Duration>,
     /// The deadline last sent to the thread.
     deadline: Option<Duration>,
 }
 
 impl Timer {
     pub(super) fn start(consensus: SharedTask, clock: impl Clock) -> Result<Self, LaunchError> {
-        let (thread, deadlines) = mpsc::channel();
+        let (deadline_tx, deadlines) = mpsc::channel();
         start_thread("ticks", move || run(&deadlines, &consensus, &clock))?;
-        Ok(Self { thread, deadline: None })
+        Ok(Self { deadline_tx, deadline: None })
     }
 
     /// Makes the timer fire no later than `deadline`. Resetting it wakes the thread, so an earlier
     /// deadline is kept.
     pub(super) fn set(&mut self, deadline: Duration) {
-        if self.deadline.is_none_or(|armed| deadline < armed) {
+        let fires_in_time = self.deadline.is_some_and(|armed_deadline| armed_deadline <= deadline);
+        if !fires_in_time {
             self.deadline = Some(deadline);
-            let _ = self.thread.send(deadline);
+            let _ = self.deadline_tx.send(deadline);
         }
     }
 

@@ -21,20 +21,20 @@ pub(super) struct CompactionMeter {
 }
 
 impl CompactionMeter {
-    /// Measures a tick, which took this long. `was_busy` says whether a compaction was in progress
-    /// before it.
+    /// Measures a tick, which took this long. `was_compacting` says whether a compaction was in
+    /// progress before it.
     pub(super) fn on_tick(
         &mut self,
         metrics: &Metrics,
         stats: &Stats,
-        was_busy: bool,
+        was_compacting: bool,
         now: Duration,
         took: Duration,
     ) {
-        let steps = std::mem::replace(&mut self.steps, stats.compaction_steps);
-        let index_steps = std::mem::replace(&mut self.index_steps, stats.index_prunes);
-        if self.steps == steps {
-            if !was_busy {
+        let previous_steps = std::mem::replace(&mut self.steps, stats.compaction_steps);
+        let previous_index_steps = std::mem::replace(&mut self.index_steps, stats.index_prunes);
+        if self.steps == previous_steps {
+            if !was_compacting {
                 self.started_at = None;
             }
             return;
@@ -42,7 +42,7 @@ impl CompactionMeter {
         self.started_at.get_or_insert(now);
         let pause = took.as_secs_f64() * 1e3;
         metrics.debugging_mvcc_db_compaction_pause_duration_milliseconds.observe(pause);
-        if self.index_steps > index_steps {
+        if self.index_steps > previous_index_steps {
             metrics.debugging_mvcc_index_compaction_pause_duration_milliseconds.observe(pause);
         }
     }

@@ -6,7 +6,8 @@ use tracing::info;
 
 /// Logs the members that were found in the store.
 pub(super) fn log_recovered(cluster: &Cluster) {
-    let (cluster_id, local_id) = ids(cluster);
+    let cluster_id = cluster::hex(cluster.id());
+    let local_id = cluster::hex(cluster.local_id());
     for member in cluster.members() {
         info!(
             "cluster-id" = cluster_id,
@@ -21,7 +22,8 @@ pub(super) fn log_recovered(cluster: &Cluster) {
 
 /// Logs the members that were added, changed or removed between two states of a cluster.
 pub(super) fn log_changes(previous: &Cluster, current: &Cluster) {
-    let (cluster_id, local_id) = ids(current);
+    let cluster_id = cluster::hex(current.id());
+    let local_id = cluster::hex(current.local_id());
     for member in current.members() {
         match previous.member(member.id) {
             None => info!(
@@ -66,8 +68,4 @@ fn log_change(cluster_id: &str, local_id: &str, previous: &Member, current: &Mem
             "updated member"
         );
     }
-}
-
-fn ids(cluster: &Cluster) -> (String, String) {
-    (cluster::hex(cluster.id()), cluster::hex(cluster.local_id()))
 }

@@ -38,7 +38,7 @@ impl SpaceMeter {
         let source = Arc::default();
         let mut prototypes = Quotas::default().collectors();
         let capacity = Room { disk: Some(DiskSpace::default()), ..Room::default() };
-        prototypes.extend(auto_free(Duration::ZERO, capacity, false));
+        prototypes.extend(auto_free_gauges(Duration::ZERO, capacity, false));
         let descriptions =
             prototypes.iter().flat_map(|prototype| prototype.desc()).cloned().collect();
         let collector = SpaceCollector { source: Arc::downgrade(&source), descriptions };
@@ -75,7 +75,7 @@ impl Collector for SpaceCollector {
         };
         let quota_collectors = reader.quotas().map(|report| quotas(&report).collectors());
         let auto_free_collectors =
-            retention.map(|retention| auto_free(retention, capacity, is_disk_full));
+            retention.map(|retention| auto_free_gauges(retention, capacity, is_disk_full));
         quota_collectors
             .iter()
             .chain(&auto_free_collectors)
@@ -101,7 +101,11 @@ fn quotas(report: &Report) -> Quotas {
     Quotas { rules_checksum, counting: is_counting, prefixes: prefixes.collect() }
 }
 
-fn auto_free(retention: Duration, capacity: Room, is_disk_full: bool) -> Vec<Box<dyn Collector>> {
+fn auto_free_gauges(
+    retention: Duration,
+    capacity: Room,
+    is_disk_full: bool,
+) -> Vec<Box<dyn Collector>> {
     let gauge = |name: &str, help: &str, value: f64| {
         let gauge = Gauge::new(format!("etcd_server_auto_free_{name}"), help);
         let gauge = gauge.expect("a fixed description");
@@ -205,9 +209,9 @@ fn log_disk(message: &str, capacity: Room) {
 }
 
 fn log_prefix_scan(prefixes: &[PrefixSize], capacity: Room) {
-    let current: u64 = prefixes.iter().map(|size| size.bytes).sum();
+    let current_key_bytes: u64 = prefixes.iter().map(|size| size.bytes).sum();
     // Pages can be half empty.
-    let message = if current >= capacity.in_use * 2 / 5 {
+    let message = if current_key_bytes >= capacity.in_use * 2 / 5 {
         "auto-free: current keys fill the database; delete some, or raise --quota-backend-bytes"
     } else {
         "auto-free: recent history fills the database; wait, shorten --auto-free-retention, or raise --quota-backend-bytes"
@@ -221,7 +225,7 @@ fn log_prefix_scan(prefixes: &[PrefixSize], capacity: Room) {
     let descriptions: Vec<String> = prefixes.iter().take(PREFIXES_MAX).map(describe).collect();
     warn!(
         "db-size-in-use" = human_size(capacity.in_use),
-        "current-keys" = human_size(current),
+        "current-keys" = human_size(current_key_bytes),
         prefixes = descriptions.join(", "),
         "{message}"
     );

@@ -10,7 +10,7 @@ use tracing::{info, warn};
 use super::retry::Failure;
 
 /// The minimum interval between log lines about partial successes.
-const PARTIAL_INTERVAL: Duration = Duration::from_secs(60);
+const PARTIAL_SUCCESS_LOG_INTERVAL: Duration = Duration::from_secs(60);
 /// How much of a collector's message is logged.
 const TEXT_CHARS_MAX: usize = 1024;
 
@@ -18,21 +18,26 @@ const TEXT_CHARS_MAX: usize = 1024;
 pub(super) struct ExportLog<'a> {
     address: &'a str,
     /// The code of the failure that was logged last, until an export succeeds.
-    failure: Option<Code>,
+    last_failure_code: Option<Code>,
     /// When a partial success was logged last.
-    partial_at: Option<Instant>,
+    partial_success_logged_at: Option<Instant>,
     /// The spans that were rejected since then.
-    rejected: u64,
+    unlogged_rejected_spans: u64,
 }
 
 impl<'a> ExportLog<'a> {
     pub(super) fn new(address: &'a str) -> Self {
-        Self { address, failure: None, partial_at: None, rejected: 0 }
+        Self {
+            address,
+            last_failure_code: None,
+            partial_success_logged_at: None,
+            unlogged_rejected_spans: 0,
+        }
     }
 
     /// Logs the first failure of a series, and each change of status code.
     pub(super) fn on_failure(&mut self, Failure { status, throttle }: &Failure) {
-        if self.failure.replace(status.code) == Some(status.code) {
+        if self.last_failure_code.replace(status.code) == Some(status.code) {
             return;
         }
         let address = self.address;
@@ -51,7 +56,7 @@ impl<'a> ExportLog<'a> {
     /// Logs recovery from a series of failures, and any partial success.
     pub(super) fn on_success(&mut self, partial: &PartialSuccess, now: Instant) {
         let address = self.address;
-        if self.failure.take().is_some() {
+        if self.last_failure_code.take().is_some() {
             info!(address, "resumed exporting traces");
         }
         if let Some(rejected) = self.rejected_to_log(partial, now) {
@@ -63,14 +68,17 @@ impl<'a> ExportLog<'a> {
     /// If a line about this partial success is due, the number of spans that were rejected since
     /// the last line.
     fn rejected_to_log(&mut self, partial: &PartialSuccess, now: Instant) -> Option<u64> {
-        self.rejected =
-            self.rejected.saturating_add(partial.rejected_spans.try_into().unwrap_or(0));
-        let is_recent = self.partial_at.is_some_and(|at| now < at + PARTIAL_INTERVAL);
+        self.unlogged_rejected_spans = self
+            .unlogged_rejected_spans
+            .saturating_add(partial.rejected_spans.try_into().unwrap_or(0));
+        let is_recent = self
+            .partial_success_logged_at
+            .is_some_and(|at| now < at + PARTIAL_SUCCESS_LOG_INTERVAL);
         if is_recent || *partial == PartialSuccess::default() {
             return None;
         }
-        self.partial_at = Some(now);
-        Some(std::mem::take(&mut self.rejected))
+        self.partial_success_logged_at = Some(now);
+        Some(std::mem::take(&mut self.unlogged_rejected_spans))
     }
 }
 

@@ -21,11 +21,12 @@ const BATCH_MAX: usize = 64;
 /// Runs the thread until all senders of its queue are gone.
 pub(super) fn run(inputs: &Receiver<WatchInput>, stage: &Mutex<WatchStage>) {
     stage.lock().load_auth_state();
-    let mut first = None;
+    let mut first_input = None;
     loop {
         let queued = std::iter::from_fn(|| inputs.try_recv().ok());
-        let idle_time = stage.lock().run_iteration(first.into_iter().chain(queued).take(BATCH_MAX));
-        first = match inputs.recv_timeout(idle_time) {
+        let idle_time =
+            stage.lock().run_iteration(first_input.into_iter().chain(queued).take(BATCH_MAX));
+        first_input = match inputs.recv_timeout(idle_time) {
             Ok(input) => Some(input),
             Err(RecvTimeoutError::Timeout) => None,
             Err(RecvTimeoutError::Disconnected) => return,
@@ -39,7 +40,7 @@ pub(super) struct WatchStage {
     pub(super) hub: Hub,
     pub(super) responses: Vec<Response>,
     /// How many of apply's inputs the hub has taken from the queue.
-    pub(super) dequeued: u64,
+    pub(super) dequeued_inputs: u64,
     pub(super) clock: OsClock,
     state: Arc<State>,
     /// Whether the hub has streams. Without them, apply drops its events.
@@ -57,14 +58,23 @@ impl WatchStage {
         metrics: Arc<Metrics>,
     ) -> Self {
         let is_watched = Arc::default();
-        Self { hub, responses: Vec::new(), dequeued: 0, clock, state, is_watched, inboxes, metrics }
+        Self {
+            hub,
+            responses: Vec::new(),
+            dequeued_inputs: 0,
+            clock,
+            state,
+            is_watched,
+            inboxes,
+            metrics,
+        }
     }
 
     /// Handles inputs and expired timers. Returns how long the thread may wait for the next input.
     pub(super) fn run_iteration(&mut self, inputs: impl Iterator<Item = WatchInput>) -> Duration {
         for input in inputs {
             let is_from_apply = matches!(input, WatchInput::Events(_) | WatchInput::Restored(_));
-            self.dequeued += u64::from(is_from_apply);
+            self.dequeued_inputs += u64::from(is_from_apply);
             self.handle(input);
         }
         self.refresh_auth_state();
@@ -154,12 +164,12 @@ impl WatchStage {
                 .debugging_server_watch_send_loop_watch_stream_duration_per_event_seconds
                 .observe(seconds / sent.events.max(1) as f64);
         }
-        if sent.controls > 0 {
+        if sent.control_messages > 0 {
             metrics
                 .debugging_server_watch_send_loop_control_stream_duration_seconds
                 .observe(seconds);
         }
-        if sent.progress > 0 {
+        if sent.progress_messages > 0 {
             metrics.debugging_server_watch_send_loop_progress_duration_seconds.observe(seconds);
         }
     }
@@ -203,8 +213,8 @@ fn response_failpoints(responses: &[Response]) {
 struct SendCounts {
     events: u64,
     event_messages: u64,
-    progress: u64,
-    controls: u64,
+    progress_messages: u64,
+    control_messages: u64,
 }
 
 impl SendCounts {
@@ -216,8 +226,8 @@ impl SendCounts {
                     sent.event_messages += 1;
                     sent.events += events.len() as u64;
                 }
-                Kind::Progress => sent.progress += 1,
-                _ => sent.controls += 1,
+                Kind::Progress => sent.progress_messages += 1,
+                _ => sent.control_messages += 1,
             }
         }
         sent

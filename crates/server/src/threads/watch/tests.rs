@@ -62,7 +62,7 @@ fn the_thread_is_woken_for_a_watcher_that_falls_behind_and_for_new_users() {
     let (mut watchers, stage, inputs) = watched(true);
     watchers.on_users_changed();
     stage.lock().run_iteration(inputs.try_iter());
-    assert_eq!(stage.lock().dequeued, 1);
+    assert_eq!(stage.lock().dequeued_inputs, 1);
     assert_eq!(notify(&mut watchers, 2, 1), Some(Vec::new()), "the event lacks the previous row");
     assert_eq!(inputs.try_iter().count(), 1);
 }

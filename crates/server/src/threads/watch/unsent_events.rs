@@ -15,8 +15,8 @@ use crate::shared::queues::UNSENT_EVENT_BYTES_MAX;
 pub(super) struct UnsentEvents {
     batches: Vec<Arc<EventBatch>>,
     /// The number and total size of the leading batches that found the queue full.
-    counted: usize,
-    bytes: usize,
+    counted_batches: usize,
+    counted_bytes: usize,
 }
 
 impl UnsentEvents {
@@ -30,8 +30,8 @@ impl UnsentEvents {
 
     pub(super) fn clear(&mut self) {
         self.batches.clear();
-        self.counted = 0;
-        self.bytes = 0;
+        self.counted_batches = 0;
+        self.counted_bytes = 0;
     }
 
     /// Sends all events, or keeps them if the queue is full. Returns whether they were sent.
@@ -41,15 +41,16 @@ impl UnsentEvents {
             self.clear();
             return true;
         };
-        let new_events = batches[self.counted..].iter().flat_map(|batch| batch.events.iter());
-        self.bytes += new_events.map(memory_size).sum::<usize>();
-        if self.bytes > UNSENT_EVENT_BYTES_MAX {
+        let new_events =
+            batches[self.counted_batches..].iter().flat_map(|batch| batch.events.iter());
+        self.counted_bytes += new_events.map(memory_size).sum::<usize>();
+        if self.counted_bytes > UNSENT_EVENT_BYTES_MAX {
             // The hub notices the gap before the last batch, and reads the missing events from the
             // store.
             batches.drain(..batches.len() - 1);
-            self.bytes = 0;
+            self.counted_bytes = 0;
         }
-        self.counted = batches.len();
+        self.counted_batches = batches.len();
         self.batches = batches;
         false
     }

@@ -22,7 +22,7 @@ pub(super) const NOTIFICATIONS_MAX: usize = 4096;
 pub(crate) struct Watchers {
     queue: SyncSender<WatchInput>,
     /// How many inputs apply has put into the queue.
-    queued: u64,
+    queued_inputs: u64,
     unsent: UnsentEvents,
     stage: Arc<Mutex<WatchStage>>,
     is_watched: Arc<AtomicBool>,
@@ -37,7 +37,7 @@ pub(crate) struct Notified<'a> {
 impl Watchers {
     pub(super) fn new(queue: SyncSender<WatchInput>, stage: Arc<Mutex<WatchStage>>) -> Self {
         let is_watched = Arc::clone(&stage.lock().is_watched);
-        Self { queue, queued: 0, unsent: UnsentEvents::default(), stage, is_watched }
+        Self { queue, queued_inputs: 0, unsent: UnsentEvents::default(), stage, is_watched }
     }
 
     /// Whether events wait for capacity in the queue. [`Watchers::notify`] offers them again.
@@ -59,31 +59,31 @@ impl Watchers {
                 return None;
             }
             if let Some(mut stage) = self.stage.try_lock()
-                && stage.dequeued == self.queued
+                && stage.dequeued_inputs == self.queued_inputs
                 && is_cheap_enough(&stage, events)
             {
                 let started_at = stage.clock.monotonic();
                 stage.handle(WatchInput::Events(std::mem::take(events)));
                 if stage.hub.has_work() {
                     // A watcher has fallen behind.
-                    wake(&self.queue, &mut self.queued);
+                    wake(&self.queue, &mut self.queued_inputs);
                 }
                 return Some(Notified { stage, started_at });
             }
         }
         self.unsent.append(events);
-        self.queued += u64::from(self.unsent.send(&self.queue));
+        self.queued_inputs += u64::from(self.unsent.send(&self.queue));
         None
     }
 
     /// Makes the hub reload the RBAC state that apply has published.
     pub(crate) fn on_users_changed(&mut self) {
-        wake(&self.queue, &mut self.queued);
+        wake(&self.queue, &mut self.queued_inputs);
     }
 
     /// Gives the hub the reader of a snapshot that has replaced the state.
     pub(crate) fn restore(&mut self, reader: mvcc::Reader) {
-        self.queued += u64::from(self.queue.send(WatchInput::Restored(reader)).is_ok());
+        self.queued_inputs += u64::from(self.queue.send(WatchInput::Restored(reader)).is_ok());
     }
 }
 
