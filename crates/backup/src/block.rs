@@ -20,7 +20,7 @@ pub(crate) struct Block {
     pub(crate) body: Bytes,
     /// The size of the message.
     #[prost(uint64, tag = "2")]
-    pub(crate) plain_bytes: u64,
+    pub(crate) uncompressed_bytes: u64,
     /// The labels of the keys that decrypt the body.
     #[prost(string, repeated, tag = "3")]
     pub(crate) recipients: Vec<String>,
@@ -35,10 +35,10 @@ impl Block {
             zstd::bulk::compress(plaintext, LEVEL).and_then(|frame| encryption.encrypt(frame));
         let body =
             body.map_err(|error| Error::Rejected(format!("cannot compress or encrypt: {error}")))?;
-        let plain_bytes = plaintext.len() as u64;
+        let uncompressed_bytes = plaintext.len() as u64;
         Ok(Self {
             body: body.into(),
-            plain_bytes,
+            uncompressed_bytes,
             recipients: encryption.labels(),
             last_revision: 0,
         })
@@ -53,16 +53,16 @@ impl Block {
         bytes_max: u64,
     ) -> Result {
         let corrupted = |reason| Error::Corrupted(name.to_owned(), reason);
-        if self.plain_bytes > bytes_max.saturating_sub(plaintext.len() as u64) {
+        if self.uncompressed_bytes > bytes_max.saturating_sub(plaintext.len() as u64) {
             return Err(corrupted("its content is too large"));
         }
         let frame = encryption.decrypt(name, &self.recipients, &self.body)?;
         // Reading one extra byte detects content that exceeds its declared size, without
         // decompressing all of it.
         let read = zstd::Decoder::new(frame)
-            .and_then(|decoder| decoder.take(self.plain_bytes + 1).read_to_end(plaintext));
+            .and_then(|decoder| decoder.take(self.uncompressed_bytes + 1).read_to_end(plaintext));
         match read {
-            Ok(length) if length as u64 == self.plain_bytes => Ok(()),
+            Ok(length) if length as u64 == self.uncompressed_bytes => Ok(()),
             _ => Err(corrupted("its content cannot be unpacked")),
         }
     }
@@ -76,8 +76,8 @@ mod tests {
     fn a_block_is_never_inflated_beyond_its_announced_size_or_the_limit() {
         let encryption = Encryption::default();
         let block = Block::pack(&vec![0; 1 << 20], &encryption).expect("a block");
-        for (plain_bytes, bytes_max) in [(10, 1 << 20), (1 << 20, 10), (u64::MAX, 1 << 20)] {
-            let block = Block { plain_bytes, ..block.clone() };
+        for (uncompressed_bytes, bytes_max) in [(10, 1 << 20), (1 << 20, 10), (u64::MAX, 1 << 20)] {
+            let block = Block { uncompressed_bytes, ..block.clone() };
             let mut plaintext = Vec::new();
             let result = block.open("name", &encryption, &mut plaintext, bytes_max);
             assert!(matches!(result, Err(Error::Corrupted(..))) && plaintext.len() <= 11);

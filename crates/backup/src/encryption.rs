@@ -15,9 +15,9 @@ use age::{DecryptError, Decryptor, Encryptor, pq, x25519};
 
 use crate::catalog::timeline_ids;
 use crate::format::{DIGEST_BYTES, SHAPE_BYTES, fingerprint};
-use crate::name::Name;
+use crate::name::ObjectName;
 use crate::object::sha256;
-use crate::{Base, Change, Error, Result, Store, Timeline};
+use crate::{BaseSnapshot, Change, Error, Result, Store, Timeline};
 
 /// The length of a label. It distinguishes keys, and leaves out about 190 bits of an X25519 key.
 const LABEL_CHARS: usize = 16;
@@ -140,19 +140,23 @@ impl Encryption {
         let problem = match identity_labels.as_slice() {
             [] => "no private key was given".to_owned(),
             identity_labels => {
-                format!("the given private key belongs to {}", list(identity_labels))
+                format!("the given private key belongs to {}", format_labels(identity_labels))
             }
         };
         Error::Key(format!(
             "{name} is encrypted to {}, but {problem}. Pass the file with the matching key as --identity. \
              `etcdutl backup list STORE` shows the keys of each base",
-            list(labels)
+            format_labels(labels)
         ))
     }
 
     /// Prepares the metadata of a base snapshot for the store, where it is readable without a key.
-    pub(crate) fn prepare_metadata(&self, base: Base) -> Base {
-        Base { fingerprint: self.mask(&base.fingerprint), recipients: self.labels(), ..base }
+    pub(crate) fn prepare_metadata(&self, base_snapshot: BaseSnapshot) -> BaseSnapshot {
+        BaseSnapshot {
+            fingerprint: self.mask(&base_snapshot.fingerprint),
+            recipients: self.labels(),
+            ..base_snapshot
+        }
     }
 
     /// Turns a [`fingerprint`] into its stored form. Without recipients, that is the digest. With
@@ -206,17 +210,21 @@ pub(crate) async fn check_recipients(store: &Store) -> Result {
     for id in ids.into_iter().rev() {
         let timeline = Timeline::load_recent(store, id).await?;
         // Falls back on the other objects if the head is lost.
-        let base = timeline.bases.last().map(|base| Name::Base(base.mark));
-        let segment =
-            timeline.segments().try_fold(None, |_, extent| extent.map(Name::Segment).map(Some))?;
-        for name in [Some(Name::Head), segment, base].into_iter().flatten() {
+        let base_snapshot = timeline
+            .base_snapshots
+            .last()
+            .map(|base_snapshot| ObjectName::BaseSnapshot(base_snapshot.restore_point));
+        let segment = timeline
+            .segments()
+            .try_fold(None, |_, segment_range| segment_range.map(ObjectName::Segment).map(Some))?;
+        for name in [Some(ObjectName::Head), segment, base_snapshot].into_iter().flatten() {
             match store.read(&id.path(name)).await {
                 Ok(object) if object.recipients.is_empty() => return Ok(()),
                 Ok(object) => {
                     return Err(rejection(format!(
                         "the store is encrypted to {}, and this follower would write plain text. Pass --recipient \
                          or --recipients-file, or use another store for a backup without encryption",
-                        list(&object.recipients)
+                        format_labels(&object.recipients)
                     )));
                 }
                 Err(error) if error.is_loss() => {}
@@ -231,7 +239,7 @@ fn label(public_key: &str) -> String {
     public_key.chars().take(LABEL_CHARS).collect()
 }
 
-fn list(labels: &[String]) -> String {
+fn format_labels(labels: &[String]) -> String {
     let abbreviated = labels
         .iter()
         .take(RECIPIENTS_MAX)

@@ -4,13 +4,12 @@
 //! A *session* lasts as long as one watch stream on one member. It begins by choosing that member
 //! ([`members`]), and by checking that the cluster continues the newest timeline ([`start`]). Then
 //! four loops run concurrently on one thread: [`clock`] timestamps revisions, [`recorder`] writes
-//! segments, [`bases`] takes snapshots, and [`hash_check`] compares the members' hashes. A large
-//! base snapshot therefore does not block revisions. Pruning and merging ([`maintenance`]), the
-//! HTTP endpoints ([`http_server`]) and the [`transfer`] of a base outlive sessions.
+//! segments, [`base_scheduler`] takes snapshots, and [`hash_check`] compares the members' hashes. A
+//! large base snapshot therefore does not block revisions. Pruning and merging ([`maintenance`]),
+//! the HTTP endpoints ([`http_server`]) and the [`transfer`] of a base outlive sessions.
 
-mod bases;
+mod base_scheduler;
 mod clock;
-mod feed;
 mod hash_check;
 mod heartbeat;
 mod http_server;
@@ -19,6 +18,7 @@ mod maintenance;
 mod member_hashes;
 mod members;
 mod recorder;
+mod revision_stream;
 mod snapshot;
 mod snapshot_check;
 mod start;
@@ -38,13 +38,13 @@ use tokio::time::{Instant, sleep};
 use tracing::{error, info, warn};
 
 use crate::catalog::timeline_ids;
-use crate::{Discontinuity, Error, Result, Retention, Store, base, location};
-use bases::{BaseScheduler, PendingBase};
+use crate::{Discontinuity, Error, Result, Retention, Store, base_snapshot, location};
+use base_scheduler::{BaseScheduler, PendingSnapshot};
 use clock::Clock;
 use hash_check::HashChecker;
 pub use members::Endpoint;
 use recorder::Recorder;
-use start::{SessionHistory, Start};
+use start::{SessionHistory, SessionStart};
 use status::Status;
 use writer::Writer;
 
@@ -104,7 +104,7 @@ pub async fn follow(
     stop: impl Future<Output = ()>,
 ) -> Result {
     log_startup(store);
-    base::scratch_file(&options.work_dir)?;
+    base_snapshot::scratch_file(&options.work_dir)?;
     let status = Arc::new(Status::new(options));
     let _http_server = http_server::serve(&options.metrics_addresses, &status).await?;
     let writer = Writer::new(store, &status, options.retention);
@@ -139,7 +139,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
     let mut stop = pin!(stop);
     let mut backoff = Backoff::up_to(Duration::from_secs(2));
     let mut history = SessionHistory::default();
-    let mut pending = None;
+    let mut pending_snapshot = None;
     let mut mismatch_logged_at: Option<Instant> = None;
     loop {
         let start_session = async {
@@ -148,7 +148,7 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
                 None => timeline_ids(context.writer.store).await?.pop(),
                 current => current,
             };
-            Box::pin(Start::new(context, newest, &history)).await
+            Box::pin(SessionStart::new(context, newest, &history)).await
         };
         let start = tokio::select! {
             start = start_session => start,
@@ -158,8 +158,14 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
             Ok(start) => {
                 history.discontinuity = None;
                 mismatch_logged_at = None;
-                match Box::pin(run_session(context, start, &history, &mut pending, stop.as_mut()))
-                    .await?
+                match Box::pin(run_session(
+                    context,
+                    start,
+                    &history,
+                    &mut pending_snapshot,
+                    stop.as_mut(),
+                ))
+                .await?
                 {
                     Some(error) => error,
                     None => return Ok(()),
@@ -170,12 +176,14 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
         context.status.record_interruption(&error);
         match error {
             Error::Discontinuity(cause) => {
-                let earlier_fork = history.discontinuity.take().filter(Discontinuity::is_fork);
-                history.discontinuity = earlier_fork.or(Some(cause));
+                // An earlier fork takes precedence over any later cause.
+                if !history.discontinuity.as_ref().is_some_and(Discontinuity::is_fork) {
+                    history.discontinuity = Some(cause);
+                }
             }
             error if is_fatal(&error) => return Err(error),
             Error::Store { .. } | Error::OtherCluster(_) | Error::File(_)
-                if !context.writer.has_claimed() =>
+                if !context.writer.has_claimed_store() =>
             {
                 return Err(error);
             }
@@ -194,24 +202,29 @@ async fn run_sessions(context: Context<'_>, stop: impl Future<Output = ()>) -> R
 /// Returns the error that ended the session, or `None` if `stop` completed.
 async fn run_session<'a>(
     context: Context<'a>,
-    Start { member, mut feed, timeline, head, is_same_raft_log }: Start,
+    SessionStart { member, mut revision_stream, timeline, head, is_same_raft_log }: SessionStart,
     history: &SessionHistory,
-    pending: &mut Option<PendingBase<'a>>,
+    pending_snapshot: &mut Option<PendingSnapshot<'a>>,
     stop: Pin<&mut impl Future<Output = ()>>,
 ) -> Result<Option<Error>> {
     let id = timeline.id;
     let endpoint = &member.endpoint.name;
-    info!(timeline = id.number, revision = head.mark.revision, endpoint, "following the cluster");
-    if !is_same_raft_log && let Some(outdated) = pending.take() {
+    info!(
+        timeline = id.number,
+        revision = head.restore_point.revision,
+        endpoint,
+        "following the cluster"
+    );
+    if !is_same_raft_log && let Some(outdated) = pending_snapshot.take() {
         outdated.abandon(history);
     }
-    if let Some(pending) = pending {
-        pending.limit_to(head.mark.revision);
+    if let Some(pending_snapshot) = pending_snapshot {
+        pending_snapshot.limit_to(head.restore_point.revision);
     }
-    context.writer.enter(id, head.upkeep);
-    context.status.record_start(id, head.mark, timeline.bases.last());
-    let clock = Clock::new(head.mark, member.probe);
-    let base_marks = watch::Sender::new(head.bases.clone());
+    context.writer.set_timeline(id, head.maintenance);
+    context.status.record_start(id, head.restore_point, timeline.base_snapshots.last());
+    let clock = Clock::new(head.restore_point, member.probe);
+    let base_restore_points = watch::Sender::new(head.base_snapshots.clone());
     let hashes = watch::Sender::new(head.hashes.clone());
     let mut recorder = Recorder::new(
         context,
@@ -219,30 +232,36 @@ async fn run_session<'a>(
         &clock,
         id,
         head,
-        base_marks.subscribe(),
+        base_restore_points.subscribe(),
         hashes.subscribe(),
     );
-    let mut bases = BaseScheduler::new(context, timeline, recorder.stored(), base_marks, history);
+    let mut base_scheduler = BaseScheduler::new(
+        context,
+        timeline,
+        recorder.flush_progress(),
+        base_restore_points,
+        history,
+    );
     let mut hash_checker =
-        HashChecker::new(context, member.probe, recorder.stored(), hashes, history);
+        HashChecker::new(context, member.probe, recorder.flush_progress(), hashes, history);
     let end_error = tokio::select! {
         Err(error) = Box::pin(clock.run(context, &member.client)) => Some(error),
-        Err(error) = Box::pin(recorder.run(&mut feed, history)) => Some(error),
-        Err(error) = Box::pin(bases.run(&member.client, pending)) => Some(error),
+        Err(error) = Box::pin(recorder.run(&mut revision_stream, history)) => Some(error),
+        Err(error) = Box::pin(base_scheduler.run(&member.client, pending_snapshot)) => Some(error),
         Err(error) = Box::pin(hash_checker.run()) => Some(error),
         () = stop => None,
     };
     // If the cluster is gone for good, the revisions in memory are the only copy.
-    let finished = async {
+    let final_flush = async {
         recorder.write_segment().await?;
         if end_error.is_none() {
             Box::pin(hash_checker.finish()).await;
         }
         recorder.write_final_head(end_error.is_none()).await
     };
-    match Box::pin(finished).await {
+    match Box::pin(final_flush).await {
         Err(error @ Error::Discontinuity(_)) if end_error.is_some() => Ok(Some(error)),
-        finished => finished.map(|()| end_error),
+        final_flush => final_flush.map(|()| end_error),
     }
 }
 

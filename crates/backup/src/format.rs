@@ -16,27 +16,27 @@ pub(crate) const SHAPE_BYTES: usize = 8;
 /// The size of each part of a base, except the last.
 pub(crate) const PART_BYTES: u64 = 8 << 20;
 
-/// What is known about the time at which a revision was the newest. On a busy cluster, `until` may
-/// precede `reached`.
+/// A revision, with what is known about the time at which it was the newest. On a busy cluster,
+/// `current_until` may precede `first_seen_at`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Message)]
-pub struct Mark {
+pub struct RestorePoint {
     /// The revision.
     #[prost(int64, tag = "1")]
     pub revision: i64,
     /// At this time the revision existed.
     #[prost(int64, tag = "2")]
-    pub reached: Nanos,
+    pub first_seen_at: Nanos,
     /// At this time the next revision did not exist.
     #[prost(int64, tag = "3")]
-    pub until: Nanos,
+    pub current_until: Nanos,
 }
 
 /// The metadata of a base snapshot. It is written after all the parts.
 #[derive(Clone, PartialEq, Message)]
-pub struct Base {
+pub struct BaseSnapshot {
     /// The snapshot's revision and time.
     #[prost(message, required, tag = "1")]
-    pub mark: Mark,
+    pub restore_point: RestorePoint,
     /// The size of the database.
     #[prost(uint64, tag = "2")]
     pub bytes: u64,
@@ -56,17 +56,17 @@ pub struct Base {
     /// Whether members had other hashes. Such a snapshot is stored only if the timeline has no
     /// other base.
     #[prost(bool, tag = "21")]
-    pub(crate) is_disputed: bool,
+    pub(crate) has_hash_mismatch: bool,
     /// The head's count of recorded bytes when the snapshot was requested.
     #[prost(uint64, tag = "22")]
     pub(crate) recorded_bytes: u64,
 }
 
-impl Base {
+impl BaseSnapshot {
     /// Whether, according to its metadata, this base snapshot is safe to keep in place of earlier
     /// ones.
     pub(crate) fn is_trusted(&self) -> bool {
-        self.bytes > 0 && !self.is_disputed
+        self.bytes > 0 && !self.has_hash_mismatch
     }
 
     pub(crate) fn parts(&self) -> u64 {
@@ -82,7 +82,7 @@ pub(crate) struct Segment {
     /// The granted TTL of each lease in the revisions; 0 or absent if the backup process could not
     /// learn it.
     #[prost(btree_map = "int64, int64", tag = "2")]
-    pub(crate) ttls: BTreeMap<i64, i64>,
+    pub(crate) lease_ttls: BTreeMap<i64, i64>,
 }
 
 /// One transaction. etcd records no times, so the backup process records the bounds that it has
@@ -94,10 +94,10 @@ pub struct Revision {
     pub number: i64,
     /// At this time the revision did not exist.
     #[prost(int64, tag = "2")]
-    pub earliest: Nanos,
+    pub committed_after: Nanos,
     /// At this time the revision existed.
     #[prost(int64, tag = "3")]
-    pub latest: Nanos,
+    pub committed_by: Nanos,
     /// The changes, in the order of their sub-revisions.
     #[prost(message, repeated, tag = "4")]
     pub changes: Vec<Change>,
@@ -118,16 +118,16 @@ pub struct Change {
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct Head {
     #[prost(message, required, tag = "1")]
-    pub(crate) mark: Mark,
+    pub(crate) restore_point: RestorePoint,
     /// The recent bases, oldest first. Each earlier one is in a [`BaseList`].
     #[prost(message, repeated, tag = "2")]
-    pub(crate) bases: Vec<Mark>,
+    pub(crate) base_snapshots: Vec<RestorePoint>,
     /// Why the timeline was started.
     #[prost(string, tag = "3")]
     pub(crate) reason: String,
     /// The backup process that has written the head; `None` after it has stopped.
     #[prost(message, optional, tag = "20")]
-    pub(crate) presence: Option<WriterInfo>,
+    pub(crate) writer_info: Option<WriterInfo>,
     /// The cluster's hashes at recent revisions, oldest first.
     #[prost(message, repeated, tag = "21")]
     pub(crate) hashes: Vec<RecordedHash>,
@@ -137,39 +137,39 @@ pub(crate) struct Head {
     pub(crate) is_fork: Option<bool>,
     /// A value that the cluster's [index offset](crate::lineage) has reached.
     #[prost(sint64, optional, tag = "23")]
-    pub(crate) surplus: Option<i64>,
+    pub(crate) index_offset: Option<i64>,
     /// Counts the bytes of segments before compression.
     #[prost(uint64, tag = "24")]
     pub(crate) recorded_bytes: u64,
     #[prost(message, required, tag = "25")]
-    pub(crate) upkeep: Upkeep,
+    pub(crate) maintenance: MaintenanceState,
 }
 
 /// The maintenance state: where the next backup process resumes pruning and merging. Earlier
 /// releases drop this field, which costs one full pass.
 #[derive(Clone, Copy, PartialEq, Message)]
-pub(crate) struct Upkeep {
+pub(crate) struct MaintenanceState {
     /// Before this revision, only daily bases are left.
     #[prost(int64, tag = "1")]
-    pub(crate) thinned_to: i64,
+    pub(crate) daily_only_before: i64,
     /// Before this revision, no segments are left to merge.
     #[prost(int64, tag = "2")]
-    pub(crate) merged_to: i64,
+    pub(crate) merged_before: i64,
     /// The two durations of the process's retention policy, in seconds.
     #[prost(uint64, optional, tag = "3")]
-    pub(crate) keep: Option<u64>,
+    pub(crate) retention_window_secs: Option<u64>,
     #[prost(uint64, optional, tag = "4")]
-    pub(crate) keep_daily: Option<u64>,
+    pub(crate) daily_retention_secs: Option<u64>,
     /// The time before which the process does not prune.
     #[prost(int64, tag = "5")]
-    pub(crate) probation_end: Nanos,
+    pub(crate) pruning_suspended_until: Nanos,
 }
 
 /// Bases that were moved out of the head. With it, a reader still notices that one of them is lost.
 #[derive(Clone, PartialEq, Message)]
 pub(crate) struct BaseList {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) bases: Vec<Mark>,
+    pub(crate) base_snapshots: Vec<RestorePoint>,
 }
 
 /// Hashes the changes of a revision, to recognize the cluster's history later. Without changes, the

@@ -17,7 +17,7 @@ use bolt::ReadTx;
 use mvcc::Rev;
 use prost::Message;
 
-use crate::base::{invalid, scratch_file};
+use crate::base_snapshot::{invalid, scratch_file};
 use crate::block::Block;
 use crate::{Nanos, Result, Store, local_db, now};
 
@@ -40,7 +40,7 @@ pub struct ClusterHash {
     pub hash: u32,
     /// How many members have reported it.
     #[prost(uint32, tag = "4")]
-    pub members: u32,
+    pub member_count: u32,
 }
 
 impl ClusterHash {
@@ -51,21 +51,22 @@ impl ClusterHash {
         if compact.max(0) < compact_revision(database)? {
             return Ok(None);
         }
-        let mut current = RowSet::default();
+        let mut live = RecordBitSet::default();
         if compact > 0 {
-            current = current_rows(database, self.revision, work_dir)?;
+            live = live_records(database, self.revision, work_dir)?;
         }
         // If no key exists, etcd hashes all records that the compaction has not removed yet.
-        let is_ambiguous = compact > 0 && current.0.is_empty();
+        let is_ambiguous = compact > 0 && live.0.is_empty();
         if is_ambiguous {
-            current = current_rows(database, compact, work_dir)?;
+            live = live_records(database, compact, work_dir)?;
         }
         let mut hash = crc32c::crc32c(Bucket::Key.name());
         let mut index = 0;
-        local_db::scan(database, |row| {
-            if row.rev.main <= self.revision && (row.rev.main > compact || current.contains(index))
+        local_db::scan(database, |record| {
+            if record.rev.main <= self.revision
+                && (record.rev.main > compact || live.contains(index))
             {
-                hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, row.key), row.value);
+                hash = crc32c::crc32c_append(crc32c::crc32c_append(hash, record.key), record.value);
             }
             index += 1;
             Ok(())
@@ -82,26 +83,31 @@ pub(crate) struct RecordedHash {
     #[prost(int64, tag = "1")]
     pub(crate) revision: i64,
     #[prost(uint32, tag = "2")]
-    pub(crate) members: u32,
+    pub(crate) member_count: u32,
     #[prost(int64, tag = "3")]
     pub(crate) time: Nanos,
     #[prost(message, required, tag = "4")]
-    sealed: Block,
+    encrypted_hash: Block,
 }
 
 impl RecordedHash {
     pub(crate) async fn pack(store: &Store, hash: ClusterHash) -> Result<Self> {
-        let sealed = store.pack(&hash).await?;
-        Ok(Self { revision: hash.revision, members: hash.members, time: now(), sealed })
+        let encrypted_hash = store.pack(&hash).await?;
+        Ok(Self {
+            revision: hash.revision,
+            member_count: hash.member_count,
+            time: now(),
+            encrypted_hash,
+        })
     }
 
     /// Returns `None` if no private key matches.
     pub(crate) async fn open(&self, store: &Store) -> Result<Option<ClusterHash>> {
-        if !store.encryption().can_read(&self.sealed.recipients) {
+        if !store.encryption().can_read(&self.encrypted_hash.recipients) {
             return Ok(None);
         }
         let name = format!("the hash of revision {}", self.revision);
-        store.unpack_block(&name, self.sealed.clone()).await.map(Some)
+        store.unpack_block(&name, self.encrypted_hash.clone()).await.map(Some)
     }
 }
 
@@ -115,9 +121,9 @@ pub(crate) fn compact_revision(database: &ReadTx) -> Result<i64> {
 
 /// A set of records, by their positions in the bucket.
 #[derive(Default)]
-struct RowSet(Vec<u8>);
+struct RecordBitSet(Vec<u8>);
 
-impl RowSet {
+impl RecordBitSet {
     fn insert(&mut self, index: usize) {
         self.0.resize(self.0.len().max(index / 8 + 1), 0);
         self.0[index / 8] |= 1 << (index % 8);
@@ -129,40 +135,43 @@ impl RowSet {
 }
 
 /// Finds the last put of each key that exists at a revision.
-fn current_rows(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<RowSet> {
-    let count = database.size().div_ceil(PARTITION_BYTES).clamp(1, PARTITIONS_MAX);
-    let partitions = (0..count).map(|_| Ok((BufWriter::new(scratch_file(work_dir)?), 0_u64)));
+fn live_records(database: &ReadTx, revision: i64, work_dir: &Path) -> Result<RecordBitSet> {
+    let partition_count = database.size().div_ceil(PARTITION_BYTES).clamp(1, PARTITIONS_MAX);
+    let partitions =
+        (0..partition_count).map(|_| Ok((BufWriter::new(scratch_file(work_dir)?), 0_u64)));
     let mut partitions: Vec<(BufWriter<File>, u64)> = partitions.collect::<Result<_>>()?;
     let hasher = RandomState::new();
     let mut index = 0_u64;
-    local_db::scan(database, |row| {
-        if row.rev.main <= revision {
-            let key = KeyValueRef::decode(row.value).map_err(invalid)?.key;
+    local_db::scan(database, |record| {
+        if record.rev.main <= revision {
+            let key = KeyValueRef::decode(record.value).map_err(invalid)?.key;
             let digest = [0_u8, 1].map(|half| hasher.hash_one((half, key)));
-            let (partition, records) = &mut partitions[(digest[0] % count) as usize];
-            let record = [digest[0], digest[1], index << 1 | u64::from(row.is_delete)];
-            partition.write_all(record.map(u64::to_le_bytes).as_flattened())?;
-            *records += 1;
+            let (partition, entry_count) = &mut partitions[(digest[0] % partition_count) as usize];
+            let entry = [digest[0], digest[1], index << 1 | u64::from(record.is_delete)];
+            partition.write_all(entry.map(u64::to_le_bytes).as_flattened())?;
+            *entry_count += 1;
         }
         index += 1;
         Ok(())
     })?;
-    let mut current = RowSet::default();
+    let mut live = RecordBitSet::default();
     let mut last_puts = HashMap::new();
-    for (partition, records) in partitions {
+    for (partition, entry_count) in partitions {
         let mut partition =
             BufReader::new(partition.into_inner().map_err(|error| error.into_error())?);
         partition.rewind()?;
-        for _ in 0..records {
-            let mut record = [[0; 8]; 3];
-            partition.read_exact(record.as_flattened_mut())?;
-            let [low, high, row] = record.map(u64::from_le_bytes);
-            match row & 1 {
-                0 => last_puts.insert((low, high), row >> 1),
-                _ => last_puts.remove(&(low, high)),
-            };
+        for _ in 0..entry_count {
+            let mut entry = [[0; 8]; 3];
+            partition.read_exact(entry.as_flattened_mut())?;
+            let [low, high, index_and_flag] = entry.map(u64::from_le_bytes);
+            let is_delete = index_and_flag & 1 == 1;
+            if is_delete {
+                last_puts.remove(&(low, high));
+            } else {
+                last_puts.insert((low, high), index_and_flag >> 1);
+            }
         }
-        last_puts.drain().for_each(|(_, index)| current.insert(index as usize));
+        last_puts.drain().for_each(|(_, index)| live.insert(index as usize));
     }
-    Ok(current)
+    Ok(live)
 }

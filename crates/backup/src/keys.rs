@@ -6,7 +6,7 @@ use std::path::Path;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use crate::{Change, Result, Store, Target, base};
+use crate::{Change, Result, Store, Target, base_snapshot};
 
 /// Selects keys.
 #[derive(Clone, Copy, Debug)]
@@ -36,8 +36,8 @@ pub async fn keys_at(
     filter: KeyFilter<'_>,
     work_dir: &Path,
 ) -> Result<BTreeMap<Bytes, KeyValue>> {
-    let file = base::scratch_file(work_dir)?;
-    let (_, mut remaining) = base::download_for(store, target, &file).await?;
+    let file = base_snapshot::scratch_file(work_dir)?;
+    let (_, mut revisions_to_replay) = base_snapshot::download_for(store, target, &file).await?;
     let mut keys = BTreeMap::new();
     let mut apply = |Change { is_delete, kv }| {
         if is_delete {
@@ -46,8 +46,8 @@ pub async fn keys_at(
             keys.insert(kv.key.clone(), kv);
         }
     };
-    base::scan(&base::open_checked(&file)?, |_, change| apply(change))?;
-    while let Some(revisions) = remaining.next().await? {
+    base_snapshot::scan(&base_snapshot::open_checked(&file)?, |_, change| apply(change))?;
+    while let Some(revisions) = revisions_to_replay.next().await? {
         for mut change in revisions.into_iter().flat_map(|revision| revision.changes) {
             // Without these copies, one key would keep its whole segment in memory.
             change.kv.key = Bytes::copy_from_slice(&change.kv.key);

@@ -4,16 +4,16 @@
 //!
 //! A [`Store`] holds *timelines*. A [`Timeline`] is a contiguous range of revisions of one cluster.
 //! It consists of *base snapshots* (bases) and *segments*, which hold consecutive revisions.
-//! [`follow()`] writes them. A reader loads the [`Catalog`], turns a [`Point`] into a [`Target`]
-//! with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`]. [`Revisions`] reads the
-//! history, [`verify()`] checks it, [`prune()`] applies the retention policy, and [`merge()`] joins
-//! small segments. Keys, values and password hashes are compressed, and may be encrypted
-//! ([`Encryption`]). Only restoring and searching need the private key.
+//! [`follow()`] writes them. A reader loads the [`Catalog`], turns a [`PointSpec`] into a
+//! [`Target`] with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`]. [`Revisions`]
+//! reads the history, [`verify()`] checks it, [`prune()`] applies the retention policy, and
+//! [`merge()`] joins small segments. Keys, values and password hashes are compressed, and may be
+//! encrypted ([`Encryption`]). Only restoring and searching need the private key.
 //!
 //! Base snapshots and segments are immutable, and segments may overlap. Retried or delayed writes
 //! are therefore harmless, and the store needs neither locks nor conditional writes.
 
-mod base;
+mod base_snapshot;
 mod block;
 mod catalog;
 mod discontinuity;
@@ -50,12 +50,12 @@ pub use discontinuity::Discontinuity;
 pub use encryption::Encryption;
 pub use error::{Error, Loss, Result};
 pub use follow::{Endpoint, FollowOptions, follow};
-pub use format::{Base, Change, Mark, Revision};
+pub use format::{BaseSnapshot, Change, RestorePoint, Revision};
 pub use hash::ClusterHash;
 pub use keys::{KeyFilter, keys_at};
-pub use merge::{MERGE_AFTER, Merged, merge};
+pub use merge::{MERGE_AFTER, MergeStats, merge};
 pub use name::TimelineId;
-pub use point::Point;
+pub use point::PointSpec;
 pub use prefix::{Action, Counts, Difference, PrefixOptions, PrefixRestore};
 pub use prune::{DivergedTimeline, Pruned, Retention, prune};
 pub use rebuild::rebuild;
@@ -64,4 +64,4 @@ pub use revisions::Revisions;
 pub use store::{Store, StoreOptions};
 pub use time::{Nanos, describe_future, format_time, now, parse_age};
 pub use timeline::Timeline;
-pub use verify::{Restored, Verified, verify, verify_restore};
+pub use verify::{RestoreReport, VerifyReport, verify, verify_restore};

@@ -2,7 +2,7 @@
 //! may have lost its data, and the earlier timeline may be the only copy.
 //!
 //! After a compaction, revisions cannot be compared. A restore then shows in the cluster's
-//! *index offset* (the head's `surplus`): its Raft index minus its revision. An entry creates at
+//! *index offset*: its Raft index minus its revision. An entry creates at
 //! most one revision, so the offset never decreases, unless a restore starts a new Raft log.
 
 use crate::discontinuity::is_reason_a_fork;
@@ -11,7 +11,7 @@ use crate::{Catalog, Timeline};
 impl Timeline {
     /// Whether this timeline was already pruned down to at most its daily base snapshots.
     fn is_fully_pruned(&self) -> bool {
-        let is_pruned = self.pruned > 0 && self.end().revision <= self.pruned;
+        let is_pruned = self.pruned_revision > 0 && self.end().revision <= self.pruned_revision;
         self.head.is_none() && (is_pruned || !self.has_data)
     }
 
@@ -26,7 +26,7 @@ impl Timeline {
     /// Whether the cluster has begun a new Raft log since this timeline followed it. `index_offset`
     /// is an upper bound of its current one.
     pub(crate) fn has_new_raft_log(&self, index_offset: i64) -> bool {
-        let recorded = self.head.as_ref().and_then(|head| head.surplus);
+        let recorded = self.head.as_ref().and_then(|head| head.index_offset);
         // No index is negative, which gives a bound even for a head that records none.
         let lowest = self.end().revision.saturating_neg();
         index_offset < recorded.map_or(lowest, |recorded| recorded.max(lowest))
@@ -35,7 +35,7 @@ impl Timeline {
 
 impl Catalog {
     /// The timelines whose history the next one does not continue, oldest first.
-    pub fn abandoned(&self) -> impl Iterator<Item = &Timeline> {
+    pub fn diverged_timelines(&self) -> impl Iterator<Item = &Timeline> {
         let pairs = self.timelines.iter().zip(self.timelines.iter().skip(1));
         pairs.filter(|(earlier, next)| earlier.diverges_from_next(next)).map(|(earlier, _)| earlier)
     }
@@ -45,13 +45,18 @@ impl Catalog {
 mod tests {
     use super::*;
     use crate::format::Head;
-    use crate::{Mark, TimelineId};
+    use crate::{RestorePoint, TimelineId};
 
     #[test]
     fn the_stored_reason_counts_only_in_a_head_of_an_earlier_release() {
         let timeline = |number, reason: &str, is_fork| {
-            let mark = Mark { revision: 5, ..Mark::default() };
-            let head = Head { mark, reason: reason.to_owned(), is_fork, ..Head::default() };
+            let point = RestorePoint { revision: 5, ..RestorePoint::default() };
+            let head = Head {
+                restore_point: point,
+                reason: reason.to_owned(),
+                is_fork,
+                ..Head::default()
+            };
             Timeline {
                 id: TimelineId { number, cluster: 1 },
                 head: Some(head),

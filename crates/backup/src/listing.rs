@@ -7,7 +7,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::name::Name;
+use crate::name::ObjectName;
 use crate::{Error, Result};
 
 /// How many entries are read or written at a time.
@@ -22,13 +22,13 @@ const ENTRY_BYTES: usize = 48;
 /// An object in a timeline's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Entry {
-    pub(crate) name: Name,
+    pub(crate) name: ObjectName,
     pub(crate) bytes: u64,
 }
 
 #[derive(Debug)]
 struct Page {
-    last: Name,
+    last: ObjectName,
     content: Content,
 }
 
@@ -41,12 +41,12 @@ enum Content {
 /// Entries sorted by name. Pages that cannot be spilled to the work directory stay in memory.
 #[derive(Debug, Default)]
 pub(crate) struct Listing {
-    scratch: Arc<Scratch>,
+    scratch: Arc<ScratchSpace>,
     pages: Vec<Page>,
 }
 
 impl Listing {
-    fn new(scratch: &Arc<Scratch>) -> Self {
+    fn new(scratch: &Arc<ScratchSpace>) -> Self {
         Self { scratch: Arc::clone(scratch), pages: Vec::new() }
     }
 
@@ -59,8 +59,8 @@ impl Listing {
     }
 
     /// Up to a page of the entries from `start` on. The result is empty only if there are none.
-    pub(crate) fn page(&self, start: Bound<Name>) -> Result<Vec<Entry>> {
-        let is_before = |name: Name| match start {
+    pub(crate) fn page(&self, start: Bound<ObjectName>) -> Result<Vec<Entry>> {
+        let is_before = |name: ObjectName| match start {
             Bound::Included(start) => name < start,
             Bound::Excluded(start) => name <= start,
             Bound::Unbounded => false,
@@ -70,14 +70,14 @@ impl Listing {
         Ok(entries)
     }
 
-    pub(crate) fn contains(&self, name: Name) -> Result<bool> {
+    pub(crate) fn contains(&self, name: ObjectName) -> Result<bool> {
         Ok(self.page(Bound::Included(name))?.first().is_some_and(|entry| entry.name == name))
     }
 
     /// The entries from `start` on.
     pub(crate) fn entries(
         self: &Arc<Self>,
-        start: Name,
+        start: ObjectName,
     ) -> impl Iterator<Item = Result<Entry>> + use<> {
         let listing = Arc::clone(self);
         let mut start = Bound::Included(start);
@@ -96,7 +96,7 @@ impl Listing {
     }
 
     /// Adds a name without a size, or removes it.
-    pub(crate) fn set(&mut self, name: Name, exists: bool) -> Result {
+    pub(crate) fn set(&mut self, name: ObjectName, exists: bool) -> Result {
         let index = self.pages.partition_point(|page| page.last < name);
         let index = index.min(self.pages.len().saturating_sub(1));
         let mut entries = self.read(index)?;
@@ -142,24 +142,24 @@ impl Listing {
 /// One anonymous file for the pages of all listings of a store, which may have more timelines than
 /// a process may open files.
 #[derive(Debug, Default)]
-pub(crate) struct Scratch {
+pub(crate) struct ScratchSpace {
     work_dir: PathBuf,
-    space: Mutex<Space>,
+    space: Mutex<ScratchFile>,
 }
 
 #[derive(Debug, Default)]
-struct Space {
+struct ScratchFile {
     file: Option<File>,
     bytes: u64,
     free_offsets: Vec<u64>,
 }
 
-impl Scratch {
+impl ScratchSpace {
     pub(crate) fn new(work_dir: PathBuf) -> Arc<Self> {
         Arc::new(Self { work_dir, space: Mutex::default() })
     }
 
-    fn space(&self) -> MutexGuard<'_, Space> {
+    fn space(&self) -> MutexGuard<'_, ScratchFile> {
         self.space.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -187,7 +187,7 @@ impl Scratch {
 /// A page in the scratch file.
 #[derive(Debug)]
 struct Slot {
-    scratch: Arc<Scratch>,
+    scratch: Arc<ScratchSpace>,
     offset: u64,
     entries: usize,
 }
@@ -207,7 +207,7 @@ impl Slot {
         file.read_exact(records.as_flattened_mut().as_flattened_mut())?;
         drop(space);
         let decoded = records.into_iter().map(|[numbers @ .., bytes]| {
-            let name = Name::from_numbers(numbers.map(i64::from_le_bytes));
+            let name = ObjectName::from_numbers(numbers.map(i64::from_le_bytes));
             Ok(Entry {
                 name: name.ok_or(io::ErrorKind::InvalidData)?,
                 bytes: u64::from_le_bytes(bytes),
@@ -220,14 +220,14 @@ impl Slot {
 /// Builds a [`Listing`] from unordered entries with an external merge sort, removing duplicate
 /// names.
 pub(crate) struct Sorter {
-    scratch: Arc<Scratch>,
+    scratch: Arc<ScratchSpace>,
     unsorted: Vec<Entry>,
     /// Sorted runs. Those of a level are merged into one of the next.
     levels: Vec<Vec<Listing>>,
 }
 
 impl Sorter {
-    pub(crate) fn new(scratch: &Arc<Scratch>) -> Self {
+    pub(crate) fn new(scratch: &Arc<ScratchSpace>) -> Self {
         Self { scratch: Arc::clone(scratch), unsorted: Vec::new(), levels: vec![Vec::new()] }
     }
 
@@ -269,11 +269,12 @@ impl Sorter {
     }
 }
 
-fn merge(mut runs: Vec<Listing>, scratch: &Arc<Scratch>) -> Result<Listing> {
+fn merge(mut runs: Vec<Listing>, scratch: &Arc<ScratchSpace>) -> Result<Listing> {
     if runs.len() == 1 {
         return Ok(runs.remove(0));
     }
-    let mut runs = Vec::from_iter(runs.into_iter().map(|run| Arc::new(run).entries(Name::Head)));
+    let mut runs =
+        Vec::from_iter(runs.into_iter().map(|run| Arc::new(run).entries(ObjectName::Head)));
     let heads = runs.iter_mut().map(|run| run.next().transpose());
     let mut heads = heads.collect::<Result<Vec<_>>>()?;
     let mut merged = Listing::new(scratch);
@@ -301,21 +302,22 @@ mod tests {
     fn entries_are_sorted_and_changed_with_and_without_a_scratch_file() -> Result {
         let dir = tempfile::tempdir()?;
         for work_dir in [dir.path().to_owned(), dir.path().join("missing")] {
-            let scratch = Scratch::new(work_dir);
+            let scratch = ScratchSpace::new(work_dir);
             let mut sorter = Sorter::new(&scratch);
-            let shuffled = (0..5000).map(|number| Name::PrunedTo(number * 7919 % 3000));
+            let shuffled = (0..5000).map(|number| ObjectName::PrunedTo(number * 7919 % 3000));
             sorter.extend(shuffled.map(|name| Entry { name, bytes: 0 }))?;
             let mut listing = sorter.finish()?;
             let file_bytes = scratch.space().bytes;
             for oldest in 0..100 {
-                listing.set(Name::PrunedTo(oldest), false)?;
-                listing.set(Name::PrunedTo(oldest + 3000), true)?;
+                listing.set(ObjectName::PrunedTo(oldest), false)?;
+                listing.set(ObjectName::PrunedTo(oldest + 3000), true)?;
             }
             assert_eq!(scratch.space().bytes, file_bytes);
             let is_in_file =
                 listing.pages.iter().all(|number| matches!(number.content, Content::File(_)));
             assert_eq!(is_in_file, scratch.work_dir.exists());
-            let entries = Arc::new(listing).entries(Name::Head).collect::<Result<Vec<_>>>()?;
+            let entries =
+                Arc::new(listing).entries(ObjectName::Head).collect::<Result<Vec<_>>>()?;
             assert!(entries.iter().map(|entry| entry.name.revision()).eq(100..3100));
         }
         Ok(())

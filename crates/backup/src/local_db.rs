@@ -9,7 +9,7 @@ use mvcc::Rev;
 use platform::OsFile;
 use prost::Message;
 
-use crate::base::invalid;
+use crate::base_snapshot::invalid;
 use crate::{Change, Result};
 
 /// How many bytes of pages are read between two releases. The kernel also maps the neighbours of
@@ -17,14 +17,14 @@ use crate::{Change, Result};
 const WINDOW_BYTES: usize = 1 << 20;
 
 /// A record of the key bucket.
-pub(crate) struct Row<'a> {
+pub(crate) struct KeyRecord<'a> {
     pub(crate) rev: Rev,
     pub(crate) is_delete: bool,
     pub(crate) key: &'a [u8],
     pub(crate) value: &'a [u8],
 }
 
-impl Row<'_> {
+impl KeyRecord<'_> {
     /// Decodes the record. Its key and value stay in the map. `None` for the empty record that
     /// `--bump-revision` leaves.
     pub(crate) fn change(&self, database: &ReadTx) -> Result<Option<Change>> {
@@ -44,22 +44,25 @@ pub(crate) fn open(file: &File) -> Result<ReadTx> {
 /// Opens the database in a scratch file, and checks its pages.
 pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
     let database = open(file)?;
-    let mut record_read = page_releaser(&database);
+    let mut count_bytes_read = page_releaser(&database);
     let page_bytes = database.page_size() as usize;
-    let problems = bolt::check_with(&database, Scope::File, move || record_read(page_bytes));
-    problems.first().map_or(Ok(database), |corruption| Err(invalid(corruption)))
+    let problems = bolt::check_with(&database, Scope::File, move || count_bytes_read(page_bytes));
+    match problems.first() {
+        Some(corruption) => Err(invalid(corruption)),
+        None => Ok(database),
+    }
 }
 
 /// Calls `visit` with each record of the key bucket, in the order of revisions.
-pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(Row<'_>) -> Result) -> Result {
-    let mut rows =
+pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(KeyRecord<'_>) -> Result) -> Result {
+    let mut cursor =
         database.cursor(Bucket::Key.name())?.ok_or_else(|| invalid("no bucket of keys"))?;
-    let mut record_read = page_releaser(database);
-    while let Some(row) = rows.next()? {
+    let mut count_bytes_read = page_releaser(database);
+    while let Some(record) = cursor.next()? {
         let (rev, is_delete) =
-            Rev::from_key(row.key).ok_or_else(|| invalid("a malformed revision"))?;
-        visit(Row { rev, is_delete, key: row.key, value: row.value })?;
-        record_read(row.key.len() + row.value.len());
+            Rev::from_key(record.key).ok_or_else(|| invalid("a malformed revision"))?;
+        visit(KeyRecord { rev, is_delete, key: record.key, value: record.value })?;
+        count_bytes_read(record.key.len() + record.value.len());
     }
     Ok(())
 }
@@ -84,13 +87,13 @@ mod tests {
 
     /// The resident kilobytes of the map that holds an address.
     fn resident_kb(address: usize) -> usize {
-        let holds = |line: &str| {
+        let contains_address = |line: &str| {
             let (start, end) = line.split(' ').next()?.split_once('-')?;
             let [start, end] = [start, end].map(|hex| usize::from_str_radix(hex, 16).ok());
             Some((start?..end?).contains(&address))
         };
         let maps = std::fs::read_to_string("/proc/self/smaps").expect("the maps");
-        let mut lines = maps.lines().skip_while(|line| holds(line) != Some(true));
+        let mut lines = maps.lines().skip_while(|line| contains_address(line) != Some(true));
         let size = lines.find_map(|line| line.strip_prefix("Rss:")?.strip_suffix("kB"));
         size.expect("a map").trim().parse().expect("a number")
     }
@@ -103,16 +106,18 @@ mod tests {
             let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
             let mut database = bolt::Db::open(OsDisk, &path, options).expect("a database");
             let mut tx = database.begin_write().expect("a transaction");
-            let mut rows = tx.create_bucket_if_missing(Bucket::Key.name()).expect("a bucket");
+            let mut bucket = tx.create_bucket_if_missing(Bucket::Key.name()).expect("a bucket");
             for main in 0..16_000 {
-                rows.put(&Rev::first_of(main).to_key(), &[1; 1900]).expect("a put");
+                bucket.put(&Rev::first_of(main).to_key(), &[1; 1900]).expect("a put");
             }
             tx.commit().expect("a commit");
         }
         let database = open_checked(&File::open(&path).expect("a file")).expect("no damage");
         let half_kb = database.size() as usize >> 11;
-        let scanned = scan(&database, |row| {
-            assert!(row.rev.main % 3000 != 0 || resident_kb(row.value.as_ptr().addr()) < half_kb);
+        let scanned = scan(&database, |record| {
+            assert!(
+                record.rev.main % 3000 != 0 || resident_kb(record.value.as_ptr().addr()) < half_kb
+            );
             Ok(())
         });
         scanned.expect("a scan");

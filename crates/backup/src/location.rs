@@ -53,14 +53,16 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
         Some(_) => Err("name a directory, or s3://BUCKET/PREFIX".into()),
         None => {
             // A backup that was already written to such a directory stays readable.
-            let is_mistake = if location.is_dir() {
+            let is_probably_remote = if location.is_dir() {
                 options.create && has_scheme(&text)
             } else {
                 looks_remote(&text)
             };
             // A prefix component is a Windows drive or network share.
             let first = location.components().next();
-            if is_mistake && !matches!(first, Some(Component::CurDir | Component::Prefix(_))) {
+            if is_probably_remote
+                && !matches!(first, Some(Component::CurDir | Component::Prefix(_)))
+            {
                 return Err("this looks like a remote location, but would be a local directory. Write \
                             s3://BUCKET/PREFIX for a bucket. For a directory, begin the name with ./ or file://"
                     .into());
@@ -128,8 +130,10 @@ fn check_store_dir(path: &Path) -> Result<()> {
 /// absolute.
 fn has_scheme(path: &str) -> bool {
     let is_scheme = |token: &str| SCHEMES.contains(&token.trim().to_ascii_lowercase().as_str());
-    let mut heads = path.split('/').filter_map(|part| Some(part.split_once([':', ';'])?.0));
-    heads.any(is_scheme) || path.split_once("//").is_some_and(|(head, _)| is_scheme(head))
+    let mut possible_schemes =
+        path.split('/').filter_map(|part| Some(part.split_once([':', ';'])?.0));
+    possible_schemes.any(is_scheme)
+        || path.split_once("//").is_some_and(|(head, _)| is_scheme(head))
 }
 
 /// Also finds `REMOTE:PATH`, `HOST:PORT/BUCKET`, `//HOST/SHARE`, the host names of clouds, and a
@@ -287,9 +291,9 @@ fn chinese_region(variables: &Variables) -> Option<&String> {
 
 /// The URL with which every request names `bucket`; `None` for Amazon S3.
 fn endpoint(bucket: &str, flag: Option<&String>, variables: &Variables) -> Result<Option<Url>> {
-    let in_china =
+    let china_endpoint =
         chinese_region(variables).map(|region| format!("https://s3.{region}.{AWS_CHINA_DOMAIN}"));
-    let Some(text) = chosen_endpoint(flag, variables)?.or(in_china.as_ref()) else {
+    let Some(text) = chosen_endpoint(flag, variables)?.or(china_endpoint.as_ref()) else {
         return Ok(None);
     };
     // Error messages include the URL, and a request cannot carry both a password and a signature.
@@ -366,7 +370,8 @@ fn chosen_endpoint<'a>(
 fn parse_endpoint(text: &str) -> Option<Url> {
     text.parse::<http::Uri>().ok()?;
     let url = Url::parse(text).ok()?;
-    (matches!(url.scheme(), "http" | "https") && !text.contains(['?', '#'])).then_some(url)
+    let is_valid = matches!(url.scheme(), "http" | "https") && !text.contains(['?', '#']);
+    if is_valid { Some(url) } else { None }
 }
 
 fn is_alphanumeric_or(text: &str, punctuation: &str) -> bool {

@@ -14,11 +14,11 @@ use tracing::{info, warn};
 
 use crate::block::Block;
 use crate::listing::Entry;
-use crate::name::{Extent, Kind, Name};
+use crate::name::{ObjectKind, ObjectName, SegmentRange};
 use crate::object::{OBJECT_BYTES_MIN, Object};
 use crate::progress::Progress;
 use crate::revisions::READ_AHEAD;
-use crate::store::Span;
+use crate::store::ObjectRange;
 use crate::{Catalog, Encryption, Nanos, Result, Store, Timeline, TimelineId};
 
 /// The default age at which segments are merged.
@@ -35,7 +35,7 @@ const BATCH_SEGMENTS: usize = if cfg!(test) { 32 } else { 2048 };
 
 /// What a merge has done.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Merged {
+pub struct MergeStats {
     /// The number of segments that were removed.
     pub removed: u64,
     /// The number of segments that were written in their place.
@@ -52,10 +52,10 @@ pub async fn merge(
     timeline: Option<u64>,
     before: Nanos,
     dry_run: bool,
-) -> Result<Merged> {
+) -> Result<MergeStats> {
     let timelines = Catalog::load_all(store, timeline).await?;
-    let mut total = Merged::default();
-    if timelines.last().is_some_and(|timeline| timeline.is_first_format) {
+    let mut total = MergeStats::default();
+    if timelines.last().is_some_and(|timeline| timeline.is_v1_format) {
         // A backup process of the previous release may be running, and could not read the result.
         info!(
             "segments are not merged until a follower has continued the store in the format etcdbak2"
@@ -63,149 +63,180 @@ pub async fn merge(
         return Ok(total);
     }
     for timeline in &timelines {
-        let mut from = 0;
-        while Box::pin(merge_next(store, timeline, &mut from, before, dry_run, &mut total)).await? {
-        }
+        let mut from_revision = 0;
+        while Box::pin(merge_next(store, timeline, &mut from_revision, before, dry_run, &mut total))
+            .await?
+        {}
     }
     Ok(total)
 }
 
-/// Merges a batch of the segments that begin at `from` or later, and moves `from` past those that
-/// will not be merged again. Returns whether another batch follows. Of the timeline, it needs only
-/// the head.
+/// Merges a batch of the segments that begin at `from_revision` or later, and moves `from_revision`
+/// past those that will not be merged again. Returns whether another batch follows. Of the
+/// timeline, it needs only the head.
 pub(crate) async fn merge_next(
     store: &Store,
     timeline: &Timeline,
-    from: &mut i64,
-    before: Nanos,
+    from_revision: &mut i64,
+    cutoff: Nanos,
     dry_run: bool,
-    total: &mut Merged,
+    total: &mut MergeStats,
 ) -> Result<bool> {
-    let batch = Batch::list(store, timeline, *from, before).await?;
+    let batch = SegmentBatch::list(store, timeline, *from_revision, cutoff).await?;
     let Some(last) = batch.sizes.keys().next_back() else { return Ok(false) };
-    let Plan { covered, runs, open_from } = Plan::new(&batch, before);
-    let count = runs.iter().map(|run| run.len() as u64).sum();
+    let MergePlan { covering, merge_groups, last_group_start } = MergePlan::new(&batch, cutoff);
+    let count = merge_groups.iter().map(|group| group.len() as u64).sum();
     if dry_run {
         total.removed += count;
-        total.written += runs.len() as u64;
+        total.written += merge_groups.len() as u64;
     } else {
         let mut merger = Merger { store, id: timeline.id, total };
         // This comes first, so that a store which rejects deletions does not gain a copy with each
         // merge.
-        for (cover, segments) in covered {
-            merger.remove_covered(cover, &segments).await?;
+        for CoveringSegment { cover, covered_segments } in covering {
+            merger.remove_covered(cover, &covered_segments).await?;
         }
         let mut progress = Progress::new("merging segments", count);
-        for run in runs {
-            merger.merge_run(&run, &mut progress).await?;
+        for group in merge_groups {
+            merger.merge_group(&group, &mut progress).await?;
         }
     }
-    let would_repeat = open_from <= *from;
-    *from = if batch.is_full && (dry_run || would_repeat) {
+    let would_repeat = last_group_start <= *from_revision;
+    *from_revision = if batch.is_full && (dry_run || would_repeat) {
         last.first + 1
     } else {
-        open_from.max(*from)
+        last_group_start.max(*from_revision)
     };
     Ok(batch.is_full)
 }
 
 /// Consecutive segments that may be merged.
 #[derive(Default)]
-struct Batch {
-    sizes: BTreeMap<Extent, u64>,
+struct SegmentBatch {
+    sizes: BTreeMap<SegmentRange, u64>,
     /// The revisions of the bases among them.
-    bases: BTreeSet<i64>,
+    base_snapshots: BTreeSet<i64>,
     is_full: bool,
 }
 
-impl Batch {
-    async fn list(store: &Store, timeline: &Timeline, from: i64, before: Nanos) -> Result<Self> {
+impl SegmentBatch {
+    async fn list(
+        store: &Store,
+        timeline: &Timeline,
+        from_revision: i64,
+        cutoff: Nanos,
+    ) -> Result<Self> {
         let id = timeline.id;
-        let pruned = timeline.load_spans(store, &[]).await?.pruned;
-        let from = from.max(pruned.saturating_add(1));
+        let pruned = timeline.load_ranges(store, &[]).await?.pruned_revision;
+        let from_revision = from_revision.max(pruned.saturating_add(1));
         let end = timeline.end().revision;
-        let span =
-            Span { limit: BATCH_SEGMENTS, ..Span::new(Kind::Segment, from..=end).until(before) };
-        let segments = store.list_spans(id, &[span]).await?;
+        let object_range = ObjectRange {
+            limit: BATCH_SEGMENTS,
+            ..ObjectRange::new(ObjectKind::Segment, from_revision..=end).ending_at(cutoff)
+        };
+        let segments = store.list_ranges(id, &[object_range]).await?;
         let mut batch = Self::default();
-        for (entry, count) in segments.entries(Name::Head).zip(1..=BATCH_SEGMENTS) {
+        for (entry, count) in segments.entries(ObjectName::Head).zip(1..=BATCH_SEGMENTS) {
             // The backup process needs the fingerprint in the newest segment.
-            if let Entry { name: Name::Segment(extent), bytes: bytes @ OBJECT_BYTES_MIN.. } = entry?
-                && extent.last.revision < end
+            if let Entry {
+                name: ObjectName::Segment(segment_range),
+                bytes: bytes @ OBJECT_BYTES_MIN..,
+            } = entry?
+                && segment_range.last.revision < end
             {
-                batch.sizes.insert(extent, bytes);
+                batch.sizes.insert(segment_range, bytes);
             }
             batch.is_full = count == BATCH_SEGMENTS;
         }
         if let Some(last) = batch.sizes.keys().next_back() {
-            let bases = store.list_spans(id, &[Span::new(Kind::Base, from..=last.first)]).await?;
-            let revisions = bases.entries(Name::Head).map(|entry| Ok(entry?.name.revision()));
-            batch.bases = revisions.collect::<Result<_>>()?;
+            let base_snapshots = store
+                .list_ranges(
+                    id,
+                    &[ObjectRange::new(ObjectKind::BaseSnapshot, from_revision..=last.first)],
+                )
+                .await?;
+            let revisions =
+                base_snapshots.entries(ObjectName::Head).map(|entry| Ok(entry?.name.revision()));
+            batch.base_snapshots = revisions.collect::<Result<_>>()?;
         }
         Ok(batch)
     }
 }
 
-#[derive(Default)]
-struct Plan {
-    /// Segments with the smaller ones that lie within them, as an interrupted merge leaves them.
-    covered: Vec<(Extent, Vec<Extent>)>,
-    /// Small segments that follow each other without gap or overlap.
-    runs: Vec<Vec<Extent>>,
-    /// The first revision of the last run, which later segments may extend.
-    open_from: i64,
+/// A segment, and the smaller ones whose revisions it contains.
+struct CoveringSegment {
+    cover: SegmentRange,
+    covered_segments: Vec<SegmentRange>,
 }
 
-impl Plan {
-    fn new(batch: &Batch, before: Nanos) -> Self {
+#[derive(Default)]
+struct MergePlan {
+    /// Segments with the smaller ones that lie within them, as an interrupted merge leaves them.
+    covering: Vec<CoveringSegment>,
+    /// Small segments that follow each other without gap or overlap.
+    merge_groups: Vec<Vec<SegmentRange>>,
+    /// The first revision of the last group, which later segments may extend.
+    last_group_start: i64,
+}
+
+impl MergePlan {
+    fn new(batch: &SegmentBatch, cutoff: Nanos) -> Self {
         let mut segments = Vec::from_iter(batch.sizes.keys().copied());
-        segments.sort_by_key(|extent| (extent.first, std::cmp::Reverse(extent.last)));
+        segments.sort_by_key(|segment_range| {
+            (segment_range.first, std::cmp::Reverse(segment_range.last))
+        });
         let mut plan = Self::default();
-        for extent in segments {
-            match plan.covered.last_mut() {
-                Some((cover, within)) if cover.covers(extent) => within.push(extent),
-                _ => plan.covered.push((extent, Vec::new())),
+        for segment_range in segments {
+            match plan.covering.last_mut() {
+                Some(CoveringSegment { cover, covered_segments })
+                    if cover.covers(segment_range) =>
+                {
+                    covered_segments.push(segment_range)
+                }
+                _ => plan
+                    .covering
+                    .push(CoveringSegment { cover: segment_range, covered_segments: Vec::new() }),
             }
         }
-        let size = |extent: &Extent| batch.sizes[extent].min(STORED_BYTES_MAX);
+        let size = |segment_range: &SegmentRange| batch.sizes[segment_range].min(STORED_BYTES_MAX);
         let mut bytes = 0;
-        for extent in plan
-            .covered
+        for segment_range in plan
+            .covering
             .iter()
-            .map(|(cover, _)| *cover)
-            .filter(|segment| segment.last.reached < before)
+            .map(|covering| covering.cover)
+            .filter(|segment| segment.last.first_seen_at < cutoff)
         {
-            // A run ends at a base, so that a prune can remove it, and its loss does not reach
+            // A group ends at a base, so that a prune can remove it, and its loss does not reach
             // beyond the base.
-            let continues = |last: &Extent| {
+            let continues = |last: &SegmentRange| {
                 let revisions = last.first..=last.last.revision;
-                last.last.revision + 1 == extent.first
-                    && batch.bases.range(revisions).next().is_none()
+                last.last.revision + 1 == segment_range.first
+                    && batch.base_snapshots.range(revisions).next().is_none()
             };
-            bytes += size(&extent);
-            match plan.runs.last_mut() {
-                Some(run) if bytes <= STORED_BYTES_MAX && run.last().is_some_and(continues) => {
-                    run.push(extent)
+            bytes += size(&segment_range);
+            match plan.merge_groups.last_mut() {
+                Some(group) if bytes <= STORED_BYTES_MAX && group.last().is_some_and(continues) => {
+                    group.push(segment_range)
                 }
                 _ => {
-                    plan.runs.push(vec![extent]);
-                    plan.open_from = extent.first;
-                    bytes = size(&extent);
+                    plan.merge_groups.push(vec![segment_range]);
+                    plan.last_group_start = segment_range.first;
+                    bytes = size(&segment_range);
                 }
             }
         }
-        for run in &mut plan.runs {
-            while let [first, rest @ ..] = &run[..] {
+        for group in &mut plan.merge_groups {
+            while let [first, rest @ ..] = &group[..] {
                 let added: u64 = rest.iter().map(size).sum();
                 let is_worth_rewriting = size(first) <= SMALL_BYTES.max(4 * added);
                 if is_worth_rewriting {
                     break;
                 }
-                run.remove(0);
+                group.remove(0);
             }
         }
-        plan.runs.retain(|run| run.len() > 1);
-        plan.covered.retain(|(_, within)| !within.is_empty());
+        plan.merge_groups.retain(|group| group.len() > 1);
+        plan.covering.retain(|covering| !covering.covered_segments.is_empty());
         plan
     }
 }
@@ -213,31 +244,33 @@ impl Plan {
 struct Merger<'a> {
     store: &'a Store,
     id: TimelineId,
-    total: &'a mut Merged,
+    total: &'a mut MergeStats,
 }
 
 impl Merger<'_> {
-    /// Writes a run as one segment, or as several where a segment is lost, the encryption keys
+    /// Writes a group as one segment, or as several where a segment is lost, the encryption keys
     /// change, or the content is too large.
-    async fn merge_run(&mut self, run: &[Extent], progress: &mut Progress) -> Result {
+    async fn merge_group(&mut self, group: &[SegmentRange], progress: &mut Progress) -> Result {
         let store = self.store;
         let id = self.id;
-        let reads = stream::iter(run.iter().copied())
-            .map(async |extent| (extent, read(store, id, extent).await));
-        // The whole run is read first, since requests that wait during a slow write would time out.
+        let reads = stream::iter(group.iter().copied())
+            .map(async |segment_range| (segment_range, read(store, id, segment_range).await));
+        // The whole group is read first, since requests that wait during a slow write would time
+        // out.
         let mut reads = pin!(reads.buffered(READ_AHEAD));
         let mut objects = Vec::new();
-        while let Some((extent, object)) = reads.next().await {
-            objects.push((extent, object?));
+        while let Some((segment_range, object)) = reads.next().await {
+            objects.push((segment_range, object?));
             progress.advance(1);
         }
         let mut merged = Object::default();
         let mut sources = Vec::new();
         let mut unpacked_bytes = 0_u64;
-        for (extent, object) in objects {
+        for (segment_range, object) in objects {
             let fits = |candidate: &Object| {
                 candidate.recipients == merged.recipients
-                    && unpacked_bytes.saturating_add(candidate.plain_bytes()) <= UNPACKED_BYTES_MAX
+                    && unpacked_bytes.saturating_add(candidate.uncompressed_bytes())
+                        <= UNPACKED_BYTES_MAX
             };
             if !object.as_ref().is_some_and(fits) {
                 self.replace(&sources, &merged).await?;
@@ -246,41 +279,44 @@ impl Merger<'_> {
                 unpacked_bytes = 0;
             }
             let Some(object) = object else { continue };
-            unpacked_bytes = unpacked_bytes.saturating_add(object.plain_bytes());
-            if object.is_first_format {
+            unpacked_bytes = unpacked_bytes.saturating_add(object.uncompressed_bytes());
+            if object.is_v1_format {
                 let block = Block::pack(&object.message, &Encryption::default())?;
-                merged.blocks.push(Block { last_revision: extent.last.revision, ..block });
+                merged.blocks.push(Block { last_revision: segment_range.last.revision, ..block });
             }
             merged.blocks.extend(object.blocks);
             merged.recipients = object.recipients;
-            sources.push(extent);
+            sources.push(segment_range);
         }
         self.replace(&sources, &merged).await
     }
 
-    async fn replace(&mut self, sources: &[Extent], merged: &Object) -> Result {
+    async fn replace(&mut self, sources: &[SegmentRange], merged: &Object) -> Result {
         let [first, .., last] = sources else { return Ok(()) };
-        let extent = Extent { first: first.first, last: last.last };
-        self.store.write(&self.id.path(Name::Segment(extent)), merged).await?;
+        let segment_range = SegmentRange { first: first.first, last: last.last };
+        self.store.write(&self.id.path(ObjectName::Segment(segment_range)), merged).await?;
         self.total.written += 1;
-        self.remove_covered(extent, sources).await
+        self.remove_covered(segment_range, sources).await
     }
 
     /// Removes those of `segments` whose blocks the store has in `cover`.
-    async fn remove_covered(&mut self, cover: Extent, segments: &[Extent]) -> Result {
+    async fn remove_covered(&mut self, cover: SegmentRange, segments: &[SegmentRange]) -> Result {
         let store = self.store;
         let id = self.id;
         let Some(object) = read(store, id, cover).await? else { return Ok(()) };
-        let ends = Vec::from_iter(object.blocks.iter().map(|block| block.last_revision));
+        let block_last_revisions =
+            Vec::from_iter(object.blocks.iter().map(|block| block.last_revision));
         // A segment that a backup process wrote twice may use different encryption keys, and is
         // then not a copy.
-        let is_copied = |extent: &&Extent| {
-            let is_smaller =
-                (extent.first, extent.last.revision) != (cover.first, cover.last.revision);
-            is_smaller && ends.binary_search(&extent.last.revision).is_ok() && ends.len() > 1
+        let is_copied = |segment_range: &&SegmentRange| {
+            let is_smaller = (segment_range.first, segment_range.last.revision)
+                != (cover.first, cover.last.revision);
+            is_smaller
+                && block_last_revisions.binary_search(&segment_range.last.revision).is_ok()
+                && block_last_revisions.len() > 1
         };
         let names = Vec::from_iter(
-            segments.iter().filter(is_copied).map(|segment| id.path(Name::Segment(*segment))),
+            segments.iter().filter(is_copied).map(|segment| id.path(ObjectName::Segment(*segment))),
         );
         let mut progress = Progress::new("removing merged segments", names.len() as u64);
         let deletions = stream::iter(names).map(async |name| store.delete(&name).await);
@@ -294,8 +330,12 @@ impl Merger<'_> {
 }
 
 /// Returns `None` for a segment that is corrupted, or that another merge or prune has removed.
-async fn read(store: &Store, id: TimelineId, extent: Extent) -> Result<Option<Object>> {
-    match store.read(&id.path(Name::Segment(extent))).await {
+async fn read(
+    store: &Store,
+    id: TimelineId,
+    segment_range: SegmentRange,
+) -> Result<Option<Object>> {
+    match store.read(&id.path(ObjectName::Segment(segment_range))).await {
         Err(crate::Error::Missing(_)) => Ok(None),
         Err(error) if error.is_loss() => {
             warn!(%error, "this segment is not merged");

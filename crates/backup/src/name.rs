@@ -3,7 +3,7 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use crate::Mark;
+use crate::RestorePoint;
 
 /// The object that names the backup process which may write to the store.
 pub(crate) const OWNER: &str = "owner";
@@ -22,7 +22,8 @@ impl TimelineId {
         let (number, cluster) = dir.strip_prefix("timeline-")?.split_once('-')?;
         let id =
             Self { number: number.parse().ok()?, cluster: u64::from_str_radix(cluster, 16).ok()? };
-        (id.to_string() == dir).then_some(id)
+        let is_canonical = id.to_string() == dir;
+        if is_canonical { Some(id) } else { None }
     }
 
     /// The timeline in the full name of an object.
@@ -31,14 +32,14 @@ impl TimelineId {
     }
 
     /// The full name of one of the timeline's objects.
-    pub(crate) fn path(self, name: Name) -> String {
+    pub(crate) fn path(self, name: ObjectName) -> String {
         format!("{self}/{name}")
     }
 
     /// Reverses [`Self::path`]; `None` for an object of another timeline.
-    pub(crate) fn name_in(self, path: &str) -> Option<Name> {
+    pub(crate) fn name_in(self, path: &str) -> Option<ObjectName> {
         let (dir, name) = path.split_once('/')?;
-        if Self::parse(dir) == Some(self) { Name::parse(name) } else { None }
+        if Self::parse(dir) == Some(self) { ObjectName::parse(name) } else { None }
     }
 }
 
@@ -50,12 +51,12 @@ impl Display for TimelineId {
 
 /// The revisions in a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Extent {
+pub(crate) struct SegmentRange {
     pub(crate) first: i64,
-    pub(crate) last: Mark,
+    pub(crate) last: RestorePoint,
 }
 
-impl Extent {
+impl SegmentRange {
     /// Whether this segment has all revisions of another.
     pub(crate) fn covers(self, other: Self) -> bool {
         self.first <= other.first && other.last.revision <= self.last.revision
@@ -65,15 +66,15 @@ impl Extent {
 /// An object of a timeline. Pruning deletes in the order of the variants: each object goes before
 /// those it refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Name {
+pub(crate) enum ObjectName {
     Head,
-    Base(Mark),
-    Part(Mark, u64),
-    Segment(Extent),
-    /// Holds the reason why the base with this mark is known to be bad.
-    Rejected(Mark),
-    /// Holds the marks of bases up to this one, which the head no longer lists.
-    BaseList(Mark),
+    BaseSnapshot(RestorePoint),
+    Part(RestorePoint, u64),
+    Segment(SegmentRange),
+    /// Holds the reason why the base with this restore point is known to be bad.
+    Rejected(RestorePoint),
+    /// Holds the restore points of bases up to this one, which the head no longer lists.
+    BaseList(RestorePoint),
     /// In the first format, holds the revision up to which segments were removed on purpose.
     Pruned,
     /// Encodes that revision in its name. The highest one wins, so a slow prune cannot undo
@@ -83,8 +84,8 @@ pub(crate) enum Name {
 
 /// The objects of which a timeline has many.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
-    Base,
+pub(crate) enum ObjectKind {
+    BaseSnapshot,
     Part,
     Segment,
     Rejected,
@@ -92,11 +93,11 @@ pub(crate) enum Kind {
     PrunedTo,
 }
 
-impl Kind {
+impl ObjectKind {
     /// What precedes the revision in a name.
     pub(crate) fn prefix(self) -> &'static str {
         match self {
-            Self::Base => "base-",
+            Self::BaseSnapshot => "base-",
             Self::Part => "part-",
             Self::Segment => "segment-",
             Self::Rejected => "rejected-",
@@ -106,77 +107,81 @@ impl Kind {
     }
 
     /// The lowest name that begins with a revision.
-    pub(crate) fn first_name(self, revision: i64) -> Name {
-        let mark = Mark { revision, ..Mark::default() };
+    pub(crate) fn first_name(self, revision: i64) -> ObjectName {
+        let point = RestorePoint { revision, ..RestorePoint::default() };
         match self {
-            Self::Base => Name::Base(mark),
-            Self::Part => Name::Part(mark, 0),
-            Self::Segment => Name::Segment(Extent { first: revision, last: mark }),
-            Self::Rejected => Name::Rejected(mark),
-            Self::BaseList => Name::BaseList(mark),
-            Self::PrunedTo => Name::PrunedTo(revision),
+            Self::BaseSnapshot => ObjectName::BaseSnapshot(point),
+            Self::Part => ObjectName::Part(point, 0),
+            Self::Segment => ObjectName::Segment(SegmentRange { first: revision, last: point }),
+            Self::Rejected => ObjectName::Rejected(point),
+            Self::BaseList => ObjectName::BaseList(point),
+            Self::PrunedTo => ObjectName::PrunedTo(revision),
         }
     }
 }
 
-impl Name {
-    pub(crate) fn kind(self) -> Option<Kind> {
+impl ObjectName {
+    pub(crate) fn kind(self) -> Option<ObjectKind> {
         match self {
             Self::Head | Self::Pruned => None,
-            Self::Base(_) => Some(Kind::Base),
-            Self::Part(..) => Some(Kind::Part),
-            Self::Segment(_) => Some(Kind::Segment),
-            Self::Rejected(_) => Some(Kind::Rejected),
-            Self::BaseList(_) => Some(Kind::BaseList),
-            Self::PrunedTo(_) => Some(Kind::PrunedTo),
+            Self::BaseSnapshot(_) => Some(ObjectKind::BaseSnapshot),
+            Self::Part(..) => Some(ObjectKind::Part),
+            Self::Segment(_) => Some(ObjectKind::Segment),
+            Self::Rejected(_) => Some(ObjectKind::Rejected),
+            Self::BaseList(_) => Some(ObjectKind::BaseList),
+            Self::PrunedTo(_) => Some(ObjectKind::PrunedTo),
         }
     }
 
-    /// The mark in the name, with zeros for what it lacks.
-    pub(crate) fn mark(self) -> Mark {
+    /// The restore point in the name, with zeros for what it lacks.
+    pub(crate) fn restore_point(self) -> RestorePoint {
         match self {
-            Self::Head | Self::Pruned => Mark::default(),
-            Self::Base(mark)
-            | Self::Part(mark, _)
-            | Self::Rejected(mark)
-            | Self::BaseList(mark) => mark,
-            Self::Segment(extent) => extent.last,
-            Self::PrunedTo(revision) => Mark { revision, ..Mark::default() },
+            Self::Head | Self::Pruned => RestorePoint::default(),
+            Self::BaseSnapshot(point)
+            | Self::Part(point, _)
+            | Self::Rejected(point)
+            | Self::BaseList(point) => point,
+            Self::Segment(segment_range) => segment_range.last,
+            Self::PrunedTo(revision) => RestorePoint { revision, ..RestorePoint::default() },
         }
     }
 
     /// The revision with which the name begins.
     pub(crate) fn revision(self) -> i64 {
-        if let Self::Segment(extent) = self { extent.first } else { self.mark().revision }
+        if let Self::Segment(segment_range) = self {
+            segment_range.first
+        } else {
+            self.restore_point().revision
+        }
     }
 
     /// A form with a fixed size, for scratch files.
     pub(crate) fn to_numbers(self) -> [i64; 5] {
-        let (variant, extra) = match self {
+        let (variant, index_or_first_revision) = match self {
             Self::Head => (1, 0),
-            Self::Base(_) => (2, 0),
+            Self::BaseSnapshot(_) => (2, 0),
             Self::Part(_, index) => (3, index.cast_signed()),
-            Self::Segment(extent) => (4, extent.first),
+            Self::Segment(segment_range) => (4, segment_range.first),
             Self::Rejected(_) => (5, 0),
             Self::BaseList(_) => (6, 0),
             Self::Pruned => (7, 0),
             Self::PrunedTo(_) => (8, 0),
         };
-        let Mark { revision, reached, until } = self.mark();
-        [variant, extra, revision, reached, until]
+        let RestorePoint { revision, first_seen_at, current_until } = self.restore_point();
+        [variant, index_or_first_revision, revision, first_seen_at, current_until]
     }
 
     pub(crate) fn from_numbers(
-        [variant, extra, revision, reached, until]: [i64; 5],
+        [variant, index_or_first_revision, revision, first_seen_at, current_until]: [i64; 5],
     ) -> Option<Self> {
-        let mark = Mark { revision, reached, until };
+        let point = RestorePoint { revision, first_seen_at, current_until };
         Some(match variant {
             1 => Self::Head,
-            2 => Self::Base(mark),
-            3 => Self::Part(mark, extra.cast_unsigned()),
-            4 => Self::Segment(Extent { first: extra, last: mark }),
-            5 => Self::Rejected(mark),
-            6 => Self::BaseList(mark),
+            2 => Self::BaseSnapshot(point),
+            3 => Self::Part(point, index_or_first_revision.cast_unsigned()),
+            4 => Self::Segment(SegmentRange { first: index_or_first_revision, last: point }),
+            5 => Self::Rejected(point),
+            6 => Self::BaseList(point),
             7 => Self::Pruned,
             8 => Self::PrunedTo(revision),
             _ => return None,
@@ -204,37 +209,46 @@ impl Name {
             ("head", []) => Self::Head,
             ("pruned", []) => Self::Pruned,
             ("pruned", &[revision]) => Self::PrunedTo(revision),
-            ("rejected", &[revision, reached, until]) => {
-                Self::Rejected(Mark { revision, reached, until })
+            ("rejected", &[revision, first_seen_at, current_until]) => {
+                Self::Rejected(RestorePoint { revision, first_seen_at, current_until })
             }
-            ("list", &[revision, reached, until]) => {
-                Self::BaseList(Mark { revision, reached, until })
+            ("list", &[revision, first_seen_at, current_until]) => {
+                Self::BaseList(RestorePoint { revision, first_seen_at, current_until })
             }
-            ("base", &[revision, reached, until]) => Self::Base(Mark { revision, reached, until }),
-            ("part", &[revision, reached, until, index]) => {
-                Self::Part(Mark { revision, reached, until }, index.unsigned_abs())
+            ("base", &[revision, first_seen_at, current_until]) => {
+                Self::BaseSnapshot(RestorePoint { revision, first_seen_at, current_until })
             }
-            ("segment", &[first, revision, reached, until]) if first <= revision => {
-                Self::Segment(Extent { first, last: Mark { revision, reached, until } })
+            ("part", &[revision, first_seen_at, current_until, index]) => Self::Part(
+                RestorePoint { revision, first_seen_at, current_until },
+                index.unsigned_abs(),
+            ),
+            ("segment", &[first, revision, first_seen_at, current_until]) if first <= revision => {
+                Self::Segment(SegmentRange {
+                    first,
+                    last: RestorePoint { revision, first_seen_at, current_until },
+                })
             }
             _ => return None,
         };
-        (name.to_string() == text).then_some(name)
+        let is_canonical = name.to_string() == text;
+        if is_canonical { Some(name) } else { None }
     }
 }
 
-impl Display for Name {
+impl Display for ObjectName {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let text = |mark: &Mark| format!("{:012}-{}-{}", mark.revision, mark.reached, mark.until);
+        let text = |point: &RestorePoint| {
+            format!("{:012}-{}-{}", point.revision, point.first_seen_at, point.current_until)
+        };
         match self {
             Self::Head => f.write_str("head"),
             Self::Pruned => f.write_str("pruned"),
             Self::PrunedTo(revision) => write!(f, "pruned-{revision:012}"),
-            Self::Rejected(mark) => write!(f, "rejected-{}", text(mark)),
-            Self::BaseList(mark) => write!(f, "list-{}", text(mark)),
-            Self::Base(mark) => write!(f, "base-{}", text(mark)),
-            Self::Part(mark, index) => write!(f, "part-{}-{index:06}", text(mark)),
-            Self::Segment(Extent { first, last }) => {
+            Self::Rejected(point) => write!(f, "rejected-{}", text(point)),
+            Self::BaseList(point) => write!(f, "list-{}", text(point)),
+            Self::BaseSnapshot(point) => write!(f, "base-{}", text(point)),
+            Self::Part(point, index) => write!(f, "part-{}-{index:06}", text(point)),
+            Self::Segment(SegmentRange { first, last }) => {
                 write!(f, "segment-{first:012}-{}", text(last))
             }
         }

@@ -33,13 +33,13 @@ pub(crate) struct Object {
     /// Whether the object is in the first format, which has only `message`. The header says so, and
     /// not this field.
     #[prost(bool, tag = "15")]
-    pub(crate) is_first_format: bool,
+    pub(crate) is_v1_format: bool,
 }
 
 impl Object {
     pub(crate) fn to_bytes(&self, name: &str) -> Bytes {
         let mut bytes = Vec::with_capacity(HEADER.len() + self.encoded_len() + CHECKSUM_BYTES);
-        if self.is_first_format {
+        if self.is_v1_format {
             bytes.extend_from_slice(V1_HEADER);
             bytes.extend_from_slice(&self.message);
         } else {
@@ -60,21 +60,21 @@ impl Object {
         if let Some(message) = content.strip_prefix(V1_HEADER) {
             return Ok(Self {
                 message: bytes.slice_ref(message),
-                is_first_format: true,
+                is_v1_format: true,
                 ..Self::default()
             });
         }
         let content = content.strip_prefix(HEADER).ok_or_else(|| {
             Error::Rejected(format!("{name} has a newer format. Use the release that wrote it"))
         })?;
-        Ok(Self { is_first_format: false, ..parse(name, bytes.slice_ref(content))? })
+        Ok(Self { is_v1_format: false, ..parse(name, bytes.slice_ref(content))? })
     }
 
     /// The size of the message.
-    pub(crate) fn plain_bytes(&self) -> u64 {
+    pub(crate) fn uncompressed_bytes(&self) -> u64 {
         self.blocks
             .iter()
-            .map(|block| block.plain_bytes)
+            .map(|block| block.uncompressed_bytes)
             .fold(self.message.len() as u64, u64::saturating_add)
     }
 }
@@ -102,9 +102,8 @@ mod tests {
 
     #[test]
     fn every_change_of_an_object_or_its_name_is_found() {
-        for (is_first_format, start) in [(true, &b"etcdbak1abc"[..]), (false, b"etcdbak2\n\x03abc")]
-        {
-            let object = Object { message: "abc".into(), is_first_format, ..Object::default() };
+        for (is_v1_format, start) in [(true, &b"etcdbak1abc"[..]), (false, b"etcdbak2\n\x03abc")] {
+            let object = Object { message: "abc".into(), is_v1_format, ..Object::default() };
             let bytes = object.to_bytes("name");
             assert!(bytes.starts_with(start));
             assert_eq!(Object::from_bytes("name", &bytes).ok(), Some(object));

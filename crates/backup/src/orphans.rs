@@ -1,9 +1,9 @@
 //! Removes what killed backup processes have left: the parts of bases that were never completed,
 //! and temporary files.
 
-use crate::name::{Kind, Name};
-use crate::store::Span;
-use crate::{Result, Store, Timeline, TimelineId};
+use crate::name::{ObjectKind, ObjectName};
+use crate::store::ObjectRange;
+use crate::{RestorePoint, Result, Store, Timeline, TimelineId};
 
 /// Only the owner of the store may call this, and not while it uploads a base.
 pub(crate) async fn remove(store: &Store, id: TimelineId) -> Result {
@@ -11,26 +11,29 @@ pub(crate) async fn remove(store: &Store, id: TimelineId) -> Result {
     let Some(head) = &timeline.head else { return Ok(()) };
     // The head names each base that was completed since this one, even if the store has lost its
     // metadata.
-    let since = head.bases.iter().rev().nth(1).copied();
-    let since = since.or(head.bases.first().copied()).unwrap_or_default();
-    let span = Span::new(Kind::Part, since.revision..=timeline.revision_max());
-    let parts = store.list_spans(id, &[span]).await?;
-    let mut marks = Vec::new();
-    for part in parts.entries(Name::Part(since, 0)) {
-        let mark = part?.name.mark();
-        if marks.last() != Some(&mark) {
-            marks.push(mark);
+    let since = match head.base_snapshots[..] {
+        [.., second_newest, _] => second_newest,
+        [only] => only,
+        [] => RestorePoint::default(),
+    };
+    let object_range = ObjectRange::new(ObjectKind::Part, since.revision..=timeline.revision_max());
+    let parts = store.list_ranges(id, &[object_range]).await?;
+    let mut points = Vec::new();
+    for part in parts.entries(ObjectName::Part(since, 0)) {
+        let point = part?.name.restore_point();
+        if points.last() != Some(&point) {
+            points.push(point);
         }
     }
     // The previous owner's last write may still complete the newest.
-    marks.pop();
-    for mark in marks.into_iter().filter(|mark| !head.bases.contains(mark)) {
-        if store.exists(&id.path(Name::Base(mark))).await? {
+    points.pop();
+    for point in points.into_iter().filter(|point| !head.base_snapshots.contains(point)) {
+        if store.exists(&id.path(ObjectName::BaseSnapshot(point))).await? {
             continue;
         }
-        for part in parts.entries(Name::Part(mark, 0)) {
+        for part in parts.entries(ObjectName::Part(point, 0)) {
             let name = part?.name;
-            if name.mark() != mark {
+            if name.restore_point() != point {
                 break;
             }
             store.delete(&id.path(name)).await?;

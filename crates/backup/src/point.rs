@@ -7,9 +7,9 @@ use jiff::{Timestamp, ZonedDateTime};
 use crate::time::{before, nanos_of};
 use crate::{Error, Nanos, Result, parse_age};
 
-/// A recovery point in a cluster's history.
+/// How the user specifies a recovery point in a cluster's history.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Point {
+pub enum PointSpec {
     /// The newest revision that was backed up.
     Latest,
     /// The same revision, with a warning if the backup ends some time ago.
@@ -20,7 +20,7 @@ pub enum Point {
     Time(Nanos),
 }
 
-impl Point {
+impl PointSpec {
     /// Parses `latest`, `now`, a revision, or a time. `now` supplies a missing day or time zone.
     ///
     /// # Errors
@@ -63,7 +63,7 @@ mod tests {
     #[test]
     fn times_are_read_as_people_write_them() {
         let now = "2020-07-01T15:00[Europe/Berlin]".parse().expect("a time");
-        let parse = |text| Point::parse(text, &now).ok();
+        let parse = |text| PointSpec::parse(text, &now).ok();
         for text in [
             "2020-07-01T12:30:00Z",
             "2020-07-01 12:30 UTC",
@@ -76,9 +76,9 @@ mod tests {
             "30 minutes ago",
             "@1593606600",
         ] {
-            assert_eq!(parse(text), Some(Point::Time(1_593_606_600_000_000_000)), "{text}");
+            assert_eq!(parse(text), Some(PointSpec::Time(1_593_606_600_000_000_000)), "{text}");
         }
-        assert_eq!(parse("1430"), Some(Point::Revision(1430)));
+        assert_eq!(parse("1430"), Some(PointSpec::Revision(1430)));
         for text in ["", "-5m ago", "14:30+05:00", "2020-10-25 02:30", "2020-07-01T13:30[No/Zone]"]
         {
             assert_eq!(parse(text), None, "{text}");

@@ -18,7 +18,7 @@ use tracing::{info, warn};
 
 use crate::progress::Progress;
 use crate::{Error, KeyFilter, Result, Store, Target, keys_at};
-use compare::{Differences, Remaining, State};
+use compare::{Differences, PreviewStatus, RemainingDifferences};
 use live::Cluster;
 use write::Writer;
 
@@ -164,8 +164,9 @@ impl<'a> PrefixRestore<'a> {
         mut report: impl FnMut(&Difference) -> io::Result<()>,
     ) -> Result<Counts> {
         let current = self.cluster.revision().await?;
-        let remaining = || Remaining::new(self, previewed.unwrap_or(current), current);
-        let planned = check(remaining()).await?;
+        let remaining_differences =
+            || RemainingDifferences::new(self, previewed.unwrap_or(current), current);
+        let planned = check(remaining_differences()).await?;
         if previewed.is_none() && planned.deleted > 0 {
             return Err(Error::Rejected(format!(
                 "the restore would delete {} keys that did not exist at the point. Nothing was written. Run it \
@@ -182,7 +183,9 @@ impl<'a> PrefixRestore<'a> {
             progress.advance(usize::from(difference.action != Action::Skip));
             report(difference).map_err(output_error)
         };
-        let Err(error) = Writer::new(&self.cluster, on_written).write_all(remaining()).await else {
+        let Err(error) =
+            Writer::new(&self.cluster, on_written).write_all(remaining_differences()).await
+        else {
             return Ok(counts);
         };
         let text = format!(
@@ -208,16 +211,16 @@ impl<'a> PrefixRestore<'a> {
 }
 
 /// Counts what is left to do, and looks for conflicts before anything is written.
-async fn check(mut remaining: Remaining<'_>) -> Result<Counts> {
+async fn check(mut remaining_differences: RemainingDifferences<'_>) -> Result<Counts> {
     let mut counts = Counts::default();
     let mut conflicting_keys = Vec::new();
     let mut conflicts = 0_u64;
     let mut unplanned = 0_u64;
-    while let Some((state, difference)) = remaining.next().await? {
+    while let Some((state, difference)) = remaining_differences.next().await? {
         match state {
-            State::Planned => counts.add(difference.action),
-            State::Unplanned => unplanned += 1,
-            State::Conflict => {
+            PreviewStatus::Planned => counts.add(difference.action),
+            PreviewStatus::Unplanned => unplanned += 1,
+            PreviewStatus::Conflict => {
                 conflicts += 1;
                 if conflicting_keys.len() < CONFLICTS_LISTED_MAX {
                     conflicting_keys.push(gotext::quote(&difference.key));

@@ -18,13 +18,16 @@ use prost::Message;
 use tokio::task::coop::consume_budget;
 
 use crate::listing::Entry;
-use crate::name::{Kind, Name};
+use crate::name::{ObjectKind, ObjectName};
 use crate::object::Object;
 use crate::progress::Progress;
 use crate::revisions::READ_AHEAD;
-use crate::store::Span;
+use crate::store::ObjectRange;
 use crate::time::{before, between};
-use crate::{Base, Catalog, Error, Mark, Nanos, Result, Store, Timeline, TimelineId, base};
+use crate::{
+    BaseSnapshot, Catalog, Error, Nanos, RestorePoint, Result, Store, Timeline, TimelineId,
+    base_snapshot,
+};
 pub(crate) use expiry::expire;
 
 const DAY: Nanos = 24 * 3600 * 1_000_000_000;
@@ -67,14 +70,14 @@ pub struct DivergedTimeline {
 }
 
 /// Removes what `retention` does not keep at the time `now`. With `dry_run`, it only counts. The
-/// timelines with the numbers `dropped` may be deleted even if the next one does not continue their
-/// history.
+/// timelines with the numbers `dropped_timelines` may be deleted even if the next one does not
+/// continue their history.
 ///
 /// # Errors
 /// If the store fails, or the base on which the oldest kept points depend is corrupted.
 pub async fn prune(
     store: &Store,
-    dropped: &[u64],
+    dropped_timelines: &[u64],
     retention: Retention,
     now: Nanos,
     dry_run: bool,
@@ -84,7 +87,7 @@ pub async fn prune(
         attempts += 1;
         let timelines = Catalog::load_all(store, None).await?;
         let now = trusted_time(&timelines, now);
-        let mut plans = Plans::default();
+        let mut plans = PrunePlans::default();
         let mut diverged = Vec::new();
         for cluster in BTreeSet::from_iter(timelines.iter().map(|timeline| timeline.id.cluster)) {
             let cluster_timelines = Vec::from_iter(
@@ -98,7 +101,8 @@ pub async fn prune(
             }));
             let is_protected = |timeline: &&Timeline| {
                 let number = timeline.id.number;
-                !dropped.contains(&number) && diverged.iter().any(|other| other.number == number)
+                !dropped_timelines.contains(&number)
+                    && diverged.iter().any(|other| other.number == number)
             };
             for history in cluster_timelines.split_inclusive(is_protected) {
                 plans.add_history(history, retention, now).await?;
@@ -106,13 +110,13 @@ pub async fn prune(
         }
         let is_unknown =
             |number: &&u64| diverged.iter().all(|timeline| timeline.number != **number);
-        if let Some(number) = dropped.iter().find(is_unknown) {
+        if let Some(number) = dropped_timelines.iter().find(is_unknown) {
             return Err(Error::Rejected(format!(
                 "nothing was removed, since timeline {number} is not one that --drop-timeline can release. \
                  `backup prune --dry-run` without that flag names those"
             )));
         }
-        diverged.retain(|timeline| !dropped.contains(&timeline.number));
+        diverged.retain(|timeline| !dropped_timelines.contains(&timeline.number));
         match plans.check(store).await {
             Ok(()) => return Ok(Pruned { diverged, ..plans.execute(store, dry_run).await? }),
             Err(Error::Missing(_)) if attempts < ATTEMPTS_MAX => {
@@ -131,8 +135,8 @@ fn unreadable_base_error(error: &Error) -> Error {
 
 /// The time from which ages are measured: `now`, unless that is far beyond the end of the backup.
 fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
-    let marks = timelines.iter().flat_map(Timeline::marks);
-    let end = marks.map(|mark| mark.reached.max(mark.until)).max();
+    let points = timelines.iter().flat_map(Timeline::restore_points);
+    let end = points.map(|point| point.first_seen_at.max(point.current_until)).max();
     let Some(end) = end.filter(|end| between(*end, now) > STALENESS_MAX) else { return now };
     tracing::warn!(
         end = crate::format_time(end),
@@ -145,67 +149,80 @@ fn trusted_time(timelines: &[Timeline], now: Nanos) -> Nanos {
 #[derive(Clone, Copy)]
 struct RetainedBase<'a> {
     id: TimelineId,
-    base: &'a Base,
+    base_snapshot: &'a BaseSnapshot,
 }
 
 #[derive(Default)]
-struct Plans<'a> {
-    plans: Vec<Plan<'a>>,
+struct PrunePlans<'a> {
+    plans: Vec<PrunePlan<'a>>,
     retained: Vec<RetainedBase<'a>>,
 }
 
-impl<'a> Plans<'a> {
+impl<'a> PrunePlans<'a> {
     /// Adds the plans for the timelines of one history, and returns its anchor.
     async fn add_history(
         &mut self,
         timelines: &[&'a Timeline],
         retention: Retention,
         now: Nanos,
-    ) -> Result<Option<Mark>> {
+    ) -> Result<Option<RestorePoint>> {
         let cutoff = before(now, retention.window);
-        let all = timelines
+        let all = timelines.iter().flat_map(|&timeline| {
+            timeline.base_snapshots.iter().map(move |base_snapshot| (timeline, base_snapshot))
+        });
+        let trusted = all.filter(|(timeline, base_snapshot)| {
+            base_snapshot.is_trusted() && !timeline.is_rejected(base_snapshot)
+        });
+        let base_snapshots = Vec::from_iter(
+            trusted
+                .map(|(timeline, base_snapshot)| RetainedBase { id: timeline.id, base_snapshot }),
+        );
+        let Some(&anchor) = base_snapshots
             .iter()
-            .flat_map(|&timeline| timeline.bases.iter().map(move |base| (timeline, base)));
-        let trusted =
-            all.filter(|(timeline, base)| base.is_trusted() && !timeline.is_rejected(base));
-        let bases =
-            Vec::from_iter(trusted.map(|(timeline, base)| RetainedBase { id: timeline.id, base }));
-        let Some(&anchor) = bases.iter().rfind(|candidate| candidate.base.mark.reached <= cutoff)
+            .rfind(|candidate| candidate.base_snapshot.restore_point.first_seen_at <= cutoff)
         else {
             return Ok(None);
         };
         let daily = first_of_each_day(
-            bases.iter().map(|candidate| candidate.base.mark),
+            base_snapshots.iter().map(|candidate| candidate.base_snapshot.restore_point),
             before(now, retention.daily),
         );
         let mut plans = Vec::new();
         for timeline in timelines {
             // After the clock was set back, an earlier timeline may have later times.
-            if timeline.id < anchor.id && timeline.end().until < cutoff {
-                plans.push(Plan::new(timeline, None, &daily).await?);
+            if timeline.id < anchor.id && timeline.end().current_until < cutoff {
+                plans.push(PrunePlan::new(timeline, None, &daily).await?);
             } else if timeline.id == anchor.id {
-                plans.push(Plan::new(timeline, Some(anchor.base.mark), &daily).await?);
+                plans.push(
+                    PrunePlan::new(timeline, Some(anchor.base_snapshot.restore_point), &daily)
+                        .await?,
+                );
             }
         }
         plans.retain(|plan| plan.objects > 0 || plan.removes_all);
         if !plans.is_empty() {
             let days = BTreeSet::from_iter(
-                plans.iter().flat_map(Plan::bases).map(|mark| mark.reached / DAY),
+                plans
+                    .iter()
+                    .flat_map(PrunePlan::base_snapshots)
+                    .map(|point| point.first_seen_at / DAY),
             );
-            let replaces_removed =
-                |mark: Mark| days.contains(&(mark.reached / DAY)) && daily.contains(&mark);
-            let is_retained = |candidate: &&RetainedBase<'_>| {
-                candidate.base.mark == anchor.base.mark || replaces_removed(candidate.base.mark)
+            let replaces_removed = |point: RestorePoint| {
+                days.contains(&(point.first_seen_at / DAY)) && daily.contains(&point)
             };
-            self.retained.extend(bases.iter().filter(is_retained));
+            let is_retained = |candidate: &&RetainedBase<'_>| {
+                candidate.base_snapshot.restore_point == anchor.base_snapshot.restore_point
+                    || replaces_removed(candidate.base_snapshot.restore_point)
+            };
+            self.retained.extend(base_snapshots.iter().filter(is_retained));
             self.plans.append(&mut plans);
         }
-        Ok(Some(anchor.base.mark))
+        Ok(Some(anchor.base_snapshot.restore_point))
     }
 
     async fn check(&self, store: &Store) -> Result {
-        for RetainedBase { id, base } in &self.retained {
-            base::check(store, *id, base).await?;
+        for RetainedBase { id, base_snapshot } in &self.retained {
+            base_snapshot::check(store, *id, base_snapshot).await?;
         }
         Ok(())
     }
@@ -229,38 +246,46 @@ impl<'a> Plans<'a> {
     }
 }
 
-fn first_of_each_day(bases: impl Iterator<Item = Mark>, since: Nanos) -> Vec<Mark> {
+fn first_of_each_day(
+    base_snapshots: impl Iterator<Item = RestorePoint>,
+    since: Nanos,
+) -> Vec<RestorePoint> {
     let mut days = BTreeMap::new();
-    for mark in bases.filter(|mark| mark.reached >= since) {
-        days.entry(mark.reached / DAY).or_insert(mark);
+    for point in base_snapshots.filter(|point| point.first_seen_at >= since) {
+        days.entry(point.first_seen_at / DAY).or_insert(point);
     }
     days.into_values().collect()
 }
 
 /// What to remove from one timeline.
-struct Plan<'a> {
+struct PrunePlan<'a> {
     timeline: &'a Timeline,
     /// The revision up to which segments are deleted.
     revision: i64,
     /// Without an anchor, only daily bases stay.
-    anchor: Option<Mark>,
-    daily: BTreeSet<Mark>,
+    anchor: Option<RestorePoint>,
+    daily: BTreeSet<RestorePoint>,
     /// Whether no base stays, so that the markers are deleted too.
     removes_all: bool,
     objects: u64,
     bytes: u64,
 }
 
-impl<'a> Plan<'a> {
-    async fn new(timeline: &'a Timeline, anchor: Option<Mark>, daily: &[Mark]) -> Result<Self> {
-        let revision = anchor.unwrap_or_else(|| timeline.end()).revision.max(timeline.pruned);
+impl<'a> PrunePlan<'a> {
+    async fn new(
+        timeline: &'a Timeline,
+        anchor: Option<RestorePoint>,
+        daily: &[RestorePoint],
+    ) -> Result<Self> {
+        let revision =
+            anchor.unwrap_or_else(|| timeline.end()).revision.max(timeline.pruned_revision);
         let daily = BTreeSet::from_iter(
-            daily.iter().copied().filter(|mark| timeline.with_metadata.contains(mark)),
+            daily.iter().copied().filter(|point| timeline.snapshots_with_metadata.contains(point)),
         );
         let removes_all = anchor.is_none() && daily.is_empty();
         let mut plan =
             Self { timeline, revision, anchor, daily, removes_all, objects: 0, bytes: 0 };
-        for entry in timeline.objects.entries(Name::Head) {
+        for entry in timeline.objects.entries(ObjectName::Head) {
             let Entry { name, bytes } = entry?;
             if plan.removes(name) || (removes_all && name.is_marker()) {
                 plan.objects += 1;
@@ -271,29 +296,35 @@ impl<'a> Plan<'a> {
         Ok(plan)
     }
 
-    fn removes(&self, name: Name) -> bool {
+    fn removes(&self, name: ObjectName) -> bool {
         match name {
-            Name::Head => self.anchor.is_none(),
-            Name::Base(mark) | Name::Part(mark, _) | Name::Rejected(mark) => {
-                self.anchor.is_none_or(|anchor| mark < anchor) && !self.daily.contains(&mark)
+            ObjectName::Head => self.anchor.is_none(),
+            ObjectName::BaseSnapshot(point)
+            | ObjectName::Part(point, _)
+            | ObjectName::Rejected(point) => {
+                self.anchor.is_none_or(|anchor| point < anchor) && !self.daily.contains(&point)
             }
-            Name::Segment(extent) => extent.last.revision <= self.revision,
-            Name::BaseList(mark) => self.anchor.is_none() || mark.revision <= self.revision,
-            Name::Pruned | Name::PrunedTo(_) => false,
+            ObjectName::Segment(segment_range) => segment_range.last.revision <= self.revision,
+            ObjectName::BaseList(point) => self.anchor.is_none() || point.revision <= self.revision,
+            ObjectName::Pruned | ObjectName::PrunedTo(_) => false,
         }
     }
 
     /// The base snapshots to delete.
-    fn bases(&self) -> impl Iterator<Item = Mark> {
-        self.timeline.with_metadata.iter().copied().filter(|mark| self.removes(Name::Base(*mark)))
+    fn base_snapshots(&self) -> impl Iterator<Item = RestorePoint> {
+        self.timeline
+            .snapshots_with_metadata
+            .iter()
+            .copied()
+            .filter(|point| self.removes(ObjectName::BaseSnapshot(*point)))
     }
 
     async fn execute(&self, store: &Store) -> Result {
         let id = self.timeline.id;
         let mut marker_result = self.write_marker(store).await;
         let mut progress = Progress::new("removing objects", self.objects);
-        let mut batch: Vec<Name> = Vec::new();
-        let mut entries = self.timeline.objects.entries(Name::Head);
+        let mut batch: Vec<ObjectName> = Vec::new();
+        let mut entries = self.timeline.objects.entries(ObjectName::Head);
         loop {
             consume_budget().await;
             let next = entries.next().transpose()?.map(|entry| entry.name);
@@ -323,9 +354,12 @@ impl<'a> Plan<'a> {
     async fn remove_markers(&self, store: &Store) -> Result {
         let id = self.timeline.id;
         if self.removes_all {
-            store.delete(&id.path(Name::Pruned)).await?;
+            store.delete(&id.path(ObjectName::Pruned)).await?;
         }
-        for marker in store.list_spans(id, &[Span::all(Kind::PrunedTo)]).await?.entries(Name::Head)
+        for marker in store
+            .list_ranges(id, &[ObjectRange::all(ObjectKind::PrunedTo)])
+            .await?
+            .entries(ObjectName::Head)
         {
             let name = marker?.name;
             if name.revision() < self.revision
@@ -340,26 +374,26 @@ impl<'a> Plan<'a> {
     /// Records up to which revision objects are missing on purpose.
     async fn write_marker(&self, store: &Store) -> Result {
         let id = self.timeline.id;
-        let is_first_format = self.timeline.is_first_format;
+        let is_v1_format = self.timeline.is_v1_format;
         let object = Object {
             message: self.revision.encode_to_vec().into(),
-            is_first_format,
+            is_v1_format,
             ..Object::default()
         };
-        store.write(&id.path(Name::PrunedTo(self.revision)), &object).await?;
-        if is_first_format {
+        store.write(&id.path(ObjectName::PrunedTo(self.revision)), &object).await?;
+        if is_v1_format {
             // The previous release knows only this marker.
-            store.write(&id.path(Name::Pruned), &object).await?;
+            store.write(&id.path(ObjectName::Pruned), &object).await?;
         }
         Ok(())
     }
 }
 
 /// Deletes an object, and checks that it is gone. A concurrent merge may write a segment again.
-async fn delete(store: &Store, id: TimelineId, name: Name) -> Result {
+async fn delete(store: &Store, id: TimelineId, name: ObjectName) -> Result {
     let path = id.path(name);
     store.delete(&path).await?;
-    if !matches!(name, Name::Segment(_)) && store.exists(&path).await? {
+    if !matches!(name, ObjectName::Segment(_)) && store.exists(&path).await? {
         return Err(Error::DeleteFailed(
             path,
             "the store confirms it, but keeps the object".to_owned(),
@@ -374,8 +408,11 @@ mod tests {
 
     #[test]
     fn one_base_of_each_recent_day_stays() {
-        let bases =
-            [5, DAY + 1, DAY + 9, 3 * DAY].map(|reached| Mark { reached, ..Mark::default() });
-        assert_eq!(first_of_each_day(bases.into_iter(), DAY), [bases[1], bases[3]]);
+        let base_snapshots = [5, DAY + 1, DAY + 9, 3 * DAY]
+            .map(|first_seen_at| RestorePoint { first_seen_at, ..RestorePoint::default() });
+        assert_eq!(
+            first_of_each_day(base_snapshots.into_iter(), DAY),
+            [base_snapshots[1], base_snapshots[3]]
+        );
     }
 }

@@ -13,7 +13,7 @@ use prost::Message;
 use tracing::warn;
 
 use crate::format::Segment;
-use crate::{Change, Nanos, Result, Store, Target, base};
+use crate::{Change, Nanos, Result, Store, Target, base_snapshot};
 
 /// The TTL, in seconds, of a lease that expired or was revoked before the backup process could
 /// query it.
@@ -37,11 +37,12 @@ pub(crate) async fn rebuild_in(
     file: &File,
     path: &Path,
 ) -> Result<Nanos> {
-    let (base_time, mut remaining) = base::download_for(store, target, file).await?;
+    let (base_time, mut revisions_to_replay) =
+        base_snapshot::download_for(store, target, file).await?;
     let options = bolt::Options { no_sync: true, ..bolt::Options::default() };
     let mut database = Db::in_file(OsDisk, OsFile::from(file.try_clone()?), path, options)?;
     let mut leases = Leases::default();
-    while let Some(segment) = remaining.next_segment().await? {
+    while let Some(segment) = revisions_to_replay.next_segment().await? {
         append(&mut database, &segment)?;
         leases.track(&segment);
     }
@@ -51,13 +52,13 @@ pub(crate) async fn rebuild_in(
 
 fn append(database: &mut Db<OsDisk>, segment: &Segment) -> Result {
     let mut tx = database.begin_write()?;
-    let mut rows = tx.create_bucket_if_missing(Bucket::Key.name())?;
-    rows.set_fill_percent(FILL_PERCENT);
+    let mut bucket = tx.create_bucket_if_missing(Bucket::Key.name())?;
+    bucket.set_fill_percent(FILL_PERCENT);
     for revision in &segment.revisions {
         for (change, sub) in revision.changes.iter().zip(0..) {
             let rev = Rev { main: revision.number, sub };
             let key: &[u8] = if change.is_delete { &rev.to_tombstone_key() } else { &rev.to_key() };
-            rows.put(key, &change.kv.encode_to_vec())?;
+            bucket.put(key, &change.kv.encode_to_vec())?;
         }
     }
     Ok(tx.commit()?)
@@ -81,7 +82,7 @@ impl Leases {
             if kv.lease == 0 {
                 self.by_key.remove(&kv.key[..]);
             } else {
-                let ttl = segment.ttls.get(&kv.lease).copied().unwrap_or(0);
+                let ttl = segment.lease_ttls.get(&kv.lease).copied().unwrap_or(0);
                 self.by_key.insert(kv.key.to_vec(), AttachedLease { id: kv.lease, ttl });
             }
         }
@@ -94,10 +95,10 @@ impl Leases {
             ttls.entry(id).and_modify(|max_ttl| *max_ttl = ttl.max(*max_ttl)).or_insert(ttl);
         }
         let mut tx = database.begin_write()?;
-        let mut rows = tx.create_bucket_if_missing(Bucket::Lease.name())?;
+        let mut bucket = tx.create_bucket_if_missing(Bucket::Lease.name())?;
         for (id, mut ttl) in ttls {
             if ttl <= 0 {
-                if rows.get(&id.to_be_bytes())?.is_some() {
+                if bucket.get(&id.to_be_bytes())?.is_some() {
                     continue;
                 }
                 ttl = FALLBACK_TTL;
@@ -106,7 +107,7 @@ impl Leases {
                     ttl, "the TTL of a lease is unknown; using a default"
                 );
             }
-            rows.put(&id.to_be_bytes(), &Lease { id, ttl, remaining_ttl: 0 }.encode_to_vec())?;
+            bucket.put(&id.to_be_bytes(), &Lease { id, ttl, remaining_ttl: 0 }.encode_to_vec())?;
         }
         Ok(tx.commit()?)
     }

@@ -8,8 +8,8 @@ use tracing::{info, warn};
 use crate::revisions::read_segment;
 use crate::time::between;
 use crate::{
-    Base, Catalog, Error, Mark, Nanos, Point, Result, Store, Timeline, describe_future,
-    format_time, now,
+    BaseSnapshot, Catalog, Error, Nanos, PointSpec, RestorePoint, Result, Store, Timeline,
+    describe_future, format_time, now,
 };
 
 const ADVICE: &str = "`etcdutl backup list STORE` shows what can be restored";
@@ -22,7 +22,7 @@ pub struct Target<'a> {
     /// The revision.
     pub revision: i64,
     /// The bases that lead to it, newest first. There is at least one.
-    pub(crate) bases: Vec<&'a Base>,
+    pub(crate) base_snapshots: Vec<&'a BaseSnapshot>,
 }
 
 impl Target<'_> {
@@ -30,15 +30,16 @@ impl Target<'_> {
     /// Raft index.
     #[must_use]
     pub fn newest_base(mut self) -> Self {
-        self.bases.truncate(1);
-        Self { revision: self.bases[0].mark.revision, ..self }
+        self.base_snapshots.truncate(1);
+        Self { revision: self.base_snapshots[0].restore_point.revision, ..self }
     }
 
     /// Allows only the base with this time. Members that are restored from different bases may
     /// differ in their users, leases and compact revision.
     pub fn with_base(mut self, time: Nanos) -> Result<Self> {
-        self.bases.retain(|base| base.mark.reached == time);
-        if self.bases.is_empty() {
+        self.base_snapshots
+            .retain(|base_snapshot| base_snapshot.restore_point.first_seen_at == time);
+        if self.base_snapshots.is_empty() {
             let time = format_time(time);
             let revision = self.revision;
             return Err(Error::Rejected(format!(
@@ -58,39 +59,41 @@ impl Target<'_> {
 pub async fn resolve<'a>(
     store: &Store,
     catalog: &'a Catalog,
-    point: Point,
+    point_spec: PointSpec,
     tolerance: Duration,
 ) -> Result<Target<'a>> {
-    let (timeline, revision) = match point {
-        Point::Latest => latest(catalog)?,
-        Point::Now => {
+    let (timeline, revision) = match point_spec {
+        PointSpec::Latest => latest(catalog)?,
+        PointSpec::Now => {
             let (timeline, revision) = latest(catalog)?;
-            warn_if_behind(timeline.idle_mark(now()).unwrap_or(timeline.end()), tolerance);
+            warn_if_behind(timeline.idle_restore_point(now()).unwrap_or(timeline.end()), tolerance);
             (timeline, revision)
         }
-        Point::Revision(revision) => (timeline_with(catalog, revision)?, revision),
-        Point::Time(time) => {
-            let timeline = timeline_at(catalog, time)?;
+        PointSpec::Revision(revision) => (timeline_with_revision(catalog, revision)?, revision),
+        PointSpec::Time(time) => {
+            let timeline = timeline_at_time(catalog, time)?;
             let bounds = bounds_at(store, timeline, time).await?;
             bounds.reject_future()?;
             (timeline, bounds.choose(tolerance)?)
         }
     };
     // A later base snapshot may have the same revision, but different RBAC state.
-    let is_later = |base: &Base| matches!(point, Point::Time(time) if base.mark.reached > time);
-    let bases = Vec::from_iter(timeline.bases_for(revision).filter(|base| !is_later(base)));
-    if bases.is_empty() {
+    let is_later = |base_snapshot: &BaseSnapshot| matches!(point_spec, PointSpec::Time(time) if base_snapshot.restore_point.first_seen_at > time);
+    let base_snapshots = Vec::from_iter(
+        timeline.bases_for(revision).filter(|base_snapshot| !is_later(base_snapshot)),
+    );
+    if base_snapshots.is_empty() {
         let mut lines = vec![format!("revision {revision} cannot be restored. {ADVICE}")];
         lines.extend(timeline.problems.iter().map(Error::to_string));
         return Err(Error::Rejected(lines.join("\n")));
     }
     timeline.problems.iter().for_each(|problem| warn!(%problem, "the timeline has lost a piece"));
-    Ok(Target { timeline, revision, bases })
+    Ok(Target { timeline, revision, base_snapshots })
 }
 
 fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
     let timeline = catalog.timelines.last().expect("a catalog has a timeline");
-    if timeline.bases.is_empty() && timeline.problems.is_empty() {
+    if timeline.base_snapshots.is_empty() && timeline.problems.is_empty() {
         return Err(Error::Rejected(format!(
             "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {ADVICE}",
             timeline.id.number
@@ -100,11 +103,11 @@ fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
 }
 
 /// A backup always ends before the present, so `now` cannot be rejected for that.
-fn warn_if_behind(end: Mark, tolerance: Duration) {
-    let uncertainty = between(end.until, now());
+fn warn_if_behind(end: RestorePoint, tolerance: Duration) {
+    let uncertainty = between(end.current_until, now());
     if uncertainty > tolerance {
         let revision = end.revision;
-        let time = format_time(end.until);
+        let time = format_time(end.current_until);
         let uncertainty =
             gotext::std_duration(Duration::from_millis(uncertainty.as_millis() as u64));
         warn!(
@@ -121,14 +124,17 @@ pub fn unix_time_hint(number: i64) -> Option<String> {
     if is_near { Some(format!("For a Unix time, write @{number}")) } else { None }
 }
 
-fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
-    let spans = |timeline: &&Timeline| {
+fn timeline_with_revision(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
+    let contains_revision = |timeline: &&Timeline| {
         revision <= timeline.end().revision
-            && timeline.bases.first().is_some_and(|base| base.mark.revision <= revision)
+            && timeline
+                .base_snapshots
+                .first()
+                .is_some_and(|base_snapshot| base_snapshot.restore_point.revision <= revision)
     };
     // A timeline that has lost the revision still counts: the same number in another may stand for
     // other data.
-    match Vec::from_iter(catalog.timelines.iter().filter(spans)).as_slice() {
+    match Vec::from_iter(catalog.timelines.iter().filter(contains_revision)).as_slice() {
         [] => {
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
             Err(Error::Rejected(format!(
@@ -143,9 +149,13 @@ fn timeline_with(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
     }
 }
 
-fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
-    let has_started =
-        |timeline: &&Timeline| timeline.bases.iter().any(|base| base.mark.reached <= time);
+fn timeline_at_time(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
+    let has_started = |timeline: &&Timeline| {
+        timeline
+            .base_snapshots
+            .iter()
+            .any(|base_snapshot| base_snapshot.restore_point.first_seen_at <= time)
+    };
     catalog.timelines.iter().rfind(has_started).ok_or_else(|| {
         Error::Rejected(format!(
             "the backup has no base from before {}. {ADVICE}",
@@ -155,59 +165,60 @@ fn timeline_at(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
 }
 
 /// Takes the bounds from the listing, and narrows them with the segments in which they lie.
-async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<Bounds> {
-    let mut marks = nearest_marks(timeline, time)?;
-    marks.extend(timeline.marks());
-    marks.extend(timeline.idle_mark(time));
-    let coarse = Bounds::of(&marks, time);
+async fn bounds_at(store: &Store, timeline: &Timeline, time: Nanos) -> Result<RevisionBounds> {
+    let mut points = nearest_restore_points(timeline, time)?;
+    points.extend(timeline.restore_points());
+    points.extend(timeline.idle_restore_point(time));
+    let coarse = RevisionBounds::of(&points, time);
     if coarse.uncertainty.is_zero() {
         return Ok(coarse);
     }
-    for extent in timeline.segments() {
-        let extent = extent?;
-        let contains = |revision| (extent.first..=extent.last.revision).contains(&revision);
+    for segment_range in timeline.segments() {
+        let segment_range = segment_range?;
+        let contains =
+            |revision| (segment_range.first..=segment_range.last.revision).contains(&revision);
         if contains(coarse.low.saturating_add(1)) || coarse.high.is_some_and(contains) {
-            marks.push(extent.last);
-            for recorded in read_segment(store, timeline.id, extent).await?.revisions {
+            points.push(segment_range.last);
+            for recorded in read_segment(store, timeline.id, segment_range).await?.revisions {
                 // Both times hold for the revision and for the one before it.
-                let mark = |revision| Mark {
+                let point = |revision| RestorePoint {
                     revision,
-                    reached: recorded.latest,
-                    until: recorded.earliest,
+                    first_seen_at: recorded.committed_by,
+                    current_until: recorded.committed_after,
                 };
-                marks.extend([mark(recorded.number - 1), mark(recorded.number)]);
+                points.extend([point(recorded.number - 1), point(recorded.number)]);
             }
         }
     }
-    Ok(Bounds::of(&marks, time))
+    Ok(RevisionBounds::of(&points, time))
 }
 
-/// The marks that decide the [`Bounds`] of a time.
-fn nearest_marks(timeline: &Timeline, time: Nanos) -> Result<Vec<Mark>> {
-    let mut low = Mark::default();
-    let mut high: Option<Mark> = None;
-    for mark in timeline.all_marks() {
-        let mark = mark?;
-        if mark.reached <= time {
-            low = low.max(mark);
+/// The restore points that decide the [`RevisionBounds`] of a time.
+fn nearest_restore_points(timeline: &Timeline, time: Nanos) -> Result<Vec<RestorePoint>> {
+    let mut low = RestorePoint::default();
+    let mut high: Option<RestorePoint> = None;
+    for point in timeline.all_restore_points() {
+        let point = point?;
+        if point.first_seen_at <= time {
+            low = low.max(point);
         }
-        if mark.until >= time && high.is_none_or(|high| mark < high) {
-            high = Some(mark);
-        }
-    }
-    let mut latest = low;
-    for mark in timeline.all_marks() {
-        let mark = mark?;
-        if mark.revision <= low.revision && mark.until > latest.until {
-            latest = mark;
+        if point.current_until >= time && high.is_none_or(|high| point < high) {
+            high = Some(point);
         }
     }
-    Ok([low, latest].into_iter().chain(high).collect())
+    let mut last_confirmed = low;
+    for point in timeline.all_restore_points() {
+        let point = point?;
+        if point.revision <= low.revision && point.current_until > last_confirmed.current_until {
+            last_confirmed = point;
+        }
+    }
+    Ok([low, last_confirmed].into_iter().chain(high).collect())
 }
 
 /// Lower and upper bounds on the cluster's revision at a given time.
 #[derive(Debug)]
-struct Bounds {
+struct RevisionBounds {
     time: Nanos,
     low: i64,
     /// `None` if the timeline ends before the time.
@@ -216,13 +227,22 @@ struct Bounds {
     uncertainty: Duration,
 }
 
-impl Bounds {
-    fn of(marks: &[Mark], time: Nanos) -> Self {
-        let revision = |mark: &Mark| mark.revision;
-        let low = marks.iter().filter(|mark| mark.reached <= time).map(revision).max().unwrap_or(0);
-        let high = marks.iter().filter(|mark| mark.until >= time).map(revision).min();
-        let until = marks.iter().filter(|mark| mark.revision <= low).map(|mark| mark.until).max();
-        Self { time, low, high, uncertainty: between(until.unwrap_or(0), time) }
+impl RevisionBounds {
+    fn of(points: &[RestorePoint], time: Nanos) -> Self {
+        let revision = |point: &RestorePoint| point.revision;
+        let low = points
+            .iter()
+            .filter(|point| point.first_seen_at <= time)
+            .map(revision)
+            .max()
+            .unwrap_or(0);
+        let high = points.iter().filter(|point| point.current_until >= time).map(revision).min();
+        let current_until = points
+            .iter()
+            .filter(|point| point.revision <= low)
+            .map(|point| point.current_until)
+            .max();
+        Self { time, low, high, uncertainty: between(current_until.unwrap_or(0), time) }
     }
 
     /// A time that the backup covers is accepted, since the backup process's clock may be ahead of
@@ -279,10 +299,15 @@ mod tests {
     #[test]
     fn a_time_never_includes_later_changes_and_is_rejected_if_uncertain() {
         // The backup process was down from 40 to 100, while revisions 7 to 9 were committed.
-        let marks = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)]
-            .map(|(revision, reached, until)| Mark { revision, reached, until });
+        let points = [(5, 10, 20), (6, 23, 40), (7, 100, 40), (9, 100, 120)].map(
+            |(revision, first_seen_at, current_until)| RestorePoint {
+                revision,
+                first_seen_at,
+                current_until,
+            },
+        );
         let at = |time| {
-            Bounds::of(&marks, time)
+            RevisionBounds::of(&points, time)
                 .choose(Duration::from_nanos(5))
                 .map_err(|error| error.to_string())
         };

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use futures_util::stream::{self, BoxStream, StreamExt};
 
 use crate::format::{Segment, fingerprint};
-use crate::name::{Extent, Name};
+use crate::name::{ObjectName, SegmentRange};
 use crate::object::{Object, parse};
 use crate::progress::Progress;
 use crate::timeline::segments_in;
@@ -19,9 +19,9 @@ pub(crate) const READ_AHEAD: usize = 4;
 pub struct Revisions<'a> {
     store: &'a Store,
     timeline: &'a Timeline,
-    segments: BoxStream<'a, Result<(Extent, Result<Segment>)>>,
+    segments: BoxStream<'a, Result<(SegmentRange, Result<Segment>)>>,
     /// The segments that were missing or corrupted.
-    lost: BTreeSet<Extent>,
+    lost_segments: BTreeSet<SegmentRange>,
     next: i64,
     last: i64,
     progress: Progress,
@@ -32,11 +32,11 @@ impl<'a> Revisions<'a> {
     #[must_use]
     pub fn new(store: &'a Store, timeline: &'a Timeline, range: RangeInclusive<i64>) -> Self {
         let (next, last) = range.into_inner();
-        let needed = needed(timeline.segments(), next, last);
+        let needed_segments = needed_segments(timeline.segments(), next, last);
         let progress =
             Progress::new("reading revisions", last.saturating_sub(next).unsigned_abs() + 1);
-        let segments = read_ahead(store, timeline.id, needed);
-        Self { store, timeline, segments, lost: BTreeSet::new(), next, last, progress }
+        let segments = read_ahead(store, timeline.id, needed_segments);
+        Self { store, timeline, segments, lost_segments: BTreeSet::new(), next, last, progress }
     }
 
     /// A range that includes all kept revisions which may have been made in a period.
@@ -46,13 +46,13 @@ impl<'a> Revisions<'a> {
     ) -> Result<RangeInclusive<i64>> {
         let mut start = timeline.start();
         let mut end = timeline.end().revision;
-        for mark in timeline.all_marks() {
-            let mark = mark?;
-            if mark.reached < *period.start() {
-                start = start.max(mark.revision);
+        for point in timeline.all_restore_points() {
+            let point = point?;
+            if point.first_seen_at < *period.start() {
+                start = start.max(point.revision);
             }
-            if mark.until > *period.end() {
-                end = end.min(mark.revision);
+            if point.current_until > *period.end() {
+                end = end.min(point.revision);
             }
         }
         Ok(start.saturating_add(1)..=end)
@@ -73,8 +73,8 @@ impl<'a> Revisions<'a> {
         let mut segment = loop {
             match self.segments.next().await.transpose()? {
                 None => return Err(self.timeline.gap_error(self.next..=self.last)),
-                Some((extent, Err(error))) if error.is_loss() => {
-                    self.find_replacement(extent, error).await?
+                Some((segment_range, Err(error))) if error.is_loss() => {
+                    self.find_replacement(segment_range, error).await?
                 }
                 Some((_, segment)) => break segment?,
             }
@@ -90,17 +90,18 @@ impl<'a> Revisions<'a> {
 
     /// Continues with the segments that the store has now, since a merge may have replaced the one
     /// that is lost.
-    async fn find_replacement(&mut self, extent: Extent, loss: Error) -> Result {
-        self.lost.insert(extent);
-        let lost = self.lost.clone();
+    async fn find_replacement(&mut self, segment_range: SegmentRange, loss: Error) -> Result {
+        self.lost_segments.insert(segment_range);
+        let lost = self.lost_segments.clone();
         let current = list_segments(self.store, self.timeline.id).await?;
-        let intact = current
-            .filter(move |segment| !segment.as_ref().is_ok_and(|extent| lost.contains(extent)));
-        let mut needed = needed(intact, self.next, self.last).peekable();
-        if !matches!(needed.peek(), Some(Ok(first)) if first.first <= self.next) {
+        let intact = current.filter(move |segment| {
+            !segment.as_ref().is_ok_and(|segment_range| lost.contains(segment_range))
+        });
+        let mut needed_segments = needed_segments(intact, self.next, self.last).peekable();
+        if !matches!(needed_segments.peek(), Some(Ok(first)) if first.first <= self.next) {
             return Err(loss);
         }
-        self.segments = read_ahead(self.store, self.timeline.id, needed);
+        self.segments = read_ahead(self.store, self.timeline.id, needed_segments);
         Ok(())
     }
 }
@@ -112,16 +113,17 @@ impl std::fmt::Debug for Revisions<'_> {
 }
 
 /// The segments that add a revision from `next` to `last`, in order.
-fn needed(
-    segments: impl Iterator<Item = Result<Extent>>,
+fn needed_segments(
+    segments: impl Iterator<Item = Result<SegmentRange>>,
     mut next: i64,
     last: i64,
-) -> impl Iterator<Item = Result<Extent>> {
-    segments.filter(move |extent| {
-        let Ok(extent) = extent else { return true };
-        let is_needed = extent.first <= last && next <= extent.last.revision.min(last);
+) -> impl Iterator<Item = Result<SegmentRange>> {
+    segments.filter(move |segment_range| {
+        let Ok(segment_range) = segment_range else { return true };
+        let is_needed =
+            segment_range.first <= last && next <= segment_range.last.revision.min(last);
         if is_needed {
-            next = extent.last.revision + 1;
+            next = segment_range.last.revision + 1;
         }
         is_needed
     })
@@ -130,11 +132,11 @@ fn needed(
 fn read_ahead(
     store: &Store,
     id: TimelineId,
-    extents: impl Iterator<Item = Result<Extent>> + Send + 'static,
-) -> BoxStream<'_, Result<(Extent, Result<Segment>)>> {
-    let reads = stream::iter(extents).map(move |extent| async move {
-        let extent = extent?;
-        Ok((extent, read_exact(store, id, extent).await))
+    segment_ranges: impl Iterator<Item = Result<SegmentRange>> + Send + 'static,
+) -> BoxStream<'_, Result<(SegmentRange, Result<Segment>)>> {
+    let reads = stream::iter(segment_ranges).map(move |segment_range| async move {
+        let segment_range = segment_range?;
+        Ok((segment_range, read_exact(store, id, segment_range).await))
     });
     reads.buffered(READ_AHEAD).boxed()
 }
@@ -142,56 +144,66 @@ fn read_ahead(
 async fn list_segments(
     store: &Store,
     id: TimelineId,
-) -> Result<impl Iterator<Item = Result<Extent>> + use<>> {
+) -> Result<impl Iterator<Item = Result<SegmentRange>> + use<>> {
     Ok(segments_in(&store.list_twice(id).await?))
 }
 
 /// Reads the revisions of a segment, even if a merge has moved them into another since the listing.
-pub(crate) async fn read_segment(store: &Store, id: TimelineId, extent: Extent) -> Result<Segment> {
-    let mut source = extent;
-    let mut tried = Vec::new();
+pub(crate) async fn read_segment(
+    store: &Store,
+    id: TimelineId,
+    segment_range: SegmentRange,
+) -> Result<Segment> {
+    let mut source_segment = segment_range;
+    let mut tried_segments = Vec::new();
     loop {
-        match read_exact(store, id, source).await {
+        match read_exact(store, id, source_segment).await {
             Ok(mut segment) => {
                 segment.revisions.retain(|revision| {
-                    (extent.first..=extent.last.revision).contains(&revision.number)
+                    (segment_range.first..=segment_range.last.revision).contains(&revision.number)
                 });
                 return Ok(segment);
             }
             Err(error) if error.is_loss() => {
-                tried.push(source);
-                source =
-                    find_cover(list_segments(store, id).await?, extent, &tried)?.ok_or(error)?;
+                tried_segments.push(source_segment);
+                source_segment =
+                    find_cover(list_segments(store, id).await?, segment_range, &tried_segments)?
+                        .ok_or(error)?;
             }
             Err(error) => return Err(error),
         }
     }
 }
 
-/// The first of `segments` that has all revisions of `extent`, and was not tried.
+/// The first of `segments` that has all revisions of `segment_range`, and was not tried.
 fn find_cover(
-    segments: impl Iterator<Item = Result<Extent>>,
-    extent: Extent,
-    tried: &[Extent],
-) -> Result<Option<Extent>> {
+    segments: impl Iterator<Item = Result<SegmentRange>>,
+    segment_range: SegmentRange,
+    tried_segments: &[SegmentRange],
+) -> Result<Option<SegmentRange>> {
     for segment in segments {
         let segment = segment?;
-        if segment.covers(extent) && !tried.contains(&segment) {
+        if segment.covers(segment_range) && !tried_segments.contains(&segment) {
             return Ok(Some(segment));
         }
     }
     Ok(None)
 }
 
-async fn read_exact(store: &Store, id: TimelineId, extent: Extent) -> Result<Segment> {
-    let name = id.path(Name::Segment(extent));
-    unpack(store, &name, extent, store.read(&name).await?).await
+async fn read_exact(store: &Store, id: TimelineId, segment_range: SegmentRange) -> Result<Segment> {
+    let name = id.path(ObjectName::Segment(segment_range));
+    unpack(store, &name, segment_range, store.read(&name).await?).await
 }
 
-async fn unpack(store: &Store, name: &str, extent: Extent, object: Object) -> Result<Segment> {
+async fn unpack(
+    store: &Store,
+    name: &str,
+    segment_range: SegmentRange,
+    object: Object,
+) -> Result<Segment> {
     let segment: Segment = store.unpack(name, object).await?;
     let numbers = segment.revisions.iter().map(|revision| revision.number);
-    if numbers.ne(extent.first..=extent.last.revision) {
+    if numbers.ne(segment_range.first..=segment_range.last.revision) {
         return Err(Error::Corrupted(name.to_owned(), "its revisions are not those in its name"));
     }
     Ok(segment)
@@ -201,11 +213,11 @@ async fn unpack(store: &Store, name: &str, extent: Extent, object: Object) -> Re
 pub(crate) async fn last_fingerprint(
     store: &Store,
     id: TimelineId,
-    extent: Extent,
+    segment_range: SegmentRange,
 ) -> Result<Vec<u8>> {
-    let name = id.path(Name::Segment(extent));
+    let name = id.path(ObjectName::Segment(segment_range));
     let object = store.read(&name).await?;
-    if !object.is_first_format {
+    if !object.is_v1_format {
         return Ok(object.fingerprint);
     }
     let last = parse::<Segment>(&name, object.message)?.revisions.pop().unwrap_or_default();
@@ -221,20 +233,21 @@ pub(crate) async fn check_segments(
 ) -> Result<Vec<Error>> {
     let id = timeline.id;
     let mut problems = Vec::new();
-    let mut total = timeline.segments().try_fold(0, |count, extent| extent.map(|_| count + 1))?;
+    let mut total =
+        timeline.segments().try_fold(0, |count, segment_range| segment_range.map(|_| count + 1))?;
     let mut pending = stream::iter(timeline.segments()).boxed();
     let mut seen = BTreeSet::new();
     loop {
         let mut progress = Progress::new("verifying segments", total);
-        let checks = pending.map(async |extent| {
-            let extent = extent?;
-            Ok::<_, Error>((extent, check_segment(store, id, extent).await))
+        let checks = pending.map(async |segment_range| {
+            let segment_range = segment_range?;
+            Ok::<_, Error>((segment_range, check_segment(store, id, segment_range).await))
         });
         let mut checks = checks.buffered(READ_AHEAD);
         let mut missing = Vec::new();
-        while let Some((extent, result)) = checks.next().await.transpose()? {
+        while let Some((segment_range, result)) = checks.next().await.transpose()? {
             match result {
-                Err(error @ Error::Missing(_)) => missing.push((extent, error)),
+                Err(error @ Error::Missing(_)) => missing.push((segment_range, error)),
                 Err(error) if error.is_loss() => problems.push(error),
                 segment => visit(segment?)?,
             }
@@ -247,16 +260,16 @@ pub(crate) async fn check_segments(
         // place.
         let current = Timeline::load(store, id).await?;
         let is_gone = current.objects.is_empty();
-        let mut covers: Vec<Extent> = Vec::new();
-        for (extent, error) in missing {
-            let is_pruned = is_gone || extent.last.revision <= current.pruned;
-            if is_pruned || covers.last().is_some_and(|cover| cover.covers(extent)) {
+        let mut covers: Vec<SegmentRange> = Vec::new();
+        for (segment_range, error) in missing {
+            let is_pruned = is_gone || segment_range.last.revision <= current.pruned_revision;
+            if is_pruned || covers.last().is_some_and(|cover| cover.covers(segment_range)) {
                 continue;
             }
-            match find_cover(current.segments(), extent, &[extent])? {
+            match find_cover(current.segments(), segment_range, &[segment_range])? {
                 Some(cover) => {
                     let is_new = seen.insert(cover);
-                    if is_new && !timeline.objects.contains(Name::Segment(cover))? {
+                    if is_new && !timeline.objects.contains(ObjectName::Segment(cover))? {
                         covers.push(cover);
                     }
                 }
@@ -269,11 +282,15 @@ pub(crate) async fn check_segments(
     Ok(problems)
 }
 
-async fn check_segment(store: &Store, id: TimelineId, extent: Extent) -> Result<Option<Segment>> {
-    let name = id.path(Name::Segment(extent));
+async fn check_segment(
+    store: &Store,
+    id: TimelineId,
+    segment_range: SegmentRange,
+) -> Result<Option<Segment>> {
+    let name = id.path(ObjectName::Segment(segment_range));
     let object = store.read(&name).await?;
     if !store.encryption().can_read(&object.recipients) {
         return Ok(None);
     }
-    unpack(store, &name, extent, object).await.map(Some)
+    unpack(store, &name, segment_range, object).await.map(Some)
 }

@@ -16,13 +16,13 @@ use prost::Message;
 
 use crate::block::Block;
 use crate::format::{PART_BYTES, Segment, fingerprint};
-use crate::listing::Scratch;
+use crate::listing::ScratchSpace;
 use crate::location::{self, Clients};
-use crate::name::Name;
+use crate::name::ObjectName;
 use crate::object::{Object, parse};
 use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
 pub(crate) use directory::Directory;
-pub(crate) use list::{Bucket, Lister, Span};
+pub(crate) use list::{Bucket, Lister, ObjectRange};
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys
 /// comes near it.
@@ -52,7 +52,7 @@ pub struct Store {
     name: String,
     is_new_directory: bool,
     clients: Clients,
-    scratch: Arc<Scratch>,
+    scratch: Arc<ScratchSpace>,
     timeout: Duration,
     encryption: Arc<Encryption>,
     /// Whether the bucket has rejected a write without a checksum, and accepted it with one.
@@ -76,7 +76,7 @@ impl Store {
             name,
             is_new_directory,
             clients,
-            scratch: Scratch::new(std::env::temp_dir()),
+            scratch: ScratchSpace::new(std::env::temp_dir()),
             timeout: options.timeout,
             encryption,
             needs_checksums,
@@ -89,7 +89,7 @@ impl Store {
     /// Keeps long listings in this directory, instead of the system's temporary one.
     #[must_use]
     pub fn with_work_dir(self, work_dir: PathBuf) -> Self {
-        Self { scratch: Scratch::new(work_dir), ..self }
+        Self { scratch: ScratchSpace::new(work_dir), ..self }
     }
 
     /// The absolute path or the URL.
@@ -123,14 +123,14 @@ impl Store {
         }
         let mut object = Object { recipients: self.encryption.labels(), ..Object::default() };
         let message = Bytes::from(message.encode_to_vec());
-        match Name::of_path(name) {
-            Some(Name::Part(..)) => object.blocks.push(self.pack_bytes(message).await?),
-            Some(Name::Segment(extent)) => {
+        match ObjectName::of_path(name) {
+            Some(ObjectName::Part(..)) => object.blocks.push(self.pack_bytes(message).await?),
+            Some(ObjectName::Segment(segment_range)) => {
                 let last = parse::<Segment>(name, message.clone())?.revisions.pop();
                 object.fingerprint =
                     self.encryption.mask(&fingerprint(&last.unwrap_or_default().changes));
                 let block = self.pack_bytes(message).await?;
-                object.blocks.push(Block { last_revision: extent.last.revision, ..block });
+                object.blocks.push(Block { last_revision: segment_range.last.revision, ..block });
             }
             _ => object.message = message,
         }
@@ -157,7 +157,7 @@ impl Store {
     }
 
     async fn pack_bytes(&self, message: Bytes) -> Result<Block> {
-        self.compute(move |encryption| Block::pack(&message, encryption)).await
+        self.run_blocking(move |encryption| Block::pack(&message, encryption)).await
     }
 
     pub(crate) async fn unpack<M: Message + Default>(
@@ -169,10 +169,10 @@ impl Store {
             // A small field would otherwise keep the connection's whole buffer alive.
             return parse(name, Bytes::copy_from_slice(&object.message));
         }
-        let is_part = matches!(Name::of_path(name), Some(Name::Part(..)));
+        let is_part = matches!(ObjectName::of_path(name), Some(ObjectName::Part(..)));
         let bytes_max = if is_part { PART_MESSAGE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let owned_name = name.to_owned();
-        let plaintext = self.compute(move |encryption| {
+        let plaintext = self.run_blocking(move |encryption| {
             let mut plaintext = Vec::new();
             for block in &object.blocks {
                 block.open(&owned_name, encryption, &mut plaintext, bytes_max)?;
@@ -183,7 +183,7 @@ impl Store {
     }
 
     /// Runs `work` on another thread, so that it does not delay the backup process's probes.
-    async fn compute<T: Send + 'static>(
+    async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Encryption) -> Result<T> + Send + 'static,
     ) -> Result<T> {
@@ -283,11 +283,11 @@ impl Store {
                 self.request("read", name, if_found(self.clients.objects.head(&path))).await?;
             return Ok(file.map(|file| file.size));
         }
-        if let Some((id, name)) = TimelineId::of_path(name).zip(Name::of_path(name)) {
+        if let Some((id, name)) = TimelineId::of_path(name).zip(ObjectName::of_path(name)) {
             let revisions = name.revision()..=name.revision();
             let listing = match name.kind() {
                 Some(kind) if !name.is_marker() => {
-                    self.list_spans(id, &[Span::new(kind, revisions)]).await?
+                    self.list_ranges(id, &[ObjectRange::new(kind, revisions)]).await?
                 }
                 _ => self.list(id).await?,
             };

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use crate::format::Head;
 use crate::listing::{Entry, Listing};
-use crate::name::{Extent, Kind, Name};
+use crate::name::{ObjectKind, ObjectName, SegmentRange};
 use crate::object::OBJECT_BYTES_MIN;
-use crate::{Base, Error, Loss, Mark, Result, TimelineId};
+use crate::{BaseSnapshot, Error, Loss, RestorePoint, Result, TimelineId};
 
 /// A contiguous range of revisions of one cluster, as a listing of the store shows it.
 #[derive(Debug, Default)]
@@ -18,57 +18,68 @@ pub struct Timeline {
     /// Its number and cluster.
     pub id: TimelineId,
     /// The bases that have all their parts, oldest first.
-    pub bases: Vec<Base>,
+    pub base_snapshots: Vec<BaseSnapshot>,
     /// What is missing or corrupted, as far as that shows without reading segments and parts.
     pub problems: Vec<Error>,
     pub(crate) head: Option<Head>,
     /// The revision up to which segments were removed on purpose.
-    pub(crate) pruned: i64,
+    pub(crate) pruned_revision: i64,
     /// Whether the head is in the first format, so that the previous release may still use the
     /// timeline.
-    pub(crate) is_first_format: bool,
+    pub(crate) is_v1_format: bool,
     pub(crate) objects: Arc<Listing>,
     /// Whether it has more than a prune leaves behind.
     pub(crate) has_data: bool,
-    /// The unbroken runs of segments, oldest first.
-    pub(crate) runs: Vec<Extent>,
+    /// The contiguous revision ranges that the segments cover, oldest first.
+    pub(crate) revision_ranges: Vec<SegmentRange>,
     /// The base snapshots that have a metadata object, even if they are incomplete.
-    pub(crate) with_metadata: BTreeSet<Mark>,
-    pub(crate) rejected: BTreeSet<Mark>,
+    pub(crate) snapshots_with_metadata: BTreeSet<RestorePoint>,
+    pub(crate) rejected_snapshots: BTreeSet<RestorePoint>,
     /// The bases that were moved out of the head.
-    pub(crate) listed_bases: Vec<Mark>,
+    pub(crate) listed_bases: Vec<RestorePoint>,
 }
 
 impl Timeline {
     /// Whether a base is known to be bad, although its checksums may match.
-    pub(crate) fn is_rejected(&self, base: &Base) -> bool {
-        self.rejected.contains(&base.mark)
+    pub(crate) fn is_rejected(&self, base_snapshot: &BaseSnapshot) -> bool {
+        self.rejected_snapshots.contains(&base_snapshot.restore_point)
     }
 
     fn find_missing(&self) -> Result<Vec<Error>> {
-        let has_segments = self.runs.iter().any(|run| run.last.revision > self.pruned);
-        let earlier = self.listed_bases.iter().copied().filter(|mark| mark.revision > self.pruned);
+        let has_segments = self
+            .revision_ranges
+            .iter()
+            .any(|revision_range| revision_range.last.revision > self.pruned_revision);
+        let earlier =
+            self.listed_bases.iter().copied().filter(|point| point.revision > self.pruned_revision);
         let mut expected = BTreeSet::from_iter(self.expected_bases());
         // An earlier release leaves the lists behind when it removes a timeline.
         if self.head.is_some() {
             expected.extend(earlier);
         }
-        let absent = expected.difference(&self.with_metadata);
-        let mut missing = Vec::from_iter(absent.map(|mark| self.missing(Name::Base(*mark))));
-        if has_segments && !self.objects.contains(Name::Head)? {
-            missing.push(self.missing(Name::Head));
+        let absent = expected.difference(&self.snapshots_with_metadata);
+        let mut missing =
+            Vec::from_iter(absent.map(|point| self.missing(ObjectName::BaseSnapshot(*point))));
+        if has_segments && !self.objects.contains(ObjectName::Head)? {
+            missing.push(self.missing(ObjectName::Head));
         }
-        let has_anchor = self.bases.iter().any(|base| base.mark.revision == self.pruned);
-        if self.pruned > 0 && has_segments && !has_anchor {
-            missing.push(Error::Missing(Loss::Anchor { timeline: self.id, revision: self.pruned }));
+        let has_anchor = self
+            .base_snapshots
+            .iter()
+            .any(|base_snapshot| base_snapshot.restore_point.revision == self.pruned_revision);
+        if self.pruned_revision > 0 && has_segments && !has_anchor {
+            missing.push(Error::Missing(Loss::Anchor {
+                timeline: self.id,
+                revision: self.pruned_revision,
+            }));
         }
-        let mut covered_to = self.start().max(self.pruned);
+        let mut covered_to = self.start().max(self.pruned_revision);
         let end = self.end().revision;
-        for extent in &self.runs {
-            if extent.first - 1 > covered_to {
-                missing.push(self.gap_error(covered_to + 1..=extent.first - 1));
+        for segment_range in &self.revision_ranges {
+            if segment_range.first - 1 > covered_to {
+                missing.push(self.gap_error(covered_to + 1..=segment_range.first - 1));
             }
-            covered_to = covered_to.max(extent.last.revision);
+            covered_to = covered_to.max(segment_range.last.revision);
         }
         if covered_to < end {
             missing.push(self.gap_error(covered_to + 1..=end));
@@ -77,12 +88,12 @@ impl Timeline {
     }
 
     /// The bases that the head lists, and that no prune may have removed.
-    pub(crate) fn expected_bases(&self) -> impl Iterator<Item = Mark> {
-        let written = self.head.iter().flat_map(|head| &head.bases).copied();
-        written.filter(|mark| mark.revision > self.pruned)
+    pub(crate) fn expected_bases(&self) -> impl Iterator<Item = RestorePoint> {
+        let written = self.head.iter().flat_map(|head| &head.base_snapshots).copied();
+        written.filter(|point| point.revision > self.pruned_revision)
     }
 
-    pub(crate) fn missing(&self, name: Name) -> Error {
+    pub(crate) fn missing(&self, name: ObjectName) -> Error {
         Error::Missing(Loss::Object(self.id.path(name)))
     }
 
@@ -93,31 +104,37 @@ impl Timeline {
 
     /// The segments, in the order of their first revisions. Those that a prune could not remove
     /// stay usable. One that is too short to be valid counts as lost.
-    pub(crate) fn segments(&self) -> impl Iterator<Item = Result<Extent>> + use<> {
+    pub(crate) fn segments(&self) -> impl Iterator<Item = Result<SegmentRange>> + use<> {
         segments_in(&self.objects)
     }
 
-    /// The marks of the bases, of the ends of the runs, and of the head.
-    pub(crate) fn marks(&self) -> impl Iterator<Item = Mark> {
-        let bases = self.bases.iter().map(|base| base.mark);
-        let head = self.head.as_ref().map(|head| head.mark);
-        bases.chain(self.runs.iter().map(|run| run.last)).chain(head)
+    /// The restore points of the bases, of the ends of the revision ranges, and of the head.
+    pub(crate) fn restore_points(&self) -> impl Iterator<Item = RestorePoint> {
+        let base_snapshots =
+            self.base_snapshots.iter().map(|base_snapshot| base_snapshot.restore_point);
+        let head = self.head.as_ref().map(|head| head.restore_point);
+        base_snapshots
+            .chain(self.revision_ranges.iter().map(|revision_range| revision_range.last))
+            .chain(head)
     }
 
     /// What is known about times without reading a segment.
-    pub(crate) fn all_marks(&self) -> impl Iterator<Item = Result<Mark>> {
-        self.marks().map(Ok).chain(self.segments().map(|extent| Ok(extent?.last)))
+    pub(crate) fn all_restore_points(&self) -> impl Iterator<Item = Result<RestorePoint>> {
+        self.restore_points()
+            .map(Ok)
+            .chain(self.segments().map(|segment_range| Ok(segment_range?.last)))
     }
 
     /// The revision after which the timeline keeps every change.
     #[must_use]
     pub fn start(&self) -> i64 {
-        let starts = self.runs.iter().map(|extent| extent.first - 1);
-        let oldest = starts.chain(self.marks().map(|mark| mark.revision)).min().unwrap_or(0);
-        let mut start = oldest.max(self.pruned);
-        for extent in self.runs.iter().rev() {
-            if extent.last.revision >= start {
-                start = start.min(extent.first - 1);
+        let starts = self.revision_ranges.iter().map(|segment_range| segment_range.first - 1);
+        let oldest =
+            starts.chain(self.restore_points().map(|point| point.revision)).min().unwrap_or(0);
+        let mut start = oldest.max(self.pruned_revision);
+        for segment_range in self.revision_ranges.iter().rev() {
+            if segment_range.last.revision >= start {
+                start = start.min(segment_range.first - 1);
             }
         }
         start
@@ -125,57 +142,75 @@ impl Timeline {
 
     /// The newest revision that was written, even if it is missing now.
     #[must_use]
-    pub fn end(&self) -> Mark {
-        let base = self.bases.last().map(|base| base.mark);
-        let head = self.head.as_ref().map(|head| head.mark);
-        let ends = [base, self.runs.last().map(|run| run.last), head].into_iter().flatten();
-        ends.max_by_key(|mark| (mark.revision, mark.until)).unwrap_or_default()
+    pub fn end(&self) -> RestorePoint {
+        let base_snapshot =
+            self.base_snapshots.last().map(|base_snapshot| base_snapshot.restore_point);
+        let head = self.head.as_ref().map(|head| head.restore_point);
+        let ends = [
+            base_snapshot,
+            self.revision_ranges.last().map(|revision_range| revision_range.last),
+            head,
+        ]
+        .into_iter()
+        .flatten();
+        ends.max_by_key(|point| (point.revision, point.current_until)).unwrap_or_default()
     }
 
     /// The last revision that can be restored from a base.
     #[must_use]
-    pub fn reach(&self, base: &Base) -> Mark {
-        let mut reached = base.mark;
-        for &Extent { first, last } in &self.runs {
-            if first - 1 <= reached.revision && reached.revision < last.revision {
-                reached = last;
+    pub fn last_restorable_point(&self, base_snapshot: &BaseSnapshot) -> RestorePoint {
+        let mut last_restorable = base_snapshot.restore_point;
+        for &SegmentRange { first, last } in &self.revision_ranges {
+            if first - 1 <= last_restorable.revision && last_restorable.revision < last.revision {
+                last_restorable = last;
             }
         }
         // The head may know a later time at which that revision was still the newest.
         let end = self.end();
-        if end.revision == reached.revision { end } else { reached }
+        if end.revision == last_restorable.revision { end } else { last_restorable }
     }
 
     /// The bases from which a revision can be restored, newest first. Rejected ones come last.
-    pub(crate) fn bases_for(&self, revision: i64) -> impl Iterator<Item = &Base> {
-        let earlier = self.bases.iter().rev().filter(move |base| base.mark.revision <= revision);
-        let usable = earlier.filter(move |base| revision <= self.reach(base).revision);
-        let good = usable.clone().filter(|base| !self.is_rejected(base));
-        good.chain(usable.filter(|base| self.is_rejected(base)))
+    pub(crate) fn bases_for(&self, revision: i64) -> impl Iterator<Item = &BaseSnapshot> {
+        let earlier = self
+            .base_snapshots
+            .iter()
+            .rev()
+            .filter(move |base_snapshot| base_snapshot.restore_point.revision <= revision);
+        let usable = earlier.filter(move |base_snapshot| {
+            revision <= self.last_restorable_point(base_snapshot).revision
+        });
+        let good = usable.clone().filter(|base_snapshot| !self.is_rejected(base_snapshot));
+        good.chain(usable.filter(|base_snapshot| self.is_rejected(base_snapshot)))
     }
 
     /// Whether the last revision can be restored, given the listing and the `losses` that reading
     /// the objects has shown.
     #[must_use]
     pub fn can_restore_end(&self, losses: &[Error]) -> bool {
-        self.bases_for(self.end().revision).any(|base| {
-            !self.is_rejected(base) && !losses.iter().any(|loss| self.breaks_restore(base, loss))
+        self.bases_for(self.end().revision).any(|base_snapshot| {
+            !self.is_rejected(base_snapshot)
+                && !losses.iter().any(|loss| self.breaks_restore(base_snapshot, loss))
         })
     }
 
     /// Whether a loss makes it impossible to restore the last revision from a base.
-    fn breaks_restore(&self, base: &Base, loss: &Error) -> bool {
+    fn breaks_restore(&self, base_snapshot: &BaseSnapshot, loss: &Error) -> bool {
         match loss {
             Error::Missing(Loss::Object(path)) | Error::Corrupted(path, _) => {
                 match self.id.name_in(path) {
-                    Some(Name::Base(mark) | Name::Part(mark, _)) => mark == base.mark,
-                    Some(Name::Segment(extent)) => extent.last.revision > base.mark.revision,
+                    Some(ObjectName::BaseSnapshot(point) | ObjectName::Part(point, _)) => {
+                        point == base_snapshot.restore_point
+                    }
+                    Some(ObjectName::Segment(segment_range)) => {
+                        segment_range.last.revision > base_snapshot.restore_point.revision
+                    }
                     _ => false,
                 }
             }
             Error::Missing(Loss::Revisions { timeline, .. }) => timeline.number == self.id.number,
             Error::InvalidBase { timeline, revision, .. } => {
-                *timeline == self.id && *revision == base.mark.revision
+                *timeline == self.id && *revision == base_snapshot.restore_point.revision
             }
             _ => false,
         }
@@ -189,9 +224,13 @@ impl Timeline {
 }
 
 /// See [`Timeline::segments`].
-pub(crate) fn segments_in(objects: &Arc<Listing>) -> impl Iterator<Item = Result<Extent>> + use<> {
-    objects.entries(Kind::Segment.first_name(0)).filter_map(|entry| match entry {
-        Ok(Entry { name: Name::Segment(extent), bytes: OBJECT_BYTES_MIN.. }) => Some(Ok(extent)),
+pub(crate) fn segments_in(
+    objects: &Arc<Listing>,
+) -> impl Iterator<Item = Result<SegmentRange>> + use<> {
+    objects.entries(ObjectKind::Segment.first_name(0)).filter_map(|entry| match entry {
+        Ok(Entry { name: ObjectName::Segment(segment_range), bytes: OBJECT_BYTES_MIN.. }) => {
+            Some(Ok(segment_range))
+        }
         Ok(_) => None,
         Err(error) => Some(Err(error)),
     })
@@ -203,14 +242,17 @@ mod tests {
 
     #[test]
     fn only_a_loss_on_the_way_from_the_base_keeps_the_end_from_being_restored() {
-        let mark = |revision| Mark { revision, ..Mark::default() };
-        let segment = |first, last| Name::Segment(Extent { first, last: mark(last) });
+        let point = |revision| RestorePoint { revision, ..RestorePoint::default() };
+        let segment = |first, last| ObjectName::Segment(SegmentRange { first, last: point(last) });
         let id = TimelineId { number: 2, cluster: 0xab };
         let other = TimelineId { number: 1, ..id };
         let timeline = Timeline {
             id,
-            bases: vec![Base { mark: mark(5), ..Base::default() }],
-            runs: vec![Extent { first: 2, last: mark(9) }],
+            base_snapshots: vec![BaseSnapshot {
+                restore_point: point(5),
+                ..BaseSnapshot::default()
+            }],
+            revision_ranges: vec![SegmentRange { first: 2, last: point(9) }],
             ..Timeline::default()
         };
         let missing = |path| Error::Missing(Loss::Object(path));
@@ -220,8 +262,8 @@ mod tests {
             Error::InvalidBase { timeline, revision, reason }
         };
         for (loss, is_restorable) in [
-            (missing(id.path(Name::Part(mark(5), 0))), false),
-            (missing(id.path(Name::Part(mark(1), 0))), true),
+            (missing(id.path(ObjectName::Part(point(5), 0))), false),
+            (missing(id.path(ObjectName::Part(point(1), 0))), true),
             (missing(other.path(segment(6, 9))), true),
             (Error::Corrupted(id.path(segment(6, 9)), "it is cut short"), false),
             (Error::Corrupted(id.path(segment(2, 5)), "it is cut short"), true),

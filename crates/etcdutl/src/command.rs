@@ -28,7 +28,7 @@ pub(crate) type Out<'a> = &'a mut dyn Write;
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Action {
     /// Prints a short result, or none.
-    Plain(fn(&Input) -> Result),
+    Unbuffered(fn(&Input) -> Result),
     /// Writes a result of any length. What it has written is printed even if it fails.
     Buffered(fn(&Input, Out<'_>) -> Result),
 }
@@ -36,7 +36,7 @@ pub(crate) enum Action {
 impl Action {
     pub(crate) fn run(self, input: &Input) -> Result {
         let result = match self {
-            Self::Plain(run) => run(input),
+            Self::Unbuffered(run) => run(input),
             Self::Buffered(run) => {
                 let mut out = output::buffered();
                 let result = run(input, &mut out);
@@ -83,12 +83,16 @@ fn db_path(input: &Input) -> PathBuf {
 
 /// The path in a flag; `None` if it is empty.
 fn path_flag<'a>(input: &'a Input, flag: &str) -> Option<&'a Path> {
-    Some(input.bytes(flag)).filter(|bytes| !bytes.is_empty()).map(path)
+    let bytes = input.bytes(flag);
+    if bytes.is_empty() { None } else { Some(path(bytes)) }
 }
 
 /// The value of a flag for which 0 means no limit.
 fn limit_flag(input: &Input, flag: &str) -> usize {
-    input.uint(flag).try_into().ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX)
+    match usize::try_from(input.uint(flag)) {
+        Ok(0) | Err(_) => usize::MAX,
+        Ok(limit) => limit,
+    }
 }
 
 fn quoted(path: &Path) -> String {

@@ -9,7 +9,7 @@ use mvcc::Rev;
 
 use crate::failure::{Failure, Result};
 use crate::progress;
-use crate::rows::{self, Direction};
+use crate::records::{self, Direction};
 
 /// How many corrupted pages a report lists.
 const LISTED_MAX: usize = 10;
@@ -32,7 +32,10 @@ pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Damage> {
 
 /// Fails unless every record of every bucket can be read.
 pub(crate) fn check_buckets(file: &ReadTx) -> Result {
-    find(file, Scope::Buckets).first().map_or(Ok(()), |error| Err(explain(error)))
+    match find(file, Scope::Buckets).first() {
+        Some(error) => Err(explain(error)),
+        None => Ok(()),
+    }
 }
 
 /// Fails if a page is corrupted. The message then says what is left of each bucket.
@@ -54,18 +57,19 @@ pub(crate) fn check(file: &ReadTx) -> Result {
 }
 
 fn describe(file: &ReadTx, bucket: Bucket) -> String {
-    let rows = match file.bucket(bucket.name()) {
-        Ok(Some(rows)) => rows,
+    let found_bucket = match file.bucket(bucket.name()) {
+        Ok(Some(found_bucket)) => found_bucket,
         Ok(None) => return "not in the file".to_owned(),
         Err(_) => return "nothing".to_owned(),
     };
-    let front = Readable::from_one_end(rows, Direction::Forward);
+    let front = ReadableRecords::from_one_end(found_bucket, Direction::Forward);
     if front.is_complete {
-        return format!("all {} rows", front.rows);
+        return format!("all {} rows", front.count);
     }
-    let back = Readable::from_one_end(rows, Direction::Backward);
+    let back = ReadableRecords::from_one_end(found_bucket, Direction::Backward);
     let revision =
-        |preposition: &str, part: &Readable<'_>| match part.last_key.and_then(Rev::from_key) {
+        |preposition: &str, part: &ReadableRecords<'_>| match part.last_key.and_then(Rev::from_key)
+        {
             Some((rev, _)) if bucket == Bucket::Key => {
                 format!(" ({preposition} revision {})", rev.main)
             }
@@ -73,25 +77,25 @@ fn describe(file: &ReadTx, bucket: Bucket) -> String {
         };
     let until = revision("up to", &front);
     let since = revision("from", &back);
-    format!("the first {} rows{until} and the last {} rows{since}", front.rows, back.rows)
+    format!("the first {} rows{until} and the last {} rows{since}", front.count, back.count)
 }
 
 /// The records between one end of a bucket and the nearest corruption.
 #[derive(Debug, Default)]
-struct Readable<'a> {
-    rows: u64,
+struct ReadableRecords<'a> {
+    count: u64,
     last_key: Option<&'a [u8]>,
     /// Whether these records reach the other end.
     is_complete: bool,
 }
 
-impl<'a> Readable<'a> {
+impl<'a> ReadableRecords<'a> {
     fn from_one_end(bucket: bolt::Bucket<'a>, direction: Direction) -> Self {
         let mut readable = Self::default();
-        for row in rows::of(bucket, direction) {
-            let Ok(row) = row else { return readable };
-            readable.rows += 1;
-            readable.last_key = Some(row.key);
+        for record in records::iter(bucket, direction) {
+            let Ok(record) = record else { return readable };
+            readable.count += 1;
+            readable.last_key = Some(record.key);
         }
         Self { is_complete: true, ..readable }
     }

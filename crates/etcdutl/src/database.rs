@@ -42,8 +42,10 @@ pub(crate) struct LockTimeout(Option<Duration>);
 
 impl LockTimeout {
     pub(crate) fn of(input: &Input) -> Self {
-        let nanos = input.nanos("timeout");
-        Self((nanos != 0).then(|| Duration::from_nanos(nanos.try_into().unwrap_or(0))))
+        match input.nanos("timeout") {
+            0 => Self(None),
+            nanos => Self(Some(Duration::from_nanos(nanos.try_into().unwrap_or(0)))),
+        }
     }
 
     /// Calls `open` until the file is no longer locked by another process.

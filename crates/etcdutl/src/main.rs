@@ -14,7 +14,7 @@ mod log;
 mod printer;
 mod progress;
 mod prototext;
-mod rows;
+mod records;
 mod salvage;
 mod snapshot_file;
 mod table;

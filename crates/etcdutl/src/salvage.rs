@@ -22,9 +22,9 @@ const ROOT_LOST_ADVICE: &str = "The user root is lost, so the salvage can only b
     Keep other clients away from the member until you have added the users, and have run `etcdctl auth enable`.";
 
 /// The records of etcd's buckets.
-struct Etcd;
+struct EtcdSchema;
 
-impl Schema for Etcd {
+impl Schema for EtcdSchema {
     fn buckets(&self) -> Vec<&'static [u8]> {
         Bucket::ALL.map(Bucket::name).into()
     }
@@ -52,10 +52,10 @@ impl Schema for Etcd {
         let mut revisions = Vec::from_iter(key_revision);
         revisions.push(Rev { main: put.mod_revision, sub });
         revisions.sort();
-        let row = |rev: Rev| {
+        let record = |rev: Rev| {
             (rev.to_key().to_vec(), KeyValueRef { mod_revision: rev.main, ..put }.encode_to_vec())
         };
-        revisions.into_iter().map(row).collect()
+        revisions.into_iter().map(record).collect()
     }
 
     /// A revision never changes, and an old lease only expires. An old user or role could give
@@ -65,13 +65,13 @@ impl Schema for Etcd {
             return Some(Bucket::Key.name());
         }
         let lease = Lease::decode(value).ok()?;
-        (lease.id.to_be_bytes() == key).then_some(Bucket::Lease.name())
+        if lease.id.to_be_bytes() == key { Some(Bucket::Lease.name()) } else { None }
     }
 }
 
 /// Determines what can be salvaged from an etcd database.
 pub(crate) fn plan(file: &RawFile) -> Salvage<'_> {
-    progress::step("finding the rows that can be kept", || Salvage::plan(file, &Etcd))
+    progress::step("finding the rows that can be kept", || Salvage::plan(file, &EtcdSchema))
 }
 
 /// Like [`plan`], for any bbolt file.
@@ -124,7 +124,7 @@ fn describe_loss(salvage: &Salvage<'_>, loss: &Loss, out: Out<'_>) -> Result {
         if pages.is_empty() { String::new() } else { format!(" (page {})", pages.join(", ")) };
     writeln!(out, "In the salvage, {} may be missing or wrong{pages}.", range_name(loss))?;
     let unverified = loss.doubtful.iter().map(|(key, value)| (&key[..], &value[..]));
-    list_rows("It keeps these as the damaged pages show them", loss, unverified, out)?;
+    list_records("It keeps these as the damaged pages show them", loss, unverified, out)?;
     if !loss.found.is_empty() {
         writeln!(out, "  It finds {} of them on other pages.", loss.found.len())?;
         // Only a compaction removes a revision, so the later ones are certain.
@@ -141,10 +141,15 @@ fn describe_loss(salvage: &Salvage<'_>, loss: &Loss, out: Out<'_>) -> Result {
         };
         let mut keys = Vec::from_iter(loss.found.iter().map(Vec::as_slice).filter(may_be_stale));
         keys.sort_unstable();
-        let rows = keys
+        let records = keys
             .into_iter()
             .map(|key| (key, salvage.get(&loss.bucket[0], key).unwrap_or_default()));
-        list_rows("These may have been deleted or replaced, and now exist again", loss, rows, out)?;
+        list_records(
+            "These may have been deleted or replaced, and now exist again",
+            loss,
+            records,
+            out,
+        )?;
     }
     if loss.bucket.is_empty() || loss.bucket == [Bucket::Auth.name()] {
         writeln!(
@@ -155,13 +160,13 @@ fn describe_loss(salvage: &Salvage<'_>, loss: &Loss, out: Out<'_>) -> Result {
     Ok(())
 }
 
-fn list_rows<'a>(
+fn list_records<'a>(
     heading: &str,
     loss: &Loss,
-    rows: impl Iterator<Item = (&'a [u8], &'a [u8])>,
+    records: impl Iterator<Item = (&'a [u8], &'a [u8])>,
     out: Out<'_>,
 ) -> Result {
-    for (index, (key, value)) in rows.enumerate() {
+    for (index, (key, value)) in records.enumerate() {
         if index == 0 {
             writeln!(out, "  {heading}:")?;
         }
@@ -178,18 +183,18 @@ fn list_rows<'a>(
 
 /// Names the records of a loss.
 pub(crate) fn range_name(loss: &Loss) -> String {
-    let rows = rows_name(&loss.bucket);
+    let records = records_name(&loss.bucket);
     match loss.between.each_ref().map(|key| Some(key_name(&loss.bucket, key.as_ref()?))) {
-        [Some(after), Some(before)] if after == before => format!("{rows} at {after}"),
-        [Some(after), Some(before)] => format!("{rows} between {after} and {before}"),
-        [Some(after), None] => format!("{rows} after {after}"),
-        [None, Some(before)] => format!("{rows} before {before}"),
-        [None, None] => rows,
+        [Some(after), Some(before)] if after == before => format!("{records} at {after}"),
+        [Some(after), Some(before)] => format!("{records} between {after} and {before}"),
+        [Some(after), None] => format!("{records} after {after}"),
+        [None, Some(before)] => format!("{records} before {before}"),
+        [None, None] => records,
     }
 }
 
 /// Names the records of the bucket at the end of `path`.
-pub(crate) fn rows_name(path: &[Vec<u8>]) -> String {
+pub(crate) fn records_name(path: &[Vec<u8>]) -> String {
     match Vec::from_iter(path.iter().map(|name| gotext::quote(name))).join("/") {
         names if names.is_empty() => "buckets and the rows of small buckets".to_owned(),
         names => format!("rows of the bucket {names}"),

@@ -24,7 +24,7 @@ const fn leaf(
     short: &'static str,
     run: fn(&Input) -> Result,
 ) -> Command<Action> {
-    Command::new(usage, short, Action::Plain(run))
+    Command::new(usage, short, Action::Unbuffered(run))
 }
 
 #[rustfmt::skip]
@@ -39,7 +39,7 @@ const COMMANDS: &[Command<Action>] = &[
         ..leaf("hashkv <filename>", "Prints the KV history hash of a given file", inspect::hash_kv).flags(HASH_KV)
     },
     leaf("version", "Prints the version of etcdutl", command::version),
-    Command::completion(Action::Plain(command::completion)),
+    Command::completion(Action::Unbuffered(command::completion)),
     leaf("migrate", "Migrates schema of etcd data dir files to make them compatible with different etcd version", migrate::run).flags(MIGRATE),
     // DIFF(etcd): etcd has no point-in-time backups.
     backup::BACKUP.extra(),

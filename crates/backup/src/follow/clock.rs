@@ -15,10 +15,10 @@ use tracing::warn;
 use super::status::Failure;
 use super::{Context, is_fatal, members};
 use crate::time::between;
-use crate::{Discontinuity, Error, Mark, Nanos, Result, now};
+use crate::{Discontinuity, Error, Nanos, RestorePoint, Result, now};
 
 /// How many probes may wait for their revisions. Beyond that, the bounds get wider.
-const MARKS_MAX: usize = 1 << 20;
+const OBSERVATIONS_MAX: usize = 1 << 20;
 /// How far the wall clock may go back within a timeline. The recorded time then stands still until
 /// it has caught up.
 const STEP_BACK_MAX: Duration = Duration::from_secs(1);
@@ -33,22 +33,24 @@ const PROBE_KEY: &str = "(probe of etcdutl backup follow)";
 pub(super) struct Probe {
     pub(super) cluster: u64,
     pub(super) member: u64,
-    pub(super) mark: Mark,
+    /// The revision in the response, and when it was observed.
+    pub(super) observed: RestorePoint,
 }
 
 impl Probe {
     pub(super) async fn send(client: &Client) -> Result<Self> {
-        let until = now();
+        let current_until = now();
         let header = client.get(PROBE_KEY).count_only().await?.header.unwrap_or_default();
-        let mark = Mark { revision: header.revision, reached: now(), until };
-        Ok(Self { cluster: header.cluster_id, member: header.member_id, mark })
+        let observed =
+            RestorePoint { revision: header.revision, first_seen_at: now(), current_until };
+        Ok(Self { cluster: header.cluster_id, member: header.member_id, observed })
     }
 
     /// Fails unless this probe can follow `earlier` in one timeline.
     pub(super) fn check_follows(self, earlier: Self) -> Result {
-        let old = earlier.mark;
-        let new = self.mark;
-        let step_back = between(new.reached, old.reached.max(old.until));
+        let old = earlier.observed;
+        let new = self.observed;
+        let step_back = between(new.first_seen_at, old.first_seen_at.max(old.current_until));
         let cause = if self.cluster != earlier.cluster {
             Discontinuity::ClusterIdChanged { old: earlier.cluster, new: self.cluster }
         } else if new.revision < old.revision {
@@ -63,21 +65,22 @@ impl Probe {
 }
 
 pub(super) struct Clock {
-    /// One mark for each probed revision, from the last that the recorder has passed. Never empty.
-    marks: RefCell<VecDeque<Mark>>,
+    /// One observation for each probed revision, from the last that the recorder has passed. Never
+    /// empty.
+    observations: RefCell<VecDeque<RestorePoint>>,
     newest: Cell<Probe>,
     /// Whether the last probe got a response.
     has_response: Cell<bool>,
 }
 
 impl Clock {
-    pub(super) fn new(start: Mark, probe: Probe) -> Self {
+    pub(super) fn new(start: RestorePoint, probe: Probe) -> Self {
         let clock = Self {
-            marks: RefCell::new([start].into()),
+            observations: RefCell::new([start].into()),
             newest: Cell::new(probe),
             has_response: Cell::new(true),
         };
-        clock.add(probe.mark);
+        clock.add(probe.observed);
         clock
     }
 
@@ -101,8 +104,12 @@ impl Clock {
                     }
                     match Box::pin(members::probe_endpoints(options, &[cluster])).await {
                         Ok(members) => {
-                            let marks = members.iter().map(|member| member.probe.mark);
-                            let slowest = marks.map(|mark| between(mark.until, mark.reached)).max();
+                            let observations = members.iter().map(|member| member.probe.observed);
+                            let slowest = observations
+                                .map(|observed| {
+                                    between(observed.current_until, observed.first_seen_at)
+                                })
+                                .max();
                             let limit = slowest.unwrap_or_default() + RETRY_GRACE;
                             Probe::send(&client.with_timeout(limit)).await?
                         }
@@ -117,45 +124,50 @@ impl Clock {
             let earlier = self.newest.replace(probe);
             probe.check_follows(earlier)?;
             self.has_response.set(true);
-            self.add(probe.mark);
-            status.record_probe(probe.mark);
+            self.add(probe.observed);
+            status.record_probe(probe.observed);
         }
     }
 
     /// Whether the last probe succeeded, and found no revision after this one.
-    pub(super) fn confirms(&self, revision: i64) -> bool {
+    pub(super) fn is_confirmed_current(&self, revision: i64) -> bool {
         self.has_response.get() && self.cluster_revision() <= revision
     }
 
-    fn add(&self, mark: Mark) {
-        let mut marks = self.marks.borrow_mut();
-        let has_capacity = marks.len() < MARKS_MAX;
-        match marks.back_mut() {
-            Some(last) if last.revision == mark.revision => last.until = last.until.max(mark.until),
-            _ if has_capacity => marks.push_back(mark),
+    fn add(&self, observed: RestorePoint) {
+        let mut observations = self.observations.borrow_mut();
+        let has_capacity = observations.len() < OBSERVATIONS_MAX;
+        match observations.back_mut() {
+            Some(last) if last.revision == observed.revision => {
+                last.current_until = last.current_until.max(observed.current_until)
+            }
+            _ if has_capacity => observations.push_back(observed),
             _ => {}
         }
     }
 
     /// The cluster's revision at the last probe.
     pub(super) fn cluster_revision(&self) -> i64 {
-        self.newest.get().mark.revision
+        self.newest.get().observed.revision
     }
 
     /// The last time at which no revision after this one existed. Earlier revisions are forgotten.
-    pub(super) fn until(&self, revision: i64) -> Nanos {
-        let mut marks = self.marks.borrow_mut();
-        while marks.get(1).is_some_and(|next| next.revision <= revision) {
-            marks.pop_front();
+    pub(super) fn current_until(&self, revision: i64) -> Nanos {
+        let mut observations = self.observations.borrow_mut();
+        while observations.get(1).is_some_and(|next| next.revision <= revision) {
+            observations.pop_front();
         }
-        marks[0].until
+        observations[0].current_until
     }
 
     /// The first time at which a revision is known to have existed, given that it has arrived by
     /// now.
-    pub(super) fn reached(&self, revision: i64) -> Nanos {
-        let marks = self.marks.borrow();
-        marks.iter().find(|mark| mark.revision >= revision).map_or_else(now, |mark| mark.reached)
+    pub(super) fn first_seen_at(&self, revision: i64) -> Nanos {
+        let observations = self.observations.borrow();
+        observations
+            .iter()
+            .find(|observed| observed.revision >= revision)
+            .map_or_else(now, |observed| observed.first_seen_at)
     }
 }
 
@@ -164,16 +176,21 @@ mod tests {
     use super::*;
 
     fn probe(revision: i64, sent: Nanos) -> Probe {
-        Probe { cluster: 1, member: 1, mark: Mark { revision, reached: sent + 1, until: sent } }
+        Probe {
+            cluster: 1,
+            member: 1,
+            observed: RestorePoint { revision, first_seen_at: sent + 1, current_until: sent },
+        }
     }
 
     #[test]
     fn revisions_that_are_read_late_get_the_times_of_the_probes() {
-        let clock = Clock::new(probe(5, 10).mark, probe(5, 20));
+        let clock = Clock::new(probe(5, 10).observed, probe(5, 20));
         for (revision, sent) in [(7, 30), (7, 40), (8, 50)] {
-            clock.add(probe(revision, sent).mark);
+            clock.add(probe(revision, sent).observed);
         }
-        let bounds = [6, 7, 8].map(|revision| (clock.until(revision - 1), clock.reached(revision)));
+        let bounds = [6, 7, 8]
+            .map(|revision| (clock.current_until(revision - 1), clock.first_seen_at(revision)));
         assert_eq!(bounds, [(20, 31), (20, 31), (40, 51)]);
     }
 

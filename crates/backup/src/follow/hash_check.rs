@@ -13,9 +13,9 @@ use tracing::warn;
 
 use super::Context;
 use super::clock::Probe;
-use super::member_hashes::{HashRound, MemberHashes};
+use super::member_hashes::{HashPoll, MemberHashes};
 use super::members::Member;
-use super::recorder::Stored;
+use super::recorder::FlushProgress;
 use super::start::SessionHistory;
 use super::status::Failure;
 use crate::hash::RecordedHash;
@@ -41,7 +41,7 @@ pub(super) struct HashChecker<'a> {
     source: Probe,
     /// The revision of the last hash check.
     revision: i64,
-    stored: watch::Receiver<Stored>,
+    flush_progress: watch::Receiver<FlushProgress>,
     hashes: watch::Sender<Vec<RecordedHash>>,
     history: &'a SessionHistory,
 }
@@ -50,12 +50,12 @@ impl<'a> HashChecker<'a> {
     pub(super) fn new(
         context: Context<'a>,
         source: Probe,
-        stored: watch::Receiver<Stored>,
+        flush_progress: watch::Receiver<FlushProgress>,
         hashes: watch::Sender<Vec<RecordedHash>>,
         history: &'a SessionHistory,
     ) -> Self {
         let revision = hashes.borrow().last().map_or(0, |hash| hash.revision);
-        Self { context, source, revision, stored, hashes, history }
+        Self { context, source, revision, flush_progress, hashes, history }
     }
 
     pub(super) async fn run(&mut self) -> Result<Infallible> {
@@ -66,13 +66,15 @@ impl<'a> HashChecker<'a> {
         let first_check_at = Instant::now() + interval_min.min(interval_max);
         let mut next_check_at = self
             .history
-            .hash_check_due
+            .next_hash_check_at
             .get()
             .map_or(first_check_at, |next_check_at| next_check_at.min(first_check_at));
         loop {
-            self.history.hash_check_due.set(Some(next_check_at));
+            self.history.next_hash_check_at.set(Some(next_check_at));
             sleep_until(next_check_at).await;
-            let changed = self.stored.wait_for(|stored| stored.revision > self.revision);
+            let changed = self
+                .flush_progress
+                .wait_for(|flush_progress| flush_progress.revision > self.revision);
             changed.await.map(drop).expect("the recorder outlives this loop");
             let started_at = Instant::now();
             let previous = self.revision;
@@ -84,7 +86,9 @@ impl<'a> HashChecker<'a> {
             if let Some(hash) = hash {
                 // Until the revision is stored, a restored cluster could reuse its number for
                 // different changes.
-                let caught_up = self.stored.wait_for(|stored| stored.revision >= hash.revision);
+                let caught_up = self
+                    .flush_progress
+                    .wait_for(|flush_progress| flush_progress.revision >= hash.revision);
                 caught_up.await.map(drop).expect("the recorder outlives this loop");
                 self.record(hash).await;
             }
@@ -93,7 +97,7 @@ impl<'a> HashChecker<'a> {
 
     /// Records the hash of the last stored revision, if that takes little time.
     pub(super) async fn finish(&mut self) {
-        let revision = self.stored.borrow().revision;
+        let revision = self.flush_progress.borrow().revision;
         let is_recorded = self.hashes.borrow().last().is_some_and(|last| last.revision >= revision);
         if is_recorded || self.context.options.hash_interval.is_none() {
             return;
@@ -109,15 +113,15 @@ impl<'a> HashChecker<'a> {
     async fn compare(&mut self, revision_max: i64) -> Result<Option<ClusterHash>> {
         let options = self.context.options;
         let select_revision = |members: &[Member]| common_revision(members).min(revision_max);
-        let round = HashRound::run(options, self.source.cluster, select_revision, 0).await;
+        let poll_result = HashPoll::run(options, self.source.cluster, select_revision, 0).await;
         // The probes report an outage.
-        let Ok(HashRound { members, member_hashes, .. }) = round else { return Ok(None) };
+        let Ok(HashPoll { members, member_hashes, .. }) = poll_result else { return Ok(None) };
         if !member_hashes.distinct().is_empty() {
             self.revision = select_revision(&members);
         }
         let (majority, mismatched_members) = check_member_hashes(self.context, &member_hashes);
         if mismatched_members.contains(&self.source.member) {
-            self.history.needs_base.set(Some("segments came from a damaged member"));
+            self.history.new_snapshot_reason.set(Some("segments came from a damaged member"));
             return Err(Error::Inconsistent(format!(
                 "the segments came from member {:x}, whose data differs from the majority's. Check them with `backup verify`",
                 self.source.member
@@ -150,8 +154,9 @@ pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member])
         return Vec::new();
     }
     // The members are queried sequentially, so their RTTs add up. A probe has measured each.
-    let rtts =
-        members.iter().map(|member| between(member.probe.mark.until, member.probe.mark.reached));
+    let rtts = members.iter().map(|member| {
+        between(member.probe.observed.current_until, member.probe.observed.first_seen_at)
+    });
     let limit = DELAY_MAX + rtts.sum::<Duration>();
     let member_hashes =
         timeout(limit, MemberHashes::collect(members, common_revision(members), 0)).await;
@@ -162,7 +167,7 @@ pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member])
 
 /// A revision that all these members have applied.
 fn common_revision(members: &[Member]) -> i64 {
-    members.iter().map(|member| member.probe.mark.revision).min().unwrap_or(0)
+    members.iter().map(|member| member.probe.observed.revision).min().unwrap_or(0)
 }
 
 /// Returns the hash of the majority and the members that contradict it. Reports any disagreement.

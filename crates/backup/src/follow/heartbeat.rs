@@ -72,13 +72,13 @@ mod tests {
         let flush = Duration::from_secs(5);
         let start = Instant::now();
         let mut heartbeat = Heartbeat::new(flush, Duration::from_secs(1800), start);
-        let mut promise = start + flush;
+        let mut heartbeat_deadline = start + flush;
         let mut writes = 0;
         let mut reads = 0;
         for now in (1..=17_280).map(|flushes| start + flushes * flush) {
-            assert!(now <= promise);
+            assert!(now <= heartbeat_deadline);
             if heartbeat.is_due(now) {
-                promise = now + heartbeat.record_write(now);
+                heartbeat_deadline = now + heartbeat.record_write(now);
                 writes += 1;
             }
             reads += u32::from(heartbeat.take_owner_check(now));

@@ -88,9 +88,10 @@ fn handle_request<B>(request: &Request<B>, status: &Status) -> Response<String> 
         "/health" => {
             let unhealthy_reason = status.unhealthy_reason();
             let health = unhealthy_reason.is_none().to_string();
-            let code = unhealthy_reason
-                .as_ref()
-                .map_or(StatusCode::OK, |_| StatusCode::SERVICE_UNAVAILABLE);
+            let code = match unhealthy_reason {
+                None => StatusCode::OK,
+                Some(_) => StatusCode::SERVICE_UNAVAILABLE,
+            };
             let body = serde_json::json!({ "health": health, "reason": unhealthy_reason.unwrap_or_default() });
             (code, "application/json", body.to_string())
         }

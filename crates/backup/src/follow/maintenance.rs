@@ -20,7 +20,7 @@ use crate::catalog::timeline_ids;
 use crate::merge::merge_next;
 use crate::prune::expire;
 use crate::time::{SteadyClock, before};
-use crate::{Merged, Result, Timeline, TimelineId, now};
+use crate::{MergeStats, Result, Timeline, TimelineId, now};
 
 /// The maximum interval between the starts of two runs.
 const PERIOD_MAX: Duration = Duration::from_secs(3600);
@@ -61,23 +61,25 @@ async fn prune_loop(context: Context<'_>) -> Infallible {
     let Some(retention) = options.retention else { return std::future::pending().await };
     let clock = SteadyClock::start();
     let mut next_run_at = Instant::now();
-    let mut last_pruned = None;
+    let mut last_pruned_timeline = None;
     loop {
         let id = next_run(context, &mut next_run_at).await;
         if let Some(end) = writer.pruning_suspended_until() {
             next_run_at = end;
             continue;
         }
-        let is_first = last_pruned.replace(id) != Some(id);
+        let is_first = last_pruned_timeline.replace(id) != Some(id);
         if is_first && timeline_ids(writer.store).await.is_ok_and(|ids| ids.len() > 1) {
             warn!(
                 "retention keeps the earlier timelines. Once you know that the cluster has its data, remove them with `backup prune`"
             );
         }
-        let mut thinned_to = writer.maintenance(id).thinned_to;
-        match Box::pin(expire(writer.store, id, retention, clock.now(), &mut thinned_to)).await {
+        let mut daily_only_before = writer.maintenance(id).daily_only_before;
+        match Box::pin(expire(writer.store, id, retention, clock.now(), &mut daily_only_before))
+            .await
+        {
             Ok(pruned) => {
-                writer.update_maintenance(id, |state| state.thinned_to = thinned_to);
+                writer.update_maintenance(id, |state| state.daily_only_before = daily_only_before);
                 status.record_prune(&pruned);
                 if pruned.objects > 0 {
                     let size = gotext::size(pruned.bytes);
@@ -107,12 +109,13 @@ async fn merge_loop(context: Context<'_>) -> Infallible {
 async fn merge(Context { writer, .. }: Context<'_>, id: TimelineId, age: Duration) -> Result {
     let head = Timeline::load_head(writer.store, id).await?;
     let before = before(now(), age);
-    let mut total = Merged::default();
-    let mut from = writer.maintenance(id).merged_to;
+    let mut total = MergeStats::default();
+    let mut from_revision = writer.maintenance(id).merged_before;
     let mut has_more = true;
     while has_more {
-        has_more = merge_next(writer.store, &head, &mut from, before, false, &mut total).await?;
-        writer.update_maintenance(id, |state| state.merged_to = from);
+        has_more =
+            merge_next(writer.store, &head, &mut from_revision, before, false, &mut total).await?;
+        writer.update_maintenance(id, |state| state.merged_before = from_revision);
     }
     if total.removed > 0 {
         info!(removed = total.removed, written = total.written, "merged segments");

@@ -14,17 +14,20 @@ use crate::{ClusterHash, Result};
 
 /// The hashes of distinct members at one revision.
 #[derive(Default)]
-pub(super) struct MemberHashes(Vec<(u64, Hash)>);
+pub(super) struct MemberHashes {
+    /// Each member's ID with its hash.
+    by_member: Vec<(u64, Hash)>,
+}
 
 /// The members of a cluster that have responded, and their hashes.
-pub(super) struct HashRound {
+pub(super) struct HashPoll {
     pub(super) members: Vec<Member>,
     /// The number of voters in the cluster.
     pub(super) voters: usize,
     pub(super) member_hashes: MemberHashes,
 }
 
-impl HashRound {
+impl HashPoll {
     /// Finds the members, and requests their hashes at the revision that `select_revision` returns.
     /// A high-latency member may miss the first round, so a tie is retried with a round that waits
     /// for all endpoints.
@@ -42,7 +45,10 @@ impl HashRound {
             let voters = members::discover(options, &mut members).await;
             let member_hashes =
                 MemberHashes::collect(&members, select_revision(&members), compact_min).await;
-            if is_complete || member_hashes.0.is_empty() || member_hashes.majority().is_some() {
+            if is_complete
+                || member_hashes.by_member.is_empty()
+                || member_hashes.majority().is_some()
+            {
                 return Ok(Self { members, voters, member_hashes });
             }
             wait_for = WaitFor::All;
@@ -56,7 +62,7 @@ impl MemberHashes {
     pub(super) async fn collect(members: &[Member], revision: i64, compact_min: i64) -> Self {
         let mut hashes = Self::default();
         for member in members {
-            if hashes.0.iter().any(|(id, _)| *id == member.probe.member) {
+            if hashes.by_member.iter().any(|(id, _)| *id == member.probe.member) {
                 continue;
             }
             let is_usable = |hash: &Hash| {
@@ -69,9 +75,9 @@ impl MemberHashes {
             }
             match response {
                 Ok((id, hash)) => {
-                    let is_new = hashes.0.iter().all(|(other, _)| *other != id);
+                    let is_new = hashes.by_member.iter().all(|(other, _)| *other != id);
                     if is_new && is_usable(&hash) {
-                        hashes.0.push((id, hash));
+                        hashes.by_member.push((id, hash));
                     }
                 }
                 Err(error) => warn!(endpoint = member.endpoint.name, %error, "cannot get a hash"),
@@ -86,16 +92,20 @@ impl MemberHashes {
             revision: hash.revision,
             compact_revision: hash.compact_revision,
             hash: hash.value,
-            members: ids.len() as u32,
+            member_count: ids.len() as u32,
         };
-        tally(self.0.iter().copied()).into_iter().map(to_cluster_hash).collect()
+        tally(self.by_member.iter().copied()).into_iter().map(to_cluster_hash).collect()
     }
 
     /// The members that contradict a hash.
     pub(super) fn members_contradicting(&self, hash: &ClusterHash) -> Vec<u64> {
         let ClusterHash { revision, compact_revision, hash: value, .. } = *hash;
         let hash = Hash { value, compact_revision, revision };
-        self.0.iter().filter(|(_, other)| other.contradicts(hash)).map(|(id, _)| *id).collect()
+        self.by_member
+            .iter()
+            .filter(|(_, other)| other.contradicts(hash))
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// The most frequent hash, if more members have it than contradict it.
@@ -103,13 +113,13 @@ impl MemberHashes {
         self.distinct()
             .first()
             .copied()
-            .filter(|hash| hash.members as usize > self.members_contradicting(hash).len())
+            .filter(|hash| hash.member_count as usize > self.members_contradicting(hash).len())
     }
 
     /// Lists the hashes for a message.
     pub(super) fn describe(&self) -> String {
         let descriptions =
-            self.0.iter().map(|(id, hash)| format!("member {id:x} has {}", hash.value));
+            self.by_member.iter().map(|(id, hash)| format!("member {id:x} has {}", hash.value));
         Vec::from_iter(descriptions).join(", ")
     }
 }
@@ -142,7 +152,7 @@ mod tests {
     fn a_tie_has_no_majority_and_another_compaction_is_no_contradiction() {
         let majority = |votes: &[(i64, u32)]| {
             let hash = |&(compact_revision, value)| Hash { value, compact_revision, revision: 9 };
-            let votes = MemberHashes((1..).zip(votes.iter().map(hash)).collect());
+            let votes = MemberHashes { by_member: (1..).zip(votes.iter().map(hash)).collect() };
             votes.majority().map(|hash| (hash.hash, votes.members_contradicting(&hash)))
         };
         assert_eq!(majority(&[(1, 7), (1, 8), (1, 8)]), Some((8, vec![1])));

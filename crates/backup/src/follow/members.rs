@@ -55,7 +55,7 @@ impl Member {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
         let later = Box::pin(Probe::send(&self.client)).await?;
         let index_offset = |index, probe: Probe| {
-            probe.mark.revision.saturating_neg().saturating_add_unsigned(index)
+            probe.observed.revision.saturating_neg().saturating_add_unsigned(index)
         };
         Ok(index_offset(status.raft_applied_index, later)
             ..=index_offset(status.raft_index, self.probe))
@@ -148,8 +148,10 @@ fn cluster_mismatch_error(member: &Member, expected: u64) -> Error {
 /// voters in the cluster.
 pub(super) async fn discover(options: &FollowOptions, members: &mut Vec<Member>) -> usize {
     let Some(first) = members.first() else { return 0 };
-    let Ok(list) = first.client.member_list_serializable().await else { return members.len() };
-    let voters = list.members.iter().filter(|member| !member.is_learner).count();
+    let Ok(member_list) = first.client.member_list_serializable().await else {
+        return members.len();
+    };
+    let voters = member_list.members.iter().filter(|member| !member.is_learner).count();
     let undiscovered = voters.saturating_sub(options.endpoints.len()).min(DISCOVERED_MAX);
     let endpoints = members.iter().map(|member| &member.endpoint).cycle();
     let attempts = endpoints.take(undiscovered * CONNECTIONS_PER_MEMBER).map(Member::connect);

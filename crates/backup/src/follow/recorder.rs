@@ -16,14 +16,14 @@ use tracing::warn;
 
 use super::Context;
 use super::clock::Clock;
-use super::feed::Feed;
 use super::heartbeat::Heartbeat;
+use super::revision_stream::RevisionStream;
 use super::start::SessionHistory;
 use crate::format::{Head, Segment};
 use crate::hash::RecordedHash;
 use crate::idle::WriterInfo;
-use crate::name::{Extent, Name};
-use crate::{Error, Mark, Nanos, Result, Revision, TimelineId, now};
+use crate::name::{ObjectName, SegmentRange};
+use crate::{Error, Nanos, RestorePoint, Result, Revision, TimelineId, now};
 
 /// The size at which a segment is flushed early.
 const SEGMENT_BYTES: usize = 4 << 20;
@@ -32,7 +32,7 @@ const LOOKUPS_MAX: usize = 64;
 
 /// What the recorder has written.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Stored {
+pub(super) struct FlushProgress {
     pub(super) revision: i64,
     /// See [`Head::recorded_bytes`].
     pub(super) bytes: u64,
@@ -43,15 +43,15 @@ pub(super) struct Recorder<'a> {
     client: &'a Client,
     clock: &'a Clock,
     id: TimelineId,
-    /// Its mark includes the revisions in `segment`.
+    /// Its restore point includes the revisions in `segment`.
     head: Head,
     segment: Segment,
     segment_bytes: usize,
     /// The leases in `segment` that were not looked up yet.
     new_leases: BTreeSet<i64>,
-    bases: watch::Receiver<Vec<Mark>>,
+    base_snapshots: watch::Receiver<Vec<RestorePoint>>,
     hashes: watch::Receiver<Vec<RecordedHash>>,
-    stored: watch::Sender<Stored>,
+    flush_progress: watch::Sender<FlushProgress>,
     writer_info: WriterInfo,
     heartbeat: Heartbeat,
     /// Whether the stored head lacks a segment, or is that of an earlier session.
@@ -65,7 +65,7 @@ impl<'a> Recorder<'a> {
         clock: &'a Clock,
         id: TimelineId,
         head: Head,
-        bases: watch::Receiver<Vec<Mark>>,
+        base_snapshots: watch::Receiver<Vec<RestorePoint>>,
         hashes: watch::Receiver<Vec<RecordedHash>>,
     ) -> Self {
         let options = context.options;
@@ -74,15 +74,15 @@ impl<'a> Recorder<'a> {
             client,
             clock,
             id,
-            stored: watch::Sender::new(Stored {
-                revision: head.mark.revision,
+            flush_progress: watch::Sender::new(FlushProgress {
+                revision: head.restore_point.revision,
                 bytes: head.recorded_bytes,
             }),
             head,
             segment: Segment::default(),
             segment_bytes: 0,
             new_leases: BTreeSet::new(),
-            bases,
+            base_snapshots,
             hashes,
             writer_info: WriterInfo::for_current_process(options.flush_interval),
             heartbeat: Heartbeat::new(
@@ -94,23 +94,24 @@ impl<'a> Recorder<'a> {
         }
     }
 
-    pub(super) fn stored(&self) -> watch::Receiver<Stored> {
-        self.stored.subscribe()
+    pub(super) fn flush_progress(&self) -> watch::Receiver<FlushProgress> {
+        self.flush_progress.subscribe()
     }
 
     pub(super) async fn run(
         &mut self,
-        feed: &mut Feed,
+        revision_stream: &mut RevisionStream,
         history: &SessionHistory,
     ) -> Result<Infallible> {
         let interval = self.context.options.flush_interval;
         let mut stalled_for = Duration::ZERO;
         while stalled_for < history.read_timeout() {
-            let is_behind = self.head.mark.revision < self.clock.cluster_revision();
-            let responses = feed.responses;
-            self.collect(feed, Instant::now() + interval).await?;
-            let is_stalled =
-                is_behind && self.segment.revisions.is_empty() && feed.responses == responses;
+            let is_behind = self.head.restore_point.revision < self.clock.cluster_revision();
+            let responses = revision_stream.responses;
+            self.collect(revision_stream, Instant::now() + interval).await?;
+            let is_stalled = is_behind
+                && self.segment.revisions.is_empty()
+                && revision_stream.responses == responses;
             stalled_for = if is_stalled { stalled_for + interval } else { Duration::ZERO };
             self.write_segment().await?;
             self.update_head().await?;
@@ -118,13 +119,13 @@ impl<'a> Recorder<'a> {
         Err(history.record_stall())
     }
 
-    async fn collect(&mut self, feed: &mut Feed, deadline: Instant) -> Result {
+    async fn collect(&mut self, revision_stream: &mut RevisionStream, deadline: Instant) -> Result {
         while self.segment_bytes < SEGMENT_BYTES {
-            let Ok(revision) = timeout_at(deadline, feed.next()).await else { break };
+            let Ok(revision) = timeout_at(deadline, revision_stream.next()).await else { break };
             self.add(revision?);
             // Draining all available revisions lets their lease lookups run concurrently.
             while self.segment_bytes < SEGMENT_BYTES
-                && let Some(revision) = feed.next().now_or_never()
+                && let Some(revision) = revision_stream.next().now_or_never()
             {
                 self.add(revision?);
             }
@@ -137,15 +138,23 @@ impl<'a> Recorder<'a> {
     }
 
     fn add(&mut self, mut revision: Revision) {
-        let previous = self.head.mark;
+        let previous = self.head.restore_point;
         // Times never decrease, even if the wall clock steps back a little.
-        revision.earliest = self.clock.until(previous.revision).max(previous.until);
-        revision.latest =
-            self.clock.reached(revision.number).max(previous.reached).max(revision.earliest);
-        self.head.mark =
-            Mark { revision: revision.number, reached: revision.latest, until: revision.earliest };
+        revision.committed_after =
+            self.clock.current_until(previous.revision).max(previous.current_until);
+        revision.committed_by = self
+            .clock
+            .first_seen_at(revision.number)
+            .max(previous.first_seen_at)
+            .max(revision.committed_after);
+        self.head.restore_point = RestorePoint {
+            revision: revision.number,
+            first_seen_at: revision.committed_by,
+            current_until: revision.committed_after,
+        };
         let leases = revision.changes.iter().map(|change| change.kv.lease);
-        self.new_leases.extend(leases.filter(|id| *id != 0 && !self.segment.ttls.contains_key(id)));
+        self.new_leases
+            .extend(leases.filter(|id| *id != 0 && !self.segment.lease_ttls.contains_key(id)));
         self.segment_bytes += revision.encoded_len();
         self.segment.revisions.push(revision);
     }
@@ -159,7 +168,7 @@ impl<'a> Recorder<'a> {
         let mut lookups = lookups.buffer_unordered(LOOKUPS_MAX);
         while let Some((id, lease)) = lookups.next().await {
             match lease {
-                Ok(lease) => self.segment.ttls.insert(id, lease.granted_ttl),
+                Ok(lease) => self.segment.lease_ttls.insert(id, lease.granted_ttl),
                 Err(error) => {
                     warn!(%error, "cannot look up the TTLs of leases");
                     break;
@@ -172,15 +181,15 @@ impl<'a> Recorder<'a> {
     /// Writes the collected revisions. If the future is dropped, the next call writes them.
     pub(super) async fn write_segment(&mut self) -> Result {
         self.fetch_lease_ttls().await;
-        let mark = &mut self.head.mark;
-        mark.until = mark.until.max(self.clock.until(mark.revision));
+        let point = &mut self.head.restore_point;
+        point.current_until = point.current_until.max(self.clock.current_until(point.revision));
         if let Some(first) = self.segment.revisions.first() {
-            let name = Name::Segment(Extent { first: first.number, last: *mark });
+            let name = ObjectName::Segment(SegmentRange { first: first.number, last: *point });
             self.context.writer.put(&self.id.path(name), &self.segment).await?;
-            self.context.status.record_segment(*mark);
+            self.context.status.record_segment(*point);
             let bytes = self.head.recorded_bytes.saturating_add(self.segment_bytes as u64);
             self.head.recorded_bytes = bytes;
-            self.stored.send_replace(Stored { revision: mark.revision, bytes });
+            self.flush_progress.send_replace(FlushProgress { revision: point.revision, bytes });
             self.segment = Segment::default();
             self.segment_bytes = 0;
             self.is_head_outdated = true;
@@ -192,23 +201,24 @@ impl<'a> Recorder<'a> {
     /// Writes the head if it has changed, or if its heartbeat deadline must be set, extended or
     /// cleared.
     async fn update_head(&mut self) -> Result {
-        let instant = Instant::now();
-        let is_current = self.clock.confirms(self.head.mark.revision);
-        let has_deadline = self.writer_info.promise != 0;
+        let monotonic_now = Instant::now();
+        let is_current = self.clock.is_confirmed_current(self.head.restore_point.revision);
+        let has_deadline = self.writer_info.heartbeat_deadline != 0;
         let has_changed = self.is_head_outdated
-            || *self.bases.borrow() != self.head.bases
+            || *self.base_snapshots.borrow() != self.head.base_snapshots
             || *self.hashes.borrow() != self.head.hashes
             || is_current != has_deadline;
-        if has_changed || (is_current && self.heartbeat.is_due(instant)) {
-            let interval = self.heartbeat.record_write(instant);
+        if has_changed || (is_current && self.heartbeat.is_due(monotonic_now)) {
+            let interval = self.heartbeat.record_write(monotonic_now);
             let interval = Nanos::try_from(interval.as_nanos()).unwrap_or(Nanos::MAX);
-            self.writer_info.promise = if is_current { now().saturating_add(interval) } else { 0 };
+            self.writer_info.heartbeat_deadline =
+                if is_current { now().saturating_add(interval) } else { 0 };
             self.write_head(Some(self.writer_info.clone())).await?;
-        } else if self.heartbeat.take_owner_check(instant) {
+        } else if self.heartbeat.take_owner_check(monotonic_now) {
             match self.context.writer.check_owner().await {
                 // A write is retried and reported until the store works again.
                 Err(Error::Store { .. }) => self.is_head_outdated = true,
-                checked => checked?,
+                result => result?,
             }
         }
         Ok(())
@@ -216,17 +226,17 @@ impl<'a> Recorder<'a> {
 
     /// Writes the head without a heartbeat deadline, at the end of a session.
     pub(super) async fn write_final_head(&mut self, is_stopping: bool) -> Result {
-        self.writer_info.promise = 0;
+        self.writer_info.heartbeat_deadline = 0;
         let writer_info = if is_stopping { None } else { Some(self.writer_info.clone()) };
         self.write_head(writer_info).await
     }
 
     async fn write_head(&mut self, writer_info: Option<WriterInfo>) -> Result {
-        self.head.presence = writer_info;
-        self.head.upkeep = self.context.writer.maintenance(self.id);
-        self.head.bases.clone_from(&self.bases.borrow());
+        self.head.writer_info = writer_info;
+        self.head.maintenance = self.context.writer.maintenance(self.id);
+        self.head.base_snapshots.clone_from(&self.base_snapshots.borrow());
         self.head.hashes.clone_from(&self.hashes.borrow());
-        self.context.writer.put(&self.id.path(Name::Head), &self.head).await?;
+        self.context.writer.put(&self.id.path(ObjectName::Head), &self.head).await?;
         self.is_head_outdated = false;
         Ok(())
     }

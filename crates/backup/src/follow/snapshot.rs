@@ -14,29 +14,44 @@ use tokio::time::timeout;
 
 use super::clock::Probe;
 use super::{STALL_TIMEOUT, stalled};
-use crate::base::{self, invalid};
+use crate::base_snapshot::{self, invalid};
 use crate::format::fingerprint;
 use crate::progress::Progress;
-use crate::{Base, Mark, Result, local_db, now};
+use crate::{BaseSnapshot, RestorePoint, Result, local_db, now};
 
 /// Returns a verified database and its metadata. `member` has only one endpoint.
-pub(super) async fn fetch(member: &Client, cluster: u64, work_dir: &Path) -> Result<(File, Base)> {
-    let file = base::scratch_file(work_dir)?;
+pub(super) async fn fetch(
+    member: &Client,
+    cluster: u64,
+    work_dir: &Path,
+) -> Result<(File, BaseSnapshot)> {
+    let file = base_snapshot::scratch_file(work_dir)?;
     // The member has applied what these two RPCs report, so the snapshot includes it.
     let auth = member.auth_status().await?;
     let probe = Probe::send(member).await?;
     let snapshot = Box::pin(member.with_timeout(STALL_TIMEOUT).snapshot()).await?;
-    let reached = now();
+    let first_seen_at = now();
     let bytes = snapshot.total_bytes;
     receive(snapshot, &file).await?;
     let (revision, fingerprint) = on_thread(&file, inspect).await?;
-    if probe.cluster != cluster || revision < probe.mark.revision {
+    if probe.cluster != cluster || revision < probe.observed.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
-    let mark = Mark { revision, reached, until: probe.mark.until };
+    let point =
+        RestorePoint { revision, first_seen_at, current_until: probe.observed.current_until };
     let auth_revision = auth.auth_revision;
     let auth_enabled = auth.enabled;
-    Ok((file, Base { mark, bytes, fingerprint, auth_revision, auth_enabled, ..Base::default() }))
+    Ok((
+        file,
+        BaseSnapshot {
+            restore_point: point,
+            bytes,
+            fingerprint,
+            auth_revision,
+            auth_enabled,
+            ..BaseSnapshot::default()
+        },
+    ))
 }
 
 /// Reads a database on another thread, so that probes and revisions are not blocked.
@@ -77,9 +92,9 @@ fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
     // A cluster without any write is at revision 1.
     let revision = stored.map_err(invalid)?.max(1);
     let mut changes = Vec::new();
-    local_db::scan(&database, |row| {
-        let change = row.change(&database)?;
-        if row.rev.main == revision {
+    local_db::scan(&database, |record| {
+        let change = record.change(&database)?;
+        if record.rev.main == revision {
             changes.extend(change);
         }
         Ok(())

@@ -12,14 +12,14 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::clock::Probe;
-use super::feed::Feed;
 use super::members::{self, Member};
+use super::revision_stream::RevisionStream;
 use super::{Context, FollowOptions, STALL_TIMEOUT, hash_check, is_fatal, stalled};
 use crate::discontinuity::write_reason;
 use crate::encryption::check_recipients;
-use crate::format::{Head, Upkeep};
+use crate::format::{Head, MaintenanceState};
 use crate::idle::WriterInfo;
-use crate::name::{Extent, Name};
+use crate::name::{ObjectName, SegmentRange};
 use crate::revisions::last_fingerprint;
 use crate::time::between;
 use crate::{Discontinuity, Error, Result, Store, Timeline, TimelineId, prune};
@@ -35,14 +35,14 @@ pub(super) struct SessionHistory {
     /// Why the next session must start a new timeline.
     pub(super) discontinuity: Option<Discontinuity>,
     /// Why later points need another base.
-    pub(super) needs_base: Cell<Option<&'static str>>,
+    pub(super) new_snapshot_reason: Cell<Option<&'static str>>,
     /// The last part of a base that this process has written, or whose checksum it has checked.
-    pub(super) checked_part: Cell<Option<Name>>,
+    pub(super) last_checked_part: Cell<Option<ObjectName>>,
     /// When the next hash check is due.
-    pub(super) hash_check_due: Cell<Option<Instant>>,
+    pub(super) next_hash_check_at: Cell<Option<Instant>>,
     /// The routes that sessions were tried on, the most recent last.
-    tried: RefCell<Vec<Route>>,
-    stalls: Cell<u32>,
+    tried_routes: RefCell<Vec<Route>>,
+    stall_count: Cell<u32>,
 }
 
 /// A member, and the endpoint through which it was reached.
@@ -56,33 +56,39 @@ impl SessionHistory {
     /// The current read timeout. It grows with each stall, since a large backlog slows down all
     /// members.
     pub(super) fn read_timeout(&self) -> Duration {
-        READ_TIMEOUT_MIN.saturating_mul(self.stalls.get().saturating_add(1)).min(STALL_TIMEOUT)
+        READ_TIMEOUT_MIN.saturating_mul(self.stall_count.get().saturating_add(1)).min(STALL_TIMEOUT)
     }
 
     pub(super) fn record_stall(&self) -> Error {
-        self.stalls.set(self.stalls.get().saturating_add(1));
+        self.stall_count.set(self.stall_count.get().saturating_add(1));
         stalled()
     }
 
     /// Prefers a member that agrees with the majority, has the stored revision, and has not failed
     /// lately.
-    fn choose(&self, members: Vec<Member>, mismatched_members: &[u64], revision: i64) -> Member {
-        let mut tried = self.tried.borrow_mut();
+    fn choose_member(
+        &self,
+        members: Vec<Member>,
+        mismatched_members: &[u64],
+        revision: i64,
+    ) -> Member {
+        let mut tried_routes = self.tried_routes.borrow_mut();
         let route = |member: &Member| Route {
             member: member.probe.member,
             endpoint: member.endpoint.name.clone(),
         };
         let best = members.into_iter().min_by_key(|member| {
             let has_hash_mismatch = mismatched_members.contains(&member.probe.member);
-            let is_behind = member.probe.mark.revision < revision;
-            let last_tried = tried.iter().position(|tried_route| *tried_route == route(member));
+            let is_behind = member.probe.observed.revision < revision;
+            let last_tried =
+                tried_routes.iter().position(|tried_route| *tried_route == route(member));
             (has_hash_mismatch, is_behind, last_tried)
         });
         let best = best.expect("a survey finds a member");
-        tried.retain(|tried_route| *tried_route != route(&best));
-        tried.push(route(&best));
-        if tried.len() > ROUTES_MAX {
-            tried.remove(0);
+        tried_routes.retain(|tried_route| *tried_route != route(&best));
+        tried_routes.push(route(&best));
+        if tried_routes.len() > ROUTES_MAX {
+            tried_routes.remove(0);
         }
         best
     }
@@ -97,40 +103,42 @@ struct Connections {
 }
 
 /// The state with which a session begins.
-pub(super) struct Start {
+pub(super) struct SessionStart {
     /// For probes and other short RPCs.
     pub(super) member: Member,
     /// Yields the revisions after the head.
-    pub(super) feed: Feed,
+    pub(super) revision_stream: RevisionStream,
     pub(super) timeline: Timeline,
     pub(super) head: Head,
     /// Whether the timeline is continued, and the cluster's Raft log shows no sign of a restore.
     pub(super) is_same_raft_log: bool,
 }
 
-impl Start {
-    /// Begins a new timeline if there is no `newest`, or if `history` gives a reason for it.
+impl SessionStart {
+    /// Begins a new timeline if there is no `newest_timeline`, or if `history` gives a reason for
+    /// it.
     pub(super) async fn new(
         context: Context<'_>,
-        newest: Option<TimelineId>,
+        newest_timeline: Option<TimelineId>,
         history: &SessionHistory,
     ) -> Result<Self> {
         let Context { options, writer, .. } = context;
-        let clusters = newest.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
+        let clusters =
+            newest_timeline.map(|id| id.cluster).into_iter().chain(options.accepted_cluster);
         let mut members = members::probe_endpoints(options, &Vec::from_iter(clusters)).await?;
         members::discover(options, &mut members).await;
         let mismatched_members = hash_check::mismatched_members(context, &members).await;
-        let previous = match newest {
+        let previous = match newest_timeline {
             Some(id) => Some(Timeline::load_recent(writer.store, id).await?),
             None => None,
         };
-        let has_other_writer =
-            !writer.has_claimed() && previous.as_ref().is_some_and(Timeline::has_active_writer);
-        if !writer.has_claimed() {
+        let has_other_writer = !writer.has_claimed_store()
+            && previous.as_ref().is_some_and(Timeline::has_active_writer);
+        if !writer.has_claimed_store() {
             check_takeover(context, previous.as_ref(), &members, has_other_writer).await?;
         }
-        let end = previous.as_ref().map_or(0, |timeline| timeline.end().revision);
-        let source = history.choose(members, &mismatched_members, end);
+        let last_revision = previous.as_ref().map_or(0, |timeline| timeline.end().revision);
+        let source = history.choose_member(members, &mismatched_members, last_revision);
         // The previous owner may have written newer revisions since the first probe.
         let member = Member::connect(&source.endpoint).await?;
         if member.probe.cluster != source.probe.cluster {
@@ -139,10 +147,10 @@ impl Start {
         // Behind a load balancer, the two connections may lead to different members.
         let member =
             Member { probe: Probe { member: source.probe.member, ..member.probe }, ..member };
-        let backup_age = previous
-            .as_ref()
-            .map(|timeline| between(timeline.end().until, member.probe.mark.until));
-        if !writer.has_claimed() && backup_age.is_some_and(|age| age > prune::STALENESS_MAX) {
+        let backup_age = previous.as_ref().map(|timeline| {
+            between(timeline.end().current_until, member.probe.observed.current_until)
+        });
+        if !writer.has_claimed_store() && backup_age.is_some_and(|age| age > prune::STALENESS_MAX) {
             writer.suspend_pruning();
             if options.retention.is_some() {
                 warn!(
@@ -188,33 +196,36 @@ impl Start {
             error => error,
         };
         probe
-            .check_follows(Probe { cluster: id.cluster, mark: timeline.end(), ..probe })
+            .check_follows(Probe { cluster: id.cluster, observed: timeline.end(), ..probe })
             .map_err(check_other_writer)?;
-        let index_offset = member.index_offset_bounds().await?;
-        let has_index_offset = timeline.head.as_ref().is_some_and(|head| head.surplus.is_some());
-        let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*index_offset.end());
+        let offset_bounds = member.index_offset_bounds().await?;
+        let has_index_offset =
+            timeline.head.as_ref().is_some_and(|head| head.index_offset.is_some());
+        let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*offset_bounds.end());
         // Storing the first base snapshot may outlast a session, or even the process.
         let awaits_base =
-            is_same_raft_log && timeline.bases.is_empty() && timeline.problems.is_empty();
+            is_same_raft_log && timeline.base_snapshots.is_empty() && timeline.problems.is_empty();
         let (mut head, fingerprint) = recover_head(writer.store, &timeline, awaits_base).await?;
         let last = LastRevision {
-            revision: head.mark.revision,
+            revision: head.restore_point.revision,
             fingerprint: &fingerprint,
             is_same_raft_log,
         };
-        let feed = open_feed_after(writer.store, source, last, history)
+        let revision_stream = open_stream_after(writer.store, source, last, history)
             .await
             .map_err(check_other_writer)?;
-        head.surplus = Some(*index_offset.start());
-        if let Some(stored) = &timeline.head
-            && !writer.has_claimed()
+        head.index_offset = Some(*offset_bounds.start());
+        if let Some(stored_head) = &timeline.head
+            && !writer.has_claimed_store()
         {
             // The directory of the timeline may have other permissions than the store.
-            writer.store.put(&id.path(Name::Head), stored).await?;
-            writer.claim(has_other_writer.then_some(stored.upkeep)).await?;
-            writer.put(&id.path(Name::Head), &with_writer_info(stored, options)).await?;
+            writer.store.put(&id.path(ObjectName::Head), stored_head).await?;
+            let previous_owner =
+                if has_other_writer { Some(stored_head.maintenance) } else { None };
+            writer.claim(previous_owner).await?;
+            writer.put(&id.path(ObjectName::Head), &with_writer_info(stored_head, options)).await?;
         }
-        Ok(Self { member, feed, timeline, head, is_same_raft_log })
+        Ok(Self { member, revision_stream, timeline, head, is_same_raft_log })
     }
 
     async fn start_timeline(
@@ -226,9 +237,9 @@ impl Start {
     ) -> Result<Self> {
         let number = previous.as_ref().map_or(1, |prev| prev.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
-        let index_offset = member.index_offset_bounds().await?;
+        let offset_bounds = member.index_offset_bounds().await?;
         let has_new_raft_log =
-            previous.as_ref().is_some_and(|prev| prev.has_new_raft_log(*index_offset.end()));
+            previous.as_ref().is_some_and(|prev| prev.has_new_raft_log(*offset_bounds.end()));
         let cause = match history.discontinuity.clone() {
             Some(gap) if has_new_raft_log && !gap.is_fork() => {
                 Some(Discontinuity::RaftLogChanged(gap.into()))
@@ -236,21 +247,26 @@ impl Start {
             cause => cause,
         };
         let head = Head {
-            mark: member.probe.mark,
+            restore_point: member.probe.observed,
             reason: write_reason(cause.as_ref()),
             is_fork: Some(cause.is_some_and(|cause| cause.is_fork())),
-            surplus: Some(*index_offset.start()),
+            index_offset: Some(*offset_bounds.start()),
             ..Head::default()
         };
-        let last =
-            LastRevision { revision: head.mark.revision, fingerprint: &[], is_same_raft_log: true };
-        let feed = open_feed_after(writer.store, source, last, history).await?;
-        if !writer.has_claimed() {
-            let stored = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
-            let maintenance = stored.map_or_else(Upkeep::default, |head| head.upkeep);
-            writer.claim(has_other_writer.then_some(maintenance)).await?;
+        let last = LastRevision {
+            revision: head.restore_point.revision,
+            fingerprint: &[],
+            is_same_raft_log: true,
+        };
+        let revision_stream = open_stream_after(writer.store, source, last, history).await?;
+        if !writer.has_claimed_store() {
+            let stored_head = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
+            let maintenance =
+                stored_head.map_or_else(MaintenanceState::default, |head| head.maintenance);
+            let previous_owner = if has_other_writer { Some(maintenance) } else { None };
+            writer.claim(previous_owner).await?;
         }
-        writer.put(&id.path(Name::Head), &with_writer_info(&head, options)).await?;
+        writer.put(&id.path(ObjectName::Head), &with_writer_info(&head, options)).await?;
         match previous {
             Some(_) => warn!(
                 timeline = number,
@@ -261,7 +277,7 @@ impl Start {
         }
         Ok(Self {
             member,
-            feed,
+            revision_stream,
             timeline: Timeline { id, ..Timeline::default() },
             head,
             is_same_raft_log: false,
@@ -278,8 +294,8 @@ async fn check_takeover(
 ) -> Result {
     check_recipients(writer.store).await?;
     let recipients = writer.store.encryption().labels();
-    if let Some(base) = previous.and_then(|timeline| timeline.bases.last())
-        && base.recipients != recipients
+    if let Some(base_snapshot) = previous.and_then(|timeline| timeline.base_snapshots.last())
+        && base_snapshot.recipients != recipients
     {
         if has_other_writer {
             return Err(Error::Rejected(
@@ -288,7 +304,7 @@ async fn check_takeover(
                     .to_owned(),
             ));
         }
-        warn_recipients_changed(&base.recipients, &recipients);
+        warn_recipients_changed(&base_snapshot.recipients, &recipients);
     }
     match try_snapshot(options, members).await {
         Err(error) if has_other_writer || is_fatal(&error) => return Err(error),
@@ -302,7 +318,10 @@ async fn check_takeover(
 /// A head that names this backup process. Without it, a second backup process would consider the
 /// store unowned until the first flush.
 fn with_writer_info(head: &Head, options: &FollowOptions) -> Head {
-    Head { presence: Some(WriterInfo::for_current_process(options.flush_interval)), ..head.clone() }
+    Head {
+        writer_info: Some(WriterInfo::for_current_process(options.flush_interval)),
+        ..head.clone()
+    }
 }
 
 fn warn_recipients_changed(old: &[String], new: &[String]) {
@@ -319,12 +338,13 @@ fn warn_recipients_changed(old: &[String], new: &[String]) {
 async fn try_snapshot(options: &FollowOptions, members: &[Member]) -> Result {
     let mut result = Ok(0);
     for member in members {
-        let opening = async {
+        let open_stream = async {
             let client = Member::connect(&member.endpoint).await?.client;
             Ok(Box::pin(client.with_timeout(READ_TIMEOUT_MIN).snapshot()).await?.total_bytes)
         };
-        result = opening.await;
-        if result.as_ref().err().is_none_or(is_fatal) {
+        result = open_stream.await;
+        let try_next_member = result.as_ref().is_err_and(|error| !is_fatal(error));
+        if !try_next_member {
             break;
         }
     }
@@ -344,33 +364,35 @@ async fn recover_head(
     timeline: &Timeline,
     awaits_base: bool,
 ) -> Result<(Head, Vec<u8>)> {
-    let mark = timeline.end();
-    let base = timeline.bases_for(mark.revision).next();
-    let is_restorable = base.is_some() || awaits_base;
-    let (Some(stored), true) = (&timeline.head, is_restorable) else {
+    let point = timeline.end();
+    let base_snapshot = timeline.bases_for(point.revision).next();
+    let is_restorable = base_snapshot.is_some() || awaits_base;
+    let (Some(stored_head), true) = (&timeline.head, is_restorable) else {
         let problem = timeline.problems.last().map(Error::to_string);
         return Err(problem.map_or(Discontinuity::NoBase, Discontinuity::Lost).into());
     };
-    let is_earlier = |segment: &Result<Extent>| {
-        segment.as_ref().is_ok_and(|extent| extent.last.revision < mark.revision)
+    let is_earlier = |segment: &Result<SegmentRange>| {
+        segment.as_ref().is_ok_and(|segment_range| segment_range.last.revision < point.revision)
     };
     let fingerprint = match timeline.segments().find(|segment| !is_earlier(segment)).transpose()? {
-        None => base.map(|base| base.fingerprint.clone()).unwrap_or_default(),
-        Some(extent) => match last_fingerprint(store, timeline.id, extent).await {
+        None => {
+            base_snapshot.map(|base_snapshot| base_snapshot.fingerprint.clone()).unwrap_or_default()
+        }
+        Some(segment_range) => match last_fingerprint(store, timeline.id, segment_range).await {
             Err(error) if error.is_loss() => {
                 return Err(Discontinuity::Lost(error.to_string()).into());
             }
             fingerprint => fingerprint?,
         },
     };
-    let mut bases: Vec<_> = timeline.expected_bases().collect();
-    if let Some(base) = base
-        && !bases.contains(&base.mark)
+    let mut base_snapshots: Vec<_> = timeline.expected_bases().collect();
+    if let Some(base_snapshot) = base_snapshot
+        && !base_snapshots.contains(&base_snapshot.restore_point)
     {
-        bases.push(base.mark);
-        bases.sort_unstable();
+        base_snapshots.push(base_snapshot.restore_point);
+        base_snapshots.sort_unstable();
     }
-    Ok((Head { mark, bases, ..stored.clone() }, fingerprint))
+    Ok((Head { restore_point: point, base_snapshots, ..stored_head.clone() }, fingerprint))
 }
 
 /// The last revision of a timeline.
@@ -383,36 +405,39 @@ struct LastRevision<'a> {
     is_same_raft_log: bool,
 }
 
-/// Opens the feed after a revision. If that has a fingerprint, it is read again and compared, since
-/// a restored cluster may have the same ID and other changes.
-async fn open_feed_after(
+/// Opens the stream after a revision. If that has a fingerprint, it is read again and compared,
+/// since a restored cluster may have the same ID and other changes.
+async fn open_stream_after(
     store: &Store,
     source: Member,
     last: LastRevision<'_>,
     history: &SessionHistory,
-) -> Result<Feed> {
+) -> Result<RevisionStream> {
     let Member { client, probe: Probe { cluster, .. }, .. } = source;
     let LastRevision { revision, fingerprint, is_same_raft_log } = last;
-    let opening = async {
+    let open_stream = async {
         if !fingerprint.is_empty() {
-            let mut feed = Feed::open(client.clone(), cluster, revision).await?;
-            match feed.next().await {
+            let mut revision_stream =
+                RevisionStream::open(client.clone(), cluster, revision).await?;
+            match revision_stream.next().await {
                 Ok(received)
                     if store.encryption().fingerprint_matches(fingerprint, &received.changes) =>
                 {
-                    return Ok(feed);
+                    return Ok(revision_stream);
                 }
                 Ok(_) => return Err(Discontinuity::RevisionMismatch(revision).into()),
                 // The cluster still has every revision that the backup lacks.
-                Err(_) if is_same_raft_log && feed.is_only_next_compacted() => {
+                Err(_) if is_same_raft_log && revision_stream.is_only_next_compacted() => {
                     history
-                        .needs_base
+                        .new_snapshot_reason
                         .set(Some("the last revision is compacted, and could not be compared"));
                 }
                 Err(error) => return Err(error),
             }
         }
-        Feed::open(client, cluster, revision.saturating_add(1)).await
+        RevisionStream::open(client, cluster, revision.saturating_add(1)).await
     };
-    timeout(history.read_timeout(), Box::pin(opening)).await.map_err(|_| history.record_stall())?
+    timeout(history.read_timeout(), Box::pin(open_stream))
+        .await
+        .map_err(|_| history.record_stall())?
 }

@@ -8,10 +8,10 @@ use prometheus::{Gauge, IntCounter, IntCounterVec, Opts, Registry};
 
 use super::FollowOptions;
 use crate::time::between;
-use crate::{Base, Error, Mark, Nanos, Pruned, TimelineId, now};
+use crate::{BaseSnapshot, Error, Nanos, Pruned, RestorePoint, TimelineId, now};
 
 /// How much time a healthy backup process may lose to an election or a slow write.
-const SLACK: Duration = Duration::from_secs(5);
+const HEALTH_GRACE_PERIOD: Duration = Duration::from_secs(5);
 
 /// The values of the label `kind`.
 #[derive(Clone, Copy)]
@@ -19,24 +19,25 @@ pub(super) enum Failure {
     Cluster,
     OtherCluster,
     Store,
-    Base,
+    BaseSnapshot,
     HashMismatch,
     Gap,
     Retention,
     Merge,
 }
 
-const KINDS: [&str; 8] =
+const FAILURE_LABELS: [&str; 8] =
     ["cluster", "other_cluster", "store", "base", "dispute", "gap", "retention", "merge"];
 
 #[derive(Default)]
 struct State {
     timeline: Option<TimelineId>,
-    /// The newest stored revision. Probes advance its `until` while the cluster stays at it.
-    stored: Mark,
+    /// The newest stored revision. Probes advance its `current_until` while the cluster stays at
+    /// it.
+    last_stored: RestorePoint,
     cluster_revision: i64,
-    base: Option<Base>,
-    /// What the store lacks to restore the newest revision from `base`.
+    base_snapshot: Option<BaseSnapshot>,
+    /// What the store lacks to restore the newest revision from `base_snapshot`.
     loss: Option<String>,
     pruned_at: Nanos,
     /// Why no session runs.
@@ -47,7 +48,7 @@ struct State {
 }
 
 pub(super) struct Status {
-    started: Nanos,
+    started_at: Nanos,
     age_max: Duration,
     /// Shared with the HTTP handlers.
     state: Mutex<State>,
@@ -63,11 +64,11 @@ impl Status {
         let counter = |name, help| IntCounter::with_opts(opts(name, help)).expect("a valid name");
         let failures = opts("failures_total", "Failures, by kind.");
         let failures = IntCounterVec::new(failures, &["kind"]).expect("a valid name");
-        KINDS.iter().for_each(|kind| failures.with_label_values(&[kind]).reset());
+        FAILURE_LABELS.iter().for_each(|kind| failures.with_label_values(&[kind]).reset());
         let cycle = options.flush_interval.saturating_add(options.probe_interval);
         Self {
-            started: now(),
-            age_max: cycle.saturating_mul(3).saturating_add(SLACK),
+            started_at: now(),
+            age_max: cycle.saturating_mul(3).saturating_add(HEALTH_GRACE_PERIOD),
             state: Mutex::default(),
             failures,
             written_objects: counter("written_objects_total", "Objects written by following."),
@@ -82,18 +83,23 @@ impl Status {
     }
 
     pub(super) fn count(&self, failure: Failure) {
-        self.failures.with_label_values(&[KINDS[failure as usize]]).inc();
+        self.failures.with_label_values(&[FAILURE_LABELS[failure as usize]]).inc();
     }
 
-    pub(super) fn record_start(&self, timeline: TimelineId, stored: Mark, base: Option<&Base>) {
+    pub(super) fn record_start(
+        &self,
+        timeline: TimelineId,
+        last_stored: RestorePoint,
+        base_snapshot: Option<&BaseSnapshot>,
+    ) {
         let mut state = self.state();
         // Only a new base snapshot clears a reported loss.
-        let is_same_base = state.base.as_ref() == base;
+        let is_same_base = state.base_snapshot.as_ref() == base_snapshot;
         *state = State {
             timeline: Some(timeline),
-            stored,
-            cluster_revision: stored.revision,
-            base: base.cloned(),
+            last_stored,
+            cluster_revision: last_stored.revision,
+            base_snapshot: base_snapshot.cloned(),
             loss: if is_same_base { state.loss.take() } else { None },
             pruned_at: state.pruned_at,
             ..State::default()
@@ -114,21 +120,22 @@ impl Status {
         state.is_other_cluster = matches!(error, Error::OtherCluster(_));
     }
 
-    pub(super) fn record_probe(&self, probe: Mark) {
+    pub(super) fn record_probe(&self, probe: RestorePoint) {
         let mut state = self.state();
         state.cluster_revision = probe.revision;
-        if probe.revision <= state.stored.revision {
-            state.stored.until = state.stored.until.max(probe.until);
+        if probe.revision <= state.last_stored.revision {
+            state.last_stored.current_until =
+                state.last_stored.current_until.max(probe.current_until);
         }
     }
 
-    pub(super) fn record_segment(&self, last: Mark) {
-        self.state().stored = last;
+    pub(super) fn record_segment(&self, last: RestorePoint) {
+        self.state().last_stored = last;
     }
 
-    pub(super) fn record_base(&self, base: &Base) {
+    pub(super) fn record_base(&self, base_snapshot: &BaseSnapshot) {
         let mut state = self.state();
-        state.base = Some(base.clone());
+        state.base_snapshot = Some(base_snapshot.clone());
         state.loss = None;
     }
 
@@ -157,30 +164,43 @@ impl Status {
     /// The timeline of the running session, if it has a base that no member has contradicted.
     pub(super) fn healthy_timeline(&self) -> Option<TimelineId> {
         let state = self.state();
-        let has_base = state.base.as_ref().is_some_and(|base| !base.is_disputed);
+        let has_base = state
+            .base_snapshot
+            .as_ref()
+            .is_some_and(|base_snapshot| !base_snapshot.has_hash_mismatch);
         let is_restorable = has_base && state.loss.is_none() && state.interruption.is_none();
         if is_restorable { state.timeline } else { None }
     }
 
     /// The time since the store was last known to have every revision of the cluster.
-    fn age(&self, state: &State) -> Duration {
-        between(state.timeline.map_or(self.started, |_| state.stored.until), now())
+    fn backup_age(&self, state: &State) -> Duration {
+        let complete_until = if state.timeline.is_some() {
+            state.last_stored.current_until
+        } else {
+            self.started_at
+        };
+        between(complete_until, now())
     }
 
     /// Why the backup is not healthy; `None` if it is.
     pub(super) fn unhealthy_reason(&self) -> Option<String> {
         let state = self.state();
-        let age = self.age(&state);
-        let unhealthy_reason = match &state.base {
+        let backup_age = self.backup_age(&state);
+        let unhealthy_reason = match &state.base_snapshot {
             _ if state.timeline.is_none() => "the follower has not reached the cluster".to_owned(),
             _ if state.is_other_cluster => "the backup has stopped".to_owned(),
             None => "the timeline has no base yet".to_owned(),
-            Some(base) if base.is_disputed => "members contradict the only base".to_owned(),
+            Some(base_snapshot) if base_snapshot.has_hash_mismatch => {
+                "members contradict the only base".to_owned()
+            }
             _ if state.loss.is_some() => {
                 format!("a new base is needed: {}", state.loss.as_deref().unwrap_or_default())
             }
-            _ if age > self.age_max => {
-                format!("the store may lack the changes of the last {} seconds", age.as_secs())
+            _ if backup_age > self.age_max => {
+                format!(
+                    "the store may lack the changes of the last {} seconds",
+                    backup_age.as_secs()
+                )
             }
             _ => return None,
         };
@@ -194,20 +214,20 @@ impl Status {
     pub(super) fn render(&self) -> String {
         let is_healthy = self.unhealthy_reason().is_none();
         let state = self.state();
-        let base = state.base.clone().unwrap_or_default();
+        let base_snapshot = state.base_snapshot.clone().unwrap_or_default();
         let seconds = |time: Nanos| time as f64 / 1e9;
         #[rustfmt::skip]
         let gauges = [
             ("healthy", "Whether /health reports success.", f64::from(u8::from(is_healthy))),
-            ("age_seconds", "Time since the newest stored revision was last known to be the cluster's newest.", self.age(&state).as_secs_f64()),
-            ("stored_revision", "The newest stored revision.", state.stored.revision as f64),
-            ("stored_revision_timestamp_seconds", "When the newest stored revision was first seen.", seconds(state.stored.reached)),
+            ("age_seconds", "Time since the newest stored revision was last known to be the cluster's newest.", self.backup_age(&state).as_secs_f64()),
+            ("stored_revision", "The newest stored revision.", state.last_stored.revision as f64),
+            ("stored_revision_timestamp_seconds", "When the newest stored revision was first seen.", seconds(state.last_stored.first_seen_at)),
             ("cluster_revision", "The cluster's revision at the last probe.", state.cluster_revision as f64),
             ("timeline", "The number of the timeline.", state.timeline.map_or(0, |id| id.number) as f64),
-            ("base_timestamp_seconds", "When the newest base was taken.", seconds(base.mark.reached)),
-            ("base_revision", "The revision of the newest base.", base.mark.revision as f64),
-            ("base_size_bytes", "The size of the newest base's database.", base.bytes as f64),
-            ("base_confirmations", "How many members had the hash of the newest base.", base.hash.as_ref().map_or(0, |hash| hash.members).into()),
+            ("base_timestamp_seconds", "When the newest base was taken.", seconds(base_snapshot.restore_point.first_seen_at)),
+            ("base_revision", "The revision of the newest base.", base_snapshot.restore_point.revision as f64),
+            ("base_size_bytes", "The size of the newest base's database.", base_snapshot.bytes as f64),
+            ("base_confirmations", "How many members had the hash of the newest base.", base_snapshot.hash.as_ref().map_or(0, |hash| hash.member_count).into()),
             ("retention_timestamp_seconds", "When retention last succeeded.", seconds(state.pruned_at)),
         ];
         let registry = Registry::new();

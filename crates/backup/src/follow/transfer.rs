@@ -19,18 +19,18 @@ use super::status::Failure;
 use super::{Backoff, Context, is_fatal, snapshot};
 use crate::format::PART_BYTES;
 use crate::hash::RecordedHash;
-use crate::name::Name;
+use crate::name::ObjectName;
 use crate::progress::Progress;
-use crate::{Base, Result, TimelineId};
+use crate::{BaseSnapshot, Result, TimelineId};
 
 /// The maximum retry backoff.
 pub(super) const BACKOFF_MAX: Duration = Duration::from_secs(600);
 
-pub(super) struct Transfer<'a> {
+pub(super) struct SnapshotTransfer<'a> {
     pub(super) context: Context<'a>,
     pub(super) id: TimelineId,
     /// Whether the timeline has no base.
-    pub(super) is_first: bool,
+    pub(super) is_first_snapshot: bool,
     pub(super) recorded_bytes: u64,
     /// The highest revision at which the present snapshot is known to belong to the timeline. Each
     /// new session lowers it.
@@ -38,22 +38,22 @@ pub(super) struct Transfer<'a> {
 }
 
 #[derive(Clone)]
-pub(super) struct Transferred {
-    pub(super) base: Base,
+pub(super) struct UploadedSnapshot {
+    pub(super) base_snapshot: BaseSnapshot,
     /// How long a member took to send the snapshot.
     pub(super) fetch_duration: Duration,
 }
 
-impl Transfer<'_> {
-    pub(super) async fn run(self) -> Result<Transferred> {
+impl SnapshotTransfer<'_> {
+    pub(super) async fn run(self) -> Result<UploadedSnapshot> {
         let writer = self.context.writer;
-        let (file, base, fetch_duration) = Box::pin(self.fetch_from_any()).await?;
-        let base = Base {
+        let (file, base_snapshot, fetch_duration) = Box::pin(self.fetch_from_any()).await?;
+        let base_snapshot = BaseSnapshot {
             recorded_bytes: self.recorded_bytes,
-            ..writer.store.encryption().prepare_metadata(base)
+            ..writer.store.encryption().prepare_metadata(base_snapshot)
         };
-        self.upload(&file, &base).await?;
-        Ok(Transferred { base, fetch_duration })
+        self.upload(&file, &base_snapshot).await?;
+        Ok(UploadedSnapshot { base_snapshot, fetch_duration })
     }
 
     /// Tries each member until one sends a snapshot that the others confirm. Also returns how long
@@ -62,7 +62,7 @@ impl Transfer<'_> {
     /// After the first round, a snapshot that cannot be compared is accepted. One with a hash
     /// mismatch is accepted only for a timeline without a base: otherwise the earlier base and the
     /// segments restore every point, and are more likely to be right.
-    async fn fetch_from_any(&self) -> Result<(File, Base, Duration)> {
+    async fn fetch_from_any(&self) -> Result<(File, BaseSnapshot, Duration)> {
         let Context { options, status, writer } = self.context;
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut accepts_unknown = false;
@@ -80,18 +80,18 @@ impl Transfer<'_> {
             for member in members {
                 let started_at = Instant::now();
                 let endpoint = &member.endpoint.name;
-                let (file, mut base, check) = match self.fetch_from(&member).await {
+                let (file, mut base_snapshot, check) = match self.fetch_from(&member).await {
                     Ok(fetched) => fetched,
                     Err(error) if is_fatal(&error) => return Err(error),
                     Err(error) => {
-                        status.count(Failure::Base);
+                        status.count(Failure::BaseSnapshot);
                         warn!(endpoint, %error, "cannot take a base; trying again");
                         continue;
                     }
                 };
                 match check {
                     SnapshotCheck::Confirmed(hash) => {
-                        base.hash = Some(RecordedHash::pack(writer.store, hash).await?)
+                        base_snapshot.hash = Some(RecordedHash::pack(writer.store, hash).await?)
                     }
                     SnapshotCheck::Unknown if accepts_unknown => {
                         warn!(
@@ -103,12 +103,13 @@ impl Transfer<'_> {
                         accepts_unknown = true;
                         continue;
                     }
-                    SnapshotCheck::Contradicted { hashes, is_tie } => {
+                    SnapshotCheck::Mismatch { hashes, is_tie } => {
                         status.count(Failure::HashMismatch);
-                        base.is_disputed = is_tie && had_only_ties && self.is_first;
+                        base_snapshot.has_hash_mismatch =
+                            is_tie && had_only_ties && self.is_first_snapshot;
                         has_tie |= is_tie;
                         has_majority |= !is_tie;
-                        let message = match base.is_disputed {
+                        let message = match base_snapshot.has_hash_mismatch {
                             true => {
                                 "storing a base that members contradict, since the timeline has no other"
                             }
@@ -117,33 +118,38 @@ impl Transfer<'_> {
                             }
                         };
                         warn!(endpoint, hashes, "{message}. Replace the member that is damaged");
-                        if !base.is_disputed {
+                        if !base_snapshot.has_hash_mismatch {
                             continue;
                         }
                     }
                 }
-                return Ok((file, base, started_at.elapsed()));
+                return Ok((file, base_snapshot, started_at.elapsed()));
             }
             had_only_ties = has_tie && !has_majority;
             backoff.wait().await;
         }
     }
 
-    async fn fetch_from(&self, member: &Member) -> Result<(File, Base, SnapshotCheck)> {
+    async fn fetch_from(&self, member: &Member) -> Result<(File, BaseSnapshot, SnapshotCheck)> {
         let options = self.context.options;
         self.revision_max.set(i64::MAX);
-        let (file, base) =
+        let (file, base_snapshot) =
             snapshot::fetch(&member.client, self.id.cluster, &options.work_dir).await?;
-        let check =
-            snapshot_check::check(options, self.id.cluster, &file, base.mark.revision).await?;
-        Ok((file, base, check))
+        let check = snapshot_check::check(
+            options,
+            self.id.cluster,
+            &file,
+            base_snapshot.restore_point.revision,
+        )
+        .await?;
+        Ok((file, base_snapshot, check))
     }
 
-    async fn upload(&self, mut file: &File, base: &Base) -> Result {
-        let mut progress = Progress::new("storing a base", base.bytes);
+    async fn upload(&self, mut file: &File, base_snapshot: &BaseSnapshot) -> Result {
+        let mut progress = Progress::new("storing a base", base_snapshot.bytes);
         file.rewind()?;
-        for index in 0..base.parts() {
-            if base.mark.revision > self.revision_max.get() {
+        for index in 0..base_snapshot.parts() {
+            if base_snapshot.restore_point.revision > self.revision_max.get() {
                 // The caller abandons this base.
                 break;
             }
@@ -151,7 +157,10 @@ impl Transfer<'_> {
             let length = file.take(PART_BYTES).read_to_end(&mut part)?;
             self.context
                 .writer
-                .put(&self.id.path(Name::Part(base.mark, index)), &Bytes::from(part))
+                .put(
+                    &self.id.path(ObjectName::Part(base_snapshot.restore_point, index)),
+                    &Bytes::from(part),
+                )
                 .await?;
             progress.advance(length);
         }

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::Backoff;
 use super::status::Status;
-use crate::format::Upkeep;
+use crate::format::MaintenanceState;
 use crate::name::OWNER;
 use crate::time::between;
 use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
@@ -28,11 +28,11 @@ pub(super) struct Writer<'a> {
     pub(super) store: &'a Store,
     status: &'a Status,
     identity: String,
-    has_claimed: Cell<bool>,
+    has_claimed_store: Cell<bool>,
     pruning_suspended_until: Cell<Instant>,
     /// The timeline to which `maintenance` belongs.
     timeline: Cell<Option<TimelineId>>,
-    maintenance: Cell<Upkeep>,
+    maintenance: Cell<MaintenanceState>,
 }
 
 impl<'a> Writer<'a> {
@@ -42,26 +42,26 @@ impl<'a> Writer<'a> {
             store,
             status,
             identity,
-            has_claimed: Cell::new(false),
+            has_claimed_store: Cell::new(false),
             pruning_suspended_until: Cell::new(Instant::now()),
             timeline: Cell::new(None),
-            maintenance: Cell::new(Upkeep {
-                keep: retention.map(|policy| policy.window.as_secs()),
-                keep_daily: retention.map(|policy| policy.daily.as_secs()),
-                ..Upkeep::default()
+            maintenance: Cell::new(MaintenanceState {
+                retention_window_secs: retention.map(|policy| policy.window.as_secs()),
+                daily_retention_secs: retention.map(|policy| policy.daily.as_secs()),
+                ..MaintenanceState::default()
             }),
         }
     }
 
-    pub(super) fn has_claimed(&self) -> bool {
-        self.has_claimed.get()
+    pub(super) fn has_claimed_store(&self) -> bool {
+        self.has_claimed_store.get()
     }
 
     /// Until when this backup process must not prune, because its retention or its clock may be
     /// wrong.
     pub(super) fn pruning_suspended_until(&self) -> Option<Instant> {
-        let until = self.pruning_suspended_until.get();
-        if until > Instant::now() { Some(until) } else { None }
+        let deadline = self.pruning_suspended_until.get();
+        if deadline > Instant::now() { Some(deadline) } else { None }
     }
 
     pub(super) fn suspend_pruning(&self) {
@@ -69,10 +69,12 @@ impl<'a> Writer<'a> {
     }
 
     fn suspend_pruning_for(&self, duration: Duration) {
-        self.pruning_suspended_until.update(|until| until.max(Instant::now() + duration));
+        self.pruning_suspended_until.update(|deadline| deadline.max(Instant::now() + duration));
         let end = now().saturating_add(duration.as_nanos().try_into().unwrap_or(Nanos::MAX));
-        self.maintenance
-            .update(|state| Upkeep { probation_end: end.max(state.probation_end), ..state });
+        self.maintenance.update(|state| MaintenanceState {
+            pruning_suspended_until: end.max(state.pruning_suspended_until),
+            ..state
+        });
     }
 
     /// The timeline of the last session.
@@ -82,18 +84,34 @@ impl<'a> Writer<'a> {
 
     /// Records the timeline of a session, and where its head says that pruning and merging
     /// continue.
-    pub(super) fn enter(&self, id: TimelineId, Upkeep { thinned_to, merged_to, .. }: Upkeep) {
+    pub(super) fn set_timeline(
+        &self,
+        id: TimelineId,
+        MaintenanceState { daily_only_before, merged_before, .. }: MaintenanceState,
+    ) {
         if self.timeline.replace(Some(id)) != Some(id) {
-            self.maintenance.update(|state| Upkeep { thinned_to, merged_to, ..state });
+            self.maintenance.update(|state| MaintenanceState {
+                daily_only_before,
+                merged_before,
+                ..state
+            });
         }
     }
 
     /// What the next head of a timeline records.
-    pub(super) fn maintenance(&self, id: TimelineId) -> Upkeep {
-        if self.timeline() == Some(id) { self.maintenance.get() } else { Upkeep::default() }
+    pub(super) fn maintenance(&self, id: TimelineId) -> MaintenanceState {
+        if self.timeline() == Some(id) {
+            self.maintenance.get()
+        } else {
+            MaintenanceState::default()
+        }
     }
 
-    pub(super) fn update_maintenance(&self, id: TimelineId, update: impl FnOnce(&mut Upkeep)) {
+    pub(super) fn update_maintenance(
+        &self,
+        id: TimelineId,
+        update: impl FnOnce(&mut MaintenanceState),
+    ) {
         if self.timeline() == Some(id) {
             let mut state = self.maintenance.get();
             update(&mut state);
@@ -103,19 +121,19 @@ impl<'a> Writer<'a> {
 
     /// Takes over the store. The previous owner exits when it notices that. `previous_owner` is
     /// from the head of one that seems to be active.
-    pub(super) async fn claim(&self, previous_owner: Option<Upkeep>) -> Result {
+    pub(super) async fn claim(&self, previous_owner: Option<MaintenanceState>) -> Result {
         self.store.put(OWNER, &self.identity).await?;
-        self.has_claimed.set(true);
+        self.has_claimed_store.set(true);
         let Some(previous_owner) = previous_owner else { return Ok(()) };
         let local = self.maintenance.get();
-        if local.keep.is_some()
-            && local.keep == previous_owner.keep
-            && local.keep_daily == previous_owner.keep_daily
+        if local.retention_window_secs.is_some()
+            && local.retention_window_secs == previous_owner.retention_window_secs
+            && local.daily_retention_secs == previous_owner.daily_retention_secs
         {
             // A killed process also appears active. If each restart began a new one-hour grace
             // period, frequent restarts would stop all pruning.
             self.suspend_pruning_for(
-                between(now(), previous_owner.probation_end).min(PRUNE_GRACE_PERIOD),
+                between(now(), previous_owner.pruning_suspended_until).min(PRUNE_GRACE_PERIOD),
             );
             warn!("taking over from a follower that was at work, with the same retention");
         } else {

@@ -27,7 +27,7 @@ pub(super) fn parse(text: &str, now: &ZonedDateTime) -> Result<Timestamp, String
     let zone = now.time_zone();
     match fields.zone {
         Some(Zone::Offset(offset)) => offset.to_timestamp(local).map_err(|_| NOT_A_POINT.into()),
-        Some(Zone::Name(name)) => in_named_zone(local, name, zone),
+        Some(Zone::Abbreviation(name)) => in_named_zone(local, name, zone),
         None => zone.to_ambiguous_timestamp(local).unambiguous().map_err(|_| {
             "is a time that the local time zone skips or repeats. Add the date and an offset".into()
         }),
@@ -78,7 +78,7 @@ fn in_named_zone(local: DateTime, name: &str, zone: &TimeZone) -> Result<Timesta
 #[derive(Clone, Copy)]
 enum Zone<'a> {
     Offset(Offset),
-    Name(&'a str),
+    Abbreviation(&'a str),
 }
 
 #[derive(Default)]
@@ -99,7 +99,7 @@ impl<'a> Fields<'a> {
     /// midnight.
     fn from_iso(tokens: &'a [String]) -> Option<Self> {
         let (local, zone) = match tokens.split_last()? {
-            (last, rest) if is_zone_name(last) => (rest.join(" "), Some(Zone::Name(last))),
+            (last, rest) if is_zone_name(last) => (rest.join(" "), Some(Zone::Abbreviation(last))),
             _ => (tokens.join(" "), None),
         };
         // The parser of local times would ignore an offset or a zone.
@@ -125,25 +125,25 @@ impl<'a> Fields<'a> {
         };
         let digits = if token.bytes().all(|byte| byte.is_ascii_digit()) { token.len() } else { 0 };
         if token.eq_ignore_ascii_case("today") {
-            set(&mut self.days_ago, 0)
+            set_once(&mut self.days_ago, 0)
         } else if token.eq_ignore_ascii_case("yesterday") {
-            set(&mut self.days_ago, 1)
+            set_once(&mut self.days_ago, 1)
         } else if matches!(digits, 1 | 2) {
-            set(&mut self.day, token.parse().ok()?)
+            set_once(&mut self.day, token.parse().ok()?)
         } else if digits == 4 {
-            set(&mut self.year, token.parse().ok()?)
+            set_once(&mut self.year, token.parse().ok()?)
         } else if token.starts_with(['+', '-']) {
-            set(&mut self.zone, Zone::Offset(read(&["%z", "%:z", "%:::z"])?.offset()?))
+            set_once(&mut self.zone, Zone::Offset(read(&["%z", "%:z", "%:::z"])?.offset()?))
         } else if let Some(read) = read(&["%a", "%A"]) {
-            set(&mut self.weekday, read.weekday()?)
+            set_once(&mut self.weekday, read.weekday()?)
         } else if let Some(read) = read(&["%b", "%B"]) {
-            set(&mut self.month, read.month()?)
+            set_once(&mut self.month, read.month()?)
         } else if let Some(read) = read(&TIME_FORMATS) {
-            set(&mut self.time, read.to_time().ok()?)
+            set_once(&mut self.time, read.to_time().ok()?)
         } else if is_zone_name(token) {
-            set(&mut self.zone, Zone::Name(token))
+            set_once(&mut self.zone, Zone::Abbreviation(token))
         } else if token.len() == "YYYY-MM-DD".len() {
-            set(&mut self.date, token.parse().ok()?)
+            set_once(&mut self.date, token.parse().ok()?)
         } else {
             None
         }
@@ -168,7 +168,7 @@ impl<'a> Fields<'a> {
     fn recent_date(&self, now: &ZonedDateTime) -> Result<Date, String> {
         let today = match self.zone {
             Some(Zone::Offset(_)) => return Err("has an offset, but no date. Add it".into()),
-            Some(Zone::Name(name)) if is_one_of(name, &UTC_NAMES) => {
+            Some(Zone::Abbreviation(name)) if is_one_of(name, &UTC_NAMES) => {
                 Offset::UTC.to_datetime(now.timestamp()).date()
             }
             _ => now.date(),
@@ -187,8 +187,11 @@ fn is_zone_name(token: &str) -> bool {
     (1..=6).contains(&token.len()) && token.bytes().all(|byte| byte.is_ascii_alphabetic())
 }
 
-fn set<T>(field: &mut Option<T>, value: T) -> Option<()> {
-    field.replace(value).is_none().then_some(())
+fn set_once<T>(field: &mut Option<T>, value: T) -> Option<()> {
+    match field.replace(value) {
+        None => Some(()),
+        Some(_) => None,
+    }
 }
 
 #[cfg(test)]

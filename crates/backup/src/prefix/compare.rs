@@ -7,7 +7,7 @@ use std::iter::Peekable;
 use api::mvccpb::KeyValue;
 use bytes::Bytes;
 
-use super::live::Pages;
+use super::live::KeyPager;
 use super::{Action, Difference, PrefixRestore};
 use crate::Result;
 
@@ -19,13 +19,13 @@ pub(super) fn is_same(left: Option<&KeyValue>, right: Option<&KeyValue>) -> bool
 /// The differences at one revision of the cluster.
 pub(super) struct Differences<'a> {
     restore: &'a PrefixRestore<'a>,
-    live: Pages<'a>,
+    live: KeyPager<'a>,
     desired: Peekable<Values<'a, Bytes, KeyValue>>,
 }
 
 impl<'a> Differences<'a> {
     pub(super) fn new(restore: &'a PrefixRestore<'a>, revision: i64) -> Self {
-        let live = Pages::new(&restore.cluster, revision);
+        let live = KeyPager::new(&restore.cluster, revision);
         Self { restore, live, desired: restore.desired.values().peekable() }
     }
 
@@ -77,7 +77,7 @@ impl<'a> Differences<'a> {
 
 /// How a present difference relates to the preview.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum PreviewStatus {
     /// The preview has shown it.
     Planned,
     /// The preview has shown the key, but it was changed since.
@@ -88,7 +88,7 @@ pub(super) enum State {
 
 /// The present differences, compared with those of a preview. What an earlier run has written no
 /// longer differs.
-pub(super) struct Remaining<'a> {
+pub(super) struct RemainingDifferences<'a> {
     current: Differences<'a>,
     /// `None` if the cluster is still at the previewed revision.
     previewed: Option<Differences<'a>>,
@@ -96,20 +96,20 @@ pub(super) struct Remaining<'a> {
     last_previewed: Option<Difference>,
 }
 
-impl<'a> Remaining<'a> {
+impl<'a> RemainingDifferences<'a> {
     pub(super) fn new(restore: &'a PrefixRestore<'a>, previewed: i64, current: i64) -> Self {
         let previewed =
             if previewed == current { None } else { Some(Differences::new(restore, previewed)) };
         Self { current: Differences::new(restore, current), previewed, last_previewed: None }
     }
 
-    pub(super) async fn next(&mut self) -> Result<Option<(State, Difference)>> {
+    pub(super) async fn next(&mut self) -> Result<Option<(PreviewStatus, Difference)>> {
         let Some(current) = self.current.next().await? else { return Ok(None) };
         if current.action == Action::Skip {
-            return Ok(Some((State::Planned, current)));
+            return Ok(Some((PreviewStatus::Planned, current)));
         }
         let Some(previewed) = &mut self.previewed else {
-            return Ok(Some((State::Planned, current)));
+            return Ok(Some((PreviewStatus::Planned, current)));
         };
         while self
             .last_previewed
@@ -127,10 +127,10 @@ impl<'a> Remaining<'a> {
             .filter(|last_previewed| last_previewed.key == current.key)
         {
             Some(last_previewed) if last_previewed.mod_revision() == current.mod_revision() => {
-                State::Planned
+                PreviewStatus::Planned
             }
-            Some(_) => State::Conflict,
-            None => State::Unplanned,
+            Some(_) => PreviewStatus::Conflict,
+            None => PreviewStatus::Unplanned,
         };
         Ok(Some((state, current)))
     }

@@ -29,7 +29,7 @@ pub(super) struct Cluster {
     id: u64,
     /// Whether the backup is of this cluster. In another, the same lease ID may belong to another
     /// owner.
-    is_origin: bool,
+    is_source_cluster: bool,
     /// The key range of the prefix, as etcd's API encodes it.
     range: Range<Vec<u8>>,
     /// Whether each lease that was looked up exists.
@@ -37,7 +37,10 @@ pub(super) struct Cluster {
 }
 
 impl Cluster {
-    pub(super) async fn connect(options: &PrefixOptions<'_>, origin: u64) -> Result<Self> {
+    pub(super) async fn connect(
+        options: &PrefixOptions<'_>,
+        source_cluster_id: u64,
+    ) -> Result<Self> {
         // The client's default request size limit is too small for a server with a raised
         // `--max-request-bytes`.
         let config = || options.client.clone();
@@ -48,13 +51,20 @@ impl Cluster {
             prefix => prefix.to_vec()..client::prefix_end(prefix).into(),
         };
         let id = header(&client, &range.start).await?.cluster_id;
-        if id != origin && !options.allow_other_cluster {
+        if id != source_cluster_id && !options.allow_other_cluster {
             return Err(Error::Rejected(format!(
-                "the backup is of cluster {origin:x}, but the endpoints belong to cluster {id:x}. Check \
+                "the backup is of cluster {source_cluster_id:x}, but the endpoints belong to cluster {id:x}. Check \
                  --endpoints. To restore into another cluster on purpose, add --allow-other-cluster"
             )));
         }
-        Ok(Self { client, pager, id, is_origin: id == origin, range, leases: RefCell::default() })
+        Ok(Self {
+            client,
+            pager,
+            id,
+            is_source_cluster: id == source_cluster_id,
+            range,
+            leases: RefCell::default(),
+        })
     }
 
     pub(super) async fn revision(&self) -> Result<i64> {
@@ -80,7 +90,7 @@ impl Cluster {
     }
 
     pub(super) async fn has_lease(&self, id: i64) -> Result<bool> {
-        if !self.is_origin {
+        if !self.is_source_cluster {
             return Ok(false);
         }
         let cached = self.leases.borrow().get(&id).copied();
@@ -124,26 +134,26 @@ pub(super) fn is_too_large(error: &client::Error) -> bool {
 }
 
 /// The keys under the prefix at one revision, in order.
-pub(super) struct Pages<'a> {
+pub(super) struct KeyPager<'a> {
     cluster: &'a Cluster,
     revision: i64,
     /// The first key of the next page; `None` after the last page.
-    from: Option<Vec<u8>>,
+    next_key: Option<Vec<u8>>,
     limit: usize,
     page: VecDeque<KeyValue>,
     progress: Option<Progress>,
 }
 
-impl<'a> Pages<'a> {
+impl<'a> KeyPager<'a> {
     pub(super) fn new(cluster: &'a Cluster, revision: i64) -> Self {
         let from = Some(cluster.range.start.clone());
         let page = VecDeque::new();
-        Self { cluster, revision, from, limit: FIRST_PAGE_KEYS, page, progress: None }
+        Self { cluster, revision, next_key: from, limit: FIRST_PAGE_KEYS, page, progress: None }
     }
 
     pub(super) async fn peek(&mut self) -> Result<Option<&KeyValue>> {
         while self.page.is_empty()
-            && let Some(from) = self.from.clone()
+            && let Some(from) = self.next_key.clone()
         {
             let Cluster { client, pager, range, .. } = self.cluster;
             let reader = if self.limit == 1 { client } else { pager };
@@ -171,7 +181,7 @@ impl<'a> Pages<'a> {
         let keys_per_page = PAGE_BYTES.saturating_mul(keys) / response.encoded_len().max(1);
         self.limit = keys_per_page.min(self.limit * 4).clamp(1, PAGE_KEYS_MAX);
         let last = if response.more { response.kvs.last() } else { None };
-        self.from = last.map(|kv| [&kv.key[..], &[0]].concat());
+        self.next_key = last.map(|kv| [&kv.key[..], &[0]].concat());
         let progress = || Progress::new("reading the cluster's keys", total);
         self.progress.get_or_insert_with(progress).advance(keys);
         self.page = response.kvs.into();

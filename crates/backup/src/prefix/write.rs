@@ -15,7 +15,7 @@ use bytes::Bytes;
 use client::{Code, Compare, Comparison, Delete, EtcdError, Put, TxnResponse};
 use tracing::{info, warn};
 
-use super::compare::{Remaining, State, is_same};
+use super::compare::{PreviewStatus, RemainingDifferences, is_same};
 use super::live::{Cluster, is_too_large, with_advice};
 use super::{Action, Difference, PREVIEW_AGAIN};
 use crate::{Error, Result};
@@ -59,11 +59,14 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         }
     }
 
-    pub(super) async fn write_all(mut self, mut remaining: Remaining<'_>) -> Result {
-        while let Some((state, difference)) = remaining.next().await? {
+    pub(super) async fn write_all(
+        mut self,
+        mut remaining_differences: RemainingDifferences<'_>,
+    ) -> Result {
+        while let Some((state, difference)) = remaining_differences.next().await? {
             if difference.action == Action::Skip {
                 (self.on_written)(&difference)?;
-            } else if state == State::Planned {
+            } else if state == PreviewStatus::Planned {
                 self.enqueue(detached(difference));
             }
             while self.next_batch_len() < self.queue.len() {

@@ -12,9 +12,9 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use super::{Span, Store};
+use super::{ObjectRange, Store};
 use crate::listing::{Entry, Listing, PAGE_ENTRIES, Sorter};
-use crate::name::{Name, OWNER};
+use crate::name::{OWNER, ObjectName};
 use crate::{Result, TimelineId};
 
 /// How many directories have an index. A prune may still work on a timeline that the backup process
@@ -33,7 +33,7 @@ pub(crate) struct Directory {
     /// The most recently used comes last.
     indexes: tokio::sync::Mutex<Vec<Index>>,
     /// Has a lock of its own, so that no write waits for a scan.
-    tracked: Mutex<Tracked>,
+    tracker: Mutex<ChangeTracker>,
 }
 
 #[derive(Debug)]
@@ -43,39 +43,41 @@ struct Index {
 }
 
 #[derive(Debug, Default)]
-struct Tracked {
+struct ChangeTracker {
     /// For each valid index, the names that have changed since it was last used, and whether they
     /// exist.
-    changes: BTreeMap<TimelineId, BTreeMap<Name, bool>>,
+    changes: BTreeMap<TimelineId, BTreeMap<ObjectName, bool>>,
     temporary_files: BTreeSet<PathBuf>,
 }
 
-/// A page of a span.
+/// A page of a range.
 pub(super) struct ListPage {
     pub(super) entries: Vec<Entry>,
-    /// The name after which the span may go on.
-    pub(super) last: Option<Name>,
+    /// The name after which the range may go on.
+    pub(super) last: Option<ObjectName>,
     /// Whether another process has removed a name.
     pub(super) is_outdated: bool,
 }
 
 impl Directory {
     pub(crate) fn new(root: PathBuf) -> Self {
-        Self { root, indexes: tokio::sync::Mutex::default(), tracked: Mutex::default() }
+        Self { root, indexes: tokio::sync::Mutex::default(), tracker: Mutex::default() }
     }
 
-    fn tracked(&self) -> MutexGuard<'_, Tracked> {
-        self.tracked.lock().unwrap_or_else(PoisonError::into_inner)
+    fn tracker(&self) -> MutexGuard<'_, ChangeTracker> {
+        self.tracker.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Records a write or a deletion of this process.
     pub(super) fn record_change(&self, path: &str, exists: bool) {
-        let Some((id, name)) = TimelineId::of_path(path).zip(Name::of_path(path)) else { return };
-        let mut tracked = self.tracked();
-        let Some(changes) = tracked.changes.get_mut(&id) else { return };
+        let Some((id, name)) = TimelineId::of_path(path).zip(ObjectName::of_path(path)) else {
+            return;
+        };
+        let mut tracker = self.tracker();
+        let Some(changes) = tracker.changes.get_mut(&id) else { return };
         changes.insert(name, exists);
         if changes.len() > CHANGES_MAX {
-            tracked.changes.remove(&id);
+            tracker.changes.remove(&id);
         }
     }
 
@@ -91,22 +93,23 @@ impl Directory {
         self: &Arc<Self>,
         store: &Store,
         id: TimelineId,
-        start: Bound<Name>,
-        span: Option<&Span>,
+        start: Bound<ObjectName>,
+        object_range: Option<&ObjectRange>,
     ) -> Result<ListPage> {
         let page = self.with_index(store, id, |names| names.page(start)).await?;
         let names = page.iter().map(|entry| entry.name);
-        let names =
-            Vec::from_iter(names.take_while(|name| span.is_none_or(|span| span.contains(*name))));
+        let names = Vec::from_iter(names.take_while(|name| {
+            object_range.is_none_or(|object_range| object_range.contains(*name))
+        }));
         let last = if names.len() == page.len() { names.last().copied() } else { None };
         // `verify` adds these concurrently with a backup process, and removes nothing.
         let rejections = names.iter().filter_map(|name| match name {
-            Name::Base(mark) => Some(Name::Rejected(*mark)),
+            ObjectName::BaseSnapshot(point) => Some(ObjectName::Rejected(*point)),
             _ => None,
         });
         let candidates = Vec::from_iter(names.iter().copied().chain(rejections));
         let dir = self.root.join(id.to_string());
-        let entries = store.on_disk(id, move || existing(&dir, candidates)).await?;
+        let entries = store.on_disk(id, move || stat_existing(&dir, candidates)).await?;
         let mut is_outdated = false;
         let present = BTreeSet::from_iter(entries.iter().map(|entry| entry.name));
         for name in names.into_iter().filter(|name| !present.contains(name)) {
@@ -124,11 +127,11 @@ impl Directory {
     ) -> Result<T> {
         let mut indexes = self.indexes.lock().await;
         let index = indexes.iter().position(|index| index.id == id).map(|at| indexes.remove(at));
-        let changes = self.tracked().changes.insert(id, BTreeMap::new());
+        let changes = self.tracker().changes.insert(id, BTreeMap::new());
         let names = match (index, changes) {
             (Some(index), Some(changes)) if changes.is_empty() => index.names,
             (Some(Index { mut names, .. }), Some(changes)) => {
-                let updating = store.compute(move |_| {
+                let updating = store.run_blocking(move |_| {
                     changes.into_iter().try_for_each(|(name, exists)| names.set(name, exists))?;
                     Ok(names)
                 });
@@ -139,7 +142,7 @@ impl Directory {
         let result = read(&names)?;
         indexes.push(Index { id, names });
         if indexes.len() > INDEXES_MAX {
-            self.tracked().changes.remove(&indexes.remove(0).id);
+            self.tracker().changes.remove(&indexes.remove(0).id);
         }
         Ok(result)
     }
@@ -157,7 +160,7 @@ impl Directory {
             }
             sorter = store.sort(sorter, entries).await?;
         }
-        store.compute(|_| sorter.finish()).await
+        store.run_blocking(|_| sorter.finish()).await
     }
 
     /// Reads the next page of names, without sizes.
@@ -168,12 +171,12 @@ impl Directory {
         {
             let text = file.file_name();
             let text = text.to_string_lossy();
-            if let Some(name) = Name::parse(&text) {
+            if let Some(name) = ObjectName::parse(&text) {
                 entries.push(Entry { name, bytes: 0 });
             } else if is_temporary(&text) {
-                let mut tracked = self.tracked();
-                if tracked.temporary_files.len() < TEMPORARY_FILES_MAX {
-                    tracked.temporary_files.insert(file.path());
+                let mut tracker = self.tracker();
+                if tracker.temporary_files.len() < TEMPORARY_FILES_MAX {
+                    tracker.temporary_files.insert(file.path());
                 }
             }
         }
@@ -182,7 +185,7 @@ impl Directory {
 
     /// Removes the old temporary files of killed writers that scans have found.
     pub(super) fn remove_temporary_files(&self) -> io::Result<()> {
-        let mut paths = self.tracked().temporary_files.clone();
+        let mut paths = self.tracker().temporary_files.clone();
         let owner_files =
             (1..=TEMPORARY_FILES_MAX).map(|number| self.root.join(format!("{OWNER}#{number}")));
         paths.extend(owner_files.take_while(|path| path.exists()));
@@ -198,7 +201,7 @@ impl Directory {
                     let _ = fs::remove_dir(dir);
                 }
             }
-            self.tracked().temporary_files.remove(&path);
+            self.tracker().temporary_files.remove(&path);
         }
         Ok(())
     }
@@ -206,11 +209,12 @@ impl Directory {
 
 /// `object_store` writes to `NAME#NUMBER`, and renames that.
 fn is_temporary(file: &str) -> bool {
-    file.split_once('#')
-        .is_some_and(|(name, number)| Name::parse(name).is_some() && number.parse::<u32>().is_ok())
+    file.split_once('#').is_some_and(|(name, number)| {
+        ObjectName::parse(name).is_some() && number.parse::<u32>().is_ok()
+    })
 }
 
-fn existing(dir: &Path, names: Vec<Name>) -> io::Result<Vec<Entry>> {
+fn stat_existing(dir: &Path, names: Vec<ObjectName>) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for name in names {
         let file = if_found(dir.join(name.to_string()).metadata())?;

@@ -9,10 +9,10 @@ use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use super::Store;
 use super::directory::Directory;
 use crate::listing::{Entry, Listing, Sorter};
-use crate::name::{Kind, Name};
+use crate::name::{ObjectKind, ObjectName};
 use crate::{Nanos, Result, TimelineId};
 
-/// The names in the first page of a span that may end early. Each further page is twice as long.
+/// The names in the first page of a range that may end early. Each further page is twice as long.
 const PAGE_KEYS_MIN: usize = 16;
 const PAGE_KEYS_MAX: usize = 1000;
 
@@ -34,40 +34,41 @@ pub(crate) struct Bucket {
 
 /// Consecutive objects of one kind.
 #[derive(Clone, Debug)]
-pub(crate) struct Span {
-    pub(crate) kind: Kind,
+pub(crate) struct ObjectRange {
+    pub(crate) kind: ObjectKind,
     /// The revisions with which their names begin.
     pub(crate) revisions: RangeInclusive<i64>,
-    /// The span ends before the first object with a later time.
-    pub(crate) until: Option<Nanos>,
+    /// The range ends before the first object with a later time.
+    pub(crate) end_time: Option<Nanos>,
     /// The listing may end after this many objects.
     pub(crate) limit: usize,
 }
 
-impl Span {
-    pub(crate) fn new(kind: Kind, revisions: RangeInclusive<i64>) -> Self {
-        Self { kind, revisions, until: None, limit: usize::MAX }
+impl ObjectRange {
+    pub(crate) fn new(kind: ObjectKind, revisions: RangeInclusive<i64>) -> Self {
+        Self { kind, revisions, end_time: None, limit: usize::MAX }
     }
 
-    pub(crate) fn all(kind: Kind) -> Self {
+    pub(crate) fn all(kind: ObjectKind) -> Self {
         Self::new(kind, 0..=i64::MAX)
     }
 
-    pub(crate) fn until(self, time: Nanos) -> Self {
-        Self { until: Some(time), ..self }
+    pub(crate) fn ending_at(self, time: Nanos) -> Self {
+        Self { end_time: Some(time), ..self }
     }
 
-    pub(super) fn contains(&self, name: Name) -> bool {
+    pub(super) fn contains(&self, name: ObjectName) -> bool {
         name.kind() == Some(self.kind)
             && self.revisions.contains(&name.revision())
-            && self.until.is_none_or(|until| name.mark().reached <= until)
+            && self.end_time.is_none_or(|end_time| name.restore_point().first_seen_at <= end_time)
     }
 
-    /// The digits of the span's first revision, unless later revisions have more digits. Their
+    /// The digits of the range's first revision, unless later revisions have more digits. Their
     /// names would then not sort numerically.
     fn first_digits(&self) -> Option<String> {
         let first = format!("{:012}", self.revisions.start());
-        (first.len() == format!("{:012}", self.revisions.end()).len()).then_some(first)
+        let last = format!("{:012}", self.revisions.end());
+        if first.len() == last.len() { Some(first) } else { None }
     }
 }
 
@@ -83,42 +84,56 @@ impl Store {
         self.list_each(id, &[None, None]).await
     }
 
-    /// Lists the objects in some spans. In a large directory, this may miss what another process
+    /// Lists the objects in some ranges. In a large directory, this may miss what another process
     /// has added.
-    pub(crate) async fn list_spans(&self, id: TimelineId, spans: &[Span]) -> Result<Arc<Listing>> {
-        self.list_each(id, &Vec::from_iter(spans.iter().map(Some))).await
+    pub(crate) async fn list_ranges(
+        &self,
+        id: TimelineId,
+        object_ranges: &[ObjectRange],
+    ) -> Result<Arc<Listing>> {
+        self.list_each(id, &Vec::from_iter(object_ranges.iter().map(Some))).await
     }
 
     /// `None` stands for the whole directory.
-    async fn list_each(&self, id: TimelineId, spans: &[Option<&Span>]) -> Result<Arc<Listing>> {
+    async fn list_each(
+        &self,
+        id: TimelineId,
+        object_ranges: &[Option<&ObjectRange>],
+    ) -> Result<Arc<Listing>> {
         let mut sorter = Sorter::new(&self.scratch);
         match &self.clients.lister {
             Lister::Bucket(bucket) => {
-                for span in spans {
-                    sorter = Box::pin(self.list_bucket(bucket, id, *span, sorter)).await?;
+                for object_range in object_ranges {
+                    sorter = Box::pin(self.list_bucket(bucket, id, *object_range, sorter)).await?;
                 }
             }
             Lister::Directory(directory) => {
-                sorter = Box::pin(self.list_directory(directory, id, spans, sorter)).await?;
+                sorter =
+                    Box::pin(self.list_directory(directory, id, object_ranges, sorter)).await?;
             }
         }
-        Ok(self.compute(|_| sorter.finish()).await?.into())
+        Ok(self.run_blocking(|_| sorter.finish()).await?.into())
     }
 
     async fn list_bucket(
         &self,
         bucket: &Bucket,
         id: TimelineId,
-        span: Option<&Span>,
+        object_range: Option<&ObjectRange>,
         mut sorter: Sorter,
     ) -> Result<Sorter> {
         let dir = format!("{}{id}/", bucket.prefix);
-        let range = if bucket.lists_ranges { span } else { None };
-        let prefix = format!("{dir}{}", range.map_or("", |span| span.kind.prefix()));
-        let offset = range.and_then(Span::first_digits).map(|digits| format!("{prefix}{digits}"));
+        let server_side_range = if bucket.lists_ranges { object_range } else { None };
+        let prefix = format!(
+            "{dir}{}",
+            server_side_range.map_or("", |object_range| object_range.kind.prefix())
+        );
+        let offset = server_side_range
+            .and_then(ObjectRange::first_digits)
+            .map(|digits| format!("{prefix}{digits}"));
         let mut options = PaginatedListOptions { offset, ..PaginatedListOptions::default() };
-        let sorted = if options.offset.is_some() { range } else { None };
-        if sorted.is_some_and(|span| span.until.is_some()) {
+        let sorted_range = if options.offset.is_some() { server_side_range } else { None };
+        if sorted_range.is_some_and(|object_range| object_range.end_time.is_some()) {
             options.max_keys = Some(PAGE_KEYS_MIN);
         }
         let mut count = 0;
@@ -126,16 +141,19 @@ impl Store {
             let page = bucket.client.list_paginated(Some(&prefix), options.clone());
             let page = self.request("list", &id.to_string(), page).await?;
             let mut entries = Vec::from_iter(page.result.objects.iter().filter_map(|object| {
-                let name = Name::parse(object.location.as_ref().strip_prefix(&dir)?)?;
+                let name = ObjectName::parse(object.location.as_ref().strip_prefix(&dir)?)?;
                 Some(Entry { name, bytes: object.size })
             }));
             let last = entries.last().map(|entry| entry.name);
-            entries.retain(|entry| span.is_none_or(|span| span.contains(entry.name)));
+            entries.retain(|entry| {
+                object_range.is_none_or(|object_range| object_range.contains(entry.name))
+            });
             count += entries.len();
             sorter = self.sort(sorter, entries).await?;
-            let has_ended = sorted.zip(last).is_some_and(|(span, last)| {
-                let is_beyond = last.revision() >= *span.revisions.start() && !span.contains(last);
-                is_beyond || count >= span.limit
+            let has_ended = sorted_range.zip(last).is_some_and(|(object_range, last)| {
+                let is_beyond = last.revision() >= *object_range.revisions.start()
+                    && !object_range.contains(last);
+                is_beyond || count >= object_range.limit
             });
             options.page_token = page.page_token.filter(|token| !token.is_empty());
             if has_ended || options.page_token.is_none() {
@@ -150,24 +168,27 @@ impl Store {
         &self,
         directory: &Arc<Directory>,
         id: TimelineId,
-        spans: &[Option<&Span>],
+        object_ranges: &[Option<&ObjectRange>],
         mut sorter: Sorter,
     ) -> Result<Sorter> {
         let mut must_scan = false;
         loop {
             let mut is_fresh = directory.prepare(id, must_scan).await;
-            for span in spans {
-                if span.is_none() {
+            for object_range in object_ranges {
+                if object_range.is_none() {
                     is_fresh = directory.prepare(id, true).await;
                 }
-                let first = span.map(|span| span.kind.first_name(*span.revisions.start()));
+                let first = object_range.map(|object_range| {
+                    object_range.kind.first_name(*object_range.revisions.start())
+                });
                 let mut start = Some(first.map_or(Bound::Unbounded, Bound::Included));
                 let mut count = 0;
                 while let Some(from) = start {
-                    let page = directory.lookup(self, id, from, *span).await?;
+                    let page = directory.lookup(self, id, from, *object_range).await?;
                     must_scan |= page.is_outdated;
                     count += page.entries.len();
-                    let is_enough = span.is_some_and(|span| count >= span.limit);
+                    let is_enough =
+                        object_range.is_some_and(|object_range| count >= object_range.limit);
                     start = if is_enough { None } else { page.last.map(Bound::Excluded) };
                     sorter = self.sort(sorter, page.entries).await?;
                 }
@@ -184,6 +205,6 @@ impl Store {
         if entries.is_empty() {
             return Ok(sorter);
         }
-        self.compute(move |_| sorter.extend(entries).map(|()| sorter)).await
+        self.run_blocking(move |_| sorter.extend(entries).map(|()| sorter)).await
     }
 }

@@ -10,11 +10,11 @@ use tempfile::TempDir;
 
 use crate::format::{Head, Segment};
 use crate::merge::merge_next;
-use crate::name::{Extent, Name};
+use crate::name::{ObjectName, SegmentRange};
 use crate::prune::expire;
 use crate::{
-    Base, Mark, Merged, Nanos, Result, Retention, Revision, Store, StoreOptions, Timeline,
-    TimelineId,
+    BaseSnapshot, MergeStats, Nanos, RestorePoint, Result, Retention, Revision, Store,
+    StoreOptions, Timeline, TimelineId,
 };
 
 const HOUR: Nanos = 3600 * 1_000_000_000;
@@ -80,16 +80,16 @@ impl History {
     fn new() -> Result<Self> {
         let dir = tempfile::tempdir()?;
         let start = 480_000 * HOUR;
-        let mark = Mark { revision: 100_000, reached: start, until: start };
-        let head = Head { mark, ..Head::default() };
+        let point = RestorePoint { revision: 100_000, first_seen_at: start, current_until: start };
+        let head = Head { restore_point: point, ..Head::default() };
         Ok(Self { store: open(&dir)?, dir, head })
     }
 
     fn now(&self) -> Nanos {
-        self.head.mark.reached
+        self.head.restore_point.first_seen_at
     }
 
-    fn path(&self, name: Name) -> std::path::PathBuf {
+    fn path(&self, name: ObjectName) -> std::path::PathBuf {
         self.dir.path().join(ID.path(name))
     }
 
@@ -103,24 +103,31 @@ impl History {
     /// Adds a base, and segments that are `hours` apart.
     async fn record(&mut self, segments: usize, hours: i64) -> Result {
         let Self { store, head, .. } = self;
-        let mark = head.mark;
-        store.put(&ID.path(Name::Part(mark, 0)), &Bytes::from_static(b"a")).await?;
-        store.put(&ID.path(Name::Base(mark)), &Base { mark, bytes: 1, ..Base::default() }).await?;
-        head.bases = Vec::from_iter(head.bases.pop().into_iter().chain([mark]));
+        let point = head.restore_point;
+        store.put(&ID.path(ObjectName::Part(point, 0)), &Bytes::from_static(b"a")).await?;
+        store
+            .put(
+                &ID.path(ObjectName::BaseSnapshot(point)),
+                &BaseSnapshot { restore_point: point, bytes: 1, ..BaseSnapshot::default() },
+            )
+            .await?;
+        head.base_snapshots = Vec::from_iter(head.base_snapshots.pop().into_iter().chain([point]));
         for _ in 0..segments {
-            let time = head.mark.reached + hours * HOUR;
-            let number = head.mark.revision + 1;
-            head.mark = Mark { revision: number, reached: time, until: time };
+            let time = head.restore_point.first_seen_at + hours * HOUR;
+            let number = head.restore_point.revision + 1;
+            head.restore_point =
+                RestorePoint { revision: number, first_seen_at: time, current_until: time };
             let revisions = vec![Revision { number, ..Revision::default() }];
-            let name = Name::Segment(Extent { first: number, last: head.mark });
+            let name =
+                ObjectName::Segment(SegmentRange { first: number, last: head.restore_point });
             store.put(&ID.path(name), &Segment { revisions, ..Segment::default() }).await?;
         }
-        store.put(&ID.path(Name::Head), head).await
+        store.put(&ID.path(ObjectName::Head), head).await
     }
 
     async fn merge(&self, from: &mut i64) -> Result {
         let head = Timeline::load_head(&self.store, ID).await?;
-        while merge_next(&self.store, &head, from, self.now(), false, &mut Merged::default())
+        while merge_next(&self.store, &head, from, self.now(), false, &mut MergeStats::default())
             .await?
         {}
         Ok(())
@@ -128,15 +135,15 @@ impl History {
 
     /// What the third of three further days costs.
     async fn cost_of_a_day(&mut self, retention: Retention) -> Result<Cost> {
-        let mut thinned_to = 0;
-        let mut merged_to = 0;
+        let mut daily_only_before = 0;
+        let mut merged_before = 0;
         for _ in 0..3 {
             *self.store.cost() = Cost::default();
             crate::orphans::remove(&self.store, ID).await?;
             self.record(3, 8).await?;
             Timeline::load_recent(&self.store, ID).await?;
-            expire(&self.store, ID, retention, self.now(), &mut thinned_to).await?;
-            self.merge(&mut merged_to).await?;
+            expire(&self.store, ID, retention, self.now(), &mut daily_only_before).await?;
+            self.merge(&mut merged_before).await?;
         }
         Ok(std::mem::take(&mut self.store.cost()))
     }
@@ -150,11 +157,11 @@ async fn a_day_costs_the_same_after_a_month_and_after_a_year() -> Result {
         for _ in 0..days {
             history.record(1, 24).await?;
         }
-        let mut written_names = Vec::new();
+        let mut daily_costs = Vec::new();
         for retention in [retention(9999, 0), retention(days, 0), retention(2, days - 2)] {
-            written_names.push(history.cost_of_a_day(retention).await?);
+            daily_costs.push(history.cost_of_a_day(retention).await?);
         }
-        costs.push(written_names);
+        costs.push(daily_costs);
     }
     assert_eq!(costs[0], costs[1]);
     Ok(())
@@ -165,11 +172,11 @@ async fn the_process_keeps_what_the_command_keeps() -> Result {
     for retention in [retention(1, 0), retention(1, 7), retention(3, 4)] {
         let mut process = History::new()?;
         let mut command = History::new()?;
-        let mut thinned_to = 0;
+        let mut daily_only_before = 0;
         for step in 0..36 {
             process.record(1, 7).await?;
             command.record(1, 7).await?;
-            expire(&process.store, ID, retention, process.now(), &mut thinned_to).await?;
+            expire(&process.store, ID, retention, process.now(), &mut daily_only_before).await?;
             crate::prune(&command.store, &[], retention, command.now(), false).await?;
             assert_eq!(process.names(), command.names(), "{retention:?}, step {step}");
         }
@@ -184,15 +191,15 @@ async fn the_index_of_a_directory_notices_other_processes() -> Result {
     history.record(100, 1).await?;
     Timeline::load_recent(&history.store, ID).await?;
     let other = open(&history.dir)?;
-    crate::base::reject(&other, ID, history.head.bases[1], "wrong").await?;
+    crate::base_snapshot::reject(&other, ID, history.head.base_snapshots[1], "wrong").await?;
     assert_eq!(
         expire(&history.store, ID, retention(0, 0), history.now(), &mut 0).await?.objects,
         0
     );
     crate::merge(&other, None, Nanos::MAX, false).await?;
     let recent = Timeline::load_recent(&history.store, ID).await?;
-    assert!(recent.bases.len() == 1 && recent.segments().count() < 8);
-    assert_eq!(recent.reach(&recent.bases[0]), history.head.mark);
+    assert!(recent.base_snapshots.len() == 1 && recent.segments().count() < 8);
+    assert_eq!(recent.last_restorable_point(&recent.base_snapshots[0]), history.head.restore_point);
     Ok(())
 }
 
@@ -200,19 +207,23 @@ async fn the_index_of_a_directory_notices_other_processes() -> Result {
 async fn only_what_no_writer_can_complete_is_an_orphan() -> Result {
     let mut history = History::new()?;
     history.record(1, 1).await?;
-    fs::remove_file(history.path(Name::Base(history.head.bases[0])))?;
-    let [abandoned, with_metadata, newest] =
-        [1, 2, 3].map(|until| Mark { until, ..history.head.mark });
-    for name in [Name::Part(with_metadata, 0), Name::Base(with_metadata), Name::Part(newest, 0)] {
+    fs::remove_file(history.path(ObjectName::BaseSnapshot(history.head.base_snapshots[0])))?;
+    let [abandoned, completed, newest] =
+        [1, 2, 3].map(|current_until| RestorePoint { current_until, ..history.head.restore_point });
+    for name in [
+        ObjectName::Part(completed, 0),
+        ObjectName::BaseSnapshot(completed),
+        ObjectName::Part(newest, 0),
+    ] {
         fs::write(history.path(name), "")?;
     }
-    let create = |name: &str| File::create(history.path(Name::Head).with_file_name(name));
+    let create = |name: &str| File::create(history.path(ObjectName::Head).with_file_name(name));
     create("head#2")?;
     create("notes#1")?.set_modified(SystemTime::UNIX_EPOCH)?;
     let retained = history.names();
     create("head#1")?.set_modified(SystemTime::UNIX_EPOCH)?;
     for index in 0..2 {
-        fs::write(history.path(Name::Part(abandoned, index)), "")?;
+        fs::write(history.path(ObjectName::Part(abandoned, index)), "")?;
     }
     crate::orphans::remove(&history.store, ID).await?;
     assert_eq!(history.names(), retained);

@@ -11,7 +11,7 @@ use bolt::ReadTx;
 use mvcc::Rev;
 
 use crate::format::fingerprint;
-use crate::{Change, Result, Revision, base, hash, local_db};
+use crate::{Change, Result, Revision, base_snapshot, hash, local_db};
 
 const RECORD_BYTES: u64 = 24;
 /// From this many revisions on, a search is faster than reading their records.
@@ -25,7 +25,7 @@ pub(super) struct DigestFile {
 
 impl DigestFile {
     pub(super) fn new(work_dir: &Path) -> Result<Self> {
-        Ok(Self { file: BufWriter::new(base::scratch_file(work_dir)?), last: 0 })
+        Ok(Self { file: BufWriter::new(base_snapshot::scratch_file(work_dir)?), last: 0 })
     }
 
     /// Adds the revisions that are later than all before.
@@ -49,46 +49,49 @@ impl DigestFile {
         revision: i64,
     ) -> Result<Option<i64>> {
         self.file.flush()?;
-        let mut records = BufReader::new(self.file.get_ref());
-        records.rewind()?;
-        let compact = hash::compact_revision(database)?;
-        let mut next = read(&mut records)?;
-        // The revision of the last record before `next`.
+        let mut digests = BufReader::new(self.file.get_ref());
+        digests.rewind()?;
+        let compact_revision = hash::compact_revision(database)?;
+        let mut next_digest = read(&mut digests)?;
+        // The revision of the last record before `next_digest`.
         let mut previous_revision = None;
-        let mut first = None;
-        local_db::scan(database, |row| {
-            let Some(change) = row.change(database)? else { return Ok(()) };
+        let mut first_mismatch = None;
+        local_db::scan(database, |record| {
+            let Some(change) = record.change(database)? else { return Ok(()) };
             // Otherwise each base would cost as much as the whole history before it.
-            let needed = row.rev.main.min(compact);
-            if next.is_some_and(|(rev, _)| needed.saturating_sub(rev.main) >= SKIP_MIN) {
-                skip_to(&mut records, needed)?;
-                next = read(&mut records)?;
+            let needed = record.rev.main.min(compact_revision);
+            if next_digest.is_some_and(|(rev, _)| needed.saturating_sub(rev.main) >= SKIP_MIN) {
+                skip_to(&mut digests, needed)?;
+                next_digest = read(&mut digests)?;
             }
             // These changes are only in the segments.
-            while let Some((rev, _)) = next.filter(|(rev, _)| *rev < row.rev) {
-                if rev.main > compact {
-                    first.get_or_insert(rev.main);
+            while let Some((rev, _)) = next_digest.filter(|(rev, _)| *rev < record.rev) {
+                if rev.main > compact_revision {
+                    first_mismatch.get_or_insert(rev.main);
                 }
                 previous_revision = Some(rev.main);
-                next = read(&mut records)?;
+                next_digest = read(&mut digests)?;
             }
-            let differs = match next.filter(|(rev, _)| *rev == row.rev) {
+            let differs = match next_digest.filter(|(rev, _)| *rev == record.rev) {
                 Some((rev, expected)) => {
                     previous_revision = Some(rev.main);
-                    next = read(&mut records)?;
+                    next_digest = read(&mut digests)?;
                     expected != digest(&change)
                 }
                 // The change is only in the base. That counts if the segments have its revision.
-                None => previous_revision == Some(row.rev.main) && row.rev.main > compact,
+                None => {
+                    previous_revision == Some(record.rev.main) && record.rev.main > compact_revision
+                }
             };
             if differs {
-                first.get_or_insert(row.rev.main);
+                first_mismatch.get_or_insert(record.rev.main);
             }
             Ok(())
         })?;
-        let missing_from_base =
-            next.map(|(rev, _)| rev.main).filter(|main| compact < *main && *main <= revision);
-        Ok(first.or(missing_from_base))
+        let missing_from_base = next_digest
+            .map(|(rev, _)| rev.main)
+            .filter(|main| compact_revision < *main && *main <= revision);
+        Ok(first_mismatch.or(missing_from_base))
     }
 }
 

@@ -6,15 +6,15 @@
 
 use std::path::Path;
 
-use crate::base::scratch_file;
+use crate::base_snapshot::scratch_file;
 use crate::rebuild::rebuild_in;
 use crate::{ClusterHash, Error, Nanos, Result, Store, Target, format_time, local_db};
 
 /// The outcome of [`verify_restore`].
 #[derive(Debug)]
-pub struct Restored {
+pub struct RestoreReport {
     /// The time of the base that was used.
-    pub base: Nanos,
+    pub base_time: Nanos,
     /// The recorded hashes that the restored data matches, oldest first. It is empty if none could
     /// be compared.
     pub matched: Vec<ClusterHash>,
@@ -29,29 +29,35 @@ pub async fn verify_restore(
     store: &Store,
     target: &Target<'_>,
     work_dir: &Path,
-) -> Result<Restored> {
+) -> Result<RestoreReport> {
     let timeline = target.timeline;
     let in_head = timeline.head.iter().flat_map(|head| &head.hashes);
     let mut hashes = Vec::new();
-    for recorded in timeline.bases.iter().flat_map(|base_time| &base_time.hash).chain(in_head) {
+    for recorded in
+        timeline.base_snapshots.iter().flat_map(|base_snapshot| &base_snapshot.hash).chain(in_head)
+    {
         hashes.extend(recorded.open(store).await?);
     }
-    hashes.sort_by_key(|hash| (hash.revision, hash.members));
+    hashes.sort_by_key(|hash| (hash.revision, hash.member_count));
     let (earlier, later) =
         hashes.split_at(hashes.partition_point(|hash| hash.revision <= target.revision));
     let (base_time, matched_hash) = compare(store, target, earlier.iter().rev(), work_dir).await?;
     let mut matched = Vec::from_iter(matched_hash);
-    let used_base =
-        target.bases.iter().copied().find(|candidate| candidate.mark.reached == base_time);
+    let used_base = target
+        .base_snapshots
+        .iter()
+        .copied()
+        .find(|candidate| candidate.restore_point.first_seen_at == base_time);
     if matched_hash.is_none_or(|hash| hash.revision < target.revision)
         && let Some((used_base, next)) = used_base.zip(later.first())
-        && next.revision <= timeline.reach(used_base).revision
+        && next.revision <= timeline.last_restorable_point(used_base).revision
     {
-        let later_target = Target { timeline, revision: next.revision, bases: vec![used_base] };
+        let later_target =
+            Target { timeline, revision: next.revision, base_snapshots: vec![used_base] };
         let (_, matched_hash) = compare(store, &later_target, later[..1].iter(), work_dir).await?;
         matched.extend(matched_hash);
     }
-    Ok(Restored { base: base_time, matched })
+    Ok(RestoreReport { base_time, matched })
 }
 
 /// Returns the time of the base that was used, and the first of the hashes that can be compared.
@@ -64,7 +70,7 @@ async fn compare(
     let file = scratch_file(work_dir)?;
     let base_time = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
     let database = local_db::open_checked(&file)?;
-    local_db::scan(&database, |row| row.change(&database).map(drop))?;
+    local_db::scan(&database, |record| record.change(&database).map(drop))?;
     for hash in hashes {
         match hash.matches(&database, work_dir)? {
             Some(true) => return Ok((base_time, Some(*hash))),

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::Reader;
-use backup::{Catalog, Point, Retention, Store, StoreOptions, Target};
+use backup::{Catalog, PointSpec, Retention, Store, StoreOptions, Target};
 use cobra::Input;
 use serde_json::json;
 use stdio::stop::Stop;
@@ -28,12 +28,12 @@ use crate::printer::Format;
 
 pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let restore = Restore::of(input)?;
-    let at = point(input, "at")?;
+    let point_spec = point(input, "at")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let mut target = session.resolve(&catalog, at)?;
+    let mut target = session.resolve(&catalog, point_spec)?;
     if input.changed("base") {
-        let Point::Time(time) = point(input, "base")? else {
+        let PointSpec::Time(time) = point(input, "base")? else {
             return Err(invalid(
                 "base",
                 "it must be the time of a base, as `etcdutl backup list STORE` prints it",
@@ -44,7 +44,7 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     // From here on, a signal must not terminate the process, or a partial decrypted database would
     // be left behind.
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
-    let base = restore.write(|path| {
+    let base_timestamp = restore.write(|path| {
         let base_time =
             session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
@@ -54,11 +54,11 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let timeline = target.timeline.id.number;
     let revision = target.revision;
     if session.is_json {
-        let result = json!({ "timeline": timeline, "revision": revision, "base": base });
+        let result = json!({ "timeline": timeline, "revision": revision, "base": base_timestamp });
         return Ok(writeln!(out, "{result}")?);
     }
     writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
-    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base}")?)
+    Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}")?)
 }
 
 /// One run of a command, with the store that its first argument names.
@@ -122,23 +122,28 @@ impl<'a> Session<'a> {
     }
 
     fn catalog(&self) -> Result<Catalog> {
-        let number = Some(self.input.uint("timeline")).filter(|number| *number > 0);
+        let number = match self.input.uint("timeline") {
+            0 => None,
+            number => Some(number),
+        };
         self.wait(Catalog::load(&self.store, number))
     }
 
-    fn resolve<'c>(&self, catalog: &'c Catalog, point: Point) -> Result<Target<'c>> {
-        if matches!(point, Point::Latest | Point::Now) {
+    fn resolve<'c>(&self, catalog: &'c Catalog, point: PointSpec) -> Result<Target<'c>> {
+        if matches!(point, PointSpec::Latest | PointSpec::Now) {
             warn_if_diverged(catalog);
         }
         // An explicit tolerance also applies to `now`.
-        let is_strict = point == Point::Now && self.input.changed("tolerance");
-        let point = if is_strict { Point::Time(backup::now()) } else { point };
+        let is_strict = point == PointSpec::Now && self.input.changed("tolerance");
+        let point = if is_strict { PointSpec::Time(backup::now()) } else { point };
         self.wait(backup::resolve(&self.store, catalog, point, age(self.input, "tolerance")?))
     }
 }
 
 fn warn_if_diverged(catalog: &Catalog) {
-    for timeline in catalog.abandoned().filter(|earlier| !earlier.bases.is_empty()) {
+    for timeline in
+        catalog.diverged_timelines().filter(|earlier| !earlier.base_snapshots.is_empty())
+    {
         let number = timeline.id.number;
         let revision = timeline.end().revision;
         let message = format!(
@@ -149,8 +154,8 @@ fn warn_if_diverged(catalog: &Catalog) {
     }
 }
 
-fn point(input: &Input, flag: &str) -> Result<Point> {
-    Point::parse(&input.text(flag), &jiff::ZonedDateTime::now())
+fn point(input: &Input, flag: &str) -> Result<PointSpec> {
+    PointSpec::parse(&input.text(flag), &jiff::ZonedDateTime::now())
         .map_err(|error| invalid(flag, error))
 }
 

@@ -7,8 +7,8 @@
 pub(crate) mod buckets;
 pub(crate) mod check;
 pub(crate) mod compact;
-mod dropped;
 pub(crate) mod encoding;
+mod lost_records;
 pub(crate) mod meta;
 mod output_file;
 pub(crate) mod pages;

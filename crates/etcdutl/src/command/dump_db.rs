@@ -3,7 +3,7 @@
 //! DIFF(etcd): the upstream tool writes to the database, panics at a record that it can't decode,
 //! and its `scan-keys` can miss pages.
 
-mod row;
+mod record;
 
 use bolt::raw::{PageKind, RawPage};
 use cobra::Input;
@@ -15,7 +15,7 @@ use super::bbolt::buckets;
 use super::{Out, db_path};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
-use crate::rows::{self, Direction};
+use crate::records::{self, Direction};
 use crate::{corruption, progress, snapshot_file};
 
 fn open(input: &Input) -> Result<bolt::ReadTx> {
@@ -37,9 +37,11 @@ pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
             .with_advice("`etcdutl dump-db list-bucket FILE` prints the names of the buckets.")
     })?;
     let decodes = input.bool("decode");
-    for row in rows::of(bucket, Direction::Backward).take(super::limit_flag(input, "limit")) {
-        let bolt::Item { key, value, .. } = row.map_err(corruption::explain)?;
-        let line = if decodes { row::decoded(name, key, value) } else { row::quoted(key, value) };
+    for record in records::iter(bucket, Direction::Backward).take(super::limit_flag(input, "limit"))
+    {
+        let bolt::Item { key, value, .. } = record.map_err(corruption::explain)?;
+        let line =
+            if decodes { record::decoded(name, key, value) } else { record::quoted(key, value) };
         writeln!(out, "{line}")?;
     }
     Ok(())
@@ -79,17 +81,19 @@ pub(crate) fn scan_keys(input: &Input, out: Out<'_>) -> Result {
 fn scan_leaf(page: RawPage<'_>, start: i64, out: Out<'_>) -> Result {
     let id = page.header.id;
     let report = |error| report_unreadable(id, error);
-    let Ok(rows) = page.leaf_rows().map_err(report) else { return Ok(()) };
-    for (index, row) in rows.enumerate() {
-        let Some(row) = row.map_err(report).ok().filter(|row| !row.bucket) else { continue };
-        match Rev::from_key(row.key) {
+    let Ok(records) = page.leaf_rows().map_err(report) else { return Ok(()) };
+    for (index, record) in records.enumerate() {
+        let Some(record) = record.map_err(report).ok().filter(|record| !record.bucket) else {
+            continue;
+        };
+        match Rev::from_key(record.key) {
             Some((rev, _)) if rev.main < start => {}
             Some(_) => {
-                let text = row::decoded(backend::Bucket::Key.name(), row.key, row.value);
+                let text = record::decoded(backend::Bucket::Key.name(), record.key, record.value);
                 writeln!(out, "pageID={id}, index={index}/{}, {text}", page.header.count - 1)?;
             }
             None => {
-                let key = HEXLOWER.encode(row.key);
+                let key = HEXLOWER.encode(record.key);
                 output::stderr(&format!(
                     "Decoding revision failed, pageID: {id}, index: {index}, key: {key}\n"
                 ));

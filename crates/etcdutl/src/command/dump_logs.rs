@@ -35,16 +35,17 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     if input.bool("raw") {
         return raw::write_segments(&segments, input.uint("start-index"), out);
     }
-    let failed = |error| {
+    let wal_failure = |error| {
         Failure::new(format!("Failed reading WAL: {error}"))
             .with_advice("--raw prints all records that are left.")
     };
-    let after = write_start(input, &database::snap_dir(data_dir), out)?;
-    let (mut replay, read_error) =
-        progress::step("reading the log", || wal::read_until_damage(&OsDisk, &wal_dir, after))
-            .map_err(failed)?;
-    let end = input.uint("end-index");
-    replay.entries.retain(|entry| entry.index < end);
+    let after_index = write_start(input, &database::snap_dir(data_dir), out)?;
+    let (mut replay, read_error) = progress::step("reading the log", || {
+        wal::read_until_damage(&OsDisk, &wal_dir, after_index)
+    })
+    .map_err(wal_failure)?;
+    let end_index = input.uint("end-index");
+    replay.entries.retain(|entry| entry.index < end_index);
     write_summary(&replay, out)?;
     write_entries(input, &replay.entries, out)?;
     if replay.is_repaired {
@@ -58,7 +59,8 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             log::warn("Failed reading all WAL", &[("error", error.to_string().into())]);
             Ok(())
         }
-        read_error => read_error.map(failed).map_or(Ok(()), Err),
+        Some(error) => Err(wal_failure(error)),
+        None => Ok(()),
     }
 }
 

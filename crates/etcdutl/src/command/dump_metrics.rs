@@ -9,7 +9,7 @@ mod fetch;
 #[cfg(unix)]
 mod release;
 #[cfg(unix)]
-mod sample_cluster;
+mod temp_cluster;
 
 use std::path::Path;
 
@@ -29,7 +29,7 @@ async fn scrape(input: &Input) -> Result<String> {
     let url = input.text("addr");
     let version = input.text("download-ver");
     if url.is_empty() {
-        return scrape_sample_cluster(&version, input.bool("debug")).await;
+        return scrape_temp_cluster(&version, input.bool("debug")).await;
     }
     if !version.is_empty() {
         return Err(Failure::new("specify either 'addr' or 'download-ver'"));
@@ -48,8 +48,8 @@ async fn scrape(input: &Input) -> Result<String> {
 }
 
 #[cfg(unix)]
-async fn scrape_sample_cluster(version: &str, shows_log: bool) -> Result<String> {
-    let mut cluster = sample_cluster::SampleCluster::new()?;
+async fn scrape_temp_cluster(version: &str, shows_log: bool) -> Result<String> {
+    let mut cluster = temp_cluster::TempCluster::new()?;
     let server = match version {
         "" => release::installed(),
         version => release::download(version, cluster.dir())?,
@@ -60,7 +60,7 @@ async fn scrape_sample_cluster(version: &str, shows_log: bool) -> Result<String>
 
 /// DIFF(etcd): Go has Unix sockets on Windows, too.
 #[cfg(not(unix))]
-fn scrape_sample_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
+fn scrape_temp_cluster(_: &str, _: bool) -> std::future::Ready<Result<String>> {
     let failure = Failure::new("a temporary cluster needs Unix sockets, which this system lacks");
     std::future::ready(Err(failure.with_advice("Name a running member with --addr.")))
 }

@@ -35,20 +35,21 @@ pub(crate) fn status(input: &Input) -> Result {
 
 /// The revision of the last record, and the number of keys that are not deleted.
 fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
-    let Some(mut rows) = file.cursor(Bucket::Key.name())? else { return Ok((0, 0)) };
+    let Some(mut records) = file.cursor(Bucket::Key.name())? else { return Ok((0, 0)) };
     let mut revision = 0;
     let mut keys = HashSet::new();
-    while let Some(row) = rows.next()? {
+    while let Some(record) = records.next()? {
         let corrupted = |reason: &str| {
-            let key = gotext::quote(row.key);
+            let key = gotext::quote(record.key);
             Failure::new(format!(
                 "error during bucket key iteration, name: \"key\" err: {reason} key: {key}"
             ))
         };
         let (rev, is_tombstone) =
-            Rev::from_key(row.key).ok_or_else(|| corrupted("cannot parse revision"))?;
-        let key =
-            KeyValueRef::decode(row.value).map_err(|_| corrupted("cannot unmarshal value,"))?.key;
+            Rev::from_key(record.key).ok_or_else(|| corrupted("cannot parse revision"))?;
+        let key = KeyValueRef::decode(record.value)
+            .map_err(|_| corrupted("cannot unmarshal value,"))?
+            .key;
         revision = rev.main;
         if is_tombstone {
             keys.remove(key);

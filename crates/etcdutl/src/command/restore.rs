@@ -52,30 +52,30 @@ pub(crate) fn run(input: &Input) -> Result {
 pub(super) struct Restore {
     cluster: Cluster,
     destination: Destination,
-    bump: u64,
+    revision_bump: u64,
     timeout: LockTimeout,
 }
 
 impl Restore {
     pub(super) fn of(input: &Input) -> Result<Self> {
-        let bump = input.uint("bump-revision");
-        if (bump > 0) != input.bool("mark-compacted") {
+        let revision_bump = input.uint("bump-revision");
+        if (revision_bump > 0) != input.bool("mark-compacted") {
             return Err(Failure::arguments("--mark-compacted required if --revision-bump > 0"));
         }
         let cluster = new_cluster(input)?;
         let destination = Destination::of(input)?;
-        Ok(Self { cluster, destination, bump, timeout: LockTimeout::of(input) })
+        Ok(Self { cluster, destination, revision_bump, timeout: LockTimeout::of(input) })
     }
 
     /// Makes the data directory around the database that `write_database` puts at the given path.
     pub(super) fn write<T>(self, write_database: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
-        let Self { cluster, mut destination, bump, timeout } = self;
+        let Self { cluster, mut destination, revision_bump, timeout } = self;
         destination.create()?;
         let db_path = database::db_path(&destination.data_dir);
-        let written = write_database(&db_path)?;
+        let result = write_database(&db_path)?;
         let mut database = Database::open(&db_path, timeout)?;
-        if bump > 0 {
-            bump_revision(&mut database, bump)?;
+        if revision_bump > 0 {
+            bump_revision(&mut database, revision_bump)?;
         }
         warn_if_nospace(&database);
         founding::prepare_database(&cluster, &mut database.backend)?;
@@ -90,7 +90,7 @@ impl Restore {
         founding::write_log(&OsDisk, &cluster, &snap_dir, &destination.wal_dir, options)?;
         destination.commit()?;
         cluster.members().for_each(|member| log_member(&cluster, member));
-        Ok(written)
+        Ok(result)
     }
 }
 

@@ -32,15 +32,18 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             Ok(false) => failure.with_advice(MISSING),
         }
     })?;
-    let intact = match bolt::open_read_only(&OsDisk, &path) {
-        Ok(file) => check_pages(&file, &raw, out)?.then_some(file),
+    let intact_file = match bolt::open_read_only(&OsDisk, &path) {
+        Ok(file) => {
+            let is_intact = check_pages(&file, &raw, out)?;
+            if is_intact { Some(file) } else { None }
+        }
         Err(bolt::Error::Damaged(error_details)) => {
             writeln!(out, "The file does not open: {}.", error_details.what)?;
             None
         }
         Err(error) => return Err(error.into()),
     };
-    let Some(file) = intact else {
+    let Some(file) = intact_file else {
         return report_corruption(input, &path, &salvage::plan(&raw), out);
     };
     let contents = contents::check(input, &file)?;
@@ -115,10 +118,13 @@ fn likely_keys<'a>(file: &'a RawFile, gap: &Hole) -> Vec<(i64, &'a [u8])> {
     let page = file.page(gap.damage.page).ok();
     let page = page
         .filter(|leaf| leaf.header.kind() == PageKind::Leaf && gap.bucket == [Bucket::Key.name()]);
-    let rows = page.and_then(|page| page.leaf_rows().ok()).into_iter().flatten().flatten();
-    rows.filter(|row| *row.key >= *gap.from && gap.to.as_deref().is_none_or(|to| row.key < to))
-        .filter_map(|row| {
-            Some((Rev::from_key(row.key)?.0.main, KeyValueRef::decode(row.value).ok()?.key))
+    let records = page.and_then(|page| page.leaf_rows().ok()).into_iter().flatten().flatten();
+    records
+        .filter(|record| {
+            *record.key >= *gap.from && gap.to.as_deref().is_none_or(|to| record.key < to)
+        })
+        .filter_map(|record| {
+            Some((Rev::from_key(record.key)?.0.main, KeyValueRef::decode(record.value).ok()?.key))
         })
         .collect()
 }

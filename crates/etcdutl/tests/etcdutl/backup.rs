@@ -102,7 +102,7 @@ fn a_change_of_users_leads_to_a_base() {
     });
     setup.follow("", "Error: etcdserver: user name is empty");
     setup.follow("--user root:wrong", "Error: etcdserver: authentication failed");
-    setup.variables.push(("ETCDCTL_USER", "root:secret".to_owned()));
+    setup.env_vars.push(("ETCDCTL_USER", "root:secret".to_owned()));
     setup.record_two_bases().stop();
     setup.succeeds("restore --data-dir new --bump-revision 100 --mark-compacted");
     setup.serve("new");
@@ -110,7 +110,7 @@ fn a_change_of_users_leads_to_a_base() {
     let _backup_process = setup.follow("", "compacted to revision 105");
     setup.wait_stored(105);
     setup.record(106..=106);
-    setup.has(106);
+    setup.assert_restorable(106);
 }
 
 #[test]
@@ -120,7 +120,7 @@ fn the_printed_flags_give_other_members_the_same_base() {
     setup.record(2..=2);
     let first = setup.succeeds("restore --data-dir first");
     setup.call(async |client| client.role_add("later").await);
-    backup_process.logs("stored a base\t{\"revision\": 2");
+    backup_process.wait_for_log("stored a base\t{\"revision\": 2");
     let flags = first.lines().last().expect("flags");
     assert_eq!(setup.succeeds(&format!("restore --data-dir second {flags}")), first);
     assert_ne!(setup.succeeds("restore --data-dir third --at 2"), first);
@@ -148,7 +148,7 @@ fn a_compaction_that_overtakes_the_backup_process_starts_a_timeline() {
     setup.fails_with("get --at 2", "not in the backup");
     setup.succeeds("prune --keep 0s");
     assert!(!setup.succeeds("list").contains("Timeline 1"));
-    setup.has(4);
+    setup.assert_restorable(4);
 }
 
 #[test]
@@ -161,12 +161,12 @@ fn a_restored_cluster_starts_a_timeline_even_with_the_same_id() {
     setup.serve("diverged");
     setup.put("k", "other");
     let backup_process = setup.follow("", "revision 3 differs");
-    backup_process.logs("stored a base");
+    backup_process.wait_for_log("stored a base");
     setup.fails_with("restore --at 3", "in the timelines [1, 2]");
     assert_eq!(setup.succeeds("get --at 3 --timeline 1"), "\"k\" \"3\"\n");
     assert_eq!(setup.succeeds("get"), "\"k\" \"other\"\n");
     setup.serve("empty");
-    backup_process.logs("went back from revision 3 to 1");
+    backup_process.wait_for_log("went back from revision 3 to 1");
 }
 
 #[test]
@@ -175,9 +175,9 @@ fn a_second_backup_process_takes_over_and_takes_periodic_bases() {
     let first = setup.follow("", "stored a base");
     setup.record(2..=2);
     let second = setup.follow("--base-interval 200ms", "the base interval has passed");
-    first.logs("Error: another follower has taken over");
+    first.wait_for_log("Error: another follower has taken over");
     setup.record(3..=3);
-    second.logs("stored a base\t{\"revision\": 3");
+    second.wait_for_log("stored a base\t{\"revision\": 3");
     second.stop();
     setup.succeeds("verify");
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 2);

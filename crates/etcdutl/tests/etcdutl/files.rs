@@ -272,7 +272,7 @@ fn a_restore_warns_of_the_alarm_nospace_in_its_backup() {
 }
 
 #[test]
-fn the_rows_on_both_sides_of_a_corrupted_page_are_counted() {
+fn the_records_on_both_sides_of_a_corrupted_page_are_counted() {
     let test_dir = TestDir::new("damage");
     let mut bytes = test_dir.read("backup.db");
     let page_of =
@@ -328,11 +328,12 @@ fn a_failed_restore_can_be_repeated() {
 }
 
 #[test]
-fn a_bump_starts_at_the_compact_revision_if_no_row_has_it() {
+fn a_bump_starts_at_the_compact_revision_if_no_record_has_it() {
     let test_dir = TestDir::new("bump");
-    let mark = mvcc::Rev::first_of(500).to_key().to_vec();
-    test_dir
-        .change(DB, |backend| backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, mark.into()));
+    let compact_key = mvcc::Rev::first_of(500).to_key().to_vec();
+    test_dir.change(DB, |backend| {
+        backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, compact_key.into())
+    });
     test_dir.succeeds(&format!("{} --bump-revision 10 --mark-compacted", COMMANDS[2]));
     assert!(test_dir.succeeds("hashkv new/member/snap/db").contains(", 510, 510"));
 }

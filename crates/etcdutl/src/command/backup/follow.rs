@@ -43,19 +43,12 @@ fn options(input: &Input) -> Result<FollowOptions> {
     if retention.is_none() && input.changed("keep-daily") {
         return Err(invalid("keep-daily", "it needs --keep"));
     }
-    let accepted = input.changed("accept-cluster-id").then(|| {
-        u64::from_str_radix(input.text("accept-cluster-id").trim(), 16).map_err(|_| {
-            invalid(
-                "accept-cluster-id",
-                "it must be an id in hexadecimal, as the follower prints it",
-            )
-        })
-    });
+
     let urls = input.list("listen-metrics-urls");
     let config_for = connection(input)?;
     let endpoint = |name: String| Endpoint { client: config_for(vec![name.clone()]), name };
     Ok(FollowOptions {
-        accepted_cluster: accepted.transpose()?,
+        accepted_cluster: accepted_cluster(input)?,
         flush_interval: interval(input, "flush-interval")?,
         probe_interval: interval(input, "probe-interval")?,
         base_interval,
@@ -64,11 +57,25 @@ fn options(input: &Input) -> Result<FollowOptions> {
         retention,
         // Merging deletes objects, which the credentials of a backup process without retention need
         // not allow.
-        merge_after: optional_age("merge-after")?.or(retention.map(|_| MERGE_AFTER)),
+        merge_after: match optional_age("merge-after")? {
+            None if retention.is_some() => Some(MERGE_AFTER),
+            configured => configured,
+        },
         metrics_addresses: urls.iter().map(|url| metrics_address(url)).collect::<Result<_>>()?,
         endpoints: endpoints(input).into_iter().map(endpoint).collect(),
         work_dir: work_dir(input),
     })
+}
+
+fn accepted_cluster(input: &Input) -> Result<Option<u64>> {
+    const FLAG: &str = "accept-cluster-id";
+    if !input.changed(FLAG) {
+        return Ok(None);
+    }
+    match u64::from_str_radix(input.text(FLAG).trim(), 16) {
+        Ok(id) => Ok(Some(id)),
+        Err(_) => Err(invalid(FLAG, "it must be an id in hexadecimal, as the follower prints it")),
+    }
 }
 
 fn metrics_address(url: &str) -> Result<String> {
@@ -126,7 +133,9 @@ fn connection(input: &Input) -> Result<impl Fn(Vec<String>) -> Config> {
     let ping_time = interval(input, "keepalive-time")?;
     let ping_timeout = interval(input, "keepalive-timeout")?;
     let tls = tls(input)?;
-    tls.as_ref().map(Tls::check).transpose()?;
+    if let Some(tls) = &tls {
+        tls.check()?;
+    }
     let user = input.text("user");
     let password = input.text("password");
     let credentials = match user.split_once(':') {

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::{Bucket, Mender, Reader};
-use backup::{Point, Target};
+use backup::{PointSpec, Target};
 use bolt::ReadTx;
 use cobra::Input;
 use mvcc::{CompactionProgress, Rev, Store};
@@ -35,7 +35,7 @@ const COMPACTION_BATCH_LIMIT: usize = 10_000;
 struct Member {
     data_dir: PathBuf,
     wal_dir: PathBuf,
-    ids: wal::Metadata,
+    wal_metadata: wal::Metadata,
     /// The database must have reached this index, or the member would not start.
     snapshot_index: u64,
     /// The database, if it opens. It is locked.
@@ -49,8 +49,8 @@ struct TempDatabase(PathBuf);
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let member = Member::open(input)?;
     let session = Session::open(input)?;
-    let Repaired { pages, is_rebuilt } =
-        if member.is_intact() { Repaired::default() } else { repair(&session, &member)? };
+    let RepairReport { pages, is_rebuilt } =
+        if member.is_intact() { RepairReport::default() } else { repair(&session, &member)? };
     let dir = member.data_dir.display();
     match (pages, is_rebuilt) {
         _ if session.is_json => {
@@ -71,20 +71,24 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 }
 
 #[derive(Default)]
-struct Repaired {
+struct RepairReport {
     /// The number of pages repaired in place.
     pages: usize,
     /// Whether the database was rebuilt from a base snapshot and the WAL.
     is_rebuilt: bool,
 }
 
-fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
+fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
     let catalog = session.catalog()?;
     warn_if_diverged(&catalog);
-    let target =
-        session.wait(backup::resolve(&session.store, &catalog, Point::Latest, Duration::ZERO))?;
+    let target = session.wait(backup::resolve(
+        &session.store,
+        &catalog,
+        PointSpec::Latest,
+        Duration::ZERO,
+    ))?;
     let backup_cluster_id = target.timeline.id.cluster;
-    let member_cluster_id = member.ids.cluster_id;
+    let member_cluster_id = member.wal_metadata.cluster_id;
     if backup_cluster_id != member_cluster_id {
         let message = format!(
             "the backup is of the cluster {backup_cluster_id:x}, and the member of {member_cluster_id:x}"
@@ -106,14 +110,15 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<Repaired> {
         let (mut source, _temp_db) = rebuild_temp_db(&target)?;
         pages = progress::step("mending pages", || repair_pages(file, &mut source))?;
         if member.is_intact() {
-            return Ok(Repaired { pages, is_rebuilt: false });
+            return Ok(RepairReport { pages, is_rebuilt: false });
         }
     }
-    let (base, temp_db) = rebuild_temp_db(&target.newest_base())?;
-    let rebuilt = progress::step("applying the log to a base", || replay::catch_up(base, member));
+    let (base_snapshot, temp_db) = rebuild_temp_db(&target.newest_base())?;
+    let rebuilt =
+        progress::step("applying the log to a base", || replay::catch_up(base_snapshot, member));
     let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE_ADVICE))?;
     member.install(&temp_db)?;
-    Ok(Repaired { pages, is_rebuilt: true })
+    Ok(RepairReport { pages, is_rebuilt: true })
 }
 
 /// Repairs the pages that `source` has records for. It is compacted in the same steps as
@@ -136,8 +141,8 @@ fn repair_pages(file: &ReadTx, source: &mut Database) -> Result<usize> {
                 source.commit()?;
             }
         }
-        let rows = source.backend.reader();
-        repairer.mend(|request| Some(rows.rows_for(&request)))?;
+        let source_reader = source.backend.reader();
+        repairer.mend(|request| Some(source_reader.rows_for(&request)))?;
         if repairer.holes().is_empty() {
             break;
         }
@@ -165,7 +170,7 @@ impl Member {
             Failure::new(format!("a backup cannot repair the log: {error}"))
                 .with_advice(RESTORE_ADVICE)
         })?;
-        Ok(Self { data_dir, wal_dir, ids, snapshot_index, file })
+        Ok(Self { data_dir, wal_dir, wal_metadata: ids, snapshot_index, file })
     }
 
     fn is_intact(&self) -> bool {
@@ -181,7 +186,7 @@ impl Member {
     }
 
     /// The records that can still be read.
-    fn rows(&self) -> Option<Reader> {
+    fn reader(&self) -> Option<Reader> {
         self.file.clone().map(Reader::of_file)
     }
 

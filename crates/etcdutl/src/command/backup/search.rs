@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use api::mvccpb::KeyValue;
 use backup::{
-    Change, Error, KeyFilter, Nanos, Point, Revision, Revisions, Timeline, format_time, keys_at,
+    Change, Error, KeyFilter, Nanos, PointSpec, Revision, Revisions, Timeline, format_time, keys_at,
 };
 use cobra::Input;
 use data_encoding::BASE64;
@@ -16,28 +16,28 @@ use crate::failure::{Failure, Result};
 use crate::log;
 
 pub(crate) fn history(input: &Input, out: Out<'_>) -> Result {
-    let from = if input.changed("from") { point(input, "from")? } else { Point::Revision(0) };
+    let from = if input.changed("from") { point(input, "from")? } else { PointSpec::Revision(0) };
     let to = point(input, "to")?;
     for (flag, point) in [("from", from), ("to", to)] {
-        if let Point::Time(time) = point
+        if let PointSpec::Time(time) = point
             && let Some(future) = backup::describe_future(time)
         {
             log::warn(&format!("--{flag} {future}"), &[]);
         }
     }
-    let from = if from == Point::Now { Point::Time(backup::now()) } else { from };
+    let from = if from == PointSpec::Now { PointSpec::Time(backup::now()) } else { from };
     let session = Session::open(input)?;
     let timelines = session.catalog()?.timelines;
     for point in [from, to] {
-        if let Point::Revision(number) = point
+        if let PointSpec::Revision(number) = point
             && timelines.iter().all(|timeline| timeline.end().revision < number)
             && let Some(hint) = backup::unix_time_hint(number)
         {
             log::warn(&format!("revision {number} is not in the backup. {hint}"), &[]);
         }
     }
-    let skipped = if from == Point::Latest { timelines.len() - 1 } else { 0 };
-    timelines[skipped..]
+    let first_timeline = if from == PointSpec::Latest { timelines.len() - 1 } else { 0 };
+    timelines[first_timeline..]
         .iter()
         .try_for_each(|timeline| write_history(&session, out, timeline, from, to))
 }
@@ -47,14 +47,14 @@ fn write_history(
     session: &Session<'_>,
     out: Out<'_>,
     timeline: &Timeline,
-    from: Point,
-    to: Point,
+    from: PointSpec,
+    to: PointSpec,
 ) -> Result {
-    let time = |point, unbounded| if let Point::Time(time) = point { time } else { unbounded };
+    let time = |point, unbounded| if let PointSpec::Time(time) = point { time } else { unbounded };
     let number = |point, unbounded| match point {
-        Point::Latest => timeline.end().revision,
-        Point::Revision(revision) => revision,
-        Point::Now | Point::Time(_) => unbounded,
+        PointSpec::Latest => timeline.end().revision,
+        PointSpec::Revision(revision) => revision,
+        PointSpec::Now | PointSpec::Time(_) => unbounded,
     };
     let since = time(from, Nanos::MIN);
     let until = time(to, Nanos::MAX);
@@ -71,10 +71,9 @@ fn write_history(
     let filter = filter(session.input);
     let mut revisions = Revisions::new(&session.store, timeline, first..=last);
     while let Some(batch) = session.runtime.block_on(revisions.next()).map_err(suggest_from)? {
-        for revision in batch
-            .iter()
-            .filter(|candidate| candidate.latest >= since && candidate.earliest <= until)
-        {
+        for revision in batch.iter().filter(|candidate| {
+            candidate.committed_by >= since && candidate.committed_after <= until
+        }) {
             for change in revision.changes.iter().filter(|change| filter.matches(&change.kv.key)) {
                 writeln!(out, "{}", change_line(session, timeline, revision, change))?;
             }
@@ -100,7 +99,7 @@ fn change_line(
 ) -> String {
     let number = revision.number;
     let kv = &change.kv;
-    let [earliest, latest] = [revision.earliest, revision.latest].map(format_time);
+    let [earliest, latest] = [revision.committed_after, revision.committed_by].map(format_time);
     let kind = if change.is_delete { "DELETE" } else { "PUT" };
     if session.is_json {
         let line = json!({
@@ -160,7 +159,9 @@ pub(crate) fn diff(input: &Input, out: Out<'_>) -> Result {
             continue;
         }
         for (sign, kv) in [('-', old), ('+', new)] {
-            kv.map_or(Ok(()), |kv| writeln!(out, "{sign} {}", kv_text(input, kv)))?;
+            if let Some(kv) = kv {
+                writeln!(out, "{sign} {}", kv_text(input, kv))?;
+            }
         }
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use backup::{Catalog, Error, Point, Restored, format_time};
+use backup::{Catalog, Error, PointSpec, RestoreReport, format_time};
 use cobra::Input;
 use serde_json::json;
 
@@ -26,14 +26,14 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 
 fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     let mut problems = Vec::new();
-    let mut bases = 0;
-    let mut segments = 0;
+    let mut undecrypted_bases = 0;
+    let mut undecrypted_segments = 0;
     for timeline in &catalog.timelines {
-        let verified =
+        let report =
             session.wait(backup::verify(&session.store, timeline, &work_dir(session.input)))?;
-        problems.extend(verified.problems);
-        bases += verified.undecrypted_bases;
-        segments += verified.undecrypted_segments;
+        problems.extend(report.problems);
+        undecrypted_bases += report.undecrypted_bases;
+        undecrypted_segments += report.undecrypted_segments;
     }
     let (mismatches, losses): (Vec<_>, Vec<_>) =
         problems.into_iter().partition(|error| matches!(error, Error::Inconsistent(_)));
@@ -52,17 +52,17 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     loss_result?;
     check_identity(session, catalog)?;
     let revision = session
-        .wait(backup::resolve(&session.store, catalog, Point::Latest, Duration::ZERO))?
+        .wait(backup::resolve(&session.store, catalog, PointSpec::Latest, Duration::ZERO))?
         .revision;
     if session.is_json {
-        let result = json!({ "last_revision": revision, "undecrypted_bases": bases, "undecrypted_segments": segments });
+        let result = json!({ "last_revision": revision, "undecrypted_bases": undecrypted_bases, "undecrypted_segments": undecrypted_segments });
         return Ok(writeln!(out, "{result}")?);
     }
     writeln!(out, "The backup is intact. Its last revision is {revision}.")?;
-    if bases + segments > 0 {
+    if undecrypted_bases + undecrypted_segments > 0 {
         writeln!(
             out,
-            "Of {bases} bases and {segments} segments, only the checksums were checked, since no private key fits them. \
+            "Of {undecrypted_bases} bases and {undecrypted_segments} segments, only the checksums were checked, since no private key fits them. \
              Pass --identity to check their pages, rows and hashes, too."
         )?;
     }
@@ -71,15 +71,16 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
 
 /// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.
 fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
-    let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.bases).next_back();
-    let undecryptable =
-        newest.filter(|base| !session.store.encryption().can_read(&base.recipients));
+    let newest = catalog.timelines.iter().flat_map(|timeline| &timeline.base_snapshots).next_back();
+    let undecryptable = newest
+        .filter(|base_snapshot| !session.store.encryption().can_read(&base_snapshot.recipients));
     if !session.input.changed("identity") {
         return Ok(());
     }
-    let Some(base) = undecryptable else { return Ok(()) };
-    let keys =
-        Vec::from_iter(base.recipients.iter().map(|label| format!("{}...", label.escape_debug())));
+    let Some(base_snapshot) = undecryptable else { return Ok(()) };
+    let keys = Vec::from_iter(
+        base_snapshot.recipients.iter().map(|label| format!("{}...", label.escape_debug())),
+    );
     let problem = format!(
         "no key in --identity fits the newest base, which is encrypted to {}",
         keys.join(" ")
@@ -88,31 +89,31 @@ fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
         .with_advice("The checksums match. Pass the private key of one of these recipients."))
 }
 
-fn restore(session: &Session<'_>, catalog: &Catalog, at: Point, out: Out<'_>) -> Result {
+fn restore(session: &Session<'_>, catalog: &Catalog, at: PointSpec, out: Out<'_>) -> Result {
     let target = session.resolve(catalog, at)?;
     let work_dir = work_dir(session.input);
-    let Restored { base, matched } =
+    let RestoreReport { base_time, matched: matched_hashes } =
         session.wait(backup::verify_restore(&session.store, &target, &work_dir))?;
     let timeline = target.timeline.id.number;
     let revision = target.revision;
-    let base = format_time(base);
-    let last_compared = matched.last().map(|hash| hash.revision);
+    let base_timestamp = format_time(base_time);
+    let last_compared = matched_hashes.last().map(|hash| hash.revision);
     if session.is_json {
-        let hashes = Vec::from_iter(matched.iter().map(|recorded| {
-            json!({ "revision": recorded.revision, "compact_revision": recorded.compact_revision, "hash": recorded.hash, "members": recorded.members })
+        let hashes = Vec::from_iter(matched_hashes.iter().map(|recorded| {
+            json!({ "revision": recorded.revision, "compact_revision": recorded.compact_revision, "hash": recorded.hash, "members": recorded.member_count })
         }));
-        let result = json!({ "timeline": timeline, "revision": revision, "base": base, "matched_hashes": hashes });
+        let result = json!({ "timeline": timeline, "revision": revision, "base": base_timestamp, "matched_hashes": hashes });
         return Ok(writeln!(out, "{result}")?);
     }
     writeln!(
         out,
-        "Restored revision {revision} of timeline {timeline} from the base of {base}. Its pages and rows are intact."
+        "Restored revision {revision} of timeline {timeline} from the base of {base_timestamp}. Its pages and rows are intact."
     )?;
-    for hash in &matched {
+    for hash in &matched_hashes {
         writeln!(
             out,
             "At revision {}, the data has the hash {} (compact revision {}), as {} of the cluster's members had.",
-            hash.revision, hash.hash, hash.compact_revision, hash.members
+            hash.revision, hash.hash, hash.compact_revision, hash.member_count
         )?;
     }
     match last_compared {

@@ -9,7 +9,7 @@ use super::open;
 use crate::command::Out;
 use crate::corruption::explain;
 use crate::failure::{Failure, Result};
-use crate::rows::{self, Direction};
+use crate::records::{self, Direction};
 
 pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
     write_names(&open(input)?, out)
@@ -53,6 +53,6 @@ fn find<'a>(file: &'a ReadTx, names: &[Vec<u8>]) -> Result<Bucket<'a>> {
 }
 
 fn write_keys(bucket: Bucket<'_>, encoding: Encoding, out: Out<'_>) -> Result {
-    rows::of(bucket, Direction::Forward)
-        .try_for_each(|row| encoding.write_line(out, row.map_err(explain)?.key))
+    records::iter(bucket, Direction::Forward)
+        .try_for_each(|record| encoding.write_line(out, record.map_err(explain)?.key))
 }

@@ -19,7 +19,7 @@ const FILL_PERCENT: f64 = 1.0;
 /// defragmentation.
 const SALVAGE_FILL_PERCENT: f64 = 0.9;
 
-const LOSES_ROWS: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` keeps those that are left, and names the others.";
+const LOSES_RECORDS_ADVICE: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` keeps those that are left, and names the others.";
 
 /// DIFF(etcd): bbolt's tool adds a freelist to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
@@ -31,7 +31,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         let file = super::open_raw(input)?;
         let salvage = salvage::plan_for_any(&file);
         if !salvage.is_lossless() {
-            return Err(Failure::from(error).with_advice(LOSES_ROWS));
+            return Err(Failure::from(error).with_advice(LOSES_RECORDS_ADVICE));
         }
         log::warn(
             "the file is damaged, but all its rows were found",
@@ -48,7 +48,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         fs::metadata(path).map(|metadata| metadata.len()).map_err(Failure::disk("stat", path))
     };
     let before = size(source.path())?;
-    let after = size(&output.partial)?;
+    let after = size(&output.partial_path)?;
     if input.bool("no-sync") {
         output.publish()?;
     } else {
@@ -66,15 +66,15 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
         return Err(Failure::new("the file has no row that can be kept")
             .with_advice("Use a backup, or the database of another member."));
     }
-    let rows = write(&output, file.page_size(), |copy| {
-        let rows = salvage.write(copy, SALVAGE_FILL_PERCENT)?;
+    let record_count = write(&output, file.page_size(), |copy| {
+        let record_count = salvage.write(copy, SALVAGE_FILL_PERCENT)?;
         if input.bool("disable-auth") {
             let mut tx = copy.begin_write()?;
             tx.create_bucket_if_missing(Bucket::Auth.name())?.put(AUTH_ENABLED_KEY, &[0])?;
             tx.commit()?;
             copy.repeat_commit()?;
         }
-        Ok(rows)
+        Ok(record_count)
     })?;
     if input.bool("disable-auth") {
         writeln!(out, "WARNING: Authentication is off in the copy.")?;
@@ -83,7 +83,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     // this.
     let source = super::source(input)?;
     let chown_result =
-        fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial, &old));
+        fs::metadata(source).and_then(|old| platform::keep_owner(&output.partial_path, &old));
     snapshot_file::warn_if_hash_mismatch(source);
     database::warn_if_chown_failed(chown_result, "the copy");
     output.publish_durably()?;
@@ -92,7 +92,7 @@ pub(crate) fn salvage(input: &Input, out: Out<'_>) -> Result {
     } else {
         "The lines above name what may be lost."
     };
-    Ok(writeln!(out, "The copy has {rows} rows. {summary}")?)
+    Ok(writeln!(out, "The copy has {record_count} rows. {summary}")?)
 }
 
 fn write<T>(
@@ -101,6 +101,6 @@ fn write<T>(
     fill: impl FnOnce(&mut Db<OsDisk>) -> std::result::Result<T, bolt::Error>,
 ) -> Result<T> {
     let options = Options { page_size, no_sync: true, alloc_bytes: 0, ..Options::default() };
-    let copy = || fill(&mut Db::open(OsDisk, &output.partial, options)?);
+    let copy = || fill(&mut Db::open(OsDisk, &output.partial_path, options)?);
     Ok(progress::step("copying the rows", copy)?)
 }

@@ -25,7 +25,7 @@ const CHUNK_BYTES: usize = 1 << 20;
 pub(super) struct OutputFile<'a> {
     path: &'a Path,
     /// The name while it is written.
-    pub(super) partial: PathBuf,
+    pub(super) partial_path: PathBuf,
     file: File,
     /// The permissions of the source file.
     permissions: Permissions,
@@ -37,7 +37,7 @@ pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) 
     let write = |bytes, offset| {
         let mut file = &output.file;
         let written = file.seek(SeekFrom::Start(offset)).and_then(|_| file.write_all(bytes));
-        written.map_err(Failure::disk("write", &output.partial))
+        written.map_err(Failure::disk("write", &output.partial_path))
     };
     progress::step_of_bytes("copying the database", source.bytes().len() as u64, |done| {
         let mut chunks = source.bytes().chunks(CHUNK_BYTES);
@@ -50,7 +50,7 @@ pub(super) fn write_patched(input: &Input, source: &RawFile, patches: &[Patch]) 
     }
     let path = output.path;
     output.publish_durably()?;
-    super::dropped::warn(input, source, path);
+    super::lost_records::warn(input, source, path);
     Ok(())
 }
 
@@ -62,27 +62,28 @@ impl<'a> OutputFile<'a> {
         let source = super::source(input)?;
         let permissions =
             fs::metadata(source).map_err(Failure::disk("stat", source))?.permissions();
-        let mut partial = path.to_owned();
-        partial.as_mut_os_string().push(".part");
-        expect_absent(&partial)?;
-        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial);
-        let file = file.map_err(Failure::disk("open", &partial))?;
-        Ok(Self { path, partial, file, permissions })
+        let mut partial_path = path.to_owned();
+        partial_path.as_mut_os_string().push(".part");
+        expect_absent(&partial_path)?;
+        let file = File::options().write(true).create_new(true).mode(0o600).open(&partial_path);
+        let file = file.map_err(Failure::disk("open", &partial_path))?;
+        Ok(Self { path, partial_path, file, permissions })
     }
 
     /// Gives the file its final name.
     pub(super) fn publish(self) -> Result {
         self.file
             .set_permissions(self.permissions.clone())
-            .map_err(Failure::disk("chmod", &self.partial))?;
+            .map_err(Failure::disk("chmod", &self.partial_path))?;
         expect_absent(self.path)?;
-        fs::rename(&self.partial, self.path).map_err(Failure::disk("rename", &self.partial))
+        fs::rename(&self.partial_path, self.path)
+            .map_err(Failure::disk("rename", &self.partial_path))
     }
 
     pub(super) fn publish_durably(self) -> Result {
         let path = path::absolute(self.path)?;
         progress::step("syncing the copy", || self.file.sync_all())
-            .map_err(Failure::disk("sync", &self.partial))?;
+            .map_err(Failure::disk("sync", &self.partial_path))?;
         self.publish()?;
         let dir = path.parent().unwrap_or(&path);
         OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir))
@@ -93,7 +94,7 @@ impl Drop for OutputFile<'_> {
     fn drop(&mut self) {
         // After a success there is no such file, and after a failure the first error is the more
         // useful one.
-        let _ = fs::remove_file(&self.partial);
+        let _ = fs::remove_file(&self.partial_path);
     }
 }
 

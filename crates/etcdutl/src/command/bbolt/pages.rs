@@ -14,12 +14,12 @@ const HEX_LINE_BYTES: usize = 16;
 
 pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
-    let free = open(input)
+    let free_pages = open(input)
         .and_then(|tree| Ok(progress::step("finding the free pages", || bolt::free_pages(&tree))?));
     writeln!(out, "ID       TYPE       ITEMS  OVRFLW\n======== ========== ====== ======")?;
     let mut id = 0;
     while id < file.page_count() {
-        if free.as_ref().is_ok_and(|free| free.binary_search(&id).is_ok()) {
+        if free_pages.as_ref().is_ok_and(|free_pages| free_pages.binary_search(&id).is_ok()) {
             writeln!(out, "{id:<8} {:24}", "free")?;
             id += 1;
             continue;
@@ -30,7 +30,7 @@ pub(crate) fn list(input: &Input, out: Out<'_>) -> Result {
         writeln!(out, "{id:<8} {:10} {:<6} {overflow:6}", header.kind(), header.count)?;
         id = next_page(&file, id);
     }
-    free.map(drop).map_err(Failure::context("free pages are not marked in this list"))
+    free_pages.map(drop).map_err(Failure::context("free pages are not marked in this list"))
 }
 
 /// The page after `id` and its overflow pages. A corrupted header does not hide the pages after it.
@@ -90,14 +90,14 @@ fn write_meta(meta: &RawMeta, out: Out<'_>) -> Result {
 
 fn write_leaf(page: RawPage<'_>, encoding: Encoding, out: Out<'_>) -> Result {
     writeln!(out, "Item Count: {}\n", page.header.count)?;
-    for row in page.leaf_rows()? {
-        let row = row?;
-        write!(out, "{}: ", quoted_or_hex(row.key))?;
-        match BucketHeader::decode(row.value) {
-            Some(bucket) if row.bucket => {
+    for element in page.leaf_rows()? {
+        let element = element?;
+        write!(out, "{}: ", quoted_or_hex(element.key))?;
+        match BucketHeader::decode(element.value) {
+            Some(bucket) if element.bucket => {
                 writeln!(out, "<pgid={},seq={}>", bucket.root, bucket.sequence)?
             }
-            _ => encoding.write_line(out, row.value)?,
+            _ => encoding.write_line(out, element.value)?,
         }
     }
     Ok(())
@@ -133,14 +133,14 @@ pub(crate) fn item(input: &Input, out: Out<'_>) -> Result {
     if kind != PageKind::Leaf {
         return Err(expected(format!("page type of 'leaf', but got '{kind}'")));
     }
-    let row = page.leaf_rows()?.nth(index.try_into()?);
-    let row =
-        row.ok_or_else(|| expected(format!("item index less than {count}, but got {index}")))??;
+    let element = page.leaf_rows()?.nth(index.try_into()?);
+    let element = element
+        .ok_or_else(|| expected(format!("item index less than {count}, but got {index}")))??;
     if !input.bool("value-only") {
-        encoding.write_line(out, row.key)?;
+        encoding.write_line(out, element.key)?;
     }
     if !input.bool("key-only") {
-        encoding.write_line(out, row.value)?;
+        encoding.write_line(out, element.value)?;
     }
     Ok(())
 }

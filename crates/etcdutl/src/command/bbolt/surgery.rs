@@ -52,7 +52,7 @@ pub(crate) fn clear_page(input: &Input, out: Out<'_>) -> Result {
     let id = page_id(input)?;
     let file = open_raw(input)?;
     // A page without a header may be the middle of a long value, unless the tree refers to it.
-    if let Err(failure) = row_count(&file, id)
+    if let Err(failure) = element_count(&file, id)
         && !is_corrupted_tree_page(input, id)
     {
         return Err(Failure::context("clear-page command failed")(failure));
@@ -71,9 +71,9 @@ pub(crate) fn clear_page_elements(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     let start = input.int("from-index");
     let end = input.int("to-index");
-    let cleared = row_count(&file, id)
-        .and_then(|count| row_range(start, end, count.into()))
-        .and_then(|rows| Ok(surgery::clear_rows(&file, id, rows)?))
+    let cleared = element_count(&file, id)
+        .and_then(|count| element_range(start, end, count.into()))
+        .and_then(|elements| Ok(surgery::clear_rows(&file, id, elements)?))
         .map_err(Failure::context("clear-page-element command failed"))?;
     write_cleared(input, &file, cleared, out)?;
     Ok(writeln!(out, "All elements in [{start}, {end}) in page {id} were cleared")?)
@@ -87,7 +87,7 @@ fn page_id(input: &Input) -> Result<u64> {
 }
 
 /// Fails unless the page is a branch or a leaf.
-fn row_count(file: &RawFile, id: u64) -> Result<u16> {
+fn element_count(file: &RawFile, id: u64) -> Result<u16> {
     let header = file.page(id).map_err(Failure::context("ReadPage failed"))?.header;
     match header.kind() {
         PageKind::Branch | PageKind::Leaf => Ok(header.count),
@@ -95,7 +95,7 @@ fn row_count(file: &RawFile, id: u64) -> Result<u16> {
     }
 }
 
-fn row_range(start: i64, end: i64, count: i64) -> Result<Range<usize>> {
+fn element_range(start: i64, end: i64, count: i64) -> Result<Range<usize>> {
     let end = if end == -1 { count } else { end };
     let reason = if count == 0 {
         return Ok(0..0);

@@ -31,7 +31,7 @@ pub(super) fn write_segments(paths: &[PathBuf], start: u64, out: Out<'_>) -> Res
                 Some(Ok((index, line))) if index.is_none_or(|index| index >= start) => {
                     writeln!(out, "{line}")?
                 }
-                Some(Err(failure)) => corruption = corruption.or(Some(failure.message)),
+                Some(Err(failure)) if corruption.is_none() => corruption = Some(failure.message),
                 _ => {}
             }
             if let Some(reason) = corruption {

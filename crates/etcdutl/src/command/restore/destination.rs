@@ -7,7 +7,7 @@ use std::path::{self, Path, PathBuf};
 use cobra::Input;
 use platform::{CreateMode, Disk, OsDisk};
 
-use super::set_aside::{SEPARATE_WAL_ADVICE, SetAside};
+use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
 use crate::database::LockTimeout;
 use crate::failure::{Failure, Result};
@@ -30,14 +30,14 @@ pub(super) struct Destination {
     pub(super) data_dir: PathBuf,
     pub(super) wal_dir: PathBuf,
     /// The directories that this process has created, and that hold only its own files.
-    created: Vec<PathBuf>,
+    created_dirs: Vec<PathBuf>,
     /// The lock on a WAL directory that existed before. Such a directory may be a mount point, and
     /// is never removed.
     existing_wal_dir: Option<File>,
     /// Whether this process created the WAL segments in that directory.
     has_started_wal: bool,
     /// With `--set-aside`, `data_dir` is a directory within this one until the restore is complete.
-    set_aside: Option<SetAside>,
+    old_data_dir: Option<OldDataDir>,
 }
 
 impl Destination {
@@ -50,26 +50,26 @@ impl Destination {
             return Err(Failure::arguments("--set-aside cannot be used with --wal-dir")
                 .with_advice(SEPARATE_WAL_ADVICE));
         }
-        let should_set_aside = input.bool("set-aside") && SetAside::applies_to(&data_dir);
-        let set_aside = if should_set_aside {
-            Some(SetAside::create(&data_dir, LockTimeout::of(input))?)
+        let preserves_old_data = input.bool("set-aside") && OldDataDir::has_member_data(&data_dir);
+        let old_data_dir = if preserves_old_data {
+            Some(OldDataDir::create(&data_dir, LockTimeout::of(input))?)
         } else {
             None
         };
-        let data_dir = set_aside.as_ref().map_or(data_dir, SetAside::new_dir);
+        let data_dir = old_data_dir.as_ref().map_or(data_dir, OldDataDir::new_dir);
         let wal_dir = flag_path("wal-dir").unwrap_or_else(|| database::wal_dir(&data_dir));
         if has_data(&data_dir, &wal_dir) {
             let message = format!("data-dir {} not empty or could not be read", quoted(&data_dir));
             return Err(Failure::new(message));
         }
-        let created = Vec::new();
+        let created_dirs = Vec::new();
         let destination = Self {
             data_dir,
             wal_dir,
-            created,
+            created_dirs,
             existing_wal_dir: None,
             has_started_wal: false,
-            set_aside,
+            old_data_dir,
         };
         destination.check_wal_dir()?;
         Ok(destination)
@@ -107,7 +107,7 @@ impl Destination {
             let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
             OsDisk.create_dir_all(parent, DIR_MODE).map_err(Failure::disk("mkdir", parent))?;
             DirBuilder::new().mode(DIR_MODE).create(&dir).map_err(Failure::disk("mkdir", &dir))?;
-            self.created.push(dir.clone());
+            self.created_dirs.push(dir.clone());
             for changed in parent.ancestors().take(missing) {
                 OsDisk.sync_dir(changed).map_err(Failure::disk("sync", changed))?;
             }
@@ -124,9 +124,12 @@ impl Destination {
 
     /// Marks the restore as complete, and puts it in its place.
     pub(super) fn commit(mut self) -> Result {
-        self.created.clear();
+        self.created_dirs.clear();
         self.has_started_wal = false;
-        self.set_aside.take().map_or(Ok(()), SetAside::swap)
+        match self.old_data_dir.take() {
+            Some(old_data_dir) => old_data_dir.swap(),
+            None => Ok(()),
+        }
     }
 }
 
@@ -144,7 +147,7 @@ impl Drop for Destination {
                 }
             }
         }
-        for dir in self.created.iter().rev() {
+        for dir in self.created_dirs.iter().rev() {
             let _ = fs::remove_dir_all(dir);
         }
     }
@@ -153,7 +156,9 @@ impl Drop for Destination {
 /// Whether a directory may hold data. The reason goes to the log, so that the error keeps etcd's
 /// message.
 fn has_data(dir: &Path, wal_dir: &Path) -> bool {
-    find_data(dir, wal_dir).inspect(|reason| log::warn(reason, &[])).is_some()
+    let Some(reason) = find_data(dir, wal_dir) else { return false };
+    log::warn(&reason, &[]);
+    true
 }
 
 /// Describes the first thing in a directory that may be data. The directories that lead to

@@ -25,18 +25,18 @@ pub(super) const SEPARATE_WAL_ADVICE: &str = "If the member runs with --wal-dir,
 
 /// The directory `set-aside-N`. Dropping it removes the directory if nothing was set aside.
 #[derive(Debug)]
-pub(super) struct SetAside {
+pub(super) struct OldDataDir {
     data_dir: PathBuf,
     dir: PathBuf,
     /// Keeps a member from starting on the old data meanwhile.
     _lock: Option<RawFile>,
 }
 
-impl SetAside {
+impl OldDataDir {
     /// Whether a directory has a member's data, or what an earlier restore has left. Any other must
     /// be empty, as without the flag: in the wrong directory, the restore would succeed and the
     /// member would start on its old data.
-    pub(super) fn applies_to(data_dir: &Path) -> bool {
+    pub(super) fn has_member_data(data_dir: &Path) -> bool {
         let mut entries = fs::read_dir(data_dir).into_iter().flatten().flatten();
         entries.any(|entry| {
             entry
@@ -99,7 +99,7 @@ fn rename(from: &Path, to: &Path) -> Result {
         .try_for_each(|dir| OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir)))
 }
 
-impl Drop for SetAside {
+impl Drop for OldDataDir {
     fn drop(&mut self) {
         // These calls fail unless the directories are empty.
         let _ = fs::remove_dir(self.new_dir());

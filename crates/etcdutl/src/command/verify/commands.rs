@@ -113,31 +113,32 @@ pub(super) fn reshape(db: &Path) -> String {
 /// Whether the member's WAL can be replayed onto the salvaged file. The file must still have the
 /// membership and the consistent index, and the WAL must have all later entries.
 fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> bool {
-    let needed =
+    let required_buckets =
         [Bucket::Meta, Bucket::Cluster, Bucket::Members, Bucket::MembersRemoved].map(Bucket::name);
-    let is_outside_needed =
-        |loss: &Loss| loss.bucket.first().is_some_and(|name| !needed.contains(&&name[..]));
-    if salvage.state == State::Unknown || !salvage.losses().all(is_outside_needed) {
+    let is_in_optional_bucket = |loss: &Loss| {
+        loss.bucket.first().is_some_and(|name| !required_buckets.contains(&&name[..]))
+    };
+    if salvage.state == State::Unknown || !salvage.losses().all(is_in_optional_bucket) {
         return false;
     }
     // A WAL in a directory that was not named cannot be checked.
     if !wal::exists(&OsDisk, wal_dir).unwrap_or(false) {
         return true;
     }
-    let tables = || -> Result<ReadTx, bolt::Error> {
+    let metadata_db = || -> Result<ReadTx, bolt::Error> {
         let options = bolt::Options { map_bytes: 0, alloc_bytes: 0, ..bolt::Options::default() };
-        let mut tables = bolt::Db::open(MemDisk::new(), Path::new("db"), options)?;
-        let mut tx = tables.begin_write()?;
+        let mut metadata_db = bolt::Db::open(MemDisk::new(), Path::new("db"), options)?;
+        let mut tx = metadata_db.begin_write()?;
         for bucket in salvage
             .buckets()
             .iter()
-            .filter(|salvaged| needed.iter().any(|name| salvaged.path() == [*name]))
+            .filter(|salvaged| required_buckets.iter().any(|name| salvaged.path() == [*name]))
         {
             let mut copy = tx.create_bucket_if_missing(&bucket.path()[0])?;
             bucket.rows().try_for_each(|(key, value)| copy.put(key, value))?;
         }
         tx.commit()?;
-        Ok(tables.begin_read())
+        Ok(metadata_db.begin_read())
     };
     let directory = Directory { disk: &OsDisk, snap_dir, wal_dir };
     let prevents_start = |finding: &Finding| {
@@ -149,7 +150,9 @@ fn can_replay_wal(salvage: &Salvage<'_>, snap_dir: &Path, wal_dir: &Path) -> boo
                 | Finding::DatabaseBehind { .. }
         )
     };
-    tables().is_ok_and(|tables| !check_directory(&directory, &tables).iter().any(prevents_start))
+    metadata_db().is_ok_and(|metadata_db| {
+        !check_directory(&directory, &metadata_db).iter().any(prevents_start)
+    })
 }
 
 /// The data directory that has this database.

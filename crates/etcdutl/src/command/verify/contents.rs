@@ -22,7 +22,7 @@ const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start with
 /// What was found in the contents of the files.
 #[derive(Debug)]
 pub(super) struct Contents {
-    row_findings: Vec<Finding>,
+    record_findings: Vec<Finding>,
     directory_findings: Vec<Finding>,
     /// Why the WAL of a member was not checked.
     wal_skip_reason: Option<String>,
@@ -34,7 +34,7 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
     let argument = path(&input.args[0]);
     let snap_dir = file.path().parent().unwrap_or(argument);
     let wal_dir_flag = path_flag(input, "wal-dir");
-    let default_wal_dir = argument.is_dir().then(|| database::wal_dir(argument));
+    let default_wal_dir = if argument.is_dir() { Some(database::wal_dir(argument)) } else { None };
     let mut directory_findings = Vec::new();
     let mut wal_skip_reason = None;
     match wal_dir_flag.or(default_wal_dir.as_deref()) {
@@ -59,17 +59,17 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
         }
         None => {}
     }
-    let row_findings = progress::step("checking the rows", || invariants::check_rows(file));
-    Ok(Contents { row_findings, directory_findings, wal_skip_reason })
+    let record_findings = progress::step("checking the rows", || invariants::check_rows(file));
+    Ok(Contents { record_findings, directory_findings, wal_skip_reason })
 }
 
 impl Contents {
     pub(super) fn has_intact_records(&self) -> bool {
-        self.row_findings.is_empty()
+        self.record_findings.is_empty()
     }
 
     pub(super) fn print(&self, out: Out<'_>) -> Result {
-        for finding in self.row_findings.iter().chain(&self.directory_findings) {
+        for finding in self.record_findings.iter().chain(&self.directory_findings) {
             writeln!(out, "{finding}.")?;
         }
         if let Some(reason) = &self.wal_skip_reason {
@@ -80,7 +80,7 @@ impl Contents {
 
     /// Fails with advice if there are any findings.
     pub(super) fn fail_on_findings(&self, input: &Input) -> Result {
-        if self.row_findings.is_empty() && self.directory_findings.is_empty() {
+        if self.record_findings.is_empty() && self.directory_findings.is_empty() {
             return Ok(());
         }
         let argument = path(&input.args[0]).display();
@@ -91,10 +91,10 @@ impl Contents {
             return Err(failure.with_advice(OTHER_COPY));
         }
         let is_missing_file = matches!(self.directory_findings[..], [Finding::NoSnapshotFile(_)]);
-        if self.row_findings.is_empty() && is_missing_file {
+        if self.record_findings.is_empty() && is_missing_file {
             return Err(failure.with_advice(NEW_SNAPSHOT));
         }
-        if self.row_findings.is_empty()
+        if self.record_findings.is_empty()
             && matches!(self.directory_findings[..], [Finding::NeedsReplay(_)])
         {
             return Err(failure.with_advice(REPLAY));
@@ -103,6 +103,10 @@ impl Contents {
             return Err(failure.with_advice(FOREIGN_DATABASE).with_advice(ADVICE));
         }
         let failure = failure.with_advice(ADVICE);
-        Err(if self.row_findings.is_empty() { failure.with_advice(KEEP_DATABASE) } else { failure })
+        Err(if self.record_findings.is_empty() {
+            failure.with_advice(KEEP_DATABASE)
+        } else {
+            failure
+        })
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use backup::Mark;
+use backup::RestorePoint;
 use prost::Message;
 use sha2::{Digest, Sha256};
 use testkit::eventually;
@@ -17,59 +17,67 @@ const PREFIX: &str = "some/prefix/";
 #[derive(Message)]
 struct Head {
     #[prost(message, required, tag = "1")]
-    mark: Mark,
+    restore_point: RestorePoint,
     #[prost(message, repeated, tag = "2")]
-    bases: Vec<Mark>,
+    base_snapshots: Vec<RestorePoint>,
 }
 
 /// A bucket whose timeline has a base and a segment for each past day, as the first format wrote
 /// them.
-struct Aged {
+struct AgedStore {
     setup: Setup,
     s3: MockS3,
     old_keys: BTreeSet<String>,
     head_key: String,
 }
 
-impl Aged {
-    fn new(days: i64, bump: i64) -> Self {
+impl AgedStore {
+    fn new(days: i64, revision_bump: i64) -> Self {
         let mut setup = Setup::new();
         setup.follow("", "stored a base").stop();
-        setup.succeeds(&format!("restore --data-dir new --bump-revision {bump} --mark-compacted"));
+        setup.succeeds(&format!(
+            "restore --data-dir new --bump-revision {revision_bump} --mark-compacted"
+        ));
         setup.serve("new");
         setup.put("k", "v");
         let s3 = MockS3::attach(&mut setup);
         setup.follow("", "stored a base").stop();
         let key =
             s3.state().objects.keys().find(|key| key.contains("/base-")).cloned().expect("a base");
-        let (test_dir, numbers) = key[PREFIX.len()..].split_once("/base-").expect("a name");
+        let (timeline_dir, numbers) = key[PREFIX.len()..].split_once("/base-").expect("a name");
         let numbers =
             Vec::from_iter(numbers.split('-').map(|digits| digits.parse().expect("a number")));
-        let mark = Mark { revision: numbers[0], reached: numbers[1], until: numbers[2] };
+        let point = RestorePoint {
+            revision: numbers[0],
+            first_seen_at: numbers[1],
+            current_until: numbers[2],
+        };
         let write = |name: &str, message: Vec<u8>| {
             let mut bytes = [&b"etcdbak1"[..], &message].concat();
-            bytes
-                .extend(Sha256::digest([format!("{test_dir}/{name}").as_bytes(), &bytes].concat()));
-            let key = format!("{PREFIX}{test_dir}/{name}");
+            bytes.extend(Sha256::digest(
+                [format!("{timeline_dir}/{name}").as_bytes(), &bytes].concat(),
+            ));
+            let key = format!("{PREFIX}{timeline_dir}/{name}");
             s3.state().objects.insert(key.clone(), bytes);
             key
         };
-        let mut head = Head { mark, bases: Vec::new() };
+        let mut head = Head { restore_point: point, base_snapshots: Vec::new() };
         let mut old_keys = BTreeSet::new();
         for age in (1..=days).rev() {
-            let revision = mark.revision - age;
-            let time = mark.reached - age * DAY;
-            let mut base = backup::Base::default();
-            base.mark = Mark { revision, reached: time, until: time };
-            base.bytes = 1;
-            head.bases.push(base.mark);
+            let revision = point.revision - age;
+            let time = point.first_seen_at - age * DAY;
+            let mut base_snapshot = backup::BaseSnapshot::default();
+            base_snapshot.restore_point =
+                RestorePoint { revision, first_seen_at: time, current_until: time };
+            base_snapshot.bytes = 1;
+            head.base_snapshots.push(base_snapshot.restore_point);
             old_keys.extend([
-                write(&format!("base-{revision:012}-{time}-{time}"), base.encode_to_vec()),
+                write(&format!("base-{revision:012}-{time}-{time}"), base_snapshot.encode_to_vec()),
                 write(&format!("part-{revision:012}-{time}-{time}-000000"), Vec::new()),
                 write(&format!("segment-{0:012}-{0:012}-{time}-{time}", revision + 1), Vec::new()),
             ]);
         }
-        head.bases.push(mark);
+        head.base_snapshots.push(point);
         let head_key = write("head", head.encode_to_vec());
         Self { setup, s3, old_keys, head_key }
     }
@@ -78,17 +86,17 @@ impl Aged {
 #[test]
 fn the_backup_process_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
     let [young, old] = [60, 1095].map(|days| {
-        let Aged { setup, s3, old_keys, head_key } = Aged::new(days, 10_000);
+        let AgedStore { setup, s3, old_keys, head_key } = AgedStore::new(days, 10_000);
         let (listen, address) = metrics_listener(&setup);
         let backup_process =
             setup.follow(&format!("--keep 9999d --merge-after 9999d {listen}"), "following");
         setup.put("k", "new");
         setup.call(async |client| client.role_add("new").await);
-        backup_process.logs("stored a base");
+        backup_process.wait_for_log("stored a base");
         wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
         backup_process.stop();
         assert!(s3.state().objects[&head_key].len() < 1000);
-        let touched = s3.state().touched.intersection(&old_keys).count();
+        let touched = s3.state().accessed_keys.intersection(&old_keys).count();
         // The head no longer lists this base.
         let lost = old_keys.first().expect("a base");
         s3.state().objects.remove(lost);
@@ -101,18 +109,18 @@ fn the_backup_process_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
 }
 
 #[test]
-fn a_long_prune_holds_up_no_revision_and_no_base() {
+fn a_long_prune_blocks_neither_revisions_nor_base_snapshots() {
     // With the second, the revisions gain a digit, and their names sort in another order.
-    for bump in [10_000, 1_000_000_000_002] {
-        let Aged { setup, s3, old_keys, .. } = Aged::new(40, bump);
-        s3.state().fault = Fault::Holds("DELETE");
+    for revision_bump in [10_000, 1_000_000_000_002] {
+        let AgedStore { setup, s3, old_keys, .. } = AgedStore::new(40, revision_bump);
+        s3.state().fault = Fault::Blocks("DELETE");
         let backup_process = setup.follow("--keep 7d", "following");
         eventually("a deletion", || (s3.state().blocked > 0).then_some(()));
-        setup.record(bump + 2..=bump + 2);
+        setup.record(revision_bump + 2..=revision_bump + 2);
         setup.call(async |client| client.role_add("new").await);
-        backup_process.logs("stored a base");
+        backup_process.wait_for_log("stored a base");
         s3.release();
-        backup_process.logs("pruned the timeline");
+        backup_process.wait_for_log("pruned the timeline");
         assert_eq!(s3.state().objects.keys().filter(|key| old_keys.contains(*key)).count(), 3 * 7);
         setup.succeeds("list");
     }
@@ -122,7 +130,7 @@ fn a_long_prune_holds_up_no_revision_and_no_base() {
 fn a_slow_base_outlives_the_sessions_of_the_backup_process() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
-    s3.state().fault = Fault::Holds("/part-000000000001-");
+    s3.state().fault = Fault::Blocks("/part-000000000001-");
     let backup_process = setup.follow("", "taking a base");
     eventually("an upload", || (s3.state().blocked > 0).then_some(()));
     for sessions in 2..=3 {
@@ -157,7 +165,7 @@ fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
     let s3 = MockS3::attach(&mut setup);
     let backup_process = setup.follow("", "stored a base");
     // While the segment of revision 2 is held, the backup process does not read revision 3.
-    s3.state().fault = Fault::Holds("/segment-000000000002-");
+    s3.state().fault = Fault::Blocks("/segment-000000000002-");
     setup.put("k", "2");
     eventually("a segment", || (s3.state().blocked > 0).then_some(()));
     setup.put("k", "3");
@@ -169,6 +177,6 @@ fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
     eventually("the end of the session", || (s3.state().blocked > 1).then_some(()));
     setup.serve("data");
     s3.release();
-    backup_process.logs("dropping a snapshot");
-    backup_process.logs("stored a base\t{\"revision\": 3");
+    backup_process.wait_for_log("dropping a snapshot");
+    backup_process.wait_for_log("stored a base\t{\"revision\": 3");
 }

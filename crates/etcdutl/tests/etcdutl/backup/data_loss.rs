@@ -1,5 +1,5 @@
 //! Clusters that lose their data, backup stores that lose objects while the backup process runs,
-//! and mistakes of the operator.
+//! and operator errors.
 
 use std::fs;
 use std::time::Duration;
@@ -53,11 +53,11 @@ fn a_running_backup_process_replaces_what_the_newest_point_has_lost() {
     setup.fails_with("list --max-age 1d", "The newest point cannot be restored");
     wait_for("a new base is needed", || http_get(&address, "/health"));
     fs::create_dir(&work).expect("a folder");
-    backup_process.logs("stored a base\t{\"revision\": 3");
+    backup_process.wait_for_log("stored a base\t{\"revision\": 3");
     wait_for("HTTP/1.1 200", || http_get(&address, "/health"));
     setup.fails_with("verify", "needs none of these pieces");
     fs::remove_file(setup.object("part", 3)).expect("remove");
-    backup_process.logs("the newest base is incomplete");
+    backup_process.wait_for_log("the newest base is incomplete");
     wait_for("\"k\" \"3\"", || setup.run("get").1);
     setup.succeeds("prune --keep 0s");
     setup.succeeds("verify");
@@ -100,8 +100,8 @@ fn other_keys_are_named_and_fail_the_verification() {
 #[test]
 fn misplaced_stores_and_unix_times_get_advice() {
     let mut setup = Setup::new();
-    setup.variables.push(("AWS_ENDPOINT_URL", format!("http://{}", setup.endpoint)));
-    setup.follow("", "although an endpoint for S3 is set").logs("stored a base");
+    setup.env_vars.push(("AWS_ENDPOINT_URL", format!("http://{}", setup.endpoint)));
+    setup.follow("", "although an endpoint for S3 is set").wait_for_log("stored a base");
     setup.fails_with(&format!("get --at {}", backup::now() / 1_000_000_000), "write @");
     for (store, reason) in [
         ("~/backups", "expanded the ~"),
@@ -122,8 +122,8 @@ fn a_backup_process_that_takes_over_does_not_prune_at_once() {
     let _first = setup.record_two_bases();
     let second = setup.follow("--keep 0s --merge-after 0s", "removes nothing for an hour");
     // The first prune would begin together with the first merge.
-    second.logs("merged segments");
-    setup.has(2);
+    second.wait_for_log("merged segments");
+    setup.assert_restorable(2);
 }
 
 #[test]
@@ -156,7 +156,7 @@ fn a_compaction_of_only_stored_revisions_is_no_gap() {
         let _backup_process = setup.follow("", "following");
         setup.record(6..=6);
         assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 5);
-        setup.has(4);
+        setup.assert_restorable(4);
     }
 }
 
@@ -168,8 +168,8 @@ fn a_base_that_is_overdue_follows_the_first_change() {
     setup.serve("new");
     let backup_process = setup.follow("--keep 0s", "Retention removes nothing for an hour");
     setup.record(8..=9);
-    backup_process.logs("the base interval has passed");
-    setup.has(2);
+    backup_process.wait_for_log("the base interval has passed");
+    setup.assert_restorable(2);
 }
 
 #[test]
@@ -186,6 +186,6 @@ fn a_wrong_clock_or_unit_removes_no_history() {
         backup::prune(store, &[], retention, i64::MAX, false).await
     });
     assert_eq!(pruned.objects, 0);
-    setup.has(2);
+    setup.assert_restorable(2);
     setup.follow("--keep 0", "--keep 0 keeps only the newest base");
 }

@@ -30,7 +30,7 @@ fn a_lost_object_is_reported_and_other_points_stay_restorable() {
             setup.fails_with("verify", problem);
             lost.into_iter()
                 .for_each(|lost| setup.fails_with(&format!("restore --at {lost}"), "Error"));
-            setup.has(retained);
+            setup.assert_restorable(retained);
         };
         fs::write(&path, &intact[1..]).expect("write");
         check("is damaged");
@@ -44,7 +44,7 @@ fn a_lost_object_is_reported_and_other_points_stay_restorable() {
     setup.succeeds("verify");
     fs::remove_file(setup.object("segment", 5)).expect("remove");
     setup.fails_with("restore", "revisions 5 to 5");
-    setup.follow("", "revisions 5 to 5").logs("stored a base");
+    setup.follow("", "revisions 5 to 5").wait_for_log("stored a base");
     assert_eq!(setup.succeeds("get"), "\"k\" \"5\"\n");
 }
 
@@ -60,7 +60,7 @@ fn the_backup_process_waits_for_a_store_that_is_full_unreachable_or_slow() {
     ] {
         s3.state().fault = fault;
         setup.put("k", &revision.to_string());
-        backup_process.logs(message);
+        backup_process.wait_for_log(message);
         s3.state().fault = Fault::None;
         setup.wait_stored(revision);
     }
@@ -76,7 +76,7 @@ fn a_signal_leaves_no_copy_of_the_data() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     setup.record_two_bases().stop();
-    s3.state().fault = Fault::HoldsSegments;
+    s3.state().fault = Fault::BlocksSegmentReads;
     let work = setup.dir.join("work");
     fs::create_dir(&work).expect("a folder");
     for (line, signal) in [
@@ -101,17 +101,17 @@ fn a_prune_may_be_interrupted_and_works_on_a_full_store() {
     let _backup_process = setup.record_two_bases();
     assert!(setup.succeeds("prune --keep 7d").starts_with("Removed 0 objects"));
     assert!(setup.succeeds("prune --keep 0s --dry-run").starts_with("Would remove 4 objects"));
-    setup.has(2);
+    setup.assert_restorable(2);
     for _ in 0..3 {
         s3.state().fault = Fault::DeletesLeft(1);
         setup.fails_with("prune --keep 0s", "AccessDenied");
         setup.succeeds("verify");
-        setup.has(4);
+        setup.assert_restorable(4);
     }
     s3.state().fault = Fault::Full;
     setup.succeeds("prune --keep 0s");
     setup.record(6..=6);
-    (3..=6).for_each(|revision| setup.has(revision));
+    (3..=6).for_each(|revision| setup.assert_restorable(revision));
     setup.fails_with("restore --at 2", "not in the backup");
 }
 
@@ -121,9 +121,9 @@ fn bad_settings_are_rejected_before_any_request() {
     setup.fails_with("list", "No such file");
     let s3 = MockS3::attach(&mut setup);
     setup.fails_with("list --s3-endpoint http://127.0.0.1:99999", "is not a URL");
-    setup.variables.push(("AWS_ACCESS_KEY_ID", "id\r".to_owned()));
+    setup.env_vars.push(("AWS_ACCESS_KEY_ID", "id\r".to_owned()));
     setup.fails_with("list", "AWS_ACCESS_KEY_ID has a space, a line break");
-    setup.variables.retain(|(name, _)| !name.contains("ACCESS_KEY"));
+    setup.env_vars.retain(|(name, _)| !name.contains("ACCESS_KEY"));
     setup.fails_with("list", "no credentials");
     assert_eq!(s3.state().requests, 0);
 }
@@ -138,7 +138,7 @@ fn a_snapshot_that_fails_verification_is_not_stored() {
     setup.fails_with("verify", "no base yet");
     let backup_process =
         setup.follow(&format!("--endpoints {faulty},{}", setup.endpoint), "stored a base");
-    backup_process.logs("the snapshot failed verification");
+    backup_process.wait_for_log("the snapshot failed verification");
     assert!(setup.succeeds("get k").contains(&value));
 }
 

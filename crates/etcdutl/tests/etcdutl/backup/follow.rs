@@ -42,7 +42,7 @@ pub(crate) fn replace_cluster(setup: &mut Setup) {
 }
 
 #[test]
-fn a_backup_process_that_cannot_do_the_job_leaves_the_store_alone() {
+fn a_backup_process_that_fails_preflight_does_not_modify_the_store() {
     let setup = Setup::new();
     let mut other = Setup::new();
     setup.call(async |client| {
@@ -59,8 +59,8 @@ fn a_backup_process_that_cannot_do_the_job_leaves_the_store_alone() {
     setup.record(2..=2);
     let owner = || fs::read(setup.dir.join("store/owner")).expect("an owner");
     let expected = owner();
-    let elsewhere = format!("--endpoints {}", other.endpoint);
-    let nowhere = setup.host.address(12484);
+    let other_cluster_flag = format!("--endpoints {}", other.endpoint);
+    let unreachable_address = setup.host.address(12484);
     let check = |flags: &str, message| {
         setup.follow(flags, message);
         assert_eq!(owner(), expected, "{flags}");
@@ -70,10 +70,13 @@ fn a_backup_process_that_cannot_do_the_job_leaves_the_store_alone() {
     check("--user reader:secret", "Give its user the role root");
     check("--user root:secret --work-dir missing", "no such file");
     check(&format!("--user root:secret {listen}"), "cannot listen on");
-    check(&format!("--endpoints {nowhere} --command-timeout 50ms"), "cannot follow the cluster");
-    check(&elsewhere, "this cluster does not continue its backup");
+    check(
+        &format!("--endpoints {unreachable_address} --command-timeout 50ms"),
+        "cannot follow the cluster",
+    );
+    check(&other_cluster_flag, "this cluster does not continue its backup");
     replace_cluster(&mut other);
-    check(&elsewhere, "the store holds the backup of cluster");
+    check(&other_cluster_flag, "the store holds the backup of cluster");
     setup.record(3..=3);
     first.stop();
 }
@@ -86,7 +89,7 @@ fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
     setup.record(2..=2);
     replace_cluster(&mut setup);
     let id = setup.call(async |client| client.get("k").await).header.expect("a header").cluster_id;
-    backup_process.logs(&format!("--accept-cluster-id {id:x}"));
+    backup_process.wait_for_log(&format!("--accept-cluster-id {id:x}"));
     assert!(http_get(&address, "/health").starts_with("HTTP/1.1 503"));
     assert!(metric(&address, "failures_total{kind=\"other_cluster\"}") > 0.0);
     setup.serve("data");
@@ -97,25 +100,25 @@ fn another_cluster_is_followed_only_with_the_flag_that_names_it() {
     setup.follow("--accept-cluster-id 1", "Error: the store holds the backup of cluster");
     setup
         .follow(&format!("--accept-cluster-id {id:x}"), "the cluster's id changed")
-        .logs("stored a base");
+        .wait_for_log("stored a base");
 }
 
 #[test]
-fn retention_prunes_and_merges_but_spares_the_timeline_before_an_emptied_cluster() {
+fn retention_prunes_and_merges_but_keeps_the_timeline_before_an_emptied_cluster() {
     let mut setup = Setup::new();
     let (listen, address) = metrics_listener(&setup);
     let backup_process =
         setup.follow(&format!("--keep 0s --merge-after 0s {listen}"), "stored a base");
     setup.record(2..=5);
-    backup_process.logs("merged segments");
+    backup_process.wait_for_log("merged segments");
     setup.call(async |client| client.role_add("new").await);
-    backup_process.logs("pruned the timeline");
+    backup_process.wait_for_log("pruned the timeline");
     setup.fails_with("restore --at 2", "not in the backup");
     setup.serve("empty");
-    backup_process.logs("retention keeps the earlier timelines");
+    backup_process.wait_for_log("retention keeps the earlier timelines");
     let before = metric(&address, "retention_timestamp_seconds");
     wait_for_metric(&address, "retention_timestamp_seconds", before + 0.001);
-    setup.has(5);
+    setup.assert_restorable(5);
 }
 
 #[test]
@@ -127,7 +130,7 @@ fn health_follows_the_store_and_failed_retention_does_not_stop_the_backup() {
     let backup_process =
         setup.follow(&format!("--keep 0s --base-interval 50ms {listen}"), "stored a base");
     setup.record(2..=2);
-    backup_process.logs("retention has failed");
+    backup_process.wait_for_log("retention has failed");
     setup.record(3..=3);
     let _idle =
         Vec::from_iter((0..40).map(|_| TcpStream::connect(&address).expect("a connection")));
@@ -149,12 +152,12 @@ fn a_rejection_of_the_store_is_shown_without_the_token_that_it_repeats() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     let (listen, address) = metrics_listener(&setup);
-    s3.state().names_false_versions = true;
+    s3.state().returns_version_on_write_only = true;
     let backup_process = setup.follow(&listen, "stored a base");
     s3.state().fault = Fault::Expired;
     setup.put("k", "v");
     wait_for("ExpiredToken", || http_get(&address, "/health"));
-    backup_process.logs("ExpiredToken");
+    backup_process.wait_for_log("ExpiredToken");
     let printed = backup_process.log() + &http_get(&address, "/health");
     assert!(
         !printed.contains("of the session") && !printed.contains("keeps versions"),
@@ -258,9 +261,9 @@ fn a_backup_process_is_protected_before_its_first_flush() {
     let setup = Setup::new();
     let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
     // The first backup process begins the timeline, and the second continues it.
-    for at_work in ["stored a base", "following the cluster"] {
+    for expected_log in ["stored a base", "following the cluster"] {
         let backup_process =
-            setup.follow(&format!("--recipient {right} --flush-interval 1h"), at_work);
+            setup.follow(&format!("--recipient {right} --flush-interval 1h"), expected_log);
         setup.follow(&format!("--recipient {wrong}"), "with other recipients");
         backup_process.stop();
     }

@@ -62,7 +62,7 @@ fn after_a_change_of_keys_each_key_restores_its_own_points() {
     setup.record(2..=3);
     backup_process.stop();
     let backup_process = setup.follow(&format!("--recipient {new}"), "the recipients have changed");
-    backup_process.logs("stored a base");
+    backup_process.wait_for_log("stored a base");
     setup.record(4..=6);
     backup_process.stop();
     setup.succeeds("prune --keep 7d --merge-after 0");
@@ -93,7 +93,7 @@ fn a_store_of_the_first_format_is_read_and_continued() {
     let mut setup = Setup::new();
     setup.copy_fixture("etcdbak1");
     setup.succeeds("verify");
-    (2..=7).for_each(|revision| setup.has(revision));
+    (2..=7).for_each(|revision| setup.assert_restorable(revision));
     // The previous release may still follow this store, so it must be able to read all of it.
     setup.succeeds("prune --keep 5000w --merge-after 0");
     assert!(
@@ -113,7 +113,7 @@ fn a_store_of_the_first_format_is_read_and_continued() {
     assert_eq!(history.lines().count(), 8);
     assert!(setup.succeeds("prune --keep 5000w --merge-after 0").contains("Merged"));
     assert_eq!(setup.succeeds("history --timeline 1 --identity key"), history);
-    (2..=9).for_each(|revision| setup.has(revision));
+    (2..=9).for_each(|revision| setup.assert_restorable(revision));
     setup.succeeds("verify --identity key");
 }
 

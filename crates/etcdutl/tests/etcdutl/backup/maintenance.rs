@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::Duration;
 
-use backup::{Catalog, Point, Retention, Revisions};
+use backup::{Catalog, PointSpec, Retention, Revisions};
 
 use super::mock_s3::{Fault, MockS3};
 use super::support::Setup;
@@ -29,9 +29,9 @@ fn readers_that_listed_before_a_merge_still_succeed() {
             read.extend(more);
         }
         assert!(read.iter().map(|revision| revision.number).eq(2..=12));
-        let time = Point::Time(read[5].latest - 1);
+        let time = PointSpec::Time(read[5].committed_by - 1);
         backup::resolve(store, &catalog, time, Duration::MAX).await?;
-        let target = backup::resolve(store, &catalog, Point::Latest, Duration::ZERO).await?;
+        let target = backup::resolve(store, &catalog, PointSpec::Latest, Duration::ZERO).await?;
         backup::rebuild(store, &target, &setup.dir.join("db")).await.map(drop)
     });
     setup.succeeds("prune --keep 7d --merge-after 0");
@@ -69,9 +69,9 @@ fn a_merge_leaves_a_corrupted_segment_alone() {
     let intact = fs::read(&corrupted).expect("read");
     fs::write(&corrupted, &intact[1..]).expect("write");
     assert!(setup.succeeds("prune --keep 7d --merge-after 0").contains("Merged 4 segments into 2"));
-    setup.has(3);
+    setup.assert_restorable(3);
     fs::write(&corrupted, intact).expect("write");
-    setup.has(7);
+    setup.assert_restorable(7);
 }
 
 #[test]
@@ -80,18 +80,18 @@ fn two_prunes_at_once_leave_an_intact_store() {
         let setup = Setup::new();
         let backup_process = setup.record_two_bases();
         setup.call(async |client| client.role_add("third").await);
-        backup_process.logs("stored a base\t{\"revision\": 5");
+        backup_process.wait_for_log("stored a base\t{\"revision\": 5");
         setup.record(6..=6);
         backup_process.stop();
         setup.with_store(async |store| {
             let catalog = Catalog::load(store, None).await?;
             let retention = Retention { window: Duration::ZERO, daily: Duration::ZERO };
-            let prune = |base: usize| {
+            let prune = |base_snapshot: usize| {
                 backup::prune(
                     store,
                     &[],
                     retention,
-                    catalog.timelines[0].bases[base].mark.reached,
+                    catalog.timelines[0].base_snapshots[base_snapshot].restore_point.first_seen_at,
                     false,
                 )
             };
@@ -107,7 +107,7 @@ fn two_prunes_at_once_leave_an_intact_store() {
             Ok(fs::write(marker, bytes)?)
         });
         setup.succeeds("verify");
-        (5..=6).for_each(|revision| setup.has(revision));
+        (5..=6).for_each(|revision| setup.assert_restorable(revision));
     }
 }
 
@@ -135,12 +135,12 @@ fn a_prune_does_not_rely_on_a_rejected_base() {
 }
 
 #[test]
-fn a_read_that_is_cut_short_is_not_taken_for_a_loss() {
+fn a_truncated_read_is_not_treated_as_a_loss() {
     let mut setup = Setup::new();
     let s3 = MockS3::attach(&mut setup);
     setup.record_two_bases().stop();
     for kind in ["/head", "/base-", "/part-", "/segment-"] {
-        s3.state().fault = Fault::CutShort(kind);
+        s3.state().fault = Fault::Truncated(kind);
         setup.fails_with("verify", "the answer was cut short");
         let keep = if kind == "/segment-" { "7d" } else { "0s" };
         setup.fails_with(
@@ -154,7 +154,7 @@ fn a_read_that_is_cut_short_is_not_taken_for_a_loss() {
     let _backup_process = setup.follow("", "following");
     setup.record(6..=6);
     assert_eq!(setup.succeeds("history --timeline 1").lines().count(), 5);
-    setup.has(2);
+    setup.assert_restorable(2);
 }
 
 #[test]
@@ -163,17 +163,17 @@ fn a_locked_or_versioned_bucket_is_named_and_loses_nothing() {
     let s3 = MockS3::attach(&mut setup);
     s3.state().is_locked = true;
     let backup_process = setup.record_two_bases();
-    backup_process.logs("the bucket keeps versions");
+    backup_process.wait_for_log("the bucket keeps versions");
     for fault in [Fault::DeletesLeft(0), Fault::IgnoresDeletes] {
         s3.state().fault = fault;
         setup.fails_with("prune --keep 0s", "The store may be locked");
         setup.succeeds("verify");
-        setup.has(2);
+        setup.assert_restorable(2);
         assert_eq!(setup.succeeds("history").lines().count(), 4);
     }
     s3.state().fault = Fault::None;
     assert!(setup.succeeds("prune --keep 0s").contains("no space is freed"));
-    setup.has(5);
+    setup.assert_restorable(5);
 }
 
 #[test]
@@ -194,7 +194,7 @@ fn a_store_that_may_mean_another_location_is_rejected() {
         setup.fails_with("follow", "cannot open the store");
     }
     setup.store = "s3://one/bucket";
-    setup.variables.push(("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true".to_owned()));
+    setup.env_vars.push(("AWS_VIRTUAL_HOSTED_STYLE_REQUEST", "true".to_owned()));
     setup.fails_with("follow", "IP address");
     assert_eq!(s3.state().requests, 0);
     assert_eq!(setup.dir.read_dir().expect("a folder").count(), 1);

@@ -25,7 +25,7 @@ fn addresses(cluster: &Cluster, count: usize) -> Vec<String> {
     (0..count).map(|number| cluster.address(number)).collect()
 }
 
-fn flag(cluster: &Cluster, count: usize) -> String {
+fn endpoints_flag(cluster: &Cluster, count: usize) -> String {
     format!("--endpoints {}", addresses(cluster, count).join(","))
 }
 
@@ -57,8 +57,8 @@ fn corrupt(cluster: &mut Cluster) {
 fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let endpoints = endpoints.to_vec();
-    let switch = Arc::new(AtomicBool::new(false));
-    let result = (listener.local_addr().expect("an address").to_string(), Arc::clone(&switch));
+    let freeze_flag = Arc::new(AtomicBool::new(false));
+    let result = (listener.local_addr().expect("an address").to_string(), Arc::clone(&freeze_flag));
     let forward = |mut from: TcpStream, mut to: TcpStream, is_frozen: Arc<AtomicBool>| {
         let mut buffer = [0; 4096];
         let mut is_unresponsive = false;
@@ -75,9 +75,9 @@ fn balancer(endpoints: &[String]) -> (String, Arc<AtomicBool>) {
             let client = listener.accept()?.0;
             let member = TcpStream::connect(endpoint)?;
             for (from, to) in [(client.try_clone()?, member.try_clone()?), (member, client)] {
-                let switch = Arc::clone(&switch);
+                let freeze_flag = Arc::clone(&freeze_flag);
                 to.set_nodelay(true)?;
-                thread::spawn(move || forward(from, to, switch));
+                thread::spawn(move || forward(from, to, freeze_flag));
             }
         }
         Ok(())
@@ -96,7 +96,7 @@ fn the_backup_process_leaves_a_member_that_is_connected_but_does_not_serve() {
     first_is_frozen.store(true, Ordering::Relaxed);
     setup.record(2..=2);
     setup.call(async |client| client.role_add("new").await);
-    backup_process.logs("stored a base\t{\"revision\": 2");
+    backup_process.wait_for_log("stored a base\t{\"revision\": 2");
     first_is_frozen.store(false, Ordering::Relaxed);
     second_is_frozen.store(true, Ordering::Relaxed);
     setup.record(3..=3);
@@ -117,7 +117,7 @@ fn the_backup_process_leaves_a_member_that_responds_to_probes_but_sends_no_revis
 fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     let mut setup = Setup::new();
     let mut cluster = start_cluster(&mut setup);
-    let all = flag(&cluster, 3);
+    let all = endpoints_flag(&cluster, 3);
     let good = "\"k\" \"GOOD-VALUE\"\n";
     setup.store = "backlog";
     setup.follow(&all, "stored a base").stop();
@@ -132,7 +132,9 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     corrupt(&mut cluster);
 
     // With no other member to query, the base is stored. The segments contradict it.
-    setup.follow(&format!("{} --base-interval 1ms", flag(&cluster, 1)), "stored a base").stop();
+    setup
+        .follow(&format!("{} --base-interval 1ms", endpoints_flag(&cluster, 1)), "stored a base")
+        .stop();
     setup.fails_with("verify", "and the segments have different changes in revision 2");
     assert_eq!(setup.succeeds("get k"), good);
 
@@ -145,7 +147,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     // The backlog comes from the corrupted member, and the hash from the majority.
     setup.store = "backlog";
     let backup_process =
-        setup.follow(&format!("{} --hash-interval 0", flag(&cluster, 1)), "following");
+        setup.follow(&format!("{} --hash-interval 0", endpoints_flag(&cluster, 1)), "following");
     setup.wait_stored(3);
     backup_process.stop();
     // The backup process records no hash at shutdown if a member is slow.
@@ -163,7 +165,9 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     }
 
     setup.store = "tie";
-    setup.follow(&flag(&cluster, 2), "stored a base").logs("since the timeline has no other");
+    setup
+        .follow(&endpoints_flag(&cluster, 2), "stored a base")
+        .wait_for_log("since the timeline has no other");
     setup.fails_with("verify", "was contradicted by members");
 }
 

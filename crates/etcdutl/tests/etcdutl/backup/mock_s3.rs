@@ -12,25 +12,25 @@ use super::support::Setup;
 pub(crate) enum Fault {
     #[default]
     None,
-    /// Refuses writes until an object is deleted.
+    /// Rejects writes until an object is deleted.
     Full,
-    /// Refuses writes, and repeats the session token as S3 does.
+    /// Rejects writes, and repeats the session token as S3 does.
     Expired,
     /// Closes each connection without a response.
     Unreachable,
     /// Stores segments, but never confirms them.
     Slow,
-    /// Refuses deletions after this many more.
+    /// Rejects deletions after this many more.
     DeletesLeft(u32),
     /// Confirms deletions, but keeps the objects.
     IgnoresDeletes,
     /// Sends only half of each object with this in its name, and announces that length.
-    CutShort(&'static str),
+    Truncated(&'static str),
     /// Never responds to a read of a segment, and counts those in [`State::blocked_reads`].
-    HoldsSegments,
+    BlocksSegmentReads,
     /// Delays the requests with this in their first line until [`MockS3::release`], and counts them
     /// in [`State::blocked`].
-    Holds(&'static str),
+    Blocks(&'static str),
 }
 
 #[derive(Default)]
@@ -41,10 +41,10 @@ pub(crate) struct State {
     /// As with Object Lock, writes need a checksum and make versions.
     pub(crate) is_locked: bool,
     /// As with R2, only the response to a write names a version.
-    pub(crate) names_false_versions: bool,
+    pub(crate) returns_version_on_write_only: bool,
     pub(crate) blocked: usize,
     /// The keys that were listed or requested.
-    pub(crate) touched: BTreeSet<String>,
+    pub(crate) accessed_keys: BTreeSet<String>,
     pub(crate) objects: BTreeMap<String, Vec<u8>>,
 }
 
@@ -60,7 +60,7 @@ impl MockS3 {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let url = format!("http://{}", listener.local_addr().expect("an address"));
         setup.store = "s3://bucket/some/prefix";
-        setup.variables = vec![
+        setup.env_vars = vec![
             ("AWS_ENDPOINT_URL", url.clone()),
             // Even with a bug, no request leaves this machine.
             ("AWS_METADATA_ENDPOINT", url),
@@ -99,7 +99,7 @@ impl MockS3 {
             let Some(line) = head.first().filter(|_| fault != Fault::Unreachable) else {
                 return Ok(());
             };
-            if matches!(fault, Fault::Holds(text) if line.contains(text)) {
+            if matches!(fault, Fault::Blocks(text) if line.contains(text)) {
                 self.state().blocked += 1;
                 drop(self.released.wait_while(self.state(), |state| state.fault == fault));
             }
@@ -110,17 +110,17 @@ impl MockS3 {
             } else {
                 self.state().respond(line, body)
             };
-            if matches!(fault, Fault::CutShort(name) if line.starts_with("GET") && line.contains(name))
+            if matches!(fault, Fault::Truncated(name) if line.starts_with("GET") && line.contains(name))
             {
                 body.truncate(body.len() / 2);
             }
             let has_version =
-                is_locked || self.state().names_false_versions && line.starts_with("PUT");
+                is_locked || self.state().returns_version_on_write_only && line.starts_with("PUT");
             let version = if has_version { "x-amz-version-id: 1\r\n" } else { "" };
             if fault == Fault::Slow && line.starts_with("PUT") && line.contains("/segment-") {
                 continue;
             }
-            if fault == Fault::HoldsSegments
+            if fault == Fault::BlocksSegmentReads
                 && line.starts_with("GET")
                 && line.contains("/segment-")
             {
@@ -144,7 +144,7 @@ impl State {
             return (200, self.list(&query.replace("%2F", "/")).into());
         }
         let Some(key) = args[1].strip_prefix("/bucket/") else { return (404, Vec::new()) };
-        self.touched.insert(key.to_owned());
+        self.accessed_keys.insert(key.to_owned());
         match (args[0], self.fault) {
             ("GET", _) => {
                 return self
@@ -191,11 +191,11 @@ impl State {
                 token =
                     format!("<NextContinuationToken>{}</NextContinuationToken>", page[limit - 1].0);
             }
-            self.touched.extend(page.iter().map(|(key, _)| (*key).clone()));
+            self.accessed_keys.extend(page.iter().map(|(key, _)| (*key).clone()));
         }
         let entries = page.into_iter().filter_map(|(key, body)| {
             Some(match key.strip_prefix(prefix)?.split_once('/') {
-                Some((test_dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{test_dir}/</Prefix></CommonPrefixes>"),
+                Some((dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{dir}/</Prefix></CommonPrefixes>"),
                 None => format!(
                     "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2000-01-01T00:00:00Z</LastModified></Contents>",
                     body.len()

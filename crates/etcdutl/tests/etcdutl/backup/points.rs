@@ -13,7 +13,7 @@ fn the_output_of_date_names_the_same_time_in_each_zone() {
         [("@1593606600", "2020-07-01T12:30:00.0"), ("@1603589400", "2020-10-25T01:30:00.0")];
     // These need no database of zones.
     for zone in ["UTC0", "CET-1CEST,M3.5.0,M10.5.0/3", "<+0545>-5:45", "<-03>3", "CST-8"] {
-        setup.variables = vec![("TZ", zone.to_owned())];
+        setup.env_vars = vec![("TZ", zone.to_owned())];
         for (time, expected) in times {
             for format in ["--", "-u", "-R", "-Ins", "--rfc-3339=seconds", "+%a %d %b %Y %r %Z"] {
                 let mut date = Command::new("date");

@@ -18,7 +18,7 @@ const RESTORE: &str = "restore-prefix app/ --at latest";
 /// Backs up these keys.
 fn backed_up(keys: impl IntoIterator<Item = Put>) -> Setup {
     let mut setup = Setup::new();
-    setup.variables.push(("ETCDCTL_ENDPOINTS", setup.endpoint.clone()));
+    setup.env_vars.push(("ETCDCTL_ENDPOINTS", setup.endpoint.clone()));
     setup.call(async |client| {
         for put in keys {
             client.txn().then(put).await?;
@@ -38,11 +38,11 @@ fn deleted_keys() -> Setup {
 
 /// Makes a preview, and returns the command that applies it.
 #[track_caller]
-fn previewed(setup: &Setup, command: &str) -> String {
+fn apply_command(setup: &Setup, command: &str) -> String {
     format!("{command} {}", setup.succeeds(command).lines().last().expect("flags"))
 }
 
-fn live(setup: &Setup, prefix: &str) -> Vec<String> {
+fn live_keys(setup: &Setup, prefix: &str) -> Vec<String> {
     let kvs = setup.call(async |client| client.get(prefix).prefix().await).kvs;
     kvs.iter().map(|kv| format!("{}={}", kv.key.escape_ascii(), kv.value.escape_ascii())).collect()
 }
@@ -55,7 +55,7 @@ fn a_preview_writes_nothing_and_its_flags_apply_exactly_that() {
     for key in ["app/changed", "app/new", "app0"] {
         setup.put(key, "new");
     }
-    let before = live(&setup, "a");
+    let before = live_keys(&setup, "a");
     let preview = setup.succeeds(RESTORE);
     let expected = [
         r#"CHANGE "app/changed" "new" -> "app/changed" "old""#,
@@ -70,15 +70,15 @@ fn a_preview_writes_nothing_and_its_flags_apply_exactly_that() {
     assert_eq!((&lines[2]["deleted"], &lines[2]["previewed_revision"]), (&0.into(), &10.into()));
     setup.fails_with(&format!("{RESTORE} --apply"), "would delete 1 keys");
     setup.fails_with(&format!("{RESTORE} --apply --previewed-revision 99"), "future revision");
-    assert_eq!(live(&setup, "a"), before);
+    assert_eq!(live_keys(&setup, "a"), before);
 
-    let apply = previewed(&setup, RESTORE);
+    let apply = apply_command(&setup, RESTORE);
     setup.put("app/later", "new");
     setup.put("app/same", "new");
     assert!(setup.succeeds(&apply).contains("1 put, 1 changed, 1 deleted"));
     assert!(setup.succeeds(&apply).contains("0 put, 0 changed, 0 deleted"));
     let expected = r"apo=old app/changed=old app/later=new app/same=new app/\xff\x00=old app0=new";
-    assert_eq!(live(&setup, "a").join(" "), expected);
+    assert_eq!(live_keys(&setup, "a").join(" "), expected);
 }
 
 #[test]
@@ -87,18 +87,18 @@ fn a_change_after_the_preview_stops_the_restore_before_it_writes() {
     for key in ["app/a", "app/b", "app/c", "app/d"] {
         setup.put(key, "bad");
     }
-    let apply = previewed(&setup, RESTORE);
+    let apply = apply_command(&setup, RESTORE);
     setup.put("app/b", "newer");
     setup.put("app/d", "newer");
     let revision = setup.call(async |client| client.delete("app/c").await).header.expect("header");
     setup.fails_with(&apply, r#"among them "app/b", "app/c", "app/d". Nothing was written"#);
     setup.call(async |client| client.compact(revision.revision, true).await);
     setup.fails_with(&apply, "Make a new preview");
-    assert_eq!(live(&setup, "app/"), ["app/a=bad", "app/b=newer", "app/d=newer"]);
+    assert_eq!(live_keys(&setup, "app/"), ["app/a=bad", "app/b=newer", "app/d=newer"]);
 }
 
 fn restart_with_rule(setup: &mut Setup, rule: &str) {
-    setup.extra = ExtraSettings::default().with_prefix_quotas(vec![rule.to_owned()]);
+    setup.extra_settings = ExtraSettings::default().with_prefix_quotas(vec![rule.to_owned()]);
     setup.serve("data");
 }
 
@@ -113,9 +113,9 @@ fn a_full_prefix_is_restored_if_the_keys_of_the_point_fit() {
             Ok(())
         });
         restart_with_rule(&mut setup, rule);
-        let text = setup.succeeds(&previewed(&setup, RESTORE));
+        let text = setup.succeeds(&apply_command(&setup, RESTORE));
         assert!(text.contains("300 put, 0 changed, 300 deleted"), "{text}");
-        assert_eq!(live(&setup, "app/").len(), 300);
+        assert_eq!(live_keys(&setup, "app/").len(), 300);
     }
 }
 
@@ -138,7 +138,7 @@ fn a_restore_that_does_not_fit_names_the_quota_and_can_be_finished() {
 type Gate = Mutex<Option<(Sender<()>, Receiver<bool>)>>;
 
 fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Result<()> {
-    const MARK: &[u8] = b"value-200.";
+    const TRIGGER_BYTES: &[u8] = b"value-200.";
     let mut responses = server.try_clone()?;
     let mut to_client = client.try_clone()?;
     thread::spawn(move || {
@@ -149,8 +149,8 @@ fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Resul
     let mut seen = Vec::new();
     while let size @ 1.. = client.read(&mut buffer)? {
         seen.extend_from_slice(&buffer[..size]);
-        let has_mark = seen.windows(MARK.len()).any(|bytes| bytes == MARK);
-        let gate = gate.lock().expect("the gate").take_if(|_| has_mark);
+        let has_trigger = seen.windows(TRIGGER_BYTES.len()).any(|bytes| bytes == TRIGGER_BYTES);
+        let gate = gate.lock().expect("the gate").take_if(|_| has_trigger);
         if let Some((reached, decision)) = gate
             && reached.send(()).is_ok()
             && decision.recv() == Ok(true)
@@ -162,9 +162,13 @@ fn relay(mut client: TcpStream, mut server: TcpStream, gate: &Gate) -> io::Resul
     Ok(())
 }
 
-/// Runs a command through a proxy, and calls `meanwhile` just before the request with the key 200
-/// is passed on. If that returns true, the server's response is lost with the connection.
-fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -> (bool, String) {
+/// Runs a command through a proxy, and calls `on_intercept` just before the request with the key
+/// 200 is passed on. If that returns true, the server's response is lost with the connection.
+fn intercepted(
+    setup: &Setup,
+    command: &str,
+    on_intercept: impl FnOnce() -> bool,
+) -> (bool, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = listener.local_addr().expect("an address");
     let endpoint = setup.endpoint.clone();
@@ -182,7 +186,7 @@ fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -
     let mut command = setup.command(&format!("{command} --endpoints {address}"));
     let running = thread::spawn(move || command.output().expect("etcdutl"));
     is_reached.recv_timeout(testkit::PATIENCE).expect("the second transaction");
-    decide.send(meanwhile()).expect("the proxy");
+    decide.send(on_intercept()).expect("the proxy");
     let output = running.join().expect("an end");
     (
         output.status.success(),
@@ -193,22 +197,22 @@ fn intercepted(setup: &Setup, command: &str, meanwhile: impl FnOnce() -> bool) -
 #[test]
 fn a_concurrent_change_is_kept_and_another_run_finishes() {
     let setup = deleted_keys();
-    let (is_done, log) = intercepted(&setup, &previewed(&setup, RESTORE), || {
+    let (succeeded, log) = intercepted(&setup, &apply_command(&setup, RESTORE), || {
         setup.put("app/150", "theirs");
         false
     });
-    assert!(!is_done && log.contains("stopped after 128 of 300 keys"), "{log}");
+    assert!(!succeeded && log.contains("stopped after 128 of 300 keys"), "{log}");
     assert!(log.contains(r#"changed the key "app/150""#), "{log}");
-    assert_eq!(live(&setup, "app/15"), ["app/150=theirs"]);
-    assert!(setup.succeeds(&previewed(&setup, RESTORE)).contains("171 put, 1 changed"));
+    assert_eq!(live_keys(&setup, "app/15"), ["app/150=theirs"]);
+    assert!(setup.succeeds(&apply_command(&setup, RESTORE)).contains("171 put, 1 changed"));
     assert!(setup.succeeds(RESTORE).contains("nothing to write"));
 }
 
 #[test]
 fn a_lost_response_writes_no_key_twice() {
     let setup = deleted_keys();
-    let (is_done, log) = intercepted(&setup, &previewed(&setup, RESTORE), || true);
-    assert!(is_done && log.contains("has no result") && log.contains("300 put"), "{log}");
+    let (succeeded, log) = intercepted(&setup, &apply_command(&setup, RESTORE), || true);
+    assert!(succeeded && log.contains("has no result") && log.contains("300 put"), "{log}");
     let kvs = setup.call(async |client| client.get("app/").prefix().await).kvs;
     assert!(kvs.len() == 300 && kvs.iter().all(|kv| kv.version == 1));
 }
@@ -219,9 +223,9 @@ fn a_page_that_is_too_large_is_read_in_smaller_ones() {
     for number in 0..6 {
         setup.put(&format!("app/{number}"), &"v".repeat(1 << 20));
     }
-    let apply = previewed(&setup, &format!("{RESTORE} --keys-only"));
+    let apply = apply_command(&setup, &format!("{RESTORE} --keys-only"));
     assert!(setup.succeeds(&apply).contains("0 put, 1 changed, 5 deleted"));
-    assert_eq!(live(&setup, "app/"), ["app/3=old"]);
+    assert_eq!(live_keys(&setup, "app/"), ["app/3=old"]);
 }
 
 #[test]
@@ -241,7 +245,7 @@ fn a_key_whose_lease_has_ended_becomes_permanent_only_on_request() {
         let kvs = setup.call(async |client| client.get("app/").prefix().await).kvs;
         Vec::from_iter(kvs.iter().map(|kv| kv.lease))
     };
-    assert!(setup.succeeds(&previewed(&setup, RESTORE)).contains("SKIP \"app/ended\""));
+    assert!(setup.succeeds(&apply_command(&setup, RESTORE)).contains("SKIP \"app/ended\""));
     assert_eq!(leases(), [1]);
     setup.succeeds(&format!("{RESTORE} --apply --drop-ended-leases"));
     assert_eq!(leases(), [1, 0]);
@@ -251,11 +255,11 @@ fn a_key_whose_lease_has_ended_becomes_permanent_only_on_request() {
 fn another_cluster_needs_a_flag_and_its_limits_are_respected() {
     let value = |n| vec![b'v'; if n < 20 { 1 } else { 9000 }];
     let mut setup = backed_up((0..40).map(|n| Put::new(format!("app/{n:02}"), value(n))));
-    let expected = live(&setup, "app/");
+    let expected = live_keys(&setup, "app/");
     let other = |config| server::Config { initial_cluster_token: "other".into(), ..config };
     setup.serve_with("small", |config| server::Config { max_request_bytes: 5000, ..other(config) });
     setup.fails_with(RESTORE, "--allow-other-cluster");
-    let apply = previewed(&setup, &format!("{RESTORE} --allow-other-cluster"));
+    let apply = apply_command(&setup, &format!("{RESTORE} --allow-other-cluster"));
     setup.fails_with(&apply, "\"app/20\" is too large");
     setup.serve_with("small", |config| server::Config {
         max_request_bytes: 20_000,
@@ -263,14 +267,14 @@ fn another_cluster_needs_a_flag_and_its_limits_are_respected() {
         ..other(config)
     });
     assert!(setup.succeeds(&apply).contains("20 put"));
-    assert_eq!(live(&setup, "app/"), expected);
+    assert_eq!(live_keys(&setup, "app/"), expected);
 
     setup.serve_with("full", |config| server::Config { quota_backend_bytes: 100_000, ..config });
     setup.fails_with(&format!("{RESTORE} --apply"), "alarm disarm");
 }
 
 #[test]
-fn rights_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
+fn permissions_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
     let setup = backed_up(["app/a", "other"].map(|key| Put::new(key, "old")));
     setup.call(async |client| {
         client.txn().then(Put::new("app/a", "")).then(Put::new("other", "")).await?;
@@ -285,12 +289,12 @@ fn rights_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
         client.auth_enable().await
     });
     setup.fails_with("restore-prefix ap --at latest --user app:secret", "Pass a --user that may");
-    setup.succeeds(&previewed(&setup, &format!("{RESTORE} --user app:secret")));
-    assert_eq!(live(&setup, ""), ["app/a=old", "other="]);
-    for (flag, is_done) in [("", false), ("--allow-empty-prefix", true)] {
+    setup.succeeds(&apply_command(&setup, &format!("{RESTORE} --user app:secret")));
+    assert_eq!(live_keys(&setup, ""), ["app/a=old", "other="]);
+    for (flag, succeeded) in [("", false), ("--allow-empty-prefix", true)] {
         let line = format!("restore-prefix --at latest --user root:secret --apply {flag}");
         let output = setup.command(&line).arg("").output().expect("etcdutl");
-        assert_eq!(output.status.success(), is_done);
-        assert_eq!(live(&setup, "other") == ["other=old"], is_done);
+        assert_eq!(output.status.success(), succeeded);
+        assert_eq!(live_keys(&setup, "other") == ["other=old"], succeeded);
     }
 }

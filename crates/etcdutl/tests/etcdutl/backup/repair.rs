@@ -26,7 +26,7 @@ fn state(setup: &Setup) -> (u32, Vec<String>) {
 
 /// A stopped member with 60 writes, of which the base has 20 and the backup 40, and its state. Its
 /// WAL has later snapshots.
-fn stopped(compact_revision: Option<i64>) -> (Setup, (u32, Vec<String>)) {
+fn stopped_member(compact_revision: Option<i64>) -> (Setup, (u32, Vec<String>)) {
     let mut setup = Setup::new();
     setup.serve_with("data", |config| server::Config { snapshot_count: 5, ..config });
     write(&setup, "own", 0..20);
@@ -75,7 +75,7 @@ fn zero_branches(setup: &Setup) {
 #[test]
 fn pages_are_repaired_also_after_a_compaction() {
     for compact_revision in [None, Some(36)] {
-        let (mut setup, before) = stopped(compact_revision);
+        let (mut setup, before) = stopped_member(compact_revision);
         assert!(setup.succeeds(REPAIR).starts_with("Found no damage"));
         let intact = fs::read(database(&setup)).expect("read");
         [10, 30].into_iter().for_each(|number| flip_value(&setup, number));
@@ -88,15 +88,15 @@ fn pages_are_repaired_also_after_a_compaction() {
 
 #[test]
 fn what_the_backup_lacks_comes_from_the_wal() {
-    let losses: [fn(&Setup); 4] = [
+    let corruptions: [fn(&Setup); 4] = [
         |setup| flip_value(setup, 50),
         zero_branches,
         |setup| change_pages(setup, |page| page.fill(0xa5)),
         |setup| fs::remove_file(database(setup)).expect("removed"),
     ];
-    for lose in losses {
-        let (mut setup, before) = stopped(Some(30));
-        lose(&setup);
+    for corrupt in corruptions {
+        let (mut setup, before) = stopped_member(Some(30));
+        corrupt(&setup);
         let corrupted = fs::read(database(&setup)).ok();
         assert!(setup.succeeds(REPAIR).starts_with("Rebuilt the database"));
         assert!(fs::read(setup.dir.join("data/member/damaged/snap/db")).ok() == corrupted);
@@ -127,7 +127,7 @@ fn the_wal_continues_a_base_that_was_emptied_and_compacted() {
 
 #[test]
 fn a_backup_of_another_history_changes_nothing() {
-    let (mut setup, _) = stopped(None);
+    let (mut setup, _) = stopped_member(None);
     fs::rename(setup.dir.join("data"), setup.dir.join("old")).expect("moved");
     // The new cluster has the same ID, terms and indexes.
     setup.serve("data");

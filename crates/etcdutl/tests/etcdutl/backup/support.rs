@@ -37,9 +37,9 @@ pub(crate) struct Setup {
     /// The first argument of each command.
     pub(crate) store: &'static str,
     /// The whole environment of each command.
-    pub(crate) variables: Vec<(&'static str, String)>,
+    pub(crate) env_vars: Vec<(&'static str, String)>,
     /// Extra settings for the member's next startup.
-    pub(crate) extra: ExtraSettings,
+    pub(crate) extra_settings: ExtraSettings,
     member: Option<Member>,
     /// The loopback address of the member. Its other ports are free for the test.
     pub(crate) host: Host,
@@ -54,8 +54,8 @@ impl Setup {
             dir: scratch.path().to_owned(),
             endpoint: host.address(12479),
             store: "store",
-            variables: Vec::new(),
-            extra: ExtraSettings::default(),
+            env_vars: Vec::new(),
+            extra_settings: ExtraSettings::default(),
             member: None,
             host,
             _scratch: scratch,
@@ -86,7 +86,7 @@ impl Setup {
             front_door_threads: 1,
             ..server::Config::default()
         };
-        let options = LaunchOptions::default().with_extra_settings(self.extra.clone());
+        let options = LaunchOptions::default().with_extra_settings(self.extra_settings.clone());
         let (sender, notices) = mpsc::channel();
         let notify = move |notice| {
             let _ = sender.send(notice);
@@ -118,7 +118,7 @@ impl Setup {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
         let mut args = line.split_whitespace();
         command.arg("backup").args(args.next()).arg(self.store).args(args);
-        command.current_dir(&self.dir).env_clear().envs(self.variables.clone());
+        command.current_dir(&self.dir).env_clear().envs(self.env_vars.clone());
         command
     }
 
@@ -151,7 +151,7 @@ impl Setup {
             self.command(&format!("follow --flush-interval 30ms --probe-interval 20ms {flags}"));
         command.env("ETCDCTL_ENDPOINTS", &self.endpoint).stderr(File::create(&log).expect("a log"));
         let backup_process = BackupProcess { child: must(KillOnDrop::spawn(&mut command)), log };
-        backup_process.logs(expected);
+        backup_process.wait_for_log(expected);
         backup_process
     }
 
@@ -172,7 +172,7 @@ impl Setup {
 
     /// Checks a revision that [`Self::record`] has made.
     #[track_caller]
-    pub(crate) fn has(&self, revision: i64) {
+    pub(crate) fn assert_restorable(&self, revision: i64) {
         assert_eq!(
             self.succeeds(&format!("get k --at {revision}")),
             format!("\"k\" \"{revision}\"\n")
@@ -184,7 +184,7 @@ impl Setup {
         let backup_process = self.follow("", "stored a base");
         self.record(2..=3);
         self.call(async |client| client.role_add("new").await);
-        backup_process.logs("stored a base\t{\"revision\": 3");
+        backup_process.wait_for_log("stored a base\t{\"revision\": 3");
         self.record(4..=5);
         backup_process
     }
@@ -214,7 +214,7 @@ pub(crate) struct BackupProcess {
 
 impl BackupProcess {
     #[track_caller]
-    pub(crate) fn logs(&self, expected: &str) {
+    pub(crate) fn wait_for_log(&self, expected: &str) {
         wait_for(expected, || self.log());
     }
 

@@ -9,14 +9,14 @@ fn setup_with(dirs: &[&str]) -> Setup {
     let setup = Setup::new();
     setup.put("k", "2");
     setup.follow("", "stored a base").stop();
-    for test_dir in dirs {
-        fs::create_dir_all(setup.dir.join(test_dir)).expect("a folder");
+    for dir in dirs {
+        fs::create_dir_all(setup.dir.join(dir)).expect("a folder");
     }
     setup
 }
 
-fn names(setup: &Setup, test_dir: &str) -> Vec<String> {
-    let entries = setup.dir.join(test_dir).read_dir().expect("a folder").flatten();
+fn names(setup: &Setup, dir: &str) -> Vec<String> {
+    let entries = setup.dir.join(dir).read_dir().expect("a folder").flatten();
     let mut names =
         Vec::from_iter(entries.map(|entry| entry.file_name().to_string_lossy().into_owned()));
     names.sort();
@@ -38,20 +38,20 @@ fn a_member_starts_on_a_new_volume() {
 #[test]
 fn the_wal_may_have_a_volume_that_a_failure_leaves_as_it_was() {
     let setup = setup_with(&[]);
-    for (data, log) in [("a", "log"), ("b", "b/log"), ("c", "c/member/wal")] {
-        for test_dir in [data, log] {
-            fs::create_dir_all(setup.dir.join(test_dir).join("lost+found")).expect("a folder");
+    for (data_dir, wal_dir) in [("a", "log"), ("b", "b/log"), ("c", "c/member/wal")] {
+        for dir in [data_dir, wal_dir] {
+            fs::create_dir_all(setup.dir.join(dir).join("lost+found")).expect("a folder");
         }
-        let before = (names(&setup, data), names(&setup, log));
-        let restore = format!("restore --data-dir {data} --wal-dir {log}");
+        let before = (names(&setup, data_dir), names(&setup, wal_dir));
+        let restore = format!("restore --data-dir {data_dir} --wal-dir {wal_dir}");
         let failing = format!("{restore} --mark-compacted --bump-revision {}", u64::MAX);
         setup.fails_with(&failing, "too large");
-        assert_eq!((names(&setup, data), names(&setup, log)), before);
+        assert_eq!((names(&setup, data_dir), names(&setup, wal_dir)), before);
         setup.succeeds(&restore);
-        let written = names(&setup, log);
+        let written = names(&setup, wal_dir);
         assert!(written[0].ends_with(".wal") && written.contains(&"lost+found".into()));
-        setup.fails_with(&format!("restore --wal-dir {log}"), "exists");
-        assert_eq!(names(&setup, log), written);
+        setup.fails_with(&format!("restore --wal-dir {wal_dir}"), "exists");
+        assert_eq!(names(&setup, wal_dir), written);
     }
 }
 
@@ -59,14 +59,11 @@ fn the_wal_may_have_a_volume_that_a_failure_leaves_as_it_was() {
 fn what_may_be_data_is_rejected() {
     let setup = setup_with(&["a/lost+found/#12", "b/lost+found", "b/member", "c/.git", "d", "e"]);
     fs::write(setup.dir.join("d/lost+found"), "a file").expect("a file");
-    for test_dir in ["a", "b", "c", "d"] {
-        let before = names(&setup, test_dir);
-        setup.fails_with(
-            &format!("restore --data-dir {test_dir}"),
-            "not empty or could not be read",
-        );
-        setup.fails_with(&format!("restore --wal-dir {test_dir}"), "exists");
-        assert_eq!(names(&setup, test_dir), before);
+    for dir in ["a", "b", "c", "d"] {
+        let before = names(&setup, dir);
+        setup.fails_with(&format!("restore --data-dir {dir}"), "not empty or could not be read");
+        setup.fails_with(&format!("restore --wal-dir {dir}"), "exists");
+        assert_eq!(names(&setup, dir), before);
     }
     setup.fails_with("restore --data-dir e --wal-dir e", "exists");
     assert!(names(&setup, "e").is_empty());

@@ -138,7 +138,7 @@ fn a_cleared_branch_leaves_a_valid_database() {
 }
 
 #[test]
-fn keys_are_found_without_meta_pages_and_before_a_cut() {
+fn keys_are_found_without_meta_pages_in_a_truncated_file() {
     let (test_dir, mut bytes) = dir_with_database("inspect-scan");
     bytes[..2 * PAGE_BYTES].fill(0);
     bytes.truncate(position(&bytes, b"key 50").next_multiple_of(PAGE_BYTES) + 7);

@@ -14,7 +14,7 @@ const DUMP: &str = "dump-logs nowhere --wal-dir log";
 const FIRST_SEGMENT: &str = "log/0000000000000000-0000000000000000.wal";
 
 /// Writes a WAL of small segments, and keeps it locked like a member.
-fn write_log(test_dir: &TestDir, entries: impl IntoIterator<Item = Vec<u8>>) -> Wal<OsDisk> {
+fn write_wal(test_dir: &TestDir, entries: impl IntoIterator<Item = Vec<u8>>) -> Wal<OsDisk> {
     let options = wal::Options { segment_bytes: 1024, unsafe_no_fsync: true };
     let metadata = wal::Metadata { node_id: 10, cluster_id: 11 };
     let mut log = Wal::create(OsDisk, &test_dir.0.join("log"), &metadata, options).expect("a log");
@@ -58,7 +58,7 @@ fn any_entry_of_a_running_member_is_one_line() {
         (b"?".to_vec(), "\t???\n"),
         (deep_txn, ":{...}}"),
     ];
-    let _member = write_log(&test_dir, cases.iter().map(|(data, _)| data.clone()));
+    let _member = write_wal(&test_dir, cases.iter().map(|(data, _)| data.clone()));
     let text = test_dir.succeeds(DUMP);
     for (_, expected) in cases {
         assert!(text.contains(expected), "{expected} in {text}");
@@ -68,7 +68,7 @@ fn any_entry_of_a_running_member_is_one_line() {
 #[test]
 fn the_start_index_is_inclusive_and_the_end_index_is_not() {
     let test_dir = TestDir::new("log-range");
-    write_log(&test_dir, thirty_puts());
+    write_wal(&test_dir, thirty_puts());
     for start in 1..=30 {
         let text =
             test_dir.succeeds(&format!("{DUMP} -start-index {start} -end-index {}", start + 1));
@@ -79,7 +79,7 @@ fn the_start_index_is_inclusive_and_the_end_index_is_not() {
 #[test]
 fn entries_before_corruption_are_printed_and_raw_prints_those_after_it() {
     let test_dir = TestDir::new("log-damage");
-    write_log(&test_dir, thirty_puts());
+    write_wal(&test_dir, thirty_puts());
     assert!(test_dir.succeeds(&format!("{DUMP} -raw")).contains("Snapshot: index:0 term:0\n"));
     let intact = test_dir.read(FIRST_SEGMENT);
     let at = position(&intact, b"key 05");
@@ -97,7 +97,7 @@ fn entries_before_corruption_are_printed_and_raw_prints_those_after_it() {
 #[test]
 fn no_corruption_makes_the_dump_crash_or_change_the_wal() {
     let test_dir = TestDir::new("log-noise");
-    write_log(&test_dir, thirty_puts().take(10));
+    write_wal(&test_dir, thirty_puts().take(10));
     let intact = test_dir.read(FIRST_SEGMENT);
     let mut random = fastrand::Rng::with_seed(3);
     for round in 0..60 {
@@ -130,7 +130,7 @@ fn a_corrupted_snapshot_file_is_skipped_and_keeps_its_name() {
 #[test]
 fn a_decoder_may_respond_early_late_or_not_at_all() {
     let test_dir = TestDir::new("log-decoder");
-    write_log(&test_dir, [put(vec![b'k'; 200_000])]);
+    write_wal(&test_dir, [put(vec![b'k'; 200_000])]);
     let dump = |decoder| format!("{DUMP} -stream-decoder {decoder}");
     for decoder in ["cat", "sort"] {
         assert!(test_dir.succeeds(&dump(decoder)).contains("6b6b\n\nEntry types"));

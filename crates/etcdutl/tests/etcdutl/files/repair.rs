@@ -27,9 +27,9 @@ impl TestDir {
         let mut shell = Command::new("sh");
         shell.current_dir(&self.0).args(["-ec", &script, env!("CARGO_BIN_EXE_etcdutl")]);
         let done = shell.output().expect("a shell");
-        let said = String::from_utf8_lossy(&done.stdout).into_owned();
-        assert!(done.status.success(), "{advice}{said}");
-        (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), said)
+        let output = String::from_utf8_lossy(&done.stdout).into_owned();
+        assert!(done.status.success(), "{advice}{output}");
+        (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), output)
     }
 
     /// Makes a new copy of a file, for this process to read. A reader's lock on the file itself
@@ -44,10 +44,15 @@ impl TestDir {
     }
 
     /// The records in the `key` bucket.
-    fn rows(&self, file: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
+    fn records(&self, file: &str) -> Vec<(Vec<u8>, Vec<u8>)> {
         let file = bolt::open_read_only(&OsDisk, &self.copy_to_read(file)).expect("a database");
-        let mut rows = file.cursor(b"key").expect("a page").expect("a bucket");
-        let next = || rows.next().expect("a row").map(|row| (row.key.to_vec(), row.value.to_vec()));
+        let mut records = file.cursor(b"key").expect("a page").expect("a bucket");
+        let next = || {
+            records
+                .next()
+                .expect("a row")
+                .map(|record| (record.key.to_vec(), record.value.to_vec()))
+        };
         std::iter::from_fn(next).collect()
     }
 
@@ -71,7 +76,7 @@ impl TestDir {
     }
 
     /// The ID of the page that the newest meta page leads to.
-    fn list_of_buckets(&self, file: &str) -> usize {
+    fn root_page(&self, file: &str) -> usize {
         let file = self.raw(file);
         let metas = [0, 1].map(|id| file.meta(id).expect("a meta page"));
         metas.iter().max_by_key(|meta| meta.txid).expect("two").root.root as usize
@@ -88,12 +93,12 @@ fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
         let mut bytes = intact.clone();
         bytes[page * PAGE_BYTES + 20 + page * 37 % 500] ^= 1 << (page % 8);
         test_dir.write(DB, &bytes);
-        let (advice, said) = test_dir.follow_advice("data");
+        let (advice, output) = test_dir.follow_advice("data");
         assert_eq!(test_dir.succeeds("dump-db hash data"), hash, "page {page}: {advice}");
-        if !said.is_empty() {
+        if !output.is_empty() {
             assert!(
-                advice.contains("lose no row") && said.contains("None is lost"),
-                "{advice}{said}"
+                advice.contains("lose no row") && output.contains("None is lost"),
+                "{advice}{output}"
             );
             repairs += 1;
         }
@@ -103,22 +108,24 @@ fn with_checksums_a_flipped_bit_in_any_page_loses_nothing() {
 }
 
 #[test]
-fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
+fn without_checksums_a_wrong_revision_or_bucket_name_loses_no_record() {
     let test_dir = TestDir::new("repair-unsealed");
     let intact = test_dir.pages("backup.db");
-    let rows = test_dir.rows("backup.db");
-    let row = position(&intact, b"key 50") - 19;
-    let list = test_dir.list_of_buckets("backup.db") * PAGE_BYTES;
-    let name = list + position(&intact[list..], b"key");
+    let records = test_dir.records("backup.db");
+    let record = position(&intact, b"key 50") - 19;
+    let root = test_dir.root_page("backup.db") * PAGE_BYTES;
+    let name = root + position(&intact[root..], b"key");
     // The high and the low end of the revision in a record's key, its separator, the revision in
     // its value, and a bucket's name.
-    for (number, at) in [row + 2, row + 7, row + 8, row + 28, name].into_iter().enumerate() {
+    for (number, at) in
+        [record + 2, record + 7, record + 8, record + 28, name].into_iter().enumerate()
+    {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x10;
         let file = format!("-the $(snapshot)'s {number}");
         test_dir.write(&file, &bytes);
         let (advice, _) = test_dir.follow_advice(&format!("./{file}"));
-        assert!(test_dir.rows(&format!("{file}.salvaged")) == rows, "byte {at}: {advice}");
+        assert!(test_dir.records(&format!("{file}.salvaged")) == records, "byte {at}: {advice}");
         assert!(test_dir.0.join(format!("{file}.restored/member/wal")).exists());
     }
 }
@@ -127,38 +134,38 @@ fn without_checksums_a_wrong_revision_or_name_of_a_bucket_loses_no_row() {
 fn a_destroyed_leaf_is_named_by_each_step() {
     let test_dir = with_checksums("repair-leaf");
     let mut bytes = test_dir.pages(DB);
-    let before = test_dir.rows(DB);
+    let before = test_dir.records(DB);
     let page = position(&bytes, b"key 50") / PAGE_BYTES;
     bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
     test_dir.write(DB, &bytes);
-    let (advice, said) = test_dir.follow_advice("data");
-    let after = test_dir.rows(DB);
+    let (advice, output) = test_dir.follow_advice("data");
+    let after = test_dir.records(DB);
     // The records' revisions start at 2.
     let first_lost = before.iter().zip(&after).take_while(|(left, right)| left == right).count();
     let next = first_lost + before.len() - after.len();
     assert!(before[next..] == after[first_lost..] && (1..20).contains(&(next - first_lost)));
     let named =
         format!("between revision {} and revision {} may be missing", first_lost + 1, next + 2);
-    assert!(advice.contains(&named) && said.contains(&named), "{advice}{said}");
+    assert!(advice.contains(&named) && output.contains(&named), "{advice}{output}");
     assert!(
-        advice.contains("restore a backup") && !said.contains("None is lost"),
-        "{advice}{said}"
+        advice.contains("restore a backup") && !output.contains("None is lost"),
+        "{advice}{output}"
     );
 }
 
 #[test]
-fn a_destroyed_branch_or_list_of_buckets_loses_no_key() {
+fn a_destroyed_branch_or_root_page_loses_no_key() {
     let test_dir = with_checksums("repair-inner");
     let intact = test_dir.pages(DB);
-    let rows = test_dir.rows(DB);
-    let list = test_dir.list_of_buckets(DB);
+    let records = test_dir.records(DB);
+    let root = test_dir.root_page(DB);
     let branches = (0..intact.len() / PAGE_BYTES).filter(|page| intact[page * PAGE_BYTES + 8] == 1);
-    for destroyed in [branches.collect(), vec![list], vec![0, 1]] {
+    for destroyed in [branches.collect(), vec![root], vec![0, 1]] {
         let mut bytes = intact.clone();
         destroyed.iter().for_each(|page| bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0));
         test_dir.write(DB, &bytes);
         let (advice, _) = test_dir.follow_advice("data");
-        assert!(test_dir.rows(&test_dir.take_repaired()) == rows, "{advice}");
+        assert!(test_dir.records(&test_dir.take_repaired()) == records, "{advice}");
     }
 }
 
@@ -185,10 +192,10 @@ fn no_copy_leaves_an_unfinished_state_in_its_older_meta_page() {
 #[test]
 fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one() {
     let test_dir = TestDir::new("repair-half");
-    let rows = test_dir.rows(DB);
+    let records = test_dir.records(DB);
     let options = bolt::Options { alloc_bytes: 0, ..bolt::Options::default() };
     let mut copy = bolt::Db::open(OsDisk, &test_dir.0.join("copy"), options).expect("a database");
-    for (part, buckets) in [(&rows[..50], &[Bucket::Key][..]), (&rows[50..], &Bucket::ALL)] {
+    for (part, buckets) in [(&records[..50], &[Bucket::Key][..]), (&records[50..], &Bucket::ALL)] {
         let mut tx = copy.begin_write().expect("a transaction");
         for bucket in buckets {
             tx.create_bucket_if_missing(bucket.name()).expect("a bucket");
@@ -199,13 +206,13 @@ fn the_unfinished_state_of_another_tools_copy_is_not_taken_for_the_previous_one(
     }
     let newest = copy.begin_read().txid() as usize % 2;
     drop(copy);
-    for page in [newest, test_dir.list_of_buckets("copy")] {
+    for page in [newest, test_dir.root_page("copy")] {
         let mut bytes = test_dir.pages("copy");
         bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
         test_dir.write(DB, &bytes);
         let (advice, _) = test_dir.follow_advice("data");
         assert!(advice.contains("snapshot restore"), "{advice}");
-        assert!(test_dir.rows(&test_dir.take_repaired()) == rows, "{advice}");
+        assert!(test_dir.records(&test_dir.take_repaired()) == records, "{advice}");
     }
 }
 
@@ -215,7 +222,7 @@ fn a_state_that_the_wal_cannot_continue_is_restored_instead() {
     test_dir.change(DB, |backend| backend.set_consistent_index(7, 1));
     test_dir.change(DB, |backend| backend.set_consistent_index(1, 1));
     let mut bytes = test_dir.pages(DB);
-    bytes[test_dir.list_of_buckets(DB) * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+    bytes[test_dir.root_page(DB) * PAGE_BYTES..][..PAGE_BYTES].fill(0);
     test_dir.write(DB, &bytes);
     test_dir.follow_advice("data");
     test_dir.succeeds("verify data/db.restored");
@@ -239,10 +246,10 @@ fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
         bytes[position(&intact, part) / PAGE_BYTES * PAGE_BYTES..][..PAGE_BYTES].fill(0);
         test_dir.write(DB, &bytes);
         let copy = format!("copy-{stays_enabled}");
-        let said = test_dir.succeeds(&format!("bbolt surgery salvage {DB} --output {copy}"));
+        let output = test_dir.succeeds(&format!("bbolt surgery salvage {DB} --output {copy}"));
         assert!(
-            is_enabled(&copy) && said.contains("The user root is lost") != stays_enabled,
-            "{said}"
+            is_enabled(&copy) && output.contains("The user root is lost") != stays_enabled,
+            "{output}"
         );
         test_dir.follow_advice("data");
         assert_eq!(is_enabled(DB), stays_enabled);
@@ -252,32 +259,34 @@ fn authentication_is_turned_off_only_on_request_and_if_root_is_lost() {
 #[test]
 fn compacted_keys_that_may_come_back_are_listed() {
     let test_dir = TestDir::new("repair-back");
-    let rows = test_dir.rows(DB);
+    let records = test_dir.records(DB);
     test_dir.change(DB, |backend| {
-        rows[..40].iter().for_each(|(key, _)| backend.delete(Bucket::Key, key));
-        backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, rows[50].0.clone().into());
+        records[..40].iter().for_each(|(key, _)| backend.delete(Bucket::Key, key));
+        backend.put(Bucket::Meta, mvcc::SCHEDULED_COMPACT_KEY, records[50].0.clone().into());
     });
     let mut bytes = test_dir.pages(DB);
     bytes.chunks_mut(PAGE_BYTES).filter(|page| page[8] == 1).for_each(|page| page.fill(0));
     test_dir.write(DB, &bytes);
     let (advice, _) = test_dir.follow_advice("data");
-    let retained = test_dir.rows(DB);
-    assert!(retained.ends_with(&rows[40..]) && retained.len() > 60, "{advice}");
-    for (number, row) in rows.iter().enumerate().filter(|(_, row)| retained.contains(row)) {
+    let retained = test_dir.records(DB);
+    assert!(retained.ends_with(&records[40..]) && retained.len() > 60, "{advice}");
+    for (number, record) in
+        records.iter().enumerate().filter(|(_, record)| retained.contains(record))
+    {
         assert_eq!(
             advice.contains(&format!("of \"key {number:02}\"")),
-            *row <= rows[50],
+            *record <= records[50],
             "{advice}"
         );
     }
 }
 
 #[test]
-fn clearing_the_list_of_buckets_names_all_rows_and_leaves_nothing_to_salvage() {
+fn clearing_the_root_page_reports_all_records_and_leaves_nothing_to_salvage() {
     let test_dir = TestDir::new("repair-empty");
-    let list = test_dir.list_of_buckets("backup.db");
+    let root = test_dir.root_page("backup.db");
     let text = test_dir
-        .succeeds(&format!("bbolt surgery clear-page backup.db --pageId {list} --output out"));
+        .succeeds(&format!("bbolt surgery clear-page backup.db --pageId {root} --output out"));
     assert!(text.contains("lacks 100 rows of the bucket \"key\""), "{text}");
     assert!(
         text.contains("rows of the bucket \"meta\"") && text.contains("not complete"),
@@ -303,7 +312,7 @@ fn compact_passes_a_wrong_key_in_a_branch() {
     bytes[key + 17] ^= 8;
     test_dir.write("wrong", &bytes);
     assert!(test_dir.succeeds("bbolt compact wrong -o out").contains("all its rows were found"));
-    assert!(test_dir.rows("out") == test_dir.rows("backup.db"));
+    assert!(test_dir.records("out") == test_dir.records("backup.db"));
 }
 
 #[test]

@@ -66,9 +66,9 @@ fn a_failure_leaves_the_old_data_in_its_place() {
     fails_with(&RESTORE.replace("backup.db", "missing.db"), "no such file");
     fails_with(&format!("{RESTORE} --mark-compacted --bump-revision {}", u64::MAX), "too large");
     fails_with(&format!("{RESTORE} --wal-dir log"), "cannot be used with --wal-dir");
-    for mistaken in ["data/member", "data/.."] {
+    for wrong_dir in ["data/member", "data/.."] {
         fails_with(
-            &format!("snapshot restore backup.db --set-aside --data-dir {mistaken}"),
+            &format!("snapshot restore backup.db --set-aside --data-dir {wrong_dir}"),
             "not empty",
         );
     }

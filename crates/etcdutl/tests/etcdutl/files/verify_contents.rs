@@ -7,13 +7,13 @@ use backend::Bucket;
 use super::{DB, TestDir};
 
 #[test]
-fn a_row_that_etcd_cannot_load_is_named() {
+fn a_record_that_etcd_cannot_load_is_reported() {
     let test_dir = TestDir::new("wrong-row");
     test_dir.change(DB, |backend| backend.put(Bucket::AuthUsers, b"ann", vec![0x0a].into()));
     for argument in ["data", DB] {
-        let row =
+        let record =
             "the row \"ann\" of bucket authUsers: it is not a user, so etcd does not start.\n";
-        let text = test_dir.fails_with(&format!("verify {argument}"), row);
+        let text = test_dir.fails_with(&format!("verify {argument}"), record);
         assert!(
             text.contains("restore a backup")
                 && !text.contains("OK")

@@ -10,8 +10,8 @@ fn stdout(argument: &str) -> String {
 
 #[test]
 fn the_flag_adds_our_version_to_the_lines_that_scripts_read() {
-    let etcds = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
-    assert_eq!(stdout("version"), etcds);
+    let upstream_lines = "etcdutl version: 3.7.5\nAPI version: 3.7\n";
+    assert_eq!(stdout("version"), upstream_lines);
     let crate_version = env!("CARGO_PKG_VERSION");
-    assert_eq!(stdout("--version"), format!("{etcds}quorate version: {crate_version}\n"));
+    assert_eq!(stdout("--version"), format!("{upstream_lines}quorate version: {crate_version}\n"));
 }

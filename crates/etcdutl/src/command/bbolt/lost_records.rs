@@ -15,13 +15,13 @@ use crate::{progress, salvage};
 
 const ADVICE: &str = "`etcdutl verify FILE` prints the commands that keep the most.";
 
-/// Warns of each run of records that `source` still has, and that a reader of its copy does not
+/// Warns of each range of records that `source` still has, and that a reader of its copy does not
 /// find.
 pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
     let before = salvage::plan(source);
     let after = bolt::open_read_only(&OsDisk, copy).ok();
     let mut lines: Vec<String> = progress::step("comparing the rows", || {
-        before.buckets().iter().flat_map(|bucket| missing_runs(bucket, after.as_ref())).collect()
+        before.buckets().iter().flat_map(|bucket| missing_ranges(bucket, after.as_ref())).collect()
     });
     for loss in before.losses() {
         lines.push(format!(
@@ -39,33 +39,33 @@ pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
 }
 
 /// Consecutive records that the copy lacks.
-struct MissingRun<'a> {
+struct MissingRange<'a> {
     first: &'a [u8],
     last: &'a [u8],
     count: u64,
 }
 
-fn missing_runs(bucket: &SalvagedBucket<'_>, copy: Option<&bolt::ReadTx>) -> Vec<String> {
+fn missing_ranges(bucket: &SalvagedBucket<'_>, copy: Option<&bolt::ReadTx>) -> Vec<String> {
     let path = bucket.path();
     let root = copy.and_then(|copy| copy.root().ok());
     let copied = path.iter().fold(root, |outer, name| outer?.bucket(name).ok()?);
-    let mut runs: Vec<MissingRun<'_>> = Vec::new();
+    let mut ranges: Vec<MissingRange<'_>> = Vec::new();
     let mut follows_missing = false;
     for (key, _) in bucket.rows() {
         let is_missing = copied.is_none_or(|copied| !matches!(copied.get(key), Ok(Some(_))));
-        match runs.last_mut() {
+        match ranges.last_mut() {
             _ if !is_missing => {}
-            Some(MissingRun { last, count, .. }) if follows_missing && *last < key => {
+            Some(MissingRange { last, count, .. }) if follows_missing && *last < key => {
                 *last = key;
                 *count += 1;
             }
-            _ => runs.push(MissingRun { first: key, last: key, count: 1 }),
+            _ => ranges.push(MissingRange { first: key, last: key, count: 1 }),
         }
         follows_missing = is_missing;
     }
-    let describe = |MissingRun { first, last, count }| {
+    let describe = |MissingRange { first, last, count }| {
         let [first, last] = [first, last].map(|key| salvage::key_name(path, key));
-        format!("lacks {count} {}, from {first} to {last}", salvage::rows_name(path))
+        format!("lacks {count} {}, from {first} to {last}", salvage::records_name(path))
     };
-    runs.into_iter().map(describe).collect()
+    ranges.into_iter().map(describe).collect()
 }

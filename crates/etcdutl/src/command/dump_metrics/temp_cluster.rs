@@ -30,12 +30,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Dropping it kills the members and removes their files.
 #[derive(Debug)]
-pub(super) struct SampleCluster {
+pub(super) struct TempCluster {
     dir: PathBuf,
     members: Vec<Child>,
 }
 
-impl SampleCluster {
+impl TempCluster {
     /// Creates the directory.
     pub(super) fn new() -> Result<Self> {
         let name = format!("etcdutl-{:x}", RandomState::new().hash_one(process::id()));
@@ -118,7 +118,7 @@ async fn exercise_and_scrape(socket: &Path) -> Result<String> {
     }
 }
 
-impl Drop for SampleCluster {
+impl Drop for TempCluster {
     fn drop(&mut self) {
         // The result of the command does not depend on the cleanup.
         for member in &mut self.members {

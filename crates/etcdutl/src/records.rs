@@ -11,19 +11,19 @@ pub(crate) enum Direction {
 }
 
 /// The records from one end of a bucket on. The caller stops at the first error.
-pub(crate) fn of(
+pub(crate) fn iter(
     bucket: Bucket<'_>,
     direction: Direction,
 ) -> impl Iterator<Item = Result<Item<'_>>> {
     let mut cursor = bucket.cursor();
     let mut last_key = None;
     let mut next = move || {
-        let row = match (direction, last_key) {
+        let record = match (direction, last_key) {
             (Direction::Forward, _) => cursor.next()?,
             (Direction::Backward, None) => cursor.last()?,
             (Direction::Backward, Some(_)) => cursor.prev()?,
         };
-        let Some(Item { key, .. }) = row else { return Ok(None) };
+        let Some(Item { key, .. }) = record else { return Ok(None) };
         // A key out of order is corruption, too. This also ends the walk if the tree leads to a
         // page twice.
         let is_in_order = last_key.replace(key).is_none_or(|last| match direction {
@@ -33,7 +33,7 @@ pub(crate) fn of(
         if !is_in_order {
             return Err(Failure::new(format!("key {} is out of order", gotext::quote(key))));
         }
-        Ok(row)
+        Ok(record)
     };
     std::iter::from_fn(move || next().transpose())
 }

@@ -1,8 +1,8 @@
 //! Reads whole revisions from one watch stream.
 //!
 //! The client's own watcher resumes automatically, even on a cluster that was restored in the
-//! meantime. A feed ends with its stream instead, so that the backup process checks the history
-//! first. While it is not read, flow control applies backpressure to the member.
+//! meantime. A revision stream ends with its RPC instead, so that the backup process checks the
+//! history first. While it is not read, flow control applies backpressure to the member.
 
 use std::collections::VecDeque;
 
@@ -16,17 +16,17 @@ use prost::Message;
 
 use crate::{Change, Discontinuity, Result, Revision};
 
-pub(super) struct Feed {
+pub(super) struct RevisionStream {
     /// Owns the connection of the stream.
     _client: Client,
     stream: Stream,
     cluster: u64,
-    assembler: Assembler,
+    assembler: RevisionAssembler,
     /// How many responses have arrived. It shows progress within a large revision, too.
     pub(super) responses: u64,
 }
 
-impl Feed {
+impl RevisionStream {
     /// Watches all keys from a revision on. Returns when the member has accepted the watch.
     pub(super) async fn open(client: Client, cluster: u64, start_revision: i64) -> Result<Self> {
         let create = WatchCreateRequest {
@@ -40,25 +40,26 @@ impl Feed {
         let relay = Relay::new(&client, None, true);
         let stream = relay.stream(Rpc::Watch, [request.encode_to_vec().into()]).await;
         let stream = stream.map_err(client::Error::from)?;
-        let assembler = Assembler { next: start_revision, ..Assembler::default() };
-        let mut feed = Self { _client: client, stream, cluster, assembler, responses: 0 };
-        feed.receive().await?;
-        Ok(feed)
+        let assembler = RevisionAssembler { next: start_revision, ..RevisionAssembler::default() };
+        let mut revision_stream =
+            Self { _client: client, stream, cluster, assembler, responses: 0 };
+        revision_stream.receive().await?;
+        Ok(revision_stream)
     }
 
     /// Waits for the next revision, which has no timestamps yet. This method is cancel safe.
     pub(super) async fn next(&mut self) -> Result<Revision> {
         loop {
-            if let Some(revision) = self.assembler.complete.pop_front() {
+            if let Some(revision) = self.assembler.complete_revisions.pop_front() {
                 return Ok(revision);
             }
             self.receive().await?;
         }
     }
 
-    /// Whether a compaction has ended the feed by removing only the next expected revision.
+    /// Whether a compaction has ended the stream by removing only the next expected revision.
     pub(super) fn is_only_next_compacted(&self) -> bool {
-        self.assembler.compacted_to.checked_sub(1) == Some(self.assembler.next)
+        self.assembler.compact_revision.checked_sub(1) == Some(self.assembler.next)
     }
 
     async fn receive(&mut self) -> Result {
@@ -77,21 +78,21 @@ impl Feed {
 
 /// Groups events by revision. A fragment may end in the middle of one.
 #[derive(Default)]
-struct Assembler {
-    complete: VecDeque<Revision>,
+struct RevisionAssembler {
+    complete_revisions: VecDeque<Revision>,
     /// The revision to which `changes` belong.
     next: i64,
     changes: Vec<Change>,
     /// The revision of the compaction that has ended the stream, or 0.
-    compacted_to: i64,
+    compact_revision: i64,
 }
 
-impl Assembler {
+impl RevisionAssembler {
     fn push(&mut self, response: WatchResponse) -> Result {
         if response.compact_revision != 0 {
-            self.compacted_to = response.compact_revision;
+            self.compact_revision = response.compact_revision;
             let cause =
-                Discontinuity::Compacted { compacted: self.compacted_to, expected: self.next };
+                Discontinuity::Compacted { compacted: self.compact_revision, expected: self.next };
             return Err(cause.into());
         }
         if response.canceled {
@@ -125,7 +126,11 @@ impl Assembler {
         if !self.changes.is_empty() {
             let mut changes = std::mem::take(&mut self.changes);
             changes.shrink_to_fit();
-            self.complete.push_back(Revision { number: self.next, changes, ..Revision::default() });
+            self.complete_revisions.push_back(Revision {
+                number: self.next,
+                changes,
+                ..Revision::default()
+            });
             self.next = self.next.saturating_add(1);
         }
     }
@@ -137,7 +142,7 @@ mod tests {
 
     #[test]
     fn only_whole_and_consecutive_revisions_come_out() {
-        let mut assembler = Assembler { next: 2, ..Assembler::default() };
+        let mut assembler = RevisionAssembler { next: 2, ..RevisionAssembler::default() };
         let mut push = |revisions: &[i64], fragment| {
             let kvs = revisions
                 .iter()
@@ -147,7 +152,7 @@ mod tests {
             assembler.push(WatchResponse { events, fragment, ..WatchResponse::default() }).ok()?;
             Some(Vec::from_iter(
                 assembler
-                    .complete
+                    .complete_revisions
                     .drain(..)
                     .map(|assembled| (assembled.number, assembled.changes.len())),
             ))

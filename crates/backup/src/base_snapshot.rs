@@ -10,24 +10,26 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use tracing::{info, warn};
 
 pub(crate) use crate::local_db::open_checked;
-use crate::name::Name;
+use crate::name::ObjectName;
 use crate::progress::Progress;
 use crate::revisions::READ_AHEAD;
 use crate::{
-    Base, Change, Error, Mark, Nanos, Result, Revisions, Store, Target, TimelineId, format_time,
-    local_db,
+    BaseSnapshot, Change, Error, Nanos, RestorePoint, Result, Revisions, Store, Target, TimelineId,
+    format_time, local_db,
 };
 
 /// Copies a base snapshot to `out`, verifying each part.
 pub(crate) async fn download(
     store: &Store,
     id: TimelineId,
-    base: &Base,
+    base_snapshot: &BaseSnapshot,
     mut out: impl Write,
 ) -> Result {
-    let read = async |index| store.get::<Bytes>(&id.path(Name::Part(base.mark, index))).await;
-    let mut parts = stream::iter(0..base.parts()).map(read).buffered(READ_AHEAD);
-    let mut progress = Progress::new("reading a base", base.bytes);
+    let read = async |index| {
+        store.get::<Bytes>(&id.path(ObjectName::Part(base_snapshot.restore_point, index))).await
+    };
+    let mut parts = stream::iter(0..base_snapshot.parts()).map(read).buffered(READ_AHEAD);
+    let mut progress = Progress::new("reading a base", base_snapshot.bytes);
     while let Some(part) = parts.try_next().await? {
         out.write_all(&part)?;
         progress.advance(part.len());
@@ -37,11 +39,11 @@ pub(crate) async fn download(
 
 /// Verifies the checksums of a base snapshot's parts, which needs no key. With a matching key, it
 /// also decrypts and decompresses them.
-pub(crate) async fn check(store: &Store, id: TimelineId, base: &Base) -> Result {
-    let mut progress = Progress::new("checking a base", base.parts());
+pub(crate) async fn check(store: &Store, id: TimelineId, base_snapshot: &BaseSnapshot) -> Result {
+    let mut progress = Progress::new("checking a base", base_snapshot.parts());
     // One part at a time, because the backup process also calls this.
-    for index in 0..base.parts() {
-        check_part(store, &id.path(Name::Part(base.mark, index))).await?;
+    for index in 0..base_snapshot.parts() {
+        check_part(store, &id.path(ObjectName::Part(base_snapshot.restore_point, index))).await?;
         progress.advance(1);
     }
     Ok(())
@@ -57,8 +59,13 @@ pub(crate) async fn check_part(store: &Store, name: &str) -> Result {
 
 /// Marks a base snapshot as bad. Pruning then does not rely on it, and a restore prefers an earlier
 /// one.
-pub(crate) async fn reject(store: &Store, id: TimelineId, mark: Mark, reason: &str) -> Result {
-    store.put(&id.path(Name::Rejected(mark)), &reason.to_owned()).await
+pub(crate) async fn reject(
+    store: &Store,
+    id: TimelineId,
+    point: RestorePoint,
+    reason: &str,
+) -> Result {
+    store.put(&id.path(ObjectName::Rejected(point)), &reason.to_owned()).await
 }
 
 /// Downloads the newest intact base snapshot for a target into a file. Returns its timestamp, and
@@ -69,27 +76,32 @@ pub(crate) async fn download_for<'a>(
     mut file: &File,
 ) -> Result<(Nanos, Revisions<'a>)> {
     let mut missing_key = None;
-    for base in &target.bases {
+    for base_snapshot in &target.base_snapshots {
         file.set_len(0)?;
         file.rewind()?;
-        let revision = base.mark.revision;
-        let time = format_time(base.mark.reached);
-        match download(store, target.timeline.id, base, file).await {
+        let revision = base_snapshot.restore_point.revision;
+        let time = format_time(base_snapshot.restore_point.first_seen_at);
+        match download(store, target.timeline.id, base_snapshot, file).await {
             Ok(()) => {
                 info!(revision, time, "read a base");
                 if let Some(error) = &missing_key {
                     warn!(%error, "using an earlier base, which may have older users and roles");
                 }
-                if target.timeline.is_rejected(base) {
+                if target.timeline.is_rejected(base_snapshot) {
                     warn!("`backup verify` has found wrong data in this base");
                 }
-                let remaining = revision.saturating_add(1)..=target.revision;
-                return Ok((base.mark.reached, Revisions::new(store, target.timeline, remaining)));
+                let revisions_to_replay = revision.saturating_add(1)..=target.revision;
+                return Ok((
+                    base_snapshot.restore_point.first_seen_at,
+                    Revisions::new(store, target.timeline, revisions_to_replay),
+                ));
             }
             Err(error) if error.is_loss() => {
                 warn!(%error, "looking for an earlier base, which may have older users and roles");
             }
-            Err(error @ Error::Key(_)) => missing_key = missing_key.or(Some(error)),
+            Err(error @ Error::Key(_)) => {
+                missing_key.get_or_insert(error);
+            }
             Err(error) => return Err(error),
         }
     }
@@ -111,8 +123,8 @@ pub(crate) fn scratch_file(work_dir: &Path) -> Result<File> {
 /// Calls `visit` with each change in a database, in order, and with its revision. Keys and values
 /// borrow from the memory map.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(i64, Change)) -> Result {
-    local_db::scan(database, |row| {
-        row.change(database)?.into_iter().for_each(|change| visit(row.rev.main, change));
+    local_db::scan(database, |record| {
+        record.change(database)?.into_iter().for_each(|change| visit(record.rev.main, change));
         Ok(())
     })
 }
