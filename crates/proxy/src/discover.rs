@@ -16,11 +16,12 @@ const VALIDATE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the usable endpoints of the domain; none without the flag. DNS responses can be forged,
 /// so an endpoint must have a certificate for the domain from a CA in the file of `ca_flag`, unless
-/// `--insecure-discovery` is set. `pipes` are the other options that may name this file.
+/// `--insecure-discovery` is set. `options_sharing_pipes` are the other options that may name this
+/// file.
 pub(crate) async fn endpoints(
     input: &Input,
     ca_flag: &str,
-    pipes: &Options,
+    options_sharing_pipes: &Options,
 ) -> Result<Vec<Endpoint>, String> {
     let Some(domain) = flags::text(input, "discovery-srv") else { return Ok(Vec::new()) };
     // As in etcd, only `resolv.conf` limits the lookup.
@@ -34,7 +35,7 @@ pub(crate) async fn endpoints(
     let mut options = Options::default();
     options.trusted_ca = flags::text(input, ca_flag).map(Into::into);
     options.server_name = Some(domain);
-    options.share_pipes_with(pipes);
+    options.share_pipes_with(options_sharing_pipes);
     let connector = Connector::new(&options, &[]).map_err(|error| error.to_string())?;
     let mut valid = Vec::new();
     for endpoint in discovered {

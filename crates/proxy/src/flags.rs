@@ -24,7 +24,8 @@ pub(crate) fn duration(input: &Input, name: &str) -> Option<Duration> {
 
 /// The value of a string; `None` if it is empty.
 pub(crate) fn text(input: &Input, name: &str) -> Option<String> {
-    Some(input.text(name)).filter(|text| !text.is_empty())
+    let text = input.text(name);
+    if text.is_empty() { None } else { Some(text) }
 }
 
 const PROGRAM: Program<Mode> = Program {

@@ -85,11 +85,12 @@ async fn check_target(endpoint: &str, listen_address: SocketAddr) -> Result<(), 
                 && listen_address.ip().is_unspecified()
                 && is_local(address)
     };
-    resolved.into_iter().find(is_gateway).map_or(Ok(()), |address| {
-        Err(format!(
+    if let Some(address) = resolved.into_iter().find(is_gateway) {
+        return Err(format!(
             "SRV or endpoint ({endpoint}->{address}) should not resolve to the gateway listen addr ({listen_address})"
-        ))
-    })
+        ));
+    }
+    Ok(())
 }
 
 /// The client port of a member.

@@ -13,7 +13,7 @@
 mod cache;
 mod call;
 mod connection;
-mod exchanges;
+mod connection_state;
 mod http_handlers;
 mod keepalive;
 mod key_range;
@@ -39,19 +39,19 @@ use tracing::{info, warn};
 
 use crate::flags;
 use crate::listen::Listener;
-use members::Members;
+use members::MemberClients;
 use metrics::Metrics;
 use port::Port;
 use registry::{Registration, Registry};
 
 /// What all connections share.
 struct Proxy {
-    members: Rc<Members>,
+    members: Rc<MemberClients>,
     metrics: Rc<Metrics>,
-    memory: Rc<memory::Memory>,
+    memory: Rc<memory::MemoryLimiter>,
     kv: kv::Kv,
     watch_ranges: Rc<watch::WatchRanges>,
-    snapshots: streams::Snapshots,
+    snapshots: streams::SnapshotLimiter,
     /// `None` if the member list shows the real members.
     registry: Option<Registry>,
     ping_policy: grpc::server::KeepalivePolicy,
@@ -69,14 +69,14 @@ pub(crate) async fn start(input: &Input) -> Result<SocketAddr, String> {
     if input.bool("enable-pprof") {
         warn!("--enable-pprof has no effect: this proxy has no Go runtime to profile");
     }
-    let members = Rc::new(Members::connect(input, member_tls).await?);
+    let members = Rc::new(MemberClients::connect(input, member_tls).await?);
     let metrics = Rc::new(Metrics::new());
     metrics.register_expiry(certificates);
     let advertised = flags::text(input, "advertise-client-url");
     let proxy = Rc::new(Proxy {
         kv: kv::Kv::start(input, &members, &metrics),
         watch_ranges: Rc::new(watch::WatchRanges::new(&members, &metrics)),
-        snapshots: streams::Snapshots::new(),
+        snapshots: streams::SnapshotLimiter::new(),
         registry: advertised
             .map(|advertised_url| Registry::start(members.client(), advertised_url, registration)),
         ping_policy: keepalive::policy(input),

@@ -207,10 +207,10 @@ mod tests {
         let mut cache = Cache::default();
         let read = cache_key("a", "");
         let now = Instant::now();
-        let early = cache.reserve(&read, now);
+        let stale_seq = cache.reserve(&read, now);
         cache.invalidate(&read.range);
         cache.reserve(&read, now);
-        cache.fill(&read, early, Some(&"old".into()), now);
+        cache.fill(&read, stale_seq, Some(&"old".into()), now);
         assert_eq!(cache.get(&read, now), None);
     }
 

@@ -16,7 +16,7 @@ use grpc::server::{Head, compress, missing_request};
 use http2::Account;
 use tokio::sync::OwnedSemaphorePermit;
 
-use super::exchanges::{Charge, Exchange};
+use super::connection_state::{MemoryReservation, StreamHandle};
 use super::members::Caller;
 use super::metrics::{CallCounters, Metrics};
 use super::payload_log;
@@ -35,7 +35,7 @@ const COMPRESSED_BYTES_MAX: usize = 1 << 20;
 pub(super) struct Call {
     pub(super) head: Head,
     pub(super) caller: Caller,
-    exchange: Exchange,
+    stream_handle: StreamHandle,
     metrics: Rc<Metrics>,
     /// The client's address, if messages are logged.
     logged_peer: Option<SocketAddr>,
@@ -47,7 +47,7 @@ pub(super) struct Call {
 
 impl Call {
     pub(super) fn new(
-        exchange: Exchange,
+        stream_handle: StreamHandle,
         head: Head,
         caller: Caller,
         metrics: &Rc<Metrics>,
@@ -57,7 +57,7 @@ impl Call {
         Self {
             head,
             caller,
-            exchange,
+            stream_handle,
             metrics: Rc::clone(metrics),
             logged_peer,
             code: Code::Canceled,
@@ -68,27 +68,27 @@ impl Call {
     /// Waits until the connection can take the call's response, unless that is large.
     pub(super) async fn admit(&self) {
         if self.head.rpc == Rpc::Watch {
-            self.exchange.set_account(Account::Events);
+            self.stream_handle.set_account(Account::Events);
         }
         self.writable().await;
     }
 
-    /// See [`Exchange::read`].
+    /// See [`StreamHandle::read`].
     pub(super) async fn read(
         &self,
         send_request: impl AsyncFn() -> Result<Bytes, Status>,
     ) -> Result<Bytes, Status> {
-        self.exchange.read(send_request).await
+        self.stream_handle.read(send_request).await
     }
 
-    /// See [`Exchange::charge`].
-    pub(super) fn charge(&self, bytes: usize) -> Result<Charge<'_>, Status> {
-        self.exchange.charge(bytes)
+    /// See [`StreamHandle::reserve_memory`].
+    pub(super) fn reserve_memory(&self, bytes: usize) -> Result<MemoryReservation<'_>, Status> {
+        self.stream_handle.reserve_memory(bytes)
     }
 
-    /// See [`Exchange::copy_permits`].
+    /// See [`StreamHandle::copy_permits`].
     pub(super) async fn copy_permits(&self, bytes: usize) -> Option<[OwnedSemaphorePermit; 2]> {
-        self.exchange.copy_permits(bytes).await
+        self.stream_handle.copy_permits(bytes).await
     }
 
     /// Waits for the request of a method that has only one.
@@ -125,7 +125,7 @@ impl Call {
     }
 
     fn poll_request(&self, waker: &Waker) -> Poll<Result<Option<Bytes>, Status>> {
-        let request = ready!(self.exchange.poll_message(&self.head, waker))?;
+        let request = ready!(self.stream_handle.poll_message(&self.head, waker))?;
         if let Some(request) = &request {
             self.counters().received.inc();
             if let Some(peer) = self.logged_peer {
@@ -137,12 +137,12 @@ impl Call {
 
     /// Waits until the client has read enough for more to be sent.
     pub(super) async fn writable(&self) {
-        self.exchange.writable().await;
+        self.stream_handle.writable().await;
     }
 
     /// Sends a response that is encoded already.
     pub(super) fn send(&self, response: &[u8]) -> Result<(), Status> {
-        if self.exchange.is_overfull() {
+        if self.stream_handle.is_send_buffer_full() {
             return Err(NOT_READING);
         }
         let mut frames = Vec::new();
@@ -168,12 +168,12 @@ impl Call {
             return;
         }
         let frames = if self.head.allows_gzip { compress_each(&frames) } else { frames };
-        self.exchange.send_frames(&self.head, frames);
+        self.stream_handle.send_frames(&self.head, frames);
     }
 
     pub(super) fn finish(mut self, status: &Status) {
         self.code = status.code;
-        self.exchange.send_status(&self.head, status);
+        self.stream_handle.send_status(&self.head, status);
         if let Some(peer) = self.logged_peer
             && status.code != Code::Ok
         {

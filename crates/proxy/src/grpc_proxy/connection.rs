@@ -18,7 +18,7 @@ use tokio::task::{AbortHandle, spawn_local};
 use tokio::time::{Instant, Interval};
 
 use super::call::Call;
-use super::exchanges::{AbortMode, Exchange, Exchanges};
+use super::connection_state::{AbortMode, ConnectionState, StreamHandle};
 use super::keepalive;
 use super::members::Caller;
 use super::{Proxy, http_handlers, service};
@@ -37,16 +37,25 @@ pub(super) async fn serve(
     remote: SocketAddr,
     initial_bytes: &[u8],
 ) -> io::Result<()> {
-    let exchanges = Rc::new(RefCell::new(Exchanges::new(proxy.streams_max, &proxy.memory)));
-    let key = proxy.memory.register(&exchanges);
+    let connection_state =
+        Rc::new(RefCell::new(ConnectionState::new(proxy.streams_max, &proxy.memory)));
+    let key = proxy.memory.register(&connection_state);
     let opened_at = Instant::now();
     let keepalive = Keepalive::new(opened_at);
     let timer = keepalive::timer(&proxy.ping_policy);
-    let mut connection =
-        Connection { proxy, serves_grpc, socket, remote, exchanges, opened_at, keepalive, timer };
+    let mut connection = Connection {
+        proxy,
+        serves_grpc,
+        socket,
+        remote,
+        connection_state,
+        opened_at,
+        keepalive,
+        timer,
+    };
     connection.receive(initial_bytes);
     let result = std::future::poll_fn(|context| connection.poll(context)).await;
-    connection.exchanges.borrow_mut().cancel_all();
+    connection.connection_state.borrow_mut().cancel_all();
     proxy.memory.unregister(key);
     result
 }
@@ -56,7 +65,7 @@ struct Connection<'a, S> {
     serves_grpc: bool,
     socket: S,
     remote: SocketAddr,
-    exchanges: Rc<RefCell<Exchanges>>,
+    connection_state: Rc<RefCell<ConnectionState>>,
     opened_at: Instant,
     keepalive: Keepalive<Instant>,
     timer: Interval,
@@ -68,17 +77,17 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         while self.timer.poll_tick(context).is_ready() {
             match self.keepalive.next_action(Instant::now(), &self.proxy.ping_policy) {
                 KeepaliveAction::None => {}
-                KeepaliveAction::Ping => self.exchanges.borrow_mut().http2.ping([0; 8]),
+                KeepaliveAction::Ping => self.connection_state.borrow_mut().http2.ping([0; 8]),
                 KeepaliveAction::Close => return Poll::Ready(Err(io::ErrorKind::TimedOut.into())),
             }
         }
         // If the socket is full, it wakes this task later.
         let _ = self.write(context)?;
-        let mut exchanges = self.exchanges.borrow_mut();
-        if has_ended || exchanges.http2.wants_close() {
+        let mut connection_state = self.connection_state.borrow_mut();
+        if has_ended || connection_state.http2.wants_close() {
             return Poll::Ready(Ok(()));
         }
-        exchanges.after_write(context.waker());
+        connection_state.after_write(context.waker());
         Poll::Pending
     }
 
@@ -96,10 +105,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
     }
 
     fn write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let mut exchanges = self.exchanges.borrow_mut();
+        let mut connection_state = self.connection_state.borrow_mut();
         let mut iteration_bytes = 0;
         while iteration_bytes < ITERATION_BYTES_MAX {
-            let output = exchanges.http2.output();
+            let output = connection_state.http2.output();
             let socket = Pin::new(&mut self.socket);
             if !output.has_remaining() {
                 return socket.poll_flush(context);
@@ -124,45 +133,47 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
         let now = Instant::now();
         self.keepalive.on_read(now);
         let now_ms = u64::try_from((now - self.opened_at).as_millis()).unwrap_or(u64::MAX);
-        let mut exchanges = self.exchanges.borrow_mut();
-        while let Ok(Some(event)) = exchanges.http2.receive(now_ms, &mut input) {
+        let mut connection_state = self.connection_state.borrow_mut();
+        while let Ok(Some(event)) = connection_state.http2.receive(now_ms, &mut input) {
             match event {
                 Event::Headers { stream, head, end } => {
                     let is_call = self.serves_grpc && !is_plain_http(head);
                     let task = self.spawn(stream, head, is_call);
                     let abort_mode = if is_call { AbortMode::Head } else { AbortMode::Reset };
-                    exchanges.open(stream, task, abort_mode, end);
+                    connection_state.open(stream, task, abort_mode, end);
                 }
-                Event::Data { stream, data, end } => exchanges.on_data(stream, data, end),
-                Event::Trailers { stream, .. } => exchanges.on_data(stream, &[], true),
-                Event::Reset { stream, .. } => exchanges.cancel(stream),
+                Event::Data { stream, data, end } => connection_state.on_data(stream, data, end),
+                Event::Trailers { stream, .. } => connection_state.on_data(stream, &[], true),
+                Event::Reset { stream, .. } => connection_state.cancel(stream),
                 Event::Ping { .. } => {
-                    if exchanges.take_has_responded() {
+                    if connection_state.take_has_responded() {
                         self.keepalive.on_send();
                     }
-                    let has_calls = exchanges.http2.open_streams() > 0;
+                    let has_calls = connection_state.http2.open_streams() > 0;
                     if self.keepalive.on_ping(now, has_calls, &self.proxy.ping_policy) {
-                        exchanges.http2.go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
+                        connection_state
+                            .http2
+                            .go_away(ErrorCode::ENHANCE_YOUR_CALM, b"too_many_pings");
                     }
                 }
                 _ => {}
             }
         }
-        drop(exchanges);
+        drop(connection_state);
         self.proxy.memory.enforce();
     }
 
     /// Starts the task that handles a request.
     fn spawn(&self, stream: StreamId, headers: &HeaderList, is_call: bool) -> AbortHandle {
         let proxy = Rc::clone(self.proxy);
-        let exchange = Exchange::new(&self.exchanges, stream);
+        let stream_handle = StreamHandle::new(&self.connection_state, stream);
         if !is_call {
             let method = http::Method::from_bytes(headers.method()).unwrap_or(http::Method::POST);
             let uri = http::Uri::try_from(headers.path()).unwrap_or_default();
             let task = spawn_local(async move {
-                exchange.writable().await;
+                stream_handle.writable().await;
                 let response = http_handlers::get(&proxy, &method, uri.path()).await;
-                exchange.send_http_response(response, method == http::Method::HEAD);
+                stream_handle.send_http_response(response, method == http::Method::HEAD);
             });
             return task.abort_handle();
         }
@@ -174,12 +185,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Connection<'_, S> {
                     requires_leader: head.requires_leader,
                 };
                 let logged_peer = if proxy.logs_payloads { Some(self.remote) } else { None };
-                let call = Call::new(exchange, head, caller, &proxy.metrics, logged_peer);
+                let call = Call::new(stream_handle, head, caller, &proxy.metrics, logged_peer);
                 spawn_local(service::serve(proxy, call))
             }
             Err(rejection) => spawn_local(async move {
-                exchange.writable().await;
-                exchange.send_rejection(&rejection);
+                stream_handle.writable().await;
+                stream_handle.send_rejection(&rejection);
             }),
         };
         task.abort_handle()

@@ -19,7 +19,7 @@ use tracing::warn;
 use super::Proxy;
 use super::call::encode;
 use super::leasing::is_auth_required;
-use super::members::{Caller, Members};
+use super::members::{Caller, MemberClients};
 
 const TEXT: &str = "text/plain; charset=utf-8";
 const METRICS: &str = "text/plain; version=0.0.4";
@@ -76,7 +76,7 @@ fn health(result: Result<(), String>) -> Response<Bytes> {
     }
 }
 
-async fn check_read(members: &Members) -> Result<(), String> {
+async fn check_read(members: &MemberClients) -> Result<(), String> {
     match members.client().with_timeout(READ_TIMEOUT).get(PROBE_KEY).count_only().await {
         Err(error) if !is_auth_required(&error) => Err(format!("GET ERROR:{error}")),
         _ => Ok(()),
@@ -85,7 +85,7 @@ async fn check_read(members: &Members) -> Result<(), String> {
 
 /// Checks both the unary and the streaming connections. The thread that handles this also serves
 /// gRPC, so the proxy need not call itself.
-async fn check_read_and_watch(members: &Members) -> Result<(), String> {
+async fn check_read_and_watch(members: &MemberClients) -> Result<(), String> {
     check_read(members).await?;
     let create = WatchCreateRequest { key: PROBE_KEY.into(), ..WatchCreateRequest::default() };
     let request = WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
@@ -97,7 +97,7 @@ async fn check_read_and_watch(members: &Members) -> Result<(), String> {
 }
 
 /// The metrics of the first member that responds.
-async fn member_metrics(members: &Members) -> Response<Bytes> {
+async fn member_metrics(members: &MemberClients) -> Response<Bytes> {
     let endpoints = members.client().endpoints();
     let with_timeout = members.client().with_timeout(SCRAPE_TIMEOUT);
     for (index, endpoint) in endpoints.iter().map(String::as_str).enumerate() {

@@ -18,7 +18,7 @@ use cobra::Input;
 use super::cache::{AGE_MAX, Cache, CacheKey};
 use super::call::{Call, decode, encode};
 use super::leasing::KeyLeases;
-use super::members::{Caller, Members};
+use super::members::{Caller, MemberClients};
 use super::metrics::Metrics;
 use super::write_summary::WriteSummary;
 use crate::flags;
@@ -49,7 +49,7 @@ pub(super) struct Kv {
 }
 
 impl Kv {
-    pub(super) fn start(input: &Input, members: &Members, metrics: &Rc<Metrics>) -> Self {
+    pub(super) fn start(input: &Input, members: &MemberClients, metrics: &Rc<Metrics>) -> Self {
         let is_ordered = input.bool("experimental-serializable-ordering");
         let client =
             if is_ordered { members.client().with_ordering() } else { members.client().clone() };
@@ -139,8 +139,8 @@ impl Kv {
             return 2 * request.len();
         }
         // Leasing names each written range three times, and a prefix is added to both of its ends.
-        let names = if self.leases.is_some() { 3 } else { 1 };
-        3 * names * (request.len() + 2 * ops * self.prefix_bytes) + ops * OP_BYTES
+        let range_copies = if self.leases.is_some() { 3 } else { 1 };
+        3 * range_copies * (request.len() + 2 * ops * self.prefix_bytes) + ops * OP_BYTES
     }
 
     /// Invalidates cached state that a successful RPC to another service may have deleted or

@@ -44,15 +44,15 @@ pub(super) struct Caller {
 
 /// Two connections to each member. Streams have their own, so that they can't use up the
 /// flow-control window or the member's limit on streams for unary RPCs.
-pub(super) struct Members {
-    calls: Client,
-    streams: Client,
+pub(super) struct MemberClients {
+    unary_client: Client,
+    stream_client: Client,
     pub(super) namespace: Bytes,
     /// The highest revision that a client may have observed through this proxy.
     pub(super) revision: Cell<i64>,
 }
 
-impl Members {
+impl MemberClients {
     /// Begins to connect, and does not wait for a member.
     pub(super) async fn connect(input: &Input, tls: Option<tls::Options>) -> Result<Self, String> {
         let options = tls.clone().unwrap_or_default();
@@ -68,13 +68,14 @@ impl Members {
             async |config: Config| Client::connect(config).await.map_err(|error| error.to_string());
         let namespace = Bytes::copy_from_slice(input.bytes("namespace"));
         // Any number of reads may be in flight upstream, so their responses must be paced.
-        let calls = connect(config.clone().pace_responses()).await?.with_namespace(&namespace);
-        let streams = connect(config).await?;
+        let unary_client =
+            connect(config.clone().pace_responses()).await?.with_namespace(&namespace);
+        let stream_client = connect(config).await?;
         if let Some(interval) = flags::duration(input, "endpoints-auto-sync-interval") {
-            spawn_local(sync_endpoints(calls.clone(), streams.clone(), interval));
+            spawn_local(sync_endpoints(unary_client.clone(), stream_client.clone(), interval));
         }
-        spawn_local(report_outages(calls.clone()));
-        Ok(Self { calls, streams, namespace, revision: Cell::new(0) })
+        spawn_local(report_outages(unary_client.clone()));
+        Ok(Self { unary_client, stream_client, namespace, revision: Cell::new(0) })
     }
 
     pub(super) fn on_header(&self, header: &ResponseHeader) {
@@ -93,39 +94,39 @@ impl Members {
 
     /// The client for unary RPCs. It has the namespace, and no token.
     pub(super) fn client(&self) -> &Client {
-        &self.calls
+        &self.unary_client
     }
 
     pub(super) fn for_calls(&self, caller: &Caller) -> Relay {
-        Relay::new(&self.calls, caller.token.clone(), caller.requires_leader)
+        Relay::new(&self.unary_client, caller.token.clone(), caller.requires_leader)
     }
 
     pub(super) fn for_streams(&self, caller: &Caller) -> Relay {
-        Relay::new(&self.streams, caller.token.clone(), caller.requires_leader)
+        Relay::new(&self.stream_client, caller.token.clone(), caller.requires_leader)
     }
 
     /// The number of failed attempts after which all members are assumed to fail.
     pub(super) fn failover_attempts_max(&self) -> usize {
-        3 * self.streams.endpoints().len()
+        3 * self.stream_client.endpoints().len()
     }
 
     /// Whether a stream that ended with this status is opened again. As for calls, a learner's
     /// rejection is final only if there is no other endpoint, because a voter may be restarting.
     pub(super) fn may_resume(&self, status: &Status) -> bool {
         let is_learner = *status == api::Error::NotSupportedForLearner.into();
-        is_temporary(status) && (!is_learner || self.streams.endpoints().len() > 1)
+        is_transient(status) && (!is_learner || self.stream_client.endpoints().len() > 1)
     }
 
     /// Polls the upstream connections at this interval, and returns the status for clients once all
     /// are down.
     pub(super) async fn outage(&self, interval: Duration) -> Status {
-        let reason = wait_for_outage(&self.calls, interval).await;
+        let reason = wait_for_outage(&self.unary_client, interval).await;
         Status::new(Code::Unavailable, format!("grpc-proxy: no member is reachable: {reason}"))
     }
 }
 
 /// Whether another member, or the same one later, may serve a stream that ended with this status.
-pub(super) fn is_temporary(status: &Status) -> bool {
+pub(super) fn is_transient(status: &Status) -> bool {
     matches!(status.code, Code::Unavailable | Code::Canceled)
         || *status == api::Error::NotSupportedForLearner.into()
 }
@@ -145,12 +146,12 @@ fn client_config(input: &Input, endpoints: Vec<String>) -> Config {
     if input.bool("permit-without-stream") { config.keep_alive_while_idle() } else { config }
 }
 
-async fn sync_endpoints(calls: Client, streams: Client, interval: Duration) {
+async fn sync_endpoints(unary_client: Client, stream_client: Client, interval: Duration) {
     let sync = async || {
-        let before = calls.endpoints();
-        calls.with_timeout(SYNC_TIMEOUT).sync().await?;
-        let after = calls.endpoints();
-        streams.set_endpoints(&after)?;
+        let before = unary_client.endpoints();
+        unary_client.with_timeout(SYNC_TIMEOUT).sync().await?;
+        let after = unary_client.endpoints();
+        stream_client.set_endpoints(&after)?;
         if after != before {
             info!(endpoints = ?List::new(after), "updated the endpoints");
         }

@@ -9,7 +9,7 @@ use slab::Slab;
 use tokio::sync::Semaphore;
 use tokio::task::AbortHandle;
 
-use super::exchanges::{Exchanges, RequestUsage};
+use super::connection_state::{ConnectionState, RequestUsage};
 
 /// The memory limit for all requests. Beyond it, the proxy sheds load by aborting some.
 // DIFF(etcd): etcd's proxy has no such limit.
@@ -21,18 +21,18 @@ const COPY_BYTES_MAX: usize = 128 << 20;
 const SMALL_BYTES: usize = 64 << 10;
 
 /// What the connections of a proxy hold for requests.
-pub(super) struct Memory {
+pub(super) struct MemoryLimiter {
     /// The sum of the request bytes of all connections.
     bytes: Cell<usize>,
     bytes_max: usize,
     /// Numbers the requests in the order in which they began to hold memory.
     last_seq: Cell<u64>,
-    connections: RefCell<Slab<Weak<RefCell<Exchanges>>>>,
+    connections: RefCell<Slab<Weak<RefCell<ConnectionState>>>>,
     /// The task that was aborted last. Its memory is no longer counted, but is in use until the
     /// task is dropped.
     last_aborted: RefCell<Option<AbortHandle>>,
     /// Has a permit for each byte.
-    pub(super) copies: Arc<Semaphore>,
+    pub(super) copy_semaphore: Arc<Semaphore>,
 }
 
 /// The order in which requests are aborted.
@@ -45,13 +45,13 @@ enum AbortOrder {
     Small { connection_bytes: Reverse<usize>, seq: Reverse<u64> },
 }
 
-impl Default for Memory {
+impl Default for MemoryLimiter {
     fn default() -> Self {
         Self::new(REQUEST_BYTES_MAX)
     }
 }
 
-impl Memory {
+impl MemoryLimiter {
     fn new(bytes_max: usize) -> Self {
         Self {
             bytes: Cell::new(0),
@@ -59,12 +59,12 @@ impl Memory {
             last_seq: Cell::new(0),
             connections: RefCell::default(),
             last_aborted: RefCell::default(),
-            copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
+            copy_semaphore: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
         }
     }
 
     /// Adds a connection, and returns its key for [`Self::unregister`].
-    pub(super) fn register(&self, connection: &Rc<RefCell<Exchanges>>) -> usize {
+    pub(super) fn register(&self, connection: &Rc<RefCell<ConnectionState>>) -> usize {
         self.connections.borrow_mut().insert(Rc::downgrade(connection))
     }
 
@@ -96,18 +96,18 @@ impl Memory {
             self.connections.borrow().iter().filter_map(|(_, weak)| weak.upgrade()).collect();
         let mut ranked = Vec::new();
         for connection in &connections {
-            let exchanges = connection.borrow();
-            let connection_bytes = Reverse(exchanges.request_bytes());
-            ranked.extend(exchanges.memory_usage().map(|RequestUsage { stream, seq, bytes }| {
-                match bytes {
+            let connection_state = connection.borrow();
+            let connection_bytes = Reverse(connection_state.request_bytes());
+            ranked.extend(connection_state.memory_usage().map(
+                |RequestUsage { stream, seq, bytes }| match bytes {
                     SMALL_BYTES.. => (AbortOrder::Large { seq }, connection, stream),
                     _ => (
                         AbortOrder::Small { connection_bytes, seq: Reverse(seq) },
                         connection,
                         stream,
                     ),
-                }
-            }));
+                },
+            ));
         }
         ranked.sort_unstable_by(|(left, ..), (right, ..)| left.cmp(right));
         for (_, connection, stream) in ranked {
@@ -125,11 +125,11 @@ mod tests {
     use http2::StreamId;
 
     use super::*;
-    use crate::grpc_proxy::exchanges::AbortMode;
+    use crate::grpc_proxy::connection_state::AbortMode;
 
     /// Opens a connection whose requests have received these numbers of bytes.
-    fn connect(memory: &Rc<Memory>, requests: &[usize]) -> Rc<RefCell<Exchanges>> {
-        let connection = Rc::new(RefCell::new(Exchanges::new(u32::MAX, memory)));
+    fn connect(memory: &Rc<MemoryLimiter>, requests: &[usize]) -> Rc<RefCell<ConnectionState>> {
+        let connection = Rc::new(RefCell::new(ConnectionState::new(u32::MAX, memory)));
         memory.register(&connection);
         for (stream, bytes) in (1..).step_by(2).map(StreamId).zip(requests) {
             let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
@@ -141,12 +141,12 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_oldest_large_requests_give_way_to_others() {
-        let memory = Rc::new(Memory::new(1 << 20));
+    async fn the_oldest_large_requests_are_aborted_first() {
+        let memory = Rc::new(MemoryLimiter::new(1 << 20));
         let requests = [100, 400_000, 400_000, 400_000];
         let connections = requests.map(|bytes| connect(&memory, &[bytes]));
         assert_eq!(
-            connections.map(|exchanges| exchanges.borrow().request_bytes()),
+            connections.map(|connection_state| connection_state.borrow().request_bytes()),
             [100, 0, 400_000, 400_000]
         );
         assert!(memory.is_freeing());
@@ -157,7 +157,7 @@ mod tests {
 
     #[tokio::test]
     async fn small_requests_are_ended_on_the_connection_that_holds_the_most() {
-        let memory = Rc::new(Memory::new(1 << 20));
+        let memory = Rc::new(MemoryLimiter::new(1 << 20));
         let modest = connect(&memory, &[1000; 10]);
         let _greedy = connect(&memory, &[1000; 2000]);
         assert!(memory.bytes.get() <= 1 << 20);

@@ -10,8 +10,8 @@ use crate::flags;
 
 /// The results of [`for_clients`] and [`for_members`]. The flags of both may name the same pipe.
 pub(super) fn read(input: &Input) -> Result<(Option<Acceptor>, Option<Options>), String> {
-    let base = Options::default();
-    Ok((for_clients(input, &base)?, for_members(input, &base)?))
+    let base_options = Options::default();
+    Ok((for_clients(input, &base_options)?, for_members(input, &base_options)?))
 }
 
 /// Warns now and daily about certificates that expire soon, and renews that of `--auto-tls`.
@@ -34,9 +34,10 @@ pub(super) fn watch_expiry(
 }
 
 /// The acceptor for the proxy's ports; `None` if they are not encrypted.
-fn for_clients(input: &Input, base: &Options) -> Result<Option<Acceptor>, String> {
+fn for_clients(input: &Input, base_options: &Options) -> Result<Option<Acceptor>, String> {
     let (min_version, max_version) = versions(input)?;
-    let mut options = match files(input, base, ["cert-file", "key-file", "trusted-ca-file"]) {
+    let mut options = match files(input, base_options, ["cert-file", "key-file", "trusted-ca-file"])
+    {
         Some(configured) => configured,
         None if input.bool("auto-tls") => self_signed(input)?,
         None => return Ok(None),
@@ -56,12 +57,12 @@ fn for_clients(input: &Input, base: &Options) -> Result<Option<Acceptor>, String
 }
 
 /// The options for connections to members; `None` if no flag sets any.
-fn for_members(input: &Input, base: &Options) -> Result<Option<Options>, String> {
+fn for_members(input: &Input, base_options: &Options) -> Result<Option<Options>, String> {
     let insecure_skip_verify = input.bool("insecure-skip-tls-verify");
     if insecure_skip_verify {
         warn!("--insecure-skip-tls-verify is set, so any server is taken for a member");
     }
-    let configured = files(input, base, ["cert", "key", "cacert"]);
+    let configured = files(input, base_options, ["cert", "key", "cacert"]);
     let mut options = match configured {
         Some(options) => options,
         None if insecure_skip_verify => Options::default(),
@@ -75,12 +76,12 @@ fn for_members(input: &Input, base: &Options) -> Result<Option<Options>, String>
     Ok(Some(options))
 }
 
-/// Reads the flags for a certificate, its key and a CA bundle into a clone of `base`; `None` if
-/// all are empty.
-fn files(input: &Input, base: &Options, names: [&str; 3]) -> Option<Options> {
+/// Reads the flags for a certificate, its key and a CA bundle into a clone of `base_options`;
+/// `None` if all are empty.
+fn files(input: &Input, base_options: &Options, names: [&str; 3]) -> Option<Options> {
     let paths = names.map(|name| flags::text(input, name).map(PathBuf::from));
     let is_configured = paths.iter().any(Option::is_some);
-    let mut options = base.clone();
+    let mut options = base_options.clone();
     [options.cert, options.key, options.trusted_ca] = paths;
     if is_configured { Some(options) } else { None }
 }

@@ -16,7 +16,7 @@ use super::{Proxy, streams, watch};
 /// How long a unary RPC without a deadline waits while no member is reachable.
 const OUTAGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The part of a token that does not count as memory of its request. The limit on calls bounds it.
-const TOKEN_BYTES_FREE: usize = 1024;
+const UNCOUNTED_TOKEN_BYTES: usize = 1024;
 
 /// Serves a call until it ends or its deadline passes.
 pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
@@ -37,7 +37,7 @@ pub(super) async fn serve(proxy: Rc<Proxy>, call: Call) {
 /// The futures of rare calls are boxed, which keeps the task of a put or a range small.
 async fn dispatch(proxy: &Proxy, call: &Call) -> Result<(), Status> {
     let token_bytes = call.caller.token.as_deref().map_or(0, str::len);
-    let _token = call.charge(token_bytes.saturating_sub(TOKEN_BYTES_FREE))?;
+    let _token = call.reserve_memory(token_bytes.saturating_sub(UNCOUNTED_TOKEN_BYTES))?;
     call.admit().await;
     let members = &proxy.members;
     match call.head.rpc {
@@ -74,7 +74,7 @@ async fn unary(proxy: &Proxy, call: &Call) -> Result<Bytes, Status> {
         (Rpc::ClusterMemberList, Some(registry)) => Ok(encode(&registry.member_list())),
         _ => {
             // The connection to the member keeps a copy until it is sent.
-            let _copy = call.charge(request.len())?;
+            let _copy = call.reserve_memory(request.len())?;
             let relay = proxy.members.for_calls(caller);
             let retry = if may_write(rpc) { Retry::IfUnsent } else { Retry::IfUnavailable };
             let response = Box::pin(relay.unary(rpc, retry, request)).await?;

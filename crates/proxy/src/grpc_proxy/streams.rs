@@ -18,8 +18,8 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::call::{Call, NOT_READING, decode, encode};
-use super::exchanges::Charge;
-use super::members::{Members, RETRY_BACKOFF};
+use super::connection_state::MemoryReservation;
+use super::members::{MemberClients, RETRY_BACKOFF};
 
 /// The memory of a keep-alive until it completes. It counts as part of its stream's request.
 const KEEP_ALIVE_BYTES: usize = 128;
@@ -37,7 +37,7 @@ const REJECTION_TIME_MAX: Duration = Duration::from_secs(10);
 
 /// Decides whether a stream that a member has closed fails over to another member.
 struct Failover<'a> {
-    members: &'a Members,
+    members: &'a MemberClients,
     /// How many members in a row had no leader.
     no_leader_count: usize,
 }
@@ -65,11 +65,11 @@ pub(super) async fn next_response(stream: &mut Stream) -> Result<Bytes, Status> 
 ///
 /// Backpressure applies to requests but not to responses, because unread responses would block the
 /// other streams to that member.
-pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Status> {
+pub(super) async fn keep_alive(members: &MemberClients, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
     let mut failover = Failover { members, no_leader_count: 0 };
     let mut stream: Option<Stream> = None;
-    let mut in_flight: VecDeque<(i64, Charge<'_>)> = VecDeque::new();
+    let mut in_flight: VecDeque<(i64, MemoryReservation<'_>)> = VecDeque::new();
     let mut has_requests = true;
     while has_requests || !in_flight.is_empty() {
         if stream.is_none() && !in_flight.is_empty() {
@@ -104,7 +104,7 @@ pub(super) async fn keep_alive(members: &Members, call: &Call) -> Result<(), Sta
                 has_requests = !requests.is_empty();
                 for request in requests {
                     let id = decode_lease_keep_alive(&request)?;
-                    in_flight.push_back((id, call.charge(KEEP_ALIVE_BYTES)?));
+                    in_flight.push_back((id, call.reserve_memory(KEEP_ALIVE_BYTES)?));
                     if let Some(stream) = &stream {
                         stream.send(keep_alive_request(id));
                     }
@@ -137,22 +137,22 @@ async fn requests_when_writable(call: &Call) -> Result<Vec<Bytes>, Status> {
 /// A member ends this stream with OK after any error: when it rejects the client, but also when it
 /// stops. So the stream is opened again only if it had been working, and otherwise ends as it did
 /// at the member.
-pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status> {
+pub(super) async fn observe(members: &MemberClients, call: &Call) -> Result<(), Status> {
     let relay = members.for_streams(&call.caller);
     let request = call.request().await?;
-    let _copy = call.charge(request.len())?;
+    let _copy = call.reserve_memory(request.len())?;
     let mut failover = Failover { members, no_leader_count: 0 };
-    let mut last: Option<KeyValue> = None;
+    let mut last_leader: Option<KeyValue> = None;
     let mut was_closed = false;
     loop {
         let mut started_at = Instant::now();
         let mut has_responded = false;
         let mut has_updates = false;
-        let end = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
+        let stream_result = match relay.stream(Rpc::ElectionObserve, [request.clone()]).await {
             Ok(mut stream) => loop {
                 let response = match stream.next().await {
                     Ok(Some(response)) => response,
-                    end => break end.map(drop),
+                    stream_result => break stream_result.map(drop),
                 };
                 failover.no_leader_count = 0;
                 if !std::mem::replace(&mut has_responded, true) {
@@ -162,9 +162,9 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
                 }
                 // A new stream begins with the current leader, which the client may know already.
                 let LeaderResponse { kv, .. } = decode(response.clone())?;
-                if kv != last {
+                if kv != last_leader {
                     call.send(&response)?;
-                    last = kv;
+                    last_leader = kv;
                     has_updates = true;
                 }
             },
@@ -172,8 +172,8 @@ pub(super) async fn observe(members: &Members, call: &Call) -> Result<(), Status
         };
         let was_healthy =
             has_updates || was_long_lived(started_at.elapsed(), has_responded, was_closed);
-        was_closed = end.is_ok();
-        match end {
+        was_closed = stream_result.is_ok();
+        match stream_result {
             Ok(()) if was_healthy => sleep(RETRY_BACKOFF).await,
             Ok(()) => return Ok(()),
             Err(status) => failover.back_off(status).await?,
@@ -189,19 +189,19 @@ fn was_long_lived(time: Duration, has_responded: bool, was_closed: bool) -> bool
 }
 
 /// Limits the snapshots in progress.
-pub(super) struct Snapshots(Semaphore);
+pub(super) struct SnapshotLimiter(Semaphore);
 
-impl Snapshots {
+impl SnapshotLimiter {
     pub(super) fn new() -> Self {
         Self(Semaphore::new(SNAPSHOTS_MAX))
     }
 
     /// Forwards a snapshot as fast as the client reads. It can't continue at another member, whose
     /// file differs.
-    pub(super) async fn serve(&self, members: &Members, call: &Call) -> Result<(), Status> {
+    pub(super) async fn serve(&self, members: &MemberClients, call: &Call) -> Result<(), Status> {
         let relay = members.for_streams(&call.caller);
         let request = call.request().await?;
-        let _copy = call.charge(request.len())?;
+        let _copy = call.reserve_memory(request.len())?;
         // The semaphore is never closed.
         let _permit = self.0.acquire().await;
         let mut stream = relay.download(Rpc::MaintenanceSnapshot, request).await?;

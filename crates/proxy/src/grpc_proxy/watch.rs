@@ -6,17 +6,17 @@
 //!
 //! A *broadcast* is one upstream watch, and buffers every event of its key range between two
 //! revisions. A watcher is only the next revision that its client needs, and can read from any
-//! broadcast that reaches back to it. So no event is missed or repeated when a watcher changes
-//! broadcasts, or a broadcast changes members. A watcher that no broadcast reaches back to starts a
+//! broadcast that covers it. So no event is missed or repeated when a watcher changes
+//! broadcasts, or a broadcast changes members. A watcher that no broadcast covers starts a
 //! new one, and returns to the shared one when it has caught up. Events are encoded for a client
 //! only as fast as it reads.
 //!
 //! Broadcasts are shared between users. Before a watcher is created, a member confirms that its own
 //! token may read the range.
 
+mod access_check;
 mod broadcast;
 mod buffer;
-mod check;
 mod ranges;
 mod upstream;
 mod watcher;
@@ -36,11 +36,11 @@ use tokio::sync::Notify;
 use tokio::time::{Instant, timeout};
 
 use super::call::{Call, decode, encode};
-use super::exchanges::Charge;
+use super::connection_state::MemoryReservation;
 use super::key_range::KeyRange;
-use super::members::{Members, is_temporary};
+use super::members::{MemberClients, is_transient};
+use access_check::{AccessChecks, check_access, check_batch};
 use broadcast::ReadyQueue;
-use check::{Checks, check, check_batch};
 use watcher::Watcher;
 
 pub(super) use ranges::WatchRanges;
@@ -51,7 +51,7 @@ const NO_WATCHER: i64 = -1;
 const WATCHERS_MAX: usize = 1 << 20;
 /// The part of a watcher's keys that does not count as memory of its stream's request.
 /// [`WATCHERS_MAX`] bounds it.
-const KEY_BYTES_FREE: usize = 256;
+const UNCOUNTED_KEY_BYTES: usize = 256;
 /// The copies of a watcher's keys: in its broadcast, and in the request to a member before and
 /// after it is encoded.
 const KEY_COPIES: usize = 3;
@@ -59,14 +59,14 @@ const KEY_COPIES: usize = 3;
 const CHUNK_BYTES: usize = 32 << 10;
 /// How long a progress request initially delays events so that lagging watchers can catch up, in
 /// addition to two RTTs.
-const HOLD_BACK_MIN: Duration = Duration::from_secs(1);
+const DELIVERY_PAUSE_MIN: Duration = Duration::from_secs(1);
 /// The maximum number of pending progress requests, whose responses are all sent at once. Further
 /// requests are coalesced with them.
 const PROGRESS_REQUESTS_MAX: usize = 4096;
 
 pub(super) async fn serve(
     watch_ranges: &Rc<WatchRanges>,
-    members: &Rc<Members>,
+    members: &Rc<MemberClients>,
     call: &Call,
 ) -> Result<(), Status> {
     let stream = WatchProxyStream {
@@ -75,7 +75,7 @@ pub(super) async fn serve(
         call,
         ready_queue: Rc::new(ReadyQueue::new(call.caller.token.clone())),
         watchers: RefCell::default(),
-        charges: RefCell::default(),
+        reservations: RefCell::default(),
         next_id: Cell::new(0),
         revision_max: Cell::new(i64::MAX),
         idle: Notify::new(),
@@ -88,12 +88,12 @@ pub(super) async fn serve(
 /// The watch stream of a client.
 struct WatchProxyStream<'a> {
     watch_ranges: &'a Rc<WatchRanges>,
-    members: &'a Rc<Members>,
+    members: &'a Rc<MemberClients>,
     call: &'a Call,
     ready_queue: Rc<ReadyQueue>,
     watchers: RefCell<BTreeMap<i64, Watcher>>,
     /// The memory of the watchers that have long keys.
-    charges: RefCell<HashMap<i64, Charge<'a>>>,
+    reservations: RefCell<HashMap<i64, MemoryReservation<'a>>>,
     next_id: Cell<i64>,
     /// Later events are held back while a progress request is served.
     revision_max: Cell<i64>,
@@ -115,11 +115,13 @@ impl WatchProxyStream<'_> {
             while frames.len() < CHUNK_BYTES {
                 let Some(id) = self.ready_queue.pop() else { break };
                 let Some(watcher) = watchers.get_mut(&id) else { continue };
-                if let Some(last) = watcher.step(self.call, &mut frames, self.revision_max.get())? {
+                if let Some(final_response) =
+                    watcher.step(self.call, &mut frames, self.revision_max.get())?
+                {
                     watchers.remove(&id);
-                    self.charges.borrow_mut().remove(&id);
+                    self.reservations.borrow_mut().remove(&id);
                     self.call.send_frames(std::mem::take(&mut frames));
-                    self.call.send(&encode(&last))?;
+                    self.call.send(&encode(&final_response))?;
                 }
             }
             self.call.send_frames(frames);
@@ -153,7 +155,7 @@ impl WatchProxyStream<'_> {
                     }
                     RequestUnion::CancelRequest(cancel) => {
                         self.idle.notify_waiters();
-                        self.charges.borrow_mut().remove(&cancel.watch_id);
+                        self.reservations.borrow_mut().remove(&cancel.watch_id);
                         self.watchers
                             .borrow_mut()
                             .remove(&cancel.watch_id)
@@ -176,25 +178,26 @@ impl WatchProxyStream<'_> {
     async fn create(
         &self,
         request: &WatchCreateRequest,
-        checks: &mut Checks,
+        checks: &mut AccessChecks,
     ) -> Result<WatchResponse, Status> {
         if request.start_revision < 0 {
             return Ok(rejection(Error::Compacted.message()));
         }
         let key_bytes =
-            (request.key.len() + request.range_end.len()).saturating_sub(KEY_BYTES_FREE);
-        let Ok(charge) = self.call.charge(KEY_COPIES * key_bytes) else {
+            (request.key.len() + request.range_end.len()).saturating_sub(UNCOUNTED_KEY_BYTES);
+        let Ok(reservation) = self.call.reserve_memory(KEY_COPIES * key_bytes) else {
             return Ok(rejection(
                 "grpc-proxy: the watchers of this connection have too many long keys",
             ));
         };
         let range = self.range_of(request);
         if !checks.contains_key(&range) {
-            checks.insert(range.clone(), check(self.members, &self.call.caller, &range).await);
+            checks
+                .insert(range.clone(), check_access(self.members, &self.call.caller, &range).await);
         }
         let header = match &checks[&range] {
             Ok(header) => *header,
-            Err(status) if is_temporary(status) => return Err(status.clone()),
+            Err(status) if is_transient(status) => return Err(status.clone()),
             Err(status) => return Ok(rejection(&status.to_string())),
         };
         if range.is_empty() {
@@ -219,7 +222,7 @@ impl WatchProxyStream<'_> {
         }
         self.watchers.borrow_mut().insert(watch_id, Watcher::new(request, subscription));
         if key_bytes > 0 {
-            self.charges.borrow_mut().insert(watch_id, charge);
+            self.reservations.borrow_mut().insert(watch_id, reservation);
         }
         Ok(WatchResponse { header: Some(header), watch_id, created: true, ..Default::default() })
     }
@@ -268,20 +271,20 @@ impl WatchProxyStream<'_> {
     /// events are held back, but only for a while, because a member may be hung. If a watcher has
     /// gone ahead after that, the next attempt holds them back for longer.
     async fn sync_watchers(&self) -> Option<ResponseHeader> {
-        let mut hold_back = HOLD_BACK_MIN;
+        let mut pause_timeout = DELIVERY_PAUSE_MIN;
         loop {
             let requested_at = Instant::now();
             let header = self.progress_header().await?;
             self.revision_max.set(header.revision);
             let catch_up_result = timeout(
-                hold_back + 2 * requested_at.elapsed(),
+                pause_timeout + 2 * requested_at.elapsed(),
                 self.wait_for_revision(header.revision),
             )
             .await;
             self.revision_max.set(i64::MAX);
             self.watchers.borrow().values().for_each(|watcher| watcher.cursor().wake());
             if catch_up_result.is_err() {
-                hold_back *= 2;
+                pause_timeout *= 2;
                 self.wait_for_revision(header.revision).await;
             }
             if self.last_sent_revision()? == header.revision {
@@ -320,8 +323,12 @@ impl WatchProxyStream<'_> {
     async fn progress_header(&self) -> Option<ResponseHeader> {
         let broadcast = Rc::clone(self.watchers.borrow().values().next()?.broadcast());
         // If the token has expired, fall back to the last revision that the broadcast has seen.
-        let current =
-            check(self.members, &self.call.caller, &KeyRange::new(&broadcast.range.key, &[])).await;
+        let current = check_access(
+            self.members,
+            &self.call.caller,
+            &KeyRange::new(&broadcast.range.key, &[]),
+        )
+        .await;
         let header = current.unwrap_or_else(|_| broadcast.header.get());
         if self.watchers.borrow().values().any(|watcher| watcher.start_revision > header.revision) {
             return None;

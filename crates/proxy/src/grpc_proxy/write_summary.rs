@@ -51,7 +51,9 @@ impl<'a> WriteSummary<'a> {
     }
 
     fn add_range(&mut self, key: &[u8], end: &[u8]) {
-        self.ranges.take_if(|ranges| ranges.len() >= RANGES_MAX);
+        if self.ranges.as_ref().is_some_and(|ranges| ranges.len() >= RANGES_MAX) {
+            self.ranges = None;
+        }
         if let Some(ranges) = &mut self.ranges {
             let key = self.request.slice_ref(key);
             let end = self.request.slice_ref(end);

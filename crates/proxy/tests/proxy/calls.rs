@@ -25,9 +25,9 @@ fn the_cache_serves_serializable_reads_until_the_key_changes() {
         assert_eq!(read().await?.kvs[0].value, "2");
         client.lease_revoke(lease).await?;
         assert_eq!(read().await?.count, 0);
-        setup.direct.put("k", "3").await?;
+        setup.direct_client.put("k", "3").await?;
         assert_eq!(client.get("k").await?.kvs[0].value, "3");
-        setup.direct.put("k", "4").await?;
+        setup.direct_client.put("k", "4").await?;
         eventually(async || Ok(read().await?.kvs[0].value == "4")).await
     });
 }
@@ -38,9 +38,9 @@ fn a_namespace_hides_all_other_keys() {
         let (_, client) = proxy(&setup.member, &["--namespace=app/"]).await?;
         let mut watcher = client.watch("").prefix().await?;
         let lease = client.lease_grant(600).await?.id;
-        setup.direct.put("other", "v").lease(lease).await?;
+        setup.direct_client.put("other", "v").lease(lease).await?;
         client.put("k", "v").lease(lease).await?;
-        assert_eq!(setup.direct.get("app/k").await?.count, 1);
+        assert_eq!(setup.direct_client.get("app/k").await?.count, 1);
         let all = client.get("").prefix().await?.kvs;
         assert!(all.len() == 1 && all[0].key == "k");
         assert_eq!(watcher.next().await.ok_or("no event")??.events[0].kv.as_ref(), all.first());
@@ -138,7 +138,10 @@ fn registered_proxies_list_each_other() {
         })
         .await?;
         let (_, open) = proxy(&setup.member, &["--advertise-client-url="]).await?;
-        assert_eq!(open.member_list().await?.members, setup.direct.member_list().await?.members);
+        assert_eq!(
+            open.member_list().await?.members,
+            setup.direct_client.member_list().await?.members
+        );
         Ok(())
     });
 }
@@ -164,7 +167,7 @@ fn leased_keys_are_current_and_need_no_member() {
 #[test]
 fn ordering_rejects_an_older_revision() {
     run(async |ahead| {
-        ahead.direct.put("k", "v").await?;
+        ahead.direct_client.put("k", "v").await?;
         let ahead = ahead.member.clone();
         // A second cluster stands for a member that lags behind.
         let test = move || {

@@ -18,7 +18,7 @@ use crate::support::{Result, Setup, eventually, method_count, metric, run, start
 const VALUE_BYTES: usize = 50_000;
 const RANGES: usize = 12;
 /// This many ranges exceed the 32 MiB at which further large ranges wait.
-const CLOGGING_RANGES: u64 = 7;
+const CONGESTING_RANGES: u64 = 7;
 /// The bytes that may be ahead of a small message: the framed output, the kernel's queues on both
 /// sides, and a few frames.
 const AHEAD_MAX: usize = 1 << 20;
@@ -130,7 +130,7 @@ async fn fill(setup: &Setup, name: &str, keys: usize, value_bytes: usize) -> Res
     for first in (0..keys).step_by(20) {
         let put = |key| client::Put::new(format!("{name}/{key}"), vec![b'v'; value_bytes]);
         let puts = (first..keys.min(first + 20)).map(put);
-        puts.fold(setup.direct.txn(), |txn, put| txn.then(put)).await?;
+        puts.fold(setup.direct_client.txn(), |txn, put| txn.then(put)).await?;
     }
     Ok(())
 }
@@ -141,7 +141,7 @@ fn list(name: &str) -> RangeRequest {
     RangeRequest { key, range_end, ..Default::default() }
 }
 
-/// Clogs a connection with ranges, then causes an event and sends a write, a keep-alive and a
+/// Congests a connection with ranges, then causes an event and sends a write, a keep-alive and a
 /// single key.
 async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) -> Result {
     fill(setup, "large", 100, VALUE_BYTES).await?;
@@ -153,7 +153,7 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
     for _ in 0..RANGES {
         connection.call(Rpc::KvRange, &list("large")).await?;
     }
-    wait_for_responses(metrics, "Range", CLOGGING_RANGES).await?;
+    wait_for_responses(metrics, "Range", CONGESTING_RANGES).await?;
 
     let get = RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     let get = connection.call(Rpc::KvRange, &get).await?;
@@ -171,16 +171,16 @@ async fn small_messages_overtake_ranges(setup: &Setup, metrics: (&str, &str)) ->
 
 /// Opens a connection with too many unread responses for a further large range. A member reads
 /// `large/` and `few/` at once, and `many/` on a worker thread.
-async fn clogged_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Connection> {
+async fn congested_connection(setup: &Setup, metrics: (&str, &str)) -> Result<Connection> {
     fill(setup, "large", 100, VALUE_BYTES).await?;
     fill(setup, "many", 1100, 150).await?;
     fill(setup, "few", 3, 150).await?;
     fill(setup, "huge", 1, Account::SMALL_BYTES_MAX).await?;
     let mut connection = Connection::open(metrics.0).await?;
-    for _ in 0..CLOGGING_RANGES {
+    for _ in 0..CONGESTING_RANGES {
         connection.call(Rpc::KvRange, &list("large")).await?;
     }
-    wait_for_responses(metrics, "Range", CLOGGING_RANGES).await?;
+    wait_for_responses(metrics, "Range", CONGESTING_RANGES).await?;
     Ok(connection)
 }
 
@@ -201,7 +201,7 @@ async fn expect_small_first(
 /// Requests large ranges and then small ones on a congested connection. Returns its total number of
 /// ranges.
 async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) -> Result<u64> {
-    let mut connection = clogged_connection(setup, metrics).await?;
+    let mut connection = congested_connection(setup, metrics).await?;
     let mut large = vec![list("many"); 65];
     large.extend([list("large"), RangeRequest { key: "huge/0".into(), ..Default::default() }]);
     let large = connection.send_ranges(Rpc::KvRange, &large).await?;
@@ -213,24 +213,24 @@ async fn small_ranges_overtake_large_ones(setup: &Setup, metrics: (&str, &str)) 
     }
     let small = connection.send_ranges(Rpc::KvRange, &small).await?;
 
-    let served = CLOGGING_RANGES + small.len() as u64;
+    let served = CONGESTING_RANGES + small.len() as u64;
     wait_for_responses(metrics, "Range", served).await?;
     assert_eq!(responses(metrics, "Range").await?, served, "no large response is kept");
     expect_small_first(&mut connection, &small, &large).await?;
     Ok(served + large.len() as u64)
 }
 
-async fn ranges_of_the_store(setup: &Setup) -> Result<f64> {
+async fn mvcc_range_count(setup: &Setup) -> Result<f64> {
     metric(&setup.member, "/metrics", "etcd_mvcc_range_total").await
 }
 
 #[test]
 fn small_ranges_overtake_the_large_ones_of_a_member() {
     run(async |setup| {
-        let before = ranges_of_the_store(setup).await?;
+        let before = mvcc_range_count(setup).await?;
         let requested =
             small_ranges_overtake_large_ones(setup, (&setup.member, "/metrics")).await?;
-        let counted = ranges_of_the_store(setup).await? - before;
+        let counted = mvcc_range_count(setup).await? - before;
         assert_eq!(counted.to_string(), requested.to_string(), "a trial is not counted");
         Ok(())
     });
@@ -249,7 +249,7 @@ fn a_proxy_defers_large_transactions_that_only_read() {
     run(async |setup| {
         let address = start("grpc-proxy", &setup.member, &[]).await?;
         let metrics = (address.as_str(), "/proxy/metrics");
-        let mut connection = clogged_connection(setup, metrics).await?;
+        let mut connection = congested_connection(setup, metrics).await?;
         let reading = |name| {
             let op = RequestOp { request: Some(Request::RequestRange(list(name))) };
             TxnRequest { success: vec![op], ..Default::default() }
@@ -270,8 +270,8 @@ fn a_proxy_defers_large_transactions_that_only_read() {
 fn small_range_streams_overtake_large_ones() {
     run(async |setup| {
         let metrics = (setup.member.as_str(), "/metrics");
-        let mut connection = clogged_connection(setup, metrics).await?;
-        let before = ranges_of_the_store(setup).await?;
+        let mut connection = congested_connection(setup, metrics).await?;
+        let before = mvcc_range_count(setup).await?;
         // The second has so many keys that a worker thread reads it.
         let large = [list("large"), RangeRequest { range_end: "n".into(), ..list("large") }];
         let large = connection.send_ranges(Rpc::KvRangeStream, &large).await?;
@@ -282,7 +282,7 @@ fn small_range_streams_overtake_large_ones() {
         wait_for_responses(metrics, "RangeStream", 6).await?;
         assert_eq!(responses(metrics, "RangeStream").await?, 6, "no large chunk is kept");
         expect_small_first(&mut connection, &small, &large).await?;
-        let counted = ranges_of_the_store(setup).await? - before;
+        let counted = mvcc_range_count(setup).await? - before;
         let chunks = responses(metrics, "RangeStream").await?;
         assert_eq!(counted.to_string(), chunks.to_string(), "a trial is not counted");
         Ok(())

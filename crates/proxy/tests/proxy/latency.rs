@@ -18,7 +18,7 @@ use testkit::Port;
 use tokio::task::{JoinSet, spawn_blocking};
 
 use crate::support::{
-    Link, Result, Setup, Watches, eventually, method_count, proxy, run, watch_of,
+    Link, Result, Setup, WatchStream, eventually, method_count, proxy, run, watch_of,
 };
 
 /// How many requests of a method have reached the member.
@@ -48,7 +48,7 @@ fn a_burst_of_calls_takes_one_round_trip() {
             client.get("k").await?;
             for (rpc, request) in calls {
                 let before = received(setup, rpc).await?;
-                link.hold();
+                link.pause_responses();
                 let mut burst = JoinSet::new();
                 for _ in 0..300 {
                     let relay = Relay::new(&client, None, false);
@@ -57,7 +57,7 @@ fn a_burst_of_calls_takes_one_round_trip() {
                     });
                 }
                 expect_received(setup, rpc, before + 300).await?;
-                link.release();
+                link.resume_responses();
                 assert_eq!(
                     burst.join_all().await.into_iter().find_map(|result| result.err()),
                     None
@@ -77,10 +77,10 @@ fn keep_alives_do_not_wait_for_the_responses_to_earlier_ones() {
         let mut stream = Relay::new(&client, None, false)
             .stream(Rpc::LeaseKeepAlive, [keep_alive_request(1)])
             .await?;
-        link.hold();
+        link.pause_responses();
         (2..=5000).for_each(|id| stream.send(keep_alive_request(id)));
         expect_received(setup, Rpc::LeaseKeepAlive, 5000).await?;
-        link.release();
+        link.resume_responses();
         for id in 1..=5000 {
             let response = stream.next().await?.ok_or("the stream has ended")?;
             assert_eq!(LeaseKeepAliveResponse::decode(response)?.id, id);
@@ -94,15 +94,15 @@ fn watchers_that_are_requested_together_share_a_round_trip_and_keep_their_order(
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         let before = received(setup, Rpc::KvRange).await?;
-        link.hold();
+        link.pause_responses();
         for watch_id in (1..=50).rev() {
             let key = format!("k{watch_id}").into();
             stream.send(CreateRequest(WatchCreateRequest { key, watch_id, ..Default::default() }));
         }
         expect_received(setup, Rpc::KvRange, before + 50).await?;
-        link.release();
+        link.resume_responses();
         for watch_id in (1..=50).rev() {
             let response = stream.next().await?;
             assert_eq!((response.watch_id, response.created), (watch_id, true));
@@ -116,9 +116,9 @@ fn watchers_are_created_without_a_quorum() {
     let absent = Port::reserve();
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;
-        setup.direct.member_add([format!("http://{}", absent.address())]).await?;
+        setup.direct_client.member_add([format!("http://{}", absent.address())]).await?;
         let before = received(setup, Rpc::KvRange).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         // clientv3 also creates watchers sequentially.
         for _ in 1..300 {
             stream.send(CreateRequest(watch_of("k", 0)));
@@ -133,7 +133,7 @@ fn watchers_are_created_without_a_quorum() {
 #[test]
 fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that() {
     run(async |ahead| {
-        ahead.direct.put("k", "v").await?;
+        ahead.direct_client.put("k", "v").await?;
         let ahead = ahead.member.clone();
         // A second cluster stands for a member that lags behind, and then for a restored one.
         let test = move || {
@@ -153,7 +153,7 @@ fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that
                         })
                         .await?;
                     }
-                    let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+                    let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
                     assert_eq!(created.header.unwrap_or_default().revision, revision);
                 }
                 Ok(())
@@ -164,32 +164,32 @@ fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that
 }
 
 #[test]
-fn a_progress_request_gets_a_response_however_late_and_holds_up_no_other_request() {
+fn a_progress_request_gets_a_response_however_late_and_blocks_no_other_request() {
     run(async |setup| {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         stream.send(CreateRequest(watch_of("k", 0)));
         let watch_id = stream.next().await?.watch_id;
         setup.expect_watches(1).await?;
         client.put("unwatched", "v").await?;
         let reads = received(setup, Rpc::KvRange).await?;
-        let questions = received(setup, Rpc::Watch).await?;
+        let watch_requests = received(setup, Rpc::Watch).await?;
 
         // The first round trip brings the revision. The second, in which the broadcast requests
         // progress, takes half a minute.
-        link.hold();
+        link.pause_responses();
         stream.send(ProgressRequest(WatchProgressRequest {}));
         expect_received(setup, Rpc::KvRange, reads + 1).await?;
-        link.hold();
-        expect_received(setup, Rpc::Watch, questions + 1).await?;
+        link.pause_responses();
+        expect_received(setup, Rpc::Watch, watch_requests + 1).await?;
         tokio::time::pause();
         tokio::time::advance(Duration::from_secs(30)).await;
         tokio::time::resume();
         stream.send(CancelRequest(WatchCancelRequest { watch_id }));
         assert!(stream.next().await?.canceled);
 
-        link.release();
+        link.resume_responses();
         let progress = stream.next().await?;
         assert_eq!((progress.watch_id, progress.header.unwrap_or_default().revision), (-1, 2));
         Ok(())

@@ -15,7 +15,7 @@ fn field(tag: u8, content: &[u8]) -> Vec<u8> {
 }
 
 /// A transaction whose only operation is `txn`.
-fn around(txn: &[u8]) -> Vec<u8> {
+fn nest_in_txn(txn: &[u8]) -> Vec<u8> {
     field(0x12, &field(0x22, txn))
 }
 
@@ -23,8 +23,8 @@ fn around(txn: &[u8]) -> Vec<u8> {
 fn a_transaction_is_measured_before_it_is_decoded() {
     run(async |setup| {
         let reads = |count| b"\x12\x05\x0a\x03\x0a\x01k".repeat(count);
-        let nest = |depth, txn| (0..depth).fold(txn, |txn: Vec<u8>, _| around(&txn));
-        let wide = around(&reads(30_000)).repeat(3);
+        let nest = |depth, txn| (0..depth).fold(txn, |txn: Vec<u8>, _| nest_in_txn(&txn));
+        let wide = nest_in_txn(&reads(30_000)).repeat(3);
         let deep = nest(200, reads(10_000));
         let too_many = Err(EtcdError::TooManyOps.into());
         for flag in ["--namespace=n/", "--experimental-serializable-ordering"] {

@@ -12,7 +12,7 @@ use tokio::task::spawn_blocking;
 
 use crate::security::add_users;
 use crate::support::{
-    Link, Result, Setup, Watches, connect, eventually, metric, proxy, run, started, watch_of,
+    Link, Result, Setup, WatchStream, connect, eventually, metric, proxy, run, started, watch_of,
 };
 
 /// Runs a test with two members, each of which has put `k` at revision 2.
@@ -22,9 +22,9 @@ fn run_with_two(test: impl AsyncFnOnce(&Setup, &Setup) -> Result + Send + 'stati
         let dir = first.dir.clone();
         let with_second = move || {
             run(async |second| {
-                let first = Setup { direct: connect(&member).await, member, dir };
-                first.direct.put("k", "v").await?;
-                second.direct.put("k", "v").await?;
+                let first = Setup { direct_client: connect(&member).await, member, dir };
+                first.direct_client.put("k", "v").await?;
+                second.direct_client.put("k", "v").await?;
                 test(&first, second).await
             });
         };
@@ -51,7 +51,7 @@ async fn reach_both(client: &Client, first: &Setup, second: &Setup) -> Result {
 /// Adds a voter that never starts, and waits until the member has stepped down.
 async fn lose_leader(setup: &Setup) -> Result<Port> {
     let absent = Port::reserve();
-    setup.direct.member_add([format!("http://{}", absent.address())]).await?;
+    setup.direct_client.member_add([format!("http://{}", absent.address())]).await?;
     let has_leader = || metric(&setup.member, "/metrics", "etcd_server_has_leader");
     eventually(async || Ok(has_leader().await? == 0.0)).await?;
     Ok(absent)
@@ -71,20 +71,20 @@ fn without_a_leader_only_the_watchers_that_require_one_fail() {
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;
         for _ in 2..=4 {
-            setup.direct.put("k", "v").await?;
+            setup.direct_client.put("k", "v").await?;
         }
-        setup.direct.compact(3, true).await?;
-        let (mut earlier, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
-        let mut strict = watch_with_leader(&client).await?;
+        setup.direct_client.compact(3, true).await?;
+        let (mut earlier, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
+        let mut leader_required_stream = watch_with_leader(&client).await?;
         let _absent = lose_leader(setup).await?;
-        assert_eq!(strict.next().await, Err(api::Error::NoLeader.into()));
+        assert_eq!(leader_required_stream.next().await, Err(api::Error::NoLeader.into()));
         assert_eq!(watch_with_leader(&client).await.err(), Some(api::Error::NoLeader.into()));
 
-        let (mut history, _) = Watches::open(&client, None, watch_of("k", 3)).await?;
+        let (mut history, _) = WatchStream::open(&client, None, watch_of("k", 3)).await?;
         history.expect(3..=4).await?;
-        let (mut compacted, _) = Watches::open(&client, None, watch_of("k", 2)).await?;
+        let (mut compacted, _) = WatchStream::open(&client, None, watch_of("k", 2)).await?;
         assert_eq!(compacted.next().await?.compact_revision, 3);
-        let (mut idle, _) = Watches::open(&client, None, watch_of("idle", 3)).await?;
+        let (mut idle, _) = WatchStream::open(&client, None, watch_of("idle", 3)).await?;
         for stream in [&mut earlier, &mut idle] {
             stream.send(ProgressRequest(WatchProgressRequest {}));
             assert_eq!(stream.next().await?.header.unwrap_or_default().revision, 4);
@@ -95,19 +95,24 @@ fn without_a_leader_only_the_watchers_that_require_one_fail() {
 
 #[test]
 fn watchers_leave_a_member_without_a_leader_for_one_that_has_one() {
-    run_with_two(async |cut_off, healthy| {
+    run_with_two(async |partitioned, healthy| {
         let link = Link::new(&healthy.member, false).await?;
-        let (_, client) = proxy(&format!("{},{}", cut_off.member, link.address), &[]).await?;
-        let _absent = lose_leader(cut_off).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 1)).await?;
+        let (_, client) = proxy(&format!("{},{}", partitioned.member, link.address), &[]).await?;
+        let _absent = lose_leader(partitioned).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 1)).await?;
         stream.expect([2]).await?;
         link.set_up(true);
-        healthy.direct.put("k", "v").await?;
+        healthy.direct_client.put("k", "v").await?;
         stream.expect([3]).await?;
 
-        let mut strict = watch_with_leader(&client).await?;
-        healthy.direct.put("k", "last").await?;
-        assert!(strict.next().await?.is_some_and(|response| response.ends_with(b"last")));
+        let mut leader_required_stream = watch_with_leader(&client).await?;
+        healthy.direct_client.put("k", "last").await?;
+        assert!(
+            leader_required_stream
+                .next()
+                .await?
+                .is_some_and(|response| response.ends_with(b"last"))
+        );
         stream.expect([4]).await
     });
 }
@@ -116,12 +121,12 @@ fn watchers_leave_a_member_without_a_leader_for_one_that_has_one() {
 fn without_a_leader_the_history_comes_from_the_member_that_has_most() {
     run_with_two(async |behind, ahead| {
         let client = proxy_of_both(behind, ahead).await?;
-        ahead.direct.put("k", "v").await?;
+        ahead.direct_client.put("k", "v").await?;
         let _absent = tokio::try_join!(lose_leader(behind), lose_leader(ahead))?;
         let mut streams = Vec::new();
         for end in ["l", "m", "n", "o"] {
             let create = WatchCreateRequest { range_end: end.into(), ..watch_of("k", 1) };
-            streams.push(Watches::open(&client, None, create).await?.0);
+            streams.push(WatchStream::open(&client, None, create).await?.0);
         }
         for stream in &mut streams {
             stream.expect(2..=3).await?;
@@ -138,10 +143,10 @@ fn a_watcher_starts_after_writes_that_have_bypassed_the_proxy_and_a_member() {
         for (revision, [ahead, behind]) in
             (3..).zip([[first, second], [first, second], [second, first], [second, first]])
         {
-            ahead.direct.put("k", "v").await?;
-            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            ahead.direct_client.put("k", "v").await?;
+            let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
             assert_eq!(created.header.unwrap_or_default().revision, revision);
-            behind.direct.put("k", "v").await?;
+            behind.direct_client.put("k", "v").await?;
         }
         Ok(())
     });
@@ -149,12 +154,12 @@ fn a_watcher_starts_after_writes_that_have_bypassed_the_proxy_and_a_member() {
 
 #[test]
 fn a_member_without_a_leader_does_not_admit_a_watcher_that_the_others_reject() {
-    run_with_two(async |cut_off, healthy| {
-        let client = proxy_of_both(cut_off, healthy).await?;
-        let _absent = lose_leader(cut_off).await?;
-        add_users(&healthy.direct).await?;
+    run_with_two(async |partitioned, healthy| {
+        let client = proxy_of_both(partitioned, healthy).await?;
+        let _absent = lose_leader(partitioned).await?;
+        add_users(&healthy.direct_client).await?;
         for _ in 0..4 {
-            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
             assert!(created.canceled, "{created:?}");
         }
         Ok(())
@@ -170,12 +175,12 @@ fn a_frozen_endpoint_delays_no_watcher_while_a_majority_responds() {
         let (_, client) = proxy(&endpoints, &[]).await?;
         reach_both(&client, healthy, frozen).await?;
         let before = started(frozen, "Range").await?;
-        link.hold();
+        link.pause_responses();
         // If each watcher waited two seconds for the frozen endpoint, the test would count as
         // hanging.
         for revision in 3..100 {
-            healthy.direct.put("k", "v").await?;
-            let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            healthy.direct_client.put("k", "v").await?;
+            let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
             assert_eq!(created.header.unwrap_or_default().revision, revision);
         }
         eventually(async || Ok(started(frozen, "Range").await? > before)).await
@@ -188,9 +193,9 @@ fn a_watcher_starts_although_half_of_the_endpoints_are_frozen() {
         let link = Link::new(&frozen.member, true).await?;
         let (_, client) = proxy(&format!("{},{}", healthy.member, link.address), &[]).await?;
         reach_both(&client, healthy, frozen).await?;
-        link.hold();
-        healthy.direct.put("k", "v").await?;
-        let (_, created) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        link.pause_responses();
+        healthy.direct_client.put("k", "v").await?;
+        let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         assert_eq!(created.header.unwrap_or_default().revision, 3);
         Ok(())
     });

@@ -101,7 +101,7 @@ async fn request(
 }
 
 #[test]
-fn heads_are_checked_alike() {
+fn member_and_proxy_validate_headers_identically() {
     let with = |name, value| vec![GRPC, Field::literal(name, value)];
     let typed = |value| vec![Field::literal("content-type", value)];
     #[rustfmt::skip]
@@ -129,7 +129,7 @@ fn heads_are_checked_alike() {
 }
 
 #[test]
-fn bodies_are_checked_alike() {
+fn member_and_proxy_validate_bodies_identically() {
     #[rustfmt::skip]
     let cases: [(Rpc, &[u8], &str); 10] = [
         (Rpc::KvRange, b"", "2 EOF"),
@@ -165,7 +165,7 @@ fn a_client_that_names_gzip_gets_compressed_responses() {
         for (address, len, is_compressed) in
             [(&setup.member, 10_000, true), (&proxy, 10_000, true), (&proxy, 1 << 20, false)]
         {
-            setup.direct.put("k", vec![b'v'; len]).await?;
+            setup.direct_client.put("k", vec![b'v'; len]).await?;
             let response = request(address, "POST", Rpc::KvRange, &[GRPC, GZIP], &range).await?;
             assert_eq!(response.fields.join(" "), "200 application/grpc gzip 0");
             assert_eq!(response.body.len() < PREFIX_BYTES + len, is_compressed);
@@ -204,7 +204,7 @@ fn only_a_read_ends_with_a_context_error_at_its_deadline() {
         let link = Link::new(&setup.member, true).await?;
         let (address, client) = proxy(&link.address, &[]).await?;
         client.put("k", "connected").await?;
-        link.hold();
+        link.pause_responses();
         let fields = [GRPC, Field::literal("grpc-timeout", b"20m")];
         for (rpc, expected) in [
             (Rpc::KvRange, "4 context deadline exceeded"),

@@ -10,7 +10,7 @@ use tokio::task::spawn_blocking;
 
 use crate::security::{add_users, with_token};
 use crate::support::{
-    Link, Result, Setup, Watches, connect, eventually, proxy, run, run_with, started, watch_of,
+    Link, Result, Setup, WatchStream, connect, eventually, proxy, run, run_with, started, watch_of,
 };
 
 /// A request of any of the methods below, for the key or name `k`.
@@ -39,14 +39,14 @@ fn a_rejected_call_reaches_the_member_once() {
         config.auth_token = format!("jwt,sign-method=HS256,priv-key={}", key.display());
     };
     run_with(with_jwt, async |setup| {
-        let [outdated, ..] = add_users(&setup.direct).await?;
+        let [outdated, ..] = add_users(&setup.direct_client).await?;
         with_token(&setup.member, &outdated).await?.role_add("another").await?;
-        let denied = setup.direct.authenticate("bob", "password").await?.token;
+        let denied = setup.direct_client.authenticate("bob", "password").await?.token;
         for flags in [&[][..], &["--namespace=n/"]] {
             let (_, client) = proxy(&setup.member, flags).await?;
             for token in [Some(&*outdated), Some(&denied), Some("invalid"), None] {
                 for rpc in [Rpc::KvPut, Rpc::KvRange, Rpc::ElectionLeader, Rpc::ElectionObserve] {
-                    let expected = outcome(&setup.direct, token, rpc).await?;
+                    let expected = outcome(&setup.direct_client, token, rpc).await?;
                     let before = started(setup, rpc.method().name).await?;
                     assert_eq!(outcome(&client, token, rpc).await?, expected, "{rpc:?}");
                     assert_eq!(started(setup, rpc.method().name).await?, before + 1, "{rpc:?}");
@@ -65,7 +65,7 @@ fn a_write_whose_response_is_lost_is_not_sent_to_another_endpoint() {
             let second = Link::new(&setup.member, false).await?;
             let (_, client) = proxy(&format!("{},{}", first.address, second.address), &[]).await?;
             client.get("connected").await?;
-            first.hold();
+            first.pause_responses();
             let request = if rpc == Rpc::KvPut { REQUEST } else { Bytes::from_static(b"\x08\x7f") };
             let relay = Relay::new(&client, None, false);
             let fail_over = async {
@@ -93,13 +93,13 @@ fn an_observer_continues_at_another_endpoint() {
     run(async |setup| {
         let links = [Link::new(&setup.member, true).await?, Link::new(&setup.member, false).await?];
         let (_, client) = proxy(&format!("{},{}", links[0].address, links[1].address), &[]).await?;
-        setup.direct.put("k/1", "first").await?;
+        setup.direct_client.put("k/1", "first").await?;
         let mut stream =
             Relay::new(&client, None, false).stream(Rpc::ElectionObserve, [REQUEST]).await?;
         stream.next().await?;
         links[0].set_up(false);
         links[1].set_up(true);
-        setup.direct.put("k/1", "second").await?;
+        setup.direct_client.put("k/1", "second").await?;
         let response = stream.next().await?.ok_or("the stream has ended")?;
         assert!(response.ends_with(b"second"), "{response:?}");
         Ok(())
@@ -109,8 +109,8 @@ fn an_observer_continues_at_another_endpoint() {
 #[test]
 fn leasing_passes_on_that_a_session_is_rejected() {
     run(async |setup| {
-        add_users(&setup.direct).await?;
-        let leasing = client::leasing::Leasing::new(&setup.direct, "l/");
+        add_users(&setup.direct_client).await?;
+        let leasing = client::leasing::Leasing::new(&setup.direct_client, "l/");
         assert!(leasing.put("k", "v").await.is_err_and(|error| error.is(EtcdError::UserEmpty)));
         Ok(())
     });
@@ -136,7 +136,7 @@ async fn start_learner(setup: &Setup, port: &Port) -> Result<Member> {
     };
     listen_for_peers(&mut config, port);
     let url = config.advertise_peer_urls[0].to_string();
-    let members = setup.direct.member_add_as_learner([url]).await?.members;
+    let members = setup.direct_client.member_add_as_learner([url]).await?.members;
     let voter = members.iter().find(|member| !member.is_learner).ok_or("a voter")?;
     config.initial_cluster += &format!(",{}={}", voter.name, voter.peer_urls[0]);
     Ok(spawn_blocking(move || Member::start(&config).expect("a learner")).await?)
@@ -150,10 +150,11 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
     run_with(with_peers, async |setup| {
         let running = start_learner(setup, &learner_port).await?;
         let member = running.client_addresses()[0].clone();
-        let learner = Setup { direct: connect(&member).await, member, dir: setup.dir.clone() };
+        let learner =
+            Setup { direct_client: connect(&member).await, member, dir: setup.dir.clone() };
         let voter = Link::new(&setup.member, false).await?;
         let (_, client) = proxy(&format!("{},{}", voter.address, learner.member), &[]).await?;
-        let renew = async |client| {
+        let send_keep_alive = async |client| {
             let relay = Relay::new(client, None, false);
             relay.stream(Rpc::LeaseKeepAlive, [Bytes::from_static(b"\x08\x01")]).await?.next().await
         };
@@ -163,21 +164,21 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
             Result::Ok(())
         };
         let keep_alive_request =
-            async { Ok(renew(&client).await.map_err(|status| status.to_string())?) };
+            async { Ok(send_keep_alive(&client).await.map_err(|status| status.to_string())?) };
         tokio::try_join!(keep_alive_request, return_voter)?;
 
-        let (mut watch, _) = Watches::open(&client, None, watch_of("k", 2)).await?;
-        setup.direct.put("k", "first").await?;
+        let (mut watch, _) = WatchStream::open(&client, None, watch_of("k", 2)).await?;
+        setup.direct_client.put("k", "first").await?;
         watch.expect([2]).await?;
         let before = started(&learner, "Watch").await?;
         voter.set_up(false);
         eventually(async || Ok(started(&learner, "Watch").await? > before + 10)).await?;
         voter.set_up(true);
-        setup.direct.put("k", "second").await?;
+        setup.direct_client.put("k", "second").await?;
         watch.expect([3]).await?;
 
         let (_, alone) = proxy(&learner.member, &[]).await?;
-        assert_eq!(renew(&alone).await, Err(api::Error::NotSupportedForLearner.into()));
+        assert_eq!(send_keep_alive(&alone).await, Err(api::Error::NotSupportedForLearner.into()));
         spawn_blocking(move || running.stop()).await?;
         Ok(())
     });

@@ -3,7 +3,9 @@
 use client::auth::{KeyRange, PermissionType};
 use client::{Client, Config, EtcdError, Tls};
 
-use crate::support::{Link, Result, Watches, eventually, http_get, proxy, run, run_with, watch_of};
+use crate::support::{
+    Link, Result, WatchStream, eventually, http_get, proxy, run, run_with, watch_of,
+};
 
 /// Turns on authentication, and returns the tokens of root, of alice, who may read `secret`, and of
 /// bob, who may not.
@@ -51,7 +53,7 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         let link = Link::new(&setup.member, true).await?;
         let (address, client) = proxy(&link.address, &[]).await?;
         let [root, alice, bob] = add_users(&client).await?;
-        let open = |token| Watches::open(&client, token, watch_of("secret", 0));
+        let open = |token| WatchStream::open(&client, token, watch_of("secret", 0));
         let (mut roots, _) = open(Some(&root)).await?;
         let (mut alices, _) = open(Some(&alice)).await?;
         for (token, reason) in [

@@ -26,7 +26,7 @@ pub(crate) struct Setup {
     /// The member's address.
     pub(crate) member: String,
     /// A client that bypasses the proxies.
-    pub(crate) direct: Client,
+    pub(crate) direct_client: Client,
     pub(crate) dir: PathBuf,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn run_with(
     let running = Member::start(&config).expect("a member");
     let member = running.client_addresses()[0].clone();
     tokio::runtime::LocalRuntime::new().expect("a runtime").block_on(async {
-        let setup = Setup { direct: connect(&member).await, member, dir };
+        let setup = Setup { direct_client: connect(&member).await, member, dir };
         let result = tokio::time::timeout(TEST_TIMEOUT, Box::pin(test(&setup))).await;
         result.expect("the test ends").expect("no call fails");
     });
@@ -81,8 +81,8 @@ pub(crate) async fn connect(address: &str) -> Client {
     Client::connect(Config::new([address]).retries(1, Duration::ZERO)).await.expect("a client")
 }
 
-pub(crate) async fn eventually(mut holds: impl AsyncFnMut() -> Result<bool>) -> Result {
-    while !holds().await? {
+pub(crate) async fn eventually(mut condition: impl AsyncFnMut() -> Result<bool>) -> Result {
+    while !condition().await? {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     Ok(())
@@ -144,15 +144,15 @@ impl Link {
         let (is_up, state) = watch::channel(is_up);
         let (round, rounds) = watch::channel(None);
         tokio::task::spawn_local(async move {
-            while let Ok((mut near, _)) = listener.accept().await {
-                let mut far = TcpStream::connect(&member).await.expect("the member runs");
+            while let Ok((mut client_socket, _)) = listener.accept().await {
+                let mut member_socket = TcpStream::connect(&member).await.expect("the member runs");
                 let mut state = state.clone();
                 let rounds = rounds.clone();
                 tokio::task::spawn_local(async move {
                     tokio::select! {
                         biased;
                         _ = state.wait_for(|is_up| !is_up) => {}
-                        _ = carry(&mut near, &mut far, rounds) => {}
+                        _ = forward(&mut client_socket, &mut member_socket, rounds) => {}
                     }
                 });
             }
@@ -165,43 +165,43 @@ impl Link {
     }
 
     /// Delivers what the member has sent, and holds back what it sends from now on.
-    pub(crate) fn hold(&self) {
+    pub(crate) fn pause_responses(&self) {
         self.round.send_modify(|round| *round = Some(round.map_or(0, |number| number + 1)));
     }
 
-    pub(crate) fn release(&self) {
+    pub(crate) fn resume_responses(&self) {
         self.round.send_replace(None);
     }
 }
 
 /// Copies bytes in both directions until one side closes its connection.
-async fn carry(
-    near: &mut TcpStream,
-    far: &mut TcpStream,
+async fn forward(
+    client_socket: &mut TcpStream,
+    member_socket: &mut TcpStream,
     mut rounds: watch::Receiver<Option<u32>>,
 ) -> Result {
-    let (mut from_near, mut to_near) = near.split();
-    let (mut from_far, mut to_far) = far.split();
+    let (mut from_client, mut to_client) = client_socket.split();
+    let (mut from_member, mut to_member) = member_socket.split();
     let back = async {
         let mut buffer = vec![0; 64 << 10];
-        while let count @ 1.. = from_far.read(&mut buffer).await? {
+        while let count @ 1.. = from_member.read(&mut buffer).await? {
             let sent = *rounds.borrow();
             rounds.wait_for(|round| round.is_none() || *round != sent).await?;
-            to_near.write_all(&buffer[..count]).await?;
+            to_client.write_all(&buffer[..count]).await?;
         }
         Result::Ok(())
     };
     tokio::select! {
-        _ = tokio::io::copy(&mut from_near, &mut to_far) => Ok(()),
+        _ = tokio::io::copy(&mut from_client, &mut to_member) => Ok(()),
         result = back => result,
     }
 }
 
 /// A watch stream that neither resumes nor reads ahead, so that tests see exactly what the proxy
 /// sends.
-pub(crate) struct Watches(Stream);
+pub(crate) struct WatchStream(Stream);
 
-impl Watches {
+impl WatchStream {
     /// Opens a stream, and returns it with the response to its first request.
     pub(crate) async fn open(
         client: &Client,

@@ -9,7 +9,7 @@ use api::etcdserverpb::watch_request::RequestUnion::{
 };
 use api::etcdserverpb::{WatchCancelRequest, WatchCreateRequest, WatchProgressRequest};
 
-use crate::support::{Link, Watches, connect, metric, proxy, run, run_with, watch_of};
+use crate::support::{Link, WatchStream, connect, metric, proxy, run, run_with, watch_of};
 
 #[test]
 fn ten_thousand_watchers_cost_the_member_one_watch() {
@@ -18,14 +18,14 @@ fn ten_thousand_watchers_cost_the_member_one_watch() {
         let mut streams = Vec::new();
         for _ in 0..10 {
             let (mut stream, _) =
-                Watches::open(&connect(&address).await, None, watch_of("k", 0)).await?;
+                WatchStream::open(&connect(&address).await, None, watch_of("k", 0)).await?;
             (1..1000).for_each(|_| stream.send(CreateRequest(watch_of("k", 0))));
             for _ in 1..1000 {
                 assert!(stream.next().await?.created);
             }
             streams.push(stream);
         }
-        setup.direct.put("k", "v").await?;
+        setup.direct_client.put("k", "v").await?;
         for stream in &mut streams {
             let mut ids = BTreeSet::new();
             while ids.len() < 1000 {
@@ -48,20 +48,20 @@ fn watchers_from_any_revision_get_each_event_once_while_endpoints_fail() {
         let (_, client) = proxy(&format!("{},{}", links[0].address, links[1].address), &[]).await?;
         let mut streams = Vec::new();
         for (round, start) in [30, 0, 12, 2].into_iter().enumerate() {
-            let (stream, created) = Watches::open(&client, None, watch_of("k", start)).await?;
+            let (stream, created) = WatchStream::open(&client, None, watch_of("k", start)).await?;
             let now = created.header.unwrap_or_default().revision;
             streams.push((stream, if start == 0 { now + 1 } else { start }));
             for put in 0..20 {
                 links[round % 2].set_up(put < 10);
                 links[(round + 1) % 2].set_up(put > 15);
-                setup.direct.put("k", "v").await?;
+                setup.direct_client.put("k", "v").await?;
             }
         }
         for (stream, start) in &mut streams {
             stream.expect(*start..=81).await?;
         }
         setup.expect_watches(1).await?;
-        setup.direct.put("k", "last").await?;
+        setup.direct_client.put("k", "last").await?;
         for (stream, _) in &mut streams {
             stream.expect([82]).await?;
         }
@@ -70,12 +70,12 @@ fn watchers_from_any_revision_get_each_event_once_while_endpoints_fail() {
 }
 
 #[test]
-fn a_client_that_does_not_read_holds_up_no_other_and_loses_nothing() {
+fn a_client_that_does_not_read_blocks_no_other_and_loses_nothing() {
     run(async |setup| {
         let (address, client) = proxy(&setup.member, &[]).await?;
         let (mut stalled, _) =
-            Watches::open(&connect(&address).await, None, watch_of("k", 0)).await?;
-        let (mut reading, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            WatchStream::open(&connect(&address).await, None, watch_of("k", 0)).await?;
+        let (mut reading, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         for first in (2..1502).step_by(50) {
             let put = |_| tokio::spawn(client.put("k", vec![0; 20_000]).into_future());
             for put in (0..50).map(put).collect::<Vec<_>>() {
@@ -99,8 +99,8 @@ fn a_client_that_pauses_survives_a_compaction() {
     run(async |setup| {
         let (address, client) = proxy(&setup.member, &[]).await?;
         let (mut paused, _) =
-            Watches::open(&connect(&address).await, None, watch_of("k", 0)).await?;
-        let (mut reading, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+            WatchStream::open(&connect(&address).await, None, watch_of("k", 0)).await?;
+        let (mut reading, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         for revision in 2..=50 {
             client.put("k", vec![0; 400_000]).await?;
             reading.expect([revision]).await?;
@@ -118,9 +118,9 @@ fn only_watchers_before_a_compaction_are_cancelled() {
             client.put("k", "v").await?;
         }
         client.compact(4, true).await?;
-        let (mut early, _) = Watches::open(&client, None, watch_of("k", 3)).await?;
-        let (mut exact, _) = Watches::open(&client, None, watch_of("k", 4)).await?;
-        let end = early.next().await?;
+        let (mut compacted_watch, _) = WatchStream::open(&client, None, watch_of("k", 3)).await?;
+        let (mut exact, _) = WatchStream::open(&client, None, watch_of("k", 4)).await?;
+        let end = compacted_watch.next().await?;
         assert_eq!((end.canceled, end.compact_revision), (true, 4));
         exact.expect(4..=5).await
     });
@@ -139,8 +139,8 @@ fn watchers_of_one_broadcast_keep_their_own_options() {
             watch_id: 7,
             ..all.clone()
         };
-        let (mut unfiltered, _) = Watches::open(&client, None, all).await?;
-        let (mut deletions, _) = Watches::open(&client, None, special.clone()).await?;
+        let (mut unfiltered, _) = WatchStream::open(&client, None, all).await?;
+        let (mut deletions, _) = WatchStream::open(&client, None, special.clone()).await?;
         client.put("a", vec![0; 1 << 20]).await?;
         client.put("b", vec![0; 1 << 20]).await?;
         unfiltered.expect(2..=3).await?;
@@ -169,7 +169,7 @@ fn watchers_of_one_broadcast_keep_their_own_options() {
 fn a_progress_response_follows_all_earlier_events() {
     run(async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("idle", 0)).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("idle", 0)).await?;
         client.put("k", "v").await?;
         client.put("unwatched", "v").await?;
         stream.send(CreateRequest(watch_of("k", 1)));
@@ -194,12 +194,12 @@ fn a_progress_response_follows_all_earlier_events() {
 
 #[test]
 fn periodic_notifications_go_to_the_watchers_that_requested_them() {
-    let often = |config: &mut server::Config| {
+    let short_interval = |config: &mut server::Config| {
         config.watch_progress_notify_interval = Duration::from_millis(100)
     };
-    run_with(often, async |setup| {
+    run_with(short_interval, async |setup| {
         let (_, client) = proxy(&setup.member, &[]).await?;
-        let (mut stream, _) = Watches::open(&client, None, watch_of("k", 0)).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
         stream
             .send(CreateRequest(WatchCreateRequest { progress_notify: true, ..watch_of("k", 0) }));
         for is_created in [true, false, false] {
@@ -217,12 +217,12 @@ fn frequent_failovers_do_not_suppress_progress_notifications() {
         let link = Link::new(&setup.member, true).await?;
         let (_, client) = proxy(&link.address, &[]).await?;
         let create = WatchCreateRequest { progress_notify: true, ..watch_of("k", 0) };
-        let (mut stream, _) = Watches::open(&client, None, create).await?;
+        let (mut stream, _) = WatchStream::open(&client, None, create).await?;
         for revision in 2..5 {
             setup.expect_watches(1).await?;
             link.set_up(false);
             setup.expect_watches(0).await?;
-            setup.direct.put("other", "v").await?;
+            setup.direct_client.put("other", "v").await?;
             link.set_up(true);
             let notification = stream.next().await?;
             assert!(notification.events.is_empty() && !notification.canceled);

@@ -100,14 +100,14 @@ pub(super) struct WatchBroadcast {
     /// The last header from a member.
     pub(super) header: Cell<ResponseHeader>,
     /// The number of periodic progress notifications so far.
-    pub(super) notifications: Cell<u64>,
+    pub(super) progress_notify_count: Cell<u64>,
     /// The revision that a progress request waits for.
     pub(super) progress_target: Cell<i64>,
     /// Whether there is an older broadcast of the same range, to which watchers should move.
     pub(super) is_duplicate: Cell<bool>,
     /// Notifies `upstream` that a watcher has subscribed, has caught up, or is waiting for
     /// progress.
-    pub(super) demand: Notify,
+    pub(super) upstream_wakeup: Notify,
 }
 
 impl WatchBroadcast {
@@ -124,15 +124,15 @@ impl WatchBroadcast {
             phase: Cell::new(Phase::CatchingUp),
             is_leaderless: Cell::new(false),
             header: Cell::new(header),
-            notifications: Cell::new(0),
+            progress_notify_count: Cell::new(0),
             progress_target: Cell::new(0),
             is_duplicate: Cell::new(is_duplicate),
-            demand: Notify::new(),
+            upstream_wakeup: Notify::new(),
         }
     }
 
     /// Whether the broadcast has, or will get, all events from this revision on.
-    pub(super) fn reaches_back_to(&self, revision: i64) -> bool {
+    pub(super) fn covers_revision(&self, revision: i64) -> bool {
         self.buffer.borrow().first_revision() <= revision
             && !matches!(self.phase.get(), Phase::Compacted(_))
     }
@@ -141,7 +141,7 @@ impl WatchBroadcast {
     pub(super) fn request_progress_to(&self, revision: i64) {
         if revision > self.progress_target.get() {
             self.progress_target.set(revision);
-            self.demand.notify_one();
+            self.upstream_wakeup.notify_one();
         }
     }
 

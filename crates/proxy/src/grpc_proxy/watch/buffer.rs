@@ -55,7 +55,7 @@ impl Event {
     }
 }
 
-/// Invariant: `events[dropped..]` has every event with a revision in
+/// Invariant: `events[head_index..]` has every event with a revision in
 /// `first_revision..next_revision`, in order.
 pub(super) struct EventBuffer {
     first_revision: i64,
@@ -63,11 +63,11 @@ pub(super) struct EventBuffer {
     events: Vec<Event>,
     /// The number of emptied slots at the front of `events`. They are removed when they are the
     /// majority.
-    dropped: usize,
+    head_index: usize,
     /// The revision at which the events of the last append begin.
     last_append_revision: i64,
     /// The number of revisions with events.
-    revisions: usize,
+    revision_count: usize,
     bytes: usize,
     /// The size of all event buffers of the proxy.
     total_bytes: Rc<Cell<usize>>,
@@ -79,9 +79,9 @@ impl EventBuffer {
             first_revision,
             next_revision: first_revision,
             events: Vec::new(),
-            dropped: 0,
+            head_index: 0,
             last_append_revision: first_revision,
-            revisions: 0,
+            revision_count: 0,
             bytes: 0,
             total_bytes,
         }
@@ -101,7 +101,7 @@ impl EventBuffer {
         let first_new = self.next_revision;
         for event in events.filter(|event| event.revision >= first_new) {
             self.last_append_revision = first_new;
-            self.revisions += usize::from(event.revision >= self.next_revision);
+            self.revision_count += usize::from(event.revision >= self.next_revision);
             self.advance_past(event.revision);
             self.resize(self.bytes + event.size());
             self.events.push(event);
@@ -115,33 +115,33 @@ impl EventBuffer {
 
     /// The events from this revision on.
     pub(super) fn since(&self, revision: i64) -> &[Event] {
-        let events = &self.events[self.dropped..];
+        let events = &self.events[self.head_index..];
         &events[events.partition_point(|event| event.revision < revision)..]
     }
 
     pub(super) fn is_full(&self) -> bool {
         let total_bytes = self.total_bytes.get();
-        let may_grow = self.revisions <= REVISIONS_MAX && total_bytes <= SOFT_TOTAL_BYTES_MAX;
+        let may_grow = self.revision_count <= REVISIONS_MAX && total_bytes <= SOFT_TOTAL_BYTES_MAX;
         self.bytes > BUFFER_BYTES_MAX && !may_grow || total_bytes > TOTAL_BYTES_MAX
     }
 
     /// Drops old events, given the cursors of the slowest and the fastest watcher. The fastest
     /// never loses one.
     pub(super) fn trim(&mut self, slowest: i64, fastest: i64) {
-        while let Some(&Event { revision, .. }) = self.events.get(self.dropped) {
+        while let Some(&Event { revision, .. }) = self.events.get(self.head_index) {
             let is_unused = revision < slowest && self.bytes > RETAINED_BYTES;
             let must_evict = revision < fastest.min(self.last_append_revision) && self.is_full();
             if !is_unused && !must_evict {
                 break;
             }
-            let event = std::mem::take(&mut self.events[self.dropped]);
-            self.dropped += 1;
-            self.revisions -= usize::from(revision >= self.first_revision);
+            let event = std::mem::take(&mut self.events[self.head_index]);
+            self.head_index += 1;
+            self.revision_count -= usize::from(revision >= self.first_revision);
             self.first_revision = revision + 1;
             self.resize(self.bytes - event.size());
         }
-        if self.dropped > self.events.len() / 2 {
-            self.events = self.events.split_off(std::mem::take(&mut self.dropped));
+        if self.head_index > self.events.len() / 2 {
+            self.events = self.events.split_off(std::mem::take(&mut self.head_index));
         }
     }
 

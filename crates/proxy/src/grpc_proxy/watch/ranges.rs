@@ -11,11 +11,11 @@ use super::broadcast::{Cursor, Phase, WatchBroadcast};
 use super::buffer::EventBuffer;
 use super::upstream::Upstream;
 use crate::grpc_proxy::key_range::KeyRange;
-use crate::grpc_proxy::members::Members;
+use crate::grpc_proxy::members::MemberClients;
 use crate::grpc_proxy::metrics::Metrics;
 
 pub(in crate::grpc_proxy) struct WatchRanges {
-    members: Rc<Members>,
+    members: Rc<MemberClients>,
     metrics: Rc<Metrics>,
     /// The broadcasts of each range, oldest first.
     broadcasts: RefCell<HashMap<KeyRange, Vec<RunningBroadcast>>>,
@@ -28,7 +28,7 @@ struct RunningBroadcast {
 }
 
 impl WatchRanges {
-    pub(in crate::grpc_proxy) fn new(members: &Rc<Members>, metrics: &Rc<Metrics>) -> Self {
+    pub(in crate::grpc_proxy) fn new(members: &Rc<MemberClients>, metrics: &Rc<Metrics>) -> Self {
         Self {
             members: Rc::clone(members),
             metrics: Rc::clone(metrics),
@@ -47,7 +47,7 @@ impl WatchRanges {
             .sum()
     }
 
-    /// Attaches a cursor to the most advanced broadcast that reaches back to it, or to a new one.
+    /// Attaches a cursor to the most advanced broadcast that covers it, or to a new one.
     pub(super) fn subscribe(
         self: &Rc<Self>,
         range: &KeyRange,
@@ -60,7 +60,7 @@ impl WatchRanges {
         let usable = broadcasts
             .iter()
             .map(|running| &running.broadcast)
-            .filter(|broadcast| broadcast.reaches_back_to(next_revision));
+            .filter(|broadcast| broadcast.covers_revision(next_revision));
         let broadcast = usable
             .max_by_key(|broadcast| broadcast.buffer.borrow().next_revision())
             .cloned()
@@ -112,10 +112,10 @@ impl Subscription {
         cursor: Rc<Cursor>,
     ) -> Self {
         let slot = broadcast.cursors.borrow_mut().insert(Rc::clone(&cursor));
-        broadcast.demand.notify_one();
+        broadcast.upstream_wakeup.notify_one();
         cursor.wake();
         Self {
-            seen_notifications: broadcast.notifications.get(),
+            seen_notifications: broadcast.progress_notify_count.get(),
             broadcast,
             cursor,
             watch_ranges: Rc::clone(watch_ranges),
@@ -123,7 +123,7 @@ impl Subscription {
         }
     }
 
-    /// Leaves a broadcast that no longer reaches back to the cursor.
+    /// Leaves a broadcast that no longer covers the cursor.
     pub(super) fn resubscribe(&mut self) {
         let cursor = Rc::clone(&self.cursor);
         self.replace(self.watch_ranges.subscribe(
@@ -145,7 +145,7 @@ impl Subscription {
 
     /// Whether the broadcast has had a periodic progress notification since the last call.
     pub(super) fn take_notification(&mut self) -> bool {
-        let count = self.broadcast.notifications.get();
+        let count = self.broadcast.progress_notify_count.get();
         std::mem::replace(&mut self.seen_notifications, count) != count
     }
 
@@ -161,7 +161,7 @@ impl Subscription {
         let mut older = older.filter(|broadcast| broadcast.is_leaderless.get() == is_leaderless);
         older
             .find(|broadcast| {
-                broadcast.phase.get() == Phase::Current && broadcast.reaches_back_to(next_revision)
+                broadcast.phase.get() == Phase::Current && broadcast.covers_revision(next_revision)
             })
             .cloned()
     }

@@ -21,11 +21,11 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tracing::debug;
 
 use super::NO_WATCHER;
+use super::access_check::has_leader;
 use super::broadcast::{Phase, WatchBroadcast};
 use super::buffer::Event;
-use super::check::has_leader;
 use crate::grpc_proxy::call::{decode, encode};
-use crate::grpc_proxy::members::{Caller, Members, RETRY_BACKOFF};
+use crate::grpc_proxy::members::{Caller, MemberClients, RETRY_BACKOFF};
 use crate::grpc_proxy::metrics::Metrics;
 use crate::grpc_proxy::streams::next_response;
 
@@ -58,7 +58,7 @@ enum WatchEnd {
 
 pub(super) struct Upstream {
     broadcast: Rc<WatchBroadcast>,
-    members: Rc<Members>,
+    members: Rc<MemberClients>,
     metrics: Rc<Metrics>,
     /// The oldest revision that the members may still have.
     compact_revision_hint: i64,
@@ -69,7 +69,7 @@ pub(super) struct Upstream {
 impl Upstream {
     pub(super) fn new(
         broadcast: &Rc<WatchBroadcast>,
-        members: &Rc<Members>,
+        members: &Rc<MemberClients>,
         metrics: &Rc<Metrics>,
     ) -> Self {
         Self {
@@ -127,7 +127,7 @@ impl Upstream {
                     pending_requests += 1;
                     stream.send(request(RequestUnion::ProgressRequest(WatchProgressRequest {})));
                 }
-                () = self.broadcast.demand.notified() => {}
+                () = self.broadcast.upstream_wakeup.notified() => {}
             }
         }
     }
@@ -177,7 +177,9 @@ impl Upstream {
         } else if response.events.is_empty() {
             broadcast.buffer.borrow_mut().advance_past(header.revision);
             let is_periodic = response.watch_id != NO_WATCHER;
-            broadcast.notifications.set(broadcast.notifications.get() + u64::from(is_periodic));
+            broadcast
+                .progress_notify_count
+                .set(broadcast.progress_notify_count.get() + u64::from(is_periodic));
         } else {
             let before = self.next_revision();
             let namespace = &self.members.namespace;
@@ -211,7 +213,7 @@ impl Upstream {
                 let requires_leader = !self.broadcast.is_leaderless.get();
                 return Caller { token: cursor.token().clone(), requires_leader };
             }
-            self.broadcast.demand.notified().await;
+            self.broadcast.upstream_wakeup.notified().await;
         }
     }
 
@@ -251,13 +253,13 @@ impl Upstream {
     /// would suppress them. Watchers therefore get one as soon as the broadcast is current again.
     fn prepare_to_resume(&self) {
         self.broadcast.phase.set(Phase::CatchingUp);
-        self.broadcast.notifications.set(self.broadcast.notifications.get() + 1);
+        self.broadcast.progress_notify_count.set(self.broadcast.progress_notify_count.get() + 1);
     }
 
     async fn wait_for_capacity(&self) {
         while !self.broadcast.wants_events() {
             self.broadcast.phase.set(Phase::Paused);
-            self.broadcast.demand.notified().await;
+            self.broadcast.upstream_wakeup.notified().await;
         }
     }
 

@@ -46,7 +46,7 @@ impl Watcher {
             no_put: request.filters.contains(&FilterType::Noput.into()),
             no_delete: request.filters.contains(&FilterType::Nodelete.into()),
             fragment: request.fragment,
-            notified_at: request.progress_notify.then(Instant::now),
+            notified_at: if request.progress_notify { Some(Instant::now()) } else { None },
         }
     }
 
@@ -96,7 +96,7 @@ impl Watcher {
             _ if self.broadcast().is_leaderless.get() && call.caller.requires_leader => {
                 return Err(Error::NoLeader.into());
             }
-            Phase::Paused => self.broadcast().demand.notify_one(),
+            Phase::Paused => self.broadcast().upstream_wakeup.notify_one(),
             Phase::Current => self.notify_progress(call, frames)?,
             Phase::CatchingUp => {}
         }
@@ -205,8 +205,8 @@ impl Watcher {
     }
 
     fn on_rejection(&self, reason: &str) -> Result<WatchResponse, Status> {
-        let outdated = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
-        if outdated.iter().any(|error| reason.ends_with(error.message())) {
+        let token_errors = [Error::InvalidAuthToken, Error::AuthOldRevision, Error::UserEmpty];
+        if token_errors.iter().any(|error| reason.ends_with(error.message())) {
             return Err(TOKEN_EXPIRED);
         }
         Ok(WatchResponse { cancel_reason: reason.to_owned(), ..self.canceled() })

@@ -17,7 +17,7 @@ use rustc_hash::FxHashMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::AbortHandle;
 
-use super::memory::Memory;
+use super::memory::MemoryLimiter;
 
 /// The largest request message (grpc-go's default).
 const MESSAGE_MAX: usize = 4 << 20;
@@ -33,7 +33,7 @@ const REQUEST_BYTES_MAX: usize = 256 << 20;
 const COPY_BYTES_MAX: usize = 64 << 20;
 /// A read or write that needs less than this for its copies does not wait. The other limits bound
 /// these.
-const COPY_BYTES_FREE: usize = 16 << 10;
+const UNCOUNTED_COPY_BYTES: usize = 16 << 10;
 /// The per-stream backpressure threshold, in unsent bytes.
 const STREAM_UNSENT_MAX: usize = 64 << 10;
 /// While an [`Account`] and those before it have this many unsent bytes, its streams get no more
@@ -53,24 +53,24 @@ const READ_BYTES: usize = 64 << 10;
 const TOO_MUCH_MEMORY: &str = "grpc-proxy: the requests of this connection hold too much memory";
 
 /// The open requests of a connection.
-pub(super) struct Exchanges {
+pub(super) struct ConnectionState {
     pub(super) http2: Server,
     requests: FxHashMap<StreamId, Request>,
     /// Invariant: the sum of [`Request::bytes`] over `requests`.
     request_bytes: usize,
     /// The tasks that wait until the client has read more.
-    blocked: FxHashMap<StreamId, Waker>,
+    blocked_tasks: FxHashMap<StreamId, Waker>,
     /// The connection's task; `None` if it is awake.
-    writer: Option<Waker>,
+    writer_waker: Option<Waker>,
     has_responded: bool,
-    /// Semaphores for retried reads, one for small reads and one for large ones, with one permit
-    /// per expected byte.
-    retried_reads: [Arc<Semaphore>; 2],
+    /// Semaphores for retried reads, with one permit per expected byte.
+    small_retry_permits: Arc<Semaphore>,
+    large_retry_permits: Arc<Semaphore>,
     /// Has a permit for each [`READ_BYTES`].
-    reads: Arc<Semaphore>,
+    read_semaphore: Arc<Semaphore>,
     /// Has a permit for each byte.
-    copies: Arc<Semaphore>,
-    memory: Rc<Memory>,
+    copy_semaphore: Arc<Semaphore>,
+    memory: Rc<MemoryLimiter>,
 }
 
 /// How an abort is signalled to the client.
@@ -98,22 +98,22 @@ struct Request {
     received: BytesMut,
     /// The bytes that the task has taken since `received` was allocated. Their memory lasts as long
     /// as the rest.
-    consumed: usize,
+    consumed_bytes: usize,
     /// The size of the message that the task is working on.
-    in_use: usize,
-    /// The sum of the task's [`Charge`]s.
-    charged: usize,
+    message_bytes: usize,
+    /// The sum of the task's [`MemoryReservation`]s.
+    reserved_bytes: usize,
     /// A sequence number, assigned when the request began to hold memory.
     seq: u64,
     /// Whether the task has taken a message, which may have reached a member.
     is_dispatched: bool,
     is_complete: bool,
-    reader: Option<Waker>,
+    reader_waker: Option<Waker>,
 }
 
 impl Request {
     fn bytes(&self) -> usize {
-        self.received.len() + self.in_use + self.charged
+        self.received.len() + self.message_bytes + self.reserved_bytes
     }
 
     /// Takes the next gRPC frame of a method of this kind; `None` after the last.
@@ -122,13 +122,13 @@ impl Request {
         kind: Kind,
         waker: &Waker,
     ) -> Poll<Result<Option<ReceivedFrame>, Status>> {
-        self.in_use = 0;
+        self.message_bytes = 0;
         let before = self.received.len();
         if let Some(frame) = ReceivedFrame::take(&mut self.received, MESSAGE_MAX)? {
-            self.consumed += before - self.received.len();
-            if self.consumed > self.received.len() {
+            self.consumed_bytes += before - self.received.len();
+            if self.consumed_bytes > self.received.len() {
                 self.received = self.received[..].into();
-                self.consumed = 0;
+                self.consumed_bytes = 0;
             }
             self.is_dispatched = true;
             return Poll::Ready(Ok(Some(frame)));
@@ -136,13 +136,13 @@ impl Request {
         if self.is_complete {
             return Poll::Ready(check_end(kind, self.received.len()).map(|()| None));
         }
-        self.reader = Some(waker.clone());
+        self.reader_waker = Some(waker.clone());
         Poll::Pending
     }
 }
 
-impl Exchanges {
-    pub(super) fn new(max_concurrent_streams: u32, memory: &Rc<Memory>) -> Self {
+impl ConnectionState {
+    pub(super) fn new(max_concurrent_streams: u32, memory: &Rc<MemoryLimiter>) -> Self {
         let config = http2::Config {
             max_concurrent_streams,
             max_header_list: HEADERS_MAX,
@@ -154,12 +154,13 @@ impl Exchanges {
             http2,
             requests: FxHashMap::default(),
             request_bytes: 0,
-            blocked: FxHashMap::default(),
-            writer: None,
+            blocked_tasks: FxHashMap::default(),
+            writer_waker: None,
             has_responded: false,
-            retried_reads: [UNSENT_PAUSE_BYTES; 2].map(Semaphore::new).map(Arc::new),
-            reads: Arc::new(Semaphore::new(UNSENT_READS_MAX / READ_BYTES)),
-            copies: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
+            small_retry_permits: Arc::new(Semaphore::new(UNSENT_PAUSE_BYTES)),
+            large_retry_permits: Arc::new(Semaphore::new(UNSENT_PAUSE_BYTES)),
+            read_semaphore: Arc::new(Semaphore::new(UNSENT_READS_MAX / READ_BYTES)),
+            copy_semaphore: Arc::new(Semaphore::new(COPY_BYTES_MAX)),
             memory: Rc::clone(memory),
         }
     }
@@ -175,13 +176,13 @@ impl Exchanges {
             task,
             abort_mode,
             received: BytesMut::new(),
-            consumed: 0,
-            in_use: 0,
-            charged: 0,
+            consumed_bytes: 0,
+            message_bytes: 0,
+            reserved_bytes: 0,
             seq: 0,
             is_dispatched: false,
             is_complete,
-            reader: None,
+            reader_waker: None,
         };
         self.requests.insert(stream, request);
     }
@@ -194,8 +195,8 @@ impl Exchanges {
         self.update(stream, |request| {
             request.received.extend_from_slice(data);
             request.is_complete = end;
-            if let Some(reader) = request.reader.take() {
-                reader.wake();
+            if let Some(reader_waker) = request.reader_waker.take() {
+                reader_waker.wake();
             }
         });
     }
@@ -254,8 +255,8 @@ impl Exchanges {
     }
 
     fn wake_writer(&mut self) {
-        if let Some(writer) = self.writer.take() {
-            writer.wake();
+        if let Some(writer_waker) = self.writer_waker.take() {
+            writer_waker.wake();
         }
     }
 
@@ -270,12 +271,13 @@ impl Exchanges {
         self.requests.values().for_each(|request| request.task.abort());
     }
 
-    /// Wakes the tasks whose streams are writable again. `writer` is woken when there is new
+    /// Wakes the tasks whose streams are writable again. `writer_waker` is woken when there is new
     /// output.
-    pub(super) fn after_write(&mut self, writer: &Waker) {
-        let unblocked = self.blocked.extract_if(|stream, _| has_capacity(&self.http2, *stream));
+    pub(super) fn after_write(&mut self, writer_waker: &Waker) {
+        let unblocked =
+            self.blocked_tasks.extract_if(|stream, _| has_capacity(&self.http2, *stream));
         unblocked.for_each(|(_, task)| task.wake());
-        self.writer.get_or_insert_with(|| writer.clone());
+        self.writer_waker.get_or_insert_with(|| writer_waker.clone());
     }
 
     /// Whether a response was queued since the last call, or is still being sent.
@@ -285,7 +287,7 @@ impl Exchanges {
     }
 
     fn remove(&mut self, stream: StreamId) -> Option<Request> {
-        self.blocked.remove(&stream);
+        self.blocked_tasks.remove(&stream);
         let request = self.requests.remove(&stream)?;
         self.request_bytes -= request.bytes();
         self.memory.update_total(request.bytes(), 0);
@@ -318,30 +320,36 @@ fn send_status(
 
 /// Memory that a call holds besides its messages. It counts as part of the request until this is
 /// dropped.
-pub(super) struct Charge<'a> {
-    exchange: &'a Exchange,
+pub(super) struct MemoryReservation<'a> {
+    stream_handle: &'a StreamHandle,
     bytes: usize,
 }
 
-impl Drop for Charge<'_> {
+impl Drop for MemoryReservation<'_> {
     fn drop(&mut self) {
         if self.bytes > 0 {
-            let Exchange { exchanges, stream, .. } = self.exchange;
-            exchanges.borrow_mut().update(*stream, |request| request.charged -= self.bytes);
+            let StreamHandle { connection_state, stream, .. } = self.stream_handle;
+            connection_state
+                .borrow_mut()
+                .update(*stream, |request| request.reserved_bytes -= self.bytes);
         }
     }
 }
 
 /// One request and its response, as its task sees them.
-pub(super) struct Exchange {
-    exchanges: Rc<RefCell<Exchanges>>,
+pub(super) struct StreamHandle {
+    connection_state: Rc<RefCell<ConnectionState>>,
     stream: StreamId,
     has_sent_headers: Cell<bool>,
 }
 
-impl Exchange {
-    pub(super) fn new(exchanges: &Rc<RefCell<Exchanges>>, stream: StreamId) -> Self {
-        Self { exchanges: Rc::clone(exchanges), stream, has_sent_headers: Cell::new(false) }
+impl StreamHandle {
+    pub(super) fn new(connection_state: &Rc<RefCell<ConnectionState>>, stream: StreamId) -> Self {
+        Self {
+            connection_state: Rc::clone(connection_state),
+            stream,
+            has_sent_headers: Cell::new(false),
+        }
     }
 
     /// Takes the next message of the RPC with these headers; `None` after the last.
@@ -351,21 +359,21 @@ impl Exchange {
         waker: &Waker,
     ) -> Poll<Result<Option<Bytes>, Status>> {
         let frame = {
-            let mut exchanges = self.exchanges.borrow_mut();
-            if exchanges.memory.is_freeing() {
+            let mut connection_state = self.connection_state.borrow_mut();
+            if connection_state.memory.is_freeing() {
                 // A message may decompress to much more, so the memory of aborted requests must be
                 // free first.
                 waker.wake_by_ref();
                 return Poll::Pending;
             }
-            exchanges
+            connection_state
                 .update(self.stream, |request| request.poll_frame(head.rpc.method().kind, waker))
         };
         let Some(frame) = ready!(frame.unwrap_or(Poll::Ready(Ok(None))))? else {
             return Poll::Ready(Ok(None));
         };
         let message = frame.into_message(head.allows_gzip, MESSAGE_MAX)?;
-        self.grow(message.len(), |request| &mut request.in_use)?;
+        self.grow(message.len(), |request| &mut request.message_bytes)?;
         Poll::Ready(Ok(Some(message)))
     }
 
@@ -373,21 +381,21 @@ impl Exchange {
     ///
     /// # Errors
     /// If the requests of the connection would hold too much.
-    pub(super) fn charge(&self, bytes: usize) -> Result<Charge<'_>, Status> {
+    pub(super) fn reserve_memory(&self, bytes: usize) -> Result<MemoryReservation<'_>, Status> {
         if bytes > 0 {
-            self.grow(bytes, |request| &mut request.charged)?;
+            self.grow(bytes, |request| &mut request.reserved_bytes)?;
         }
-        Ok(Charge { exchange: self, bytes })
+        Ok(MemoryReservation { stream_handle: self, bytes })
     }
 
     fn grow(&self, bytes: usize, part: fn(&mut Request) -> &mut usize) -> Result<(), Status> {
-        let mut exchanges = self.exchanges.borrow_mut();
-        if !exchanges.has_capacity_for(bytes) {
+        let mut connection_state = self.connection_state.borrow_mut();
+        if !connection_state.has_capacity_for(bytes) {
             return Err(Status::fixed(Code::ResourceExhausted, TOO_MUCH_MEMORY));
         }
-        exchanges.update(self.stream, |request| *part(request) += bytes);
-        let memory = Rc::clone(&exchanges.memory);
-        drop(exchanges);
+        connection_state.update(self.stream, |request| *part(request) += bytes);
+        let memory = Rc::clone(&connection_state.memory);
+        drop(connection_state);
         memory.enforce();
         Ok(())
     }
@@ -395,13 +403,16 @@ impl Exchange {
     /// Waits until there is memory for the decoded and copied forms of a read or write. The permits
     /// must be held until these are dropped.
     pub(super) async fn copy_permits(&self, bytes: usize) -> Option<[OwnedSemaphorePermit; 2]> {
-        if bytes < COPY_BYTES_FREE {
+        if bytes < UNCOUNTED_COPY_BYTES {
             return None;
         }
         let bytes = u32::try_from(bytes.min(COPY_BYTES_MAX)).expect("the limit is below 4 GiB");
         let (per_connection, global) = {
-            let exchanges = self.exchanges.borrow();
-            (Arc::clone(&exchanges.copies), Arc::clone(&exchanges.memory.copies))
+            let connection_state = self.connection_state.borrow();
+            (
+                Arc::clone(&connection_state.copy_semaphore),
+                Arc::clone(&connection_state.memory.copy_semaphore),
+            )
         };
         // The semaphores are never closed.
         let per_connection = per_connection.acquire_many_owned(bytes).await.ok()?;
@@ -410,17 +421,17 @@ impl Exchange {
 
     /// Sets the backpressure class, which determines the unsent responses that block this one.
     pub(super) fn set_account(&self, account: Account) {
-        self.exchanges.borrow_mut().http2.set_account(self.stream, account);
+        self.connection_state.borrow_mut().http2.set_account(self.stream, account);
     }
 
     /// Waits until the client has read enough for more to be sent.
     pub(super) async fn writable(&self) {
         poll_fn(|context| {
-            let mut exchanges = self.exchanges.borrow_mut();
-            if has_capacity(&exchanges.http2, self.stream) {
+            let mut connection_state = self.connection_state.borrow_mut();
+            if has_capacity(&connection_state.http2, self.stream) {
                 return Poll::Ready(());
             }
-            exchanges.blocked.insert(self.stream, context.waker().clone());
+            connection_state.blocked_tasks.insert(self.stream, context.waker().clone());
             Poll::Pending
         })
         .await;
@@ -435,43 +446,46 @@ impl Exchange {
     ) -> Result<Bytes, Status> {
         // A new large read on a congested connection must not overtake queued ones.
         let is_congested = self.unwritten(Account::Bulk) >= UNSENT_PAUSE_BYTES;
-        let mut large_max = if is_congested { UNSENT_PAUSE_BYTES } else { UNSENT_READS_MAX };
+        let mut bulk_bytes_max = if is_congested { UNSENT_PAUSE_BYTES } else { UNSENT_READS_MAX };
         let mut permits = None;
         loop {
-            let reads = Arc::clone(&self.exchanges.borrow().reads);
-            let memory = reads.acquire_owned().await;
+            let read_semaphore = Arc::clone(&self.connection_state.borrow().read_semaphore);
+            let read_permit = read_semaphore.acquire_owned().await;
             let response = send_request().await?;
-            drop((memory, permits));
+            drop((read_permit, permits));
             let is_large = response.len() > Account::SMALL_BYTES_MAX;
-            let (account, max) = if is_large {
-                (Account::Bulk, large_max)
+            let (account, unwritten_max) = if is_large {
+                (Account::Bulk, bulk_bytes_max)
             } else {
                 (Account::Calls, UNSENT_READS_MAX)
             };
             self.set_account(account);
-            if self.unwritten(account) < max {
+            if self.unwritten(account) < unwritten_max {
                 return Ok(response);
             }
             let bytes = response.len().min(UNSENT_PAUSE_BYTES);
             drop(response);
             let bytes = u32::try_from(bytes).expect("the limit is below 4 GiB");
-            let retried_reads =
-                Arc::clone(&self.exchanges.borrow().retried_reads[usize::from(is_large)]);
+            let retry_semaphore = if is_large {
+                Arc::clone(&self.connection_state.borrow().large_retry_permits)
+            } else {
+                Arc::clone(&self.connection_state.borrow().small_retry_permits)
+            };
             // The semaphore is never closed.
-            permits = retried_reads.acquire_many_owned(bytes).await.ok();
+            permits = retry_semaphore.acquire_many_owned(bytes).await.ok();
             self.writable().await;
-            large_max = UNSENT_READS_MAX;
+            bulk_bytes_max = UNSENT_READS_MAX;
         }
     }
 
     /// The bytes that the connection has not written, without the bodies of later accounts.
     fn unwritten(&self, account: Account) -> usize {
-        let http2 = &self.exchanges.borrow().http2;
+        let http2 = &self.connection_state.borrow().http2;
         http2.unwritten() - http2.unsent_total() + http2.unsent_up_to(account)
     }
 
     /// Whether the connection may hold no further response.
-    pub(super) fn is_overfull(&self) -> bool {
+    pub(super) fn is_send_buffer_full(&self) -> bool {
         self.unwritten(Account::Calls) >= UNSENT_MAX
     }
 
@@ -479,7 +493,7 @@ impl Exchange {
     pub(super) fn send_frames(&self, head: &Head, frames: Vec<u8>) {
         let is_first = !self.has_sent_headers.replace(true);
         if is_first
-            && let Some(request) = self.exchanges.borrow_mut().requests.get_mut(&self.stream)
+            && let Some(request) = self.connection_state.borrow_mut().requests.get_mut(&self.stream)
         {
             request.abort_mode = AbortMode::Trailers;
         }
@@ -509,7 +523,7 @@ impl Exchange {
     }
 
     pub(super) fn send_http_response(&self, response: http::Response<Bytes>, omits_body: bool) {
-        if self.is_overfull() {
+        if self.is_send_buffer_full() {
             return self.send(|http2| http2.reset(self.stream, ErrorCode::ENHANCE_YOUR_CALM));
         }
         let (head, body) = response.into_parts();
@@ -523,16 +537,16 @@ impl Exchange {
     }
 
     fn send(&self, queue: impl FnOnce(&mut Server)) {
-        let mut exchanges = self.exchanges.borrow_mut();
-        queue(&mut exchanges.http2);
-        exchanges.has_responded = true;
-        exchanges.wake_writer();
+        let mut connection_state = self.connection_state.borrow_mut();
+        queue(&mut connection_state.http2);
+        connection_state.has_responded = true;
+        connection_state.wake_writer();
     }
 }
 
-impl Drop for Exchange {
+impl Drop for StreamHandle {
     fn drop(&mut self) {
-        self.exchanges.borrow_mut().remove(self.stream);
+        self.connection_state.borrow_mut().remove(self.stream);
     }
 }
 
@@ -550,7 +564,8 @@ mod tests {
     #[tokio::test]
     async fn a_call_that_is_ended_for_its_memory_gets_the_reason() {
         for has_responded in [false, true] {
-            let exchanges = Rc::new(RefCell::new(Exchanges::new(u32::MAX, &Rc::default())));
+            let connection_state =
+                Rc::new(RefCell::new(ConnectionState::new(u32::MAX, &Rc::default())));
             let mut client = Client::new(&Config::default());
             let head = http2::Request {
                 method: "POST",
@@ -562,21 +577,27 @@ mod tests {
             let stream = client.open(&head, false).expect("a stream");
             let sent = take(client.output());
             let mut input = &sent[..];
-            while exchanges.borrow_mut().http2.receive(0, &mut input).expect("valid").is_some() {}
+            while connection_state
+                .borrow_mut()
+                .http2
+                .receive(0, &mut input)
+                .expect("valid")
+                .is_some()
+            {}
             let task = tokio::spawn(std::future::pending::<()>()).abort_handle();
-            exchanges.borrow_mut().open(stream, task, AbortMode::Head, false);
-            let exchange = Exchange::new(&exchanges, stream);
+            connection_state.borrow_mut().open(stream, task, AbortMode::Head, false);
+            let stream_handle = StreamHandle::new(&connection_state, stream);
             let head = Head::new(api::service::Rpc::Watch);
             if has_responded {
-                exchanges.borrow_mut().on_data(stream, &[0; 5], false);
-                assert!(exchange.poll_message(&head, Waker::noop()).is_ready());
-                exchange.send_frames(&head, vec![0; 5]);
+                connection_state.borrow_mut().on_data(stream, &[0; 5], false);
+                assert!(stream_handle.poll_message(&head, Waker::noop()).is_ready());
+                stream_handle.send_frames(&head, vec![0; 5]);
             }
-            exchanges.borrow_mut().abort(stream, "the cause");
+            connection_state.borrow_mut().abort(stream, "the cause");
             // The task may still run until its next wait.
-            exchange.send_status(&head, &Status::OK);
+            stream_handle.send_status(&head, &Status::OK);
 
-            let sent_output = take(exchanges.borrow_mut().http2.output());
+            let sent_output = take(connection_state.borrow_mut().http2.output());
             let mut input = &sent_output[..];
             let mut causes = Vec::new();
             let mut codes = Vec::new();

@@ -22,7 +22,7 @@ use tokio::time::timeout;
 use super::KEY_COPIES;
 use crate::grpc_proxy::call::{Call, decode, encode};
 use crate::grpc_proxy::key_range::KeyRange;
-use crate::grpc_proxy::members::{Caller, Members, is_temporary};
+use crate::grpc_proxy::members::{Caller, MemberClients, is_transient};
 
 /// The memory of a read in flight, besides its keys.
 const CHECK_BYTES: usize = 4 << 10;
@@ -31,12 +31,12 @@ const CHECK_BYTES: usize = 4 << 10;
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The results of checks. They serve all requests that had arrived before the first of them began.
-pub(super) type Checks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
+pub(super) type AccessChecks = HashMap<KeyRange, Result<ResponseHeader, Status>>;
 
 /// Counts the keys with the client's token. That checks its permission, and gives the current
 /// revision.
-pub(super) async fn check(
-    members: &Members,
+pub(super) async fn check_access(
+    members: &MemberClients,
     caller: &Caller,
     range: &KeyRange,
 ) -> Result<ResponseHeader, Status> {
@@ -59,7 +59,7 @@ pub(super) async fn check(
 /// Returns the newest header once a majority of the endpoints has responded, and one of them has
 /// at least `min_revision`. So a hung member delays no watcher.
 async fn query_all(
-    members: &Members,
+    members: &MemberClients,
     caller: &Caller,
     range: &KeyRange,
     min_revision: i64,
@@ -67,7 +67,11 @@ async fn query_all(
     // Connections are chosen round-robin, so reads that begin together go to different members.
     let mut reads = JoinSet::new();
     for _ in 0..endpoints(members) {
-        reads.spawn_local(count(members.for_calls(caller), Retry::IfUnavailable, range.clone()));
+        reads.spawn_local(count_keys(
+            members.for_calls(caller),
+            Retry::IfUnavailable,
+            range.clone(),
+        ));
     }
     let mut responses = Vec::from_iter(reads.join_next().await.and_then(Result::ok));
     loop {
@@ -87,11 +91,12 @@ async fn query_all(
     }
     let newest = responses.iter().flatten().copied().reduce(newer);
     // A rejection is more informative than a transient failure.
-    let failure = responses.into_iter().filter_map(Result::err).min_by_key(is_temporary);
+    let failure = responses.into_iter().filter_map(Result::err).min_by_key(is_transient);
     match (newest, failure) {
-        (Some(newest), Some(rejection)) if !is_temporary(&rejection) => {
+        (Some(newest), Some(rejection)) if !is_transient(&rejection) => {
             // The members disagree about the permission, so one that has a leader decides.
-            let read = count(with_leader(members, caller), Retry::IfUnavailable, range.clone());
+            let read =
+                count_keys(with_leader(members, caller), Retry::IfUnavailable, range.clone());
             Box::pin(read).await.map(|header| newer(newest, header)).map_err(|_| rejection)
         }
         (Some(newest), _) => Ok(newest),
@@ -101,16 +106,16 @@ async fn query_all(
 
 /// Whether the next member has a leader. A member checks that first, so a rejection of the token
 /// means that it has one.
-pub(super) async fn has_leader(members: &Members, caller: &Caller, key: &[u8]) -> bool {
-    let read = count(with_leader(members, caller), Retry::IfUnsent, KeyRange::new(key, &[]));
+pub(super) async fn has_leader(members: &MemberClients, caller: &Caller, key: &[u8]) -> bool {
+    let read = count_keys(with_leader(members, caller), Retry::IfUnsent, KeyRange::new(key, &[]));
     match dial::timeout_awake(RESPONSE_TIMEOUT, Box::pin(read)).await {
         Ok(Ok(_)) => true,
-        Ok(Err(status)) => !is_temporary(&status),
+        Ok(Err(status)) => !is_transient(&status),
         Err(_) => false,
     }
 }
 
-async fn count(relay: Relay, retry: Retry, range: KeyRange) -> Result<ResponseHeader, Status> {
+async fn count_keys(relay: Relay, retry: Retry, range: KeyRange) -> Result<ResponseHeader, Status> {
     let KeyRange { key, end: range_end } = range;
     let request =
         RangeRequest { key, range_end, serializable: true, count_only: true, ..Default::default() };
@@ -118,11 +123,11 @@ async fn count(relay: Relay, retry: Retry, range: KeyRange) -> Result<ResponseHe
     Ok(decode::<RangeResponse>(response)?.header.unwrap_or_default())
 }
 
-fn with_leader(members: &Members, caller: &Caller) -> Relay {
+fn with_leader(members: &MemberClients, caller: &Caller) -> Relay {
     members.for_calls(&Caller { requires_leader: true, ..caller.clone() })
 }
 
-fn endpoints(members: &Members) -> usize {
+fn endpoints(members: &MemberClients) -> usize {
     members.client().endpoints().len().max(1)
 }
 
@@ -132,19 +137,19 @@ fn newer(left: ResponseHeader, right: ResponseHeader) -> ResponseHeader {
 
 /// Checks these ranges in one round trip. Checks none if the connection has no memory for that.
 pub(super) async fn check_batch(
-    members: &Rc<Members>,
+    members: &Rc<MemberClients>,
     call: &Call,
     ranges: HashSet<KeyRange>,
-) -> Checks {
+) -> AccessChecks {
     let bytes = |range: &KeyRange| CHECK_BYTES + KEY_COPIES * (range.key.len() + range.end.len());
     let bytes = endpoints(members) * ranges.iter().map(bytes).sum::<usize>();
-    let Ok(_charge) = call.charge(bytes) else { return Checks::new() };
+    let Ok(_reservation) = call.reserve_memory(bytes) else { return AccessChecks::new() };
     let mut tasks = JoinSet::new();
     for range in ranges {
         let members = Rc::clone(members);
         let caller = call.caller.clone();
         tasks.spawn_local(async move {
-            let result = check(&members, &caller, &range).await;
+            let result = check_access(&members, &caller, &range).await;
             (range, result)
         });
     }
