@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpListener;
 use tokio::sync::mpsc;
 
-use crate::gob::Pair;
+use crate::gob::KeyValue;
 use crate::log;
 use crate::member::Proposal;
 use crate::store::Store;
@@ -65,8 +65,8 @@ impl Api {
         match head.method {
             Method::PUT => match read(body).await {
                 Ok(value) => {
-                    let pair = Pair { key: key.into_bytes(), value: value.to_vec() };
-                    self.propose(Proposal::Pair(pair.encode().into())).await
+                    let pair = KeyValue { key: key.into_bytes(), value: value.to_vec() };
+                    self.propose(Proposal::KeyValue(pair.encode().into())).await
                 }
                 Err(reason) => {
                     log(&format!("Failed to read on PUT ({reason})"));

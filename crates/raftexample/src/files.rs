@@ -20,7 +20,7 @@ pub(crate) struct Files {
 
 /// The open files of a member, and their content.
 #[derive(Debug)]
-pub(crate) struct Opened {
+pub(crate) struct RecoveredState {
     pub(crate) files: Files,
     pub(crate) storage: MemoryStorage,
     /// Whether a WAL existed before.
@@ -40,7 +40,7 @@ fn dirs(id: u64) -> Result<(PathBuf, PathBuf), Error> {
 }
 
 /// Opens the files of member `id`, or creates them.
-pub(crate) fn open(id: u64) -> Result<Opened, Error> {
+pub(crate) fn open(id: u64) -> Result<RecoveredState, Error> {
     let disk = OsDisk;
     let (wal_dir, snap_dir) = dirs(id)?;
     disk.create_dir_all(&snap_dir, DIR_MODE).map_err(|source| Error::Io {
@@ -72,7 +72,7 @@ pub(crate) fn open(id: u64) -> Result<Opened, Error> {
     }
     storage.set_hard_state(replay.hard_state);
     storage.append(&replay.entries);
-    Ok(Opened { files: Files { wal, snapshotter }, storage, has_old_wal })
+    Ok(RecoveredState { files: Files { wal, snapshotter }, storage, has_old_wal })
 }
 
 impl Files {

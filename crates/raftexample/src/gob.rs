@@ -20,7 +20,7 @@ const FIELDS_MAX: u64 = 64;
 
 /// A key and its value, which may contain any bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct KeyValue {
     pub(crate) key: Vec<u8>,
     pub(crate) value: Vec<u8>,
 }
@@ -28,9 +28,9 @@ pub(crate) struct Pair {
 /// The error for bytes that cannot be decoded as a pair.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("gob: {0}")]
-pub(crate) struct Malformed(&'static str);
+pub(crate) struct DecodeError(&'static str);
 
-impl Pair {
+impl KeyValue {
     pub(crate) fn encode(&self) -> Vec<u8> {
         let mut message = Vec::with_capacity(self.key.len() + self.value.len() + 16);
         put_int(&mut message, TYPE_ID);
@@ -51,7 +51,7 @@ impl Pair {
         encoded
     }
 
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
+    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         let mut stream = Reader(bytes);
         let mut types: Vec<(i64, Vec<Field>)> = Vec::new();
         while !stream.0.is_empty() {
@@ -62,10 +62,10 @@ impl Pair {
                 continue;
             }
             let fields = types.iter().find(|(defined, _)| *defined == id);
-            let (_, fields) = fields.ok_or(Malformed("a value of an unknown type"))?;
+            let (_, fields) = fields.ok_or(DecodeError("a value of an unknown type"))?;
             return message.pair(fields);
         }
-        Err(Malformed("no value"))
+        Err(DecodeError("no value"))
     }
 }
 
@@ -81,81 +81,81 @@ enum Field {
 struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    fn take(&mut self, count: usize) -> Result<&'a [u8], Malformed> {
-        let (head, rest) = self.0.split_at_checked(count).ok_or(Malformed("too short"))?;
+    fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
+        let (head, rest) = self.0.split_at_checked(count).ok_or(DecodeError("too short"))?;
         self.0 = rest;
         Ok(head)
     }
 
-    fn uint(&mut self) -> Result<u64, Malformed> {
+    fn uint(&mut self) -> Result<u64, DecodeError> {
         let first = self.take(1)?[0];
         if first < 0x80 {
             return Ok(u64::from(first));
         }
         let count = usize::from(first.wrapping_neg());
         if count > 8 {
-            return Err(Malformed("a number of more than eight bytes"));
+            return Err(DecodeError("a number of more than eight bytes"));
         }
         Ok(self.take(count)?.iter().fold(0, |number, byte| number << 8 | u64::from(*byte)))
     }
 
-    fn int(&mut self) -> Result<i64, Malformed> {
+    fn int(&mut self) -> Result<i64, DecodeError> {
         let number = self.uint()?;
         let magnitude = (number >> 1) as i64;
         Ok(if number & 1 == 1 { !magnitude } else { magnitude })
     }
 
     /// Reads a length and then this many bytes.
-    fn bytes(&mut self) -> Result<&'a [u8], Malformed> {
-        let count = usize::try_from(self.uint()?).map_err(|_| Malformed("too short"))?;
+    fn bytes(&mut self) -> Result<&'a [u8], DecodeError> {
+        let count = usize::try_from(self.uint()?).map_err(|_| DecodeError("too short"))?;
         self.take(count)
     }
 
     /// Reads a struct: calls `read` with the number of each field to read its value.
     fn fields(
         &mut self,
-        mut read: impl FnMut(&mut Self, u64) -> Result<(), Malformed>,
-    ) -> Result<(), Malformed> {
+        mut read: impl FnMut(&mut Self, u64) -> Result<(), DecodeError>,
+    ) -> Result<(), DecodeError> {
         let mut number: u64 = 0;
         loop {
             let delta = self.uint()?;
             if delta == 0 {
                 return Ok(());
             }
-            number = number.checked_add(delta).ok_or(Malformed("no such field"))?;
+            number = number.checked_add(delta).ok_or(DecodeError("no such field"))?;
             read(self, number)?;
         }
     }
 
     /// Reads the description of a struct whose fields are all strings.
-    fn description(&mut self) -> Result<Vec<Field>, Malformed> {
+    fn description(&mut self) -> Result<Vec<Field>, DecodeError> {
         let mut fields = Vec::new();
         self.fields(|reader, number| {
             if number != STRUCT_FIELD {
-                return Err(Malformed("a type that is not a struct"));
+                return Err(DecodeError("a type that is not a struct"));
             }
             reader.fields(|reader, number| match number {
                 1 => reader.common(),
                 2 => reader.described_fields(&mut fields),
-                _ => Err(Malformed("no such field")),
+                _ => Err(DecodeError("no such field")),
             })
         })?;
         Ok(fields)
     }
 
     /// Skips the type's name and number; the message began with the number already.
-    fn common(&mut self) -> Result<(), Malformed> {
+    fn common(&mut self) -> Result<(), DecodeError> {
         self.fields(|reader, number| match number {
             1 => reader.bytes().map(drop),
             2 => reader.int().map(drop),
-            _ => Err(Malformed("no such field")),
+            _ => Err(DecodeError("no such field")),
         })
     }
 
-    fn described_fields(&mut self, fields: &mut Vec<Field>) -> Result<(), Malformed> {
+    fn described_fields(&mut self, fields: &mut Vec<Field>) -> Result<(), DecodeError> {
         let count = self.uint()?;
         if count > FIELDS_MAX {
-            return Err(Malformed("too many fields"));
+            return Err(DecodeError("too many fields"));
         }
         for _ in 0..count {
             let mut field = Field::Other;
@@ -170,24 +170,24 @@ impl<'a> Reader<'a> {
                         }
                     }
                     2 => kind = reader.int()?,
-                    _ => return Err(Malformed("no such field")),
+                    _ => return Err(DecodeError("no such field")),
                 }
                 Ok(())
             })?;
             if kind != STRING {
-                return Err(Malformed("a field that is not a string"));
+                return Err(DecodeError("a field that is not a string"));
             }
             fields.push(field);
         }
         Ok(())
     }
 
-    fn pair(&mut self, fields: &[Field]) -> Result<Pair, Malformed> {
-        let mut pair = Pair::default();
+    fn pair(&mut self, fields: &[Field]) -> Result<KeyValue, DecodeError> {
+        let mut pair = KeyValue::default();
         self.fields(|reader, number| {
             let field = usize::try_from(number - 1).ok().and_then(|index| fields.get(index));
             let value = reader.bytes()?.to_vec();
-            match field.ok_or(Malformed("no such field"))? {
+            match field.ok_or(DecodeError("no such field"))? {
                 Field::Key => pair.key = value,
                 Field::Value => pair.value = value,
                 Field::Other => {}

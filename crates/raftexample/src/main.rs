@@ -2,8 +2,8 @@
 //! `transport`.
 //!
 //! It shows how these three crates fit together, and does nothing else. `Member` is one member,
-//! `Api` is the HTTP interface, and `Pair` is a proposal in the Raft log. The thread `raft` owns
-//! the member and all files. `cargo xtask conformance raftexample` runs it in one cluster with
+//! `Api` is the HTTP interface, and `KeyValue` is a proposal in the Raft log. The thread `raft`
+//! owns the member and all files. `cargo xtask conformance raftexample` runs it in one cluster with
 //! etcd's.
 //!
 //! ```text
@@ -87,8 +87,8 @@ fn run(options: &Options) -> Result<StopReason, String> {
     let url = options.local_url().ok_or_else(|| {
         format!("no member {} among the {} of -cluster", options.id, options.cluster.len())
     })?;
-    let peers = listen_for_peers(url)?;
-    let opened = files::open(options.id).map_err(|e| e.to_string())?;
+    let peer_listener = listen_for_peers(url)?;
+    let recovered = files::open(options.id).map_err(|e| e.to_string())?;
 
     let (proposer, proposals) = mpsc::channel(PROPOSALS_MAX);
     let (event_sender, events) = mpsc::channel(EVENTS_MAX);
@@ -103,7 +103,7 @@ fn run(options: &Options) -> Result<StopReason, String> {
         pace: MinThroughput::default(),
         tls: None,
     };
-    let snapshotter = opened.files.snapshotter.clone();
+    let snapshotter = recovered.files.snapshotter.clone();
     let metrics = Metrics::new().map_err(|e| e.to_string())?;
     let owner = Arc::new(Mailbox(event_sender));
     let transport =
@@ -115,13 +115,13 @@ fn run(options: &Options) -> Result<StopReason, String> {
             .map_err(|e| format!("member {id}: {e}"))?;
     }
     let accept_transport = Arc::clone(&transport);
-    spawn("accept", move || accept(&peers, &accept_transport))?;
+    spawn("accept", move || accept(&peer_listener, &accept_transport))?;
 
     let store = Arc::new(Store::default());
-    let initial_members = (!options.join).then_some(options.cluster.len() as u64);
+    let initial_members = if options.join { None } else { Some(options.cluster.len() as u64) };
     let seed = RandomState::new().hash_one(options.id);
     let member =
-        Member::new(options.id, seed, initial_members, opened, transport, Arc::clone(&store));
+        Member::new(options.id, seed, initial_members, recovered, transport, Arc::clone(&store));
     let member = member.map_err(|e| e.to_string())?;
     let stop_reason = start(member, Inbox { proposals, events })?;
     serve(options.port, Api { store, proposals: proposer }, stop_reason)

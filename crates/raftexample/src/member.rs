@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 use tokio::time::{Duration, MissedTickBehavior, interval};
 use transport::{Event, Transport};
 
-use crate::files::{Files, Opened};
+use crate::files::{Files, RecoveredState};
 use crate::log;
 use crate::store::Store;
 
@@ -30,7 +30,7 @@ const PROPOSAL_BATCH_MAX: usize = 256;
 #[derive(Debug)]
 pub(crate) enum Proposal {
     /// An encoded pair to store.
-    Pair(Bytes),
+    KeyValue(Bytes),
     /// A membership change.
     Change(ConfChange),
 }
@@ -73,7 +73,7 @@ pub(crate) struct Member {
     snapshot_index: u64,
     applied_index: u64,
     /// Number of membership changes proposed so far, used as their IDs.
-    changes: u64,
+    conf_change_count: u64,
 }
 
 impl Member {
@@ -83,11 +83,11 @@ impl Member {
         id: u64,
         seed: u64,
         initial_members: Option<u64>,
-        opened: Opened,
+        recovered: RecoveredState,
         transport: Arc<Transport>,
         store: Arc<Store>,
     ) -> Result<Self, StopReason> {
-        let Opened { files, storage, has_old_wal } = opened;
+        let RecoveredState { files, storage, has_old_wal } = recovered;
         let Snapshot { data, metadata } = storage.snapshot()?;
         if metadata.index > 0 {
             log(&format!(
@@ -117,7 +117,7 @@ impl Member {
             conf_state: metadata.conf_state,
             snapshot_index: metadata.index,
             applied_index: metadata.index,
-            changes: 0,
+            conf_change_count: 0,
         })
     }
 
@@ -145,14 +145,15 @@ impl Member {
         }
     }
 
-    fn handle_proposals(&mut self, first: Proposal, more: &mut mpsc::Receiver<Proposal>) {
-        let rest = std::iter::from_fn(|| more.try_recv().ok());
+    fn handle_proposals(&mut self, first: Proposal, queue: &mut mpsc::Receiver<Proposal>) {
+        let rest = std::iter::from_fn(|| queue.try_recv().ok());
         for proposal in std::iter::once(first).chain(rest.take(PROPOSAL_BATCH_MAX)) {
             let proposed = match proposal {
-                Proposal::Pair(data) => self.node.propose(data),
+                Proposal::KeyValue(data) => self.node.propose(data),
                 Proposal::Change(change) => {
-                    self.changes += 1;
-                    self.node.propose_conf_change(&ConfChange { id: self.changes, ..change })
+                    self.conf_change_count += 1;
+                    self.node
+                        .propose_conf_change(&ConfChange { id: self.conf_change_count, ..change })
                 }
             };
             // The API does not promise that a proposal succeeds. A client can read the key to find
@@ -166,7 +167,7 @@ impl Member {
     fn handle_events(
         &mut self,
         first: Event,
-        more: &mut mpsc::Receiver<Event>,
+        queue: &mut mpsc::Receiver<Event>,
     ) -> Result<(), StopReason> {
         let mut next = Some(first);
         while let Some(event) = next {
@@ -185,7 +186,7 @@ impl Member {
                 Event::Removed => return Err(StopReason::Removed),
                 Event::Gone(_) => {}
             }
-            next = more.try_recv().ok();
+            next = queue.try_recv().ok();
         }
         Ok(())
     }
@@ -272,9 +273,9 @@ impl Member {
                 return Ok(());
             }
         }
-        for single in &change.changes {
-            let id = single.node_id;
-            match single.change_type {
+        for single_change in &change.changes {
+            let id = single_change.node_id;
+            match single_change.change_type {
                 ConfChangeType::RemoveNode if id == self.id => return Err(StopReason::Removed),
                 ConfChangeType::RemoveNode => self.transport.remove_peer(id),
                 ConfChangeType::AddNode if !url.is_empty() => {

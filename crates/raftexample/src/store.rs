@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use parking_lot::RwLock;
 
-use crate::gob::{Malformed, Pair};
+use crate::gob::{DecodeError, KeyValue};
 
 /// The key-value store. API requests read it while the thread `raft` writes it.
 #[derive(Debug, Default)]
@@ -17,8 +17,8 @@ impl Store {
     }
 
     /// Applies a committed proposal.
-    pub(crate) fn apply(&self, proposal: &[u8]) -> Result<(), Malformed> {
-        let Pair { key, value } = Pair::decode(proposal)?;
+    pub(crate) fn apply(&self, proposal: &[u8]) -> Result<(), DecodeError> {
+        let KeyValue { key, value } = KeyValue::decode(proposal)?;
         self.0.write().insert(key, value.into());
         Ok(())
     }
@@ -26,18 +26,18 @@ impl Store {
     /// Returns the whole store as a JSON object. As in Go, this replaces bytes that are not valid
     /// UTF-8.
     pub(crate) fn snapshot(&self) -> Bytes {
-        let rows = self.0.read();
+        let entries = self.0.read();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         let object: BTreeMap<String, String> =
-            rows.iter().map(|(key, value)| (text(key), text(value))).collect();
+            entries.iter().map(|(key, value)| (text(key), text(value))).collect();
         serde_json::to_vec(&object).expect("text can be written as JSON").into()
     }
 
     /// Replaces the whole store by a snapshot.
     pub(crate) fn recover(&self, snapshot: &[u8]) -> Result<(), serde_json::Error> {
         let object: BTreeMap<String, String> = serde_json::from_slice(snapshot)?;
-        let rows = object.into_iter().map(|(key, value)| (key.into_bytes(), value.into()));
-        *self.0.write() = rows.collect();
+        let entries = object.into_iter().map(|(key, value)| (key.into_bytes(), value.into()));
+        *self.0.write() = entries.collect();
         Ok(())
     }
 }

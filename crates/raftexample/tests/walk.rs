@@ -122,7 +122,7 @@ fn put(cluster: &Cluster, through: usize, key: &str, value: &str) {
 }
 
 /// Waits until all running members work together, and a write through this one reaches them.
-fn settle(cluster: &Cluster, through: usize) {
+fn wait_for_convergence(cluster: &Cluster, through: usize) {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
     put(cluster, through, &format!("/settled-{}", CALLS.fetch_add(1, Ordering::Relaxed)), "");
 }
@@ -150,9 +150,9 @@ fn peer_status(cluster: &Cluster, number: usize, other: usize) -> PeerStatus {
 }
 
 /// Removes a member through another one, and waits until that one has applied the change.
-fn remove(cluster: &Cluster, through: usize, gone: usize) {
-    propose(cluster.server(through), ["DELETE", &format!("/{}", gone + 1), ""], || {
-        peer_status(cluster, through, gone) == PeerStatus::Removed
+fn remove(cluster: &Cluster, through: usize, removed: usize) {
+    propose(cluster.server(through), ["DELETE", &format!("/{}", removed + 1), ""], || {
+        peer_status(cluster, through, removed) == PeerStatus::Removed
     });
 }
 
@@ -176,7 +176,7 @@ fn the_walk_through() {
     remove(&cluster, TWO, THREE);
     cluster.take(THREE).expect_removal();
     for number in [ONE, TWO, FOUR] {
-        settle(&cluster, number);
+        wait_for_convergence(&cluster, number);
     }
 }
 
@@ -184,11 +184,11 @@ fn the_walk_through() {
 #[test]
 fn a_member_that_misses_its_removal_ends_like_one_that_applies_it() {
     let mut cluster = Cluster::start("missed", 3, &());
-    settle(&cluster, ONE);
+    wait_for_convergence(&cluster, ONE);
     cluster.stop(THREE);
     remove(&cluster, ONE, THREE);
     // After this write, both have applied the removal, and neither sends the entry any more.
-    settle(&cluster, ONE);
+    wait_for_convergence(&cluster, ONE);
     cluster.restart(THREE);
     cluster.take(THREE).expect_removal();
 }
@@ -217,10 +217,10 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
 /// needs a snapshot, because a leader no longer has the entries. Only some keys are put at a time,
 /// because a follower drops proposals that it cannot forward fast enough.
 fn fill_two_snapshots(cluster: &mut Cluster) {
-    const AT_A_TIME: usize = 1000;
+    const BATCH_SIZE: usize = 1000;
     for round in 0.. {
-        fill(cluster.server(ONE), round * AT_A_TIME..(round + 1) * AT_A_TIME);
-        settle(cluster, ONE);
+        fill(cluster.server(ONE), round * BATCH_SIZE..(round + 1) * BATCH_SIZE);
+        wait_for_convergence(cluster, ONE);
         if cluster.server_mut(ONE).process.log().matches("compacted log at index").count() == 2 {
             return;
         }
@@ -233,7 +233,7 @@ fn snapshots_and_replay() {
     put(&cluster, ONE, "/first", "1");
 
     cluster.stop(THREE);
-    settle(&cluster, ONE);
+    wait_for_convergence(&cluster, ONE);
     fill_two_snapshots(&mut cluster);
     put(&cluster, ONE, "/last", "2");
     cluster.restart(THREE);

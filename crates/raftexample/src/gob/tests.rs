@@ -2,8 +2,8 @@ use proptest::prelude::*;
 
 use super::*;
 
-fn pair(key: &str, value: &str) -> Pair {
-    Pair { key: key.into(), value: value.into() }
+fn pair(key: &str, value: &str) -> KeyValue {
+    KeyValue { key: key.into(), value: value.into() }
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -26,7 +26,7 @@ fn as_go_writes_it() {
     ] {
         let encoded = pair.encode();
         assert_eq!(hex(&encoded), format!("{head}{expected}"));
-        assert_eq!(Pair::decode(&encoded), Ok(pair));
+        assert_eq!(KeyValue::decode(&encoded), Ok(pair));
     }
 }
 
@@ -38,13 +38,13 @@ fn other_descriptions_of_the_type() {
     let mut bytes = older.to_vec();
     bytes[0] = (older.len() - 1) as u8;
     bytes.extend_from_slice(b"\x0a\xff\x82\x01\x02/k\x01\x01v\x00");
-    assert_eq!(Pair::decode(&bytes), Ok(pair("/k", "v")));
+    assert_eq!(KeyValue::decode(&bytes), Ok(pair("/k", "v")));
 
-    let turned = b"\x28\x7f\x03\x01\x01\x02kv\x01\xff\x80\x00\x01\x03\x01\x03Val\x01\x0c\x00\x01\x03Key\x01\x0c\x00\x01\x04More\x01\x0c\x00\x00\x00";
-    let mut bytes = turned.to_vec();
-    bytes[0] = (turned.len() - 1) as u8;
+    let reordered = b"\x28\x7f\x03\x01\x01\x02kv\x01\xff\x80\x00\x01\x03\x01\x03Val\x01\x0c\x00\x01\x03Key\x01\x0c\x00\x01\x04More\x01\x0c\x00\x00\x00";
+    let mut bytes = reordered.to_vec();
+    bytes[0] = (reordered.len() - 1) as u8;
     bytes.extend_from_slice(b"\x0d\xff\x80\x01\x01v\x01\x02/k\x01\x01m\x00");
-    assert_eq!(Pair::decode(&bytes), Ok(pair("/k", "v")));
+    assert_eq!(KeyValue::decode(&bytes), Ok(pair("/k", "v")));
 }
 
 #[test]
@@ -58,15 +58,15 @@ fn malformed_pairs_are_rejected() {
         (b"\xf8\xff\xff\xff\xff\xff\xff\xff\xff", "too short"),
         (b"\x04\x7f\x01\x01\x00", "a type that is not a struct"),
     ] {
-        assert_eq!(Pair::decode(bytes), Err(Malformed(reason)), "{bytes:?}");
+        assert_eq!(KeyValue::decode(bytes), Err(DecodeError(reason)), "{bytes:?}");
     }
 }
 
 proptest! {
     #[test]
     fn gob_encoding_round_trips(key in ".{0,40}", value in prop::collection::vec(any::<u8>(), 0..400)) {
-        let pair = Pair { key: key.into_bytes(), value };
-        prop_assert_eq!(Pair::decode(&pair.encode()), Ok(pair));
+        let pair = KeyValue { key: key.into_bytes(), value };
+        prop_assert_eq!(KeyValue::decode(&pair.encode()), Ok(pair));
     }
 
     #[test]
@@ -82,6 +82,6 @@ proptest! {
             let at = at % bytes.len();
             bytes[at] = byte;
         }
-        let _ = Pair::decode(&bytes);
+        let _ = KeyValue::decode(&bytes);
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 fn a_snapshot_is_gos_json() {
     let store = Store::default();
     for (key, value) in [("/b", "2"), ("/a", "\"1\"\n"), ("/b", "3")] {
-        let pair = Pair { key: key.into(), value: value.into() };
+        let pair = KeyValue { key: key.into(), value: value.into() };
         store.apply(&pair.encode()).expect("a pair");
     }
     assert!(store.apply(b"junk").is_err());
