@@ -49,7 +49,7 @@ impl AuthState {
     }
 
     /// Adds or replaces a role, which has the permissions `added` instead of `revoked`. If any are
-    /// lost, all permissions in both lists are for the same range.
+    /// revoked, all permissions in both lists are for the same range.
     pub(crate) fn put_role(&mut self, role: Role, revoked: &[Permission], added: &[Permission]) {
         for access in ACCESSES {
             let intervals = &mut self.intervals[access as usize];
@@ -63,9 +63,11 @@ impl AuthState {
                 && let Some((start, end)) = intervals.take(&role.name, &revoked.key)
             {
                 // Other permissions may have been merged into the same interval.
-                let later = role.permissions(role.positions_of(&start).start..role.len());
-                let inside = later.take_while(|permission| end.is_after(&permission.key));
-                intervals.add(&role.name, inside.filter(is_relevant));
+                let later_permissions =
+                    role.permissions(role.positions_of(&start).start..role.len());
+                let merged_permissions =
+                    later_permissions.take_while(|permission| end.is_after(&permission.key));
+                intervals.add(&role.name, merged_permissions.filter(is_relevant));
             }
         }
         self.roles.insert(role.name.clone(), Arc::new(role));

@@ -15,7 +15,7 @@ use prost::{DecodeError, Message};
 use crate::auth_state::{AuthState, ROOT};
 use crate::permission_order;
 use crate::request::{
-    Authenticate, ChangePassword, GrantPermission, NAME_BYTES_MAX, Named, RevokePermission,
+    Authenticate, ChangePassword, GrantPermission, NAME_BYTES_MAX, NameRequest, RevokePermission,
     UserAdd, UserRole, decode_hash,
 };
 use crate::role::Role;
@@ -46,7 +46,7 @@ impl Change<'_> {
         mut self,
         op: OpRef<'_>,
     ) -> std::result::Result<Result<Answer>, DecodeError> {
-        let changed = match op {
+        let result = match op {
             OpRef::AuthEnable(message) => {
                 pb::AuthEnableRequest::decode(message)?;
                 self.enable()
@@ -56,14 +56,14 @@ impl Change<'_> {
                 Ok(())
             }
             OpRef::AuthUserAdd(message) => self.add_user(UserAdd::decode(message)?),
-            OpRef::AuthUserDelete(message) => self.delete_user(&Named::decode(message)?.name),
+            OpRef::AuthUserDelete(message) => self.delete_user(&NameRequest::decode(message)?.name),
             OpRef::AuthUserChangePassword(message) => {
                 self.change_password(&ChangePassword::decode(message)?)
             }
             OpRef::AuthUserGrantRole(message) => self.grant_role(UserRole::decode(message)?),
             OpRef::AuthUserRevokeRole(message) => self.revoke_role(&UserRole::decode(message)?),
-            OpRef::AuthRoleAdd(message) => self.add_role(Named::decode(message)?),
-            OpRef::AuthRoleDelete(message) => self.delete_role(&Named::decode(message)?.name),
+            OpRef::AuthRoleAdd(message) => self.add_role(NameRequest::decode(message)?),
+            OpRef::AuthRoleDelete(message) => self.delete_role(&NameRequest::decode(message)?.name),
             OpRef::AuthRoleGrantPermission(message) => {
                 self.grant_permission(GrantPermission::decode(message)?)
             }
@@ -74,18 +74,18 @@ impl Change<'_> {
                 return Ok(self.authenticate(&Authenticate::decode(message)?));
             }
             OpRef::AuthUserGet(message) => {
-                let name = Named::decode(message)?.name;
-                return Ok(self.user(&name).map(|user| Answer::UserGet(texts(&user.roles))));
+                let name = NameRequest::decode(message)?.name;
+                return Ok(self.user(&name).map(|user| Answer::UserGet(lossy_names(&user.roles))));
             }
             OpRef::AuthRoleGet(message) => {
-                let name = Named::decode(message)?.name;
+                let name = NameRequest::decode(message)?.name;
                 return Ok(self.role(&name).map(|role| permissions(&role)).map(Answer::RoleGet));
             }
             OpRef::AuthUserList(_) => {
-                return Ok(Ok(Answer::UserList(texts(self.state.users.keys()))));
+                return Ok(Ok(Answer::UserList(lossy_names(self.state.users.keys()))));
             }
             OpRef::AuthRoleList(_) => {
-                return Ok(Ok(Answer::RoleList(texts(self.state.roles.keys()))));
+                return Ok(Ok(Answer::RoleList(lossy_names(self.state.roles.keys()))));
             }
             OpRef::AuthStatus(_) => {
                 let enabled = self.state.is_enabled;
@@ -93,7 +93,7 @@ impl Change<'_> {
             }
             _ => panic!("request {} is not about users, roles or authentication", op.number()),
         };
-        Ok(changed.map(|()| Answer::Done))
+        Ok(result.map(|()| Answer::Done))
     }
 
     fn enable(&mut self) -> Result<()> {
@@ -117,7 +117,7 @@ impl Change<'_> {
             return;
         }
         save_enabled(self.backend, false);
-        self.changed().is_enabled = false;
+        self.bump_revision().is_enabled = false;
         self.tokens.push(TokenChange::AllDropped);
         self.log_messages.push(LogMessage::Disabled);
     }
@@ -159,9 +159,9 @@ impl Change<'_> {
         let password = if options.no_password {
             Bytes::new()
         } else {
-            self.stored_password(&request.password, &request.hashed_password)?
+            self.password_hash(&request.password, &request.hashed_password)?
         };
-        self.log_messages.push(LogMessage::UserAdded(text(&request.name)));
+        self.log_messages.push(LogMessage::UserAdded(lossy_name(&request.name)));
         self.put_user(User {
             name: request.name,
             password,
@@ -178,9 +178,9 @@ impl Change<'_> {
         }
         let user = self.user(name)?;
         self.backend.delete(Bucket::AuthUsers, name);
-        self.changed().users.remove(user.name);
+        self.bump_revision().users.remove(user.name);
         self.drop_tokens(name);
-        self.log_messages.push(LogMessage::UserDeleted(text(name), texts(&user.roles)));
+        self.log_messages.push(LogMessage::UserDeleted(lossy_name(name), lossy_names(&user.roles)));
         Ok(())
     }
 
@@ -189,10 +189,10 @@ impl Change<'_> {
         user.password = if has_no_password(&user) {
             Bytes::new()
         } else {
-            self.stored_password(&request.password, &request.hashed_password)?
+            self.password_hash(&request.password, &request.hashed_password)?
         };
         self.log_messages
-            .push(LogMessage::PasswordChanged(text(&request.name), texts(&user.roles)));
+            .push(LogMessage::PasswordChanged(lossy_name(&request.name), lossy_names(&user.roles)));
         self.put_user(user);
         self.drop_tokens(&request.name);
         Ok(())
@@ -208,15 +208,17 @@ impl Change<'_> {
         if request.role != ROOT {
             self.role(&request.role)?;
         }
-        let name = text(&request.user);
-        let role = text(&request.role);
+        let name = lossy_name(&request.user);
+        let role = lossy_name(&request.role);
         match user.roles.binary_search(&request.role) {
-            Ok(_) => {
-                self.log_messages.push(LogMessage::RoleGrantIgnored(name, role, texts(&user.roles)))
-            }
+            Ok(_) => self.log_messages.push(LogMessage::RoleGrantIgnored(
+                name,
+                role,
+                lossy_names(&user.roles),
+            )),
             Err(position) => {
                 user.roles.insert(position, request.role);
-                let roles = texts(&user.roles);
+                let roles = lossy_names(&user.roles);
                 self.put_user(user);
                 self.log_messages.push(LogMessage::RoleGranted(name, role, roles));
             }
@@ -230,21 +232,21 @@ impl Change<'_> {
             return Err(api::Error::InvalidAuthMgmt);
         }
         let mut user = self.user(&request.user)?;
-        let before = texts(&user.roles);
-        if !take_role(&mut user, &request.role) {
+        let old_roles = lossy_names(&user.roles);
+        if !remove_role_from(&mut user, &request.role) {
             return Err(api::Error::RoleNotGranted);
         }
-        let roles = [before, texts(&user.roles)];
+        let roles = [old_roles, lossy_names(&user.roles)];
         self.put_user(user);
         self.log_messages.push(LogMessage::RoleRevoked(
-            text(&request.user),
-            text(&request.role),
+            lossy_name(&request.user),
+            lossy_name(&request.role),
             roles,
         ));
         Ok(())
     }
 
-    fn add_role(&mut self, request: Named) -> Result<()> {
+    fn add_role(&mut self, request: NameRequest) -> Result<()> {
         if request.name.is_empty() {
             return Err(api::Error::RoleEmpty);
         }
@@ -252,7 +254,7 @@ impl Change<'_> {
         if self.role(&request.name).is_ok() {
             return Err(api::Error::RoleAlreadyExist);
         }
-        self.log_messages.push(LogMessage::RoleAdded(text(&request.name)));
+        self.log_messages.push(LogMessage::RoleAdded(lossy_name(&request.name)));
         self.put_role(Role::new(request.name), &[], &[]);
         Ok(())
     }
@@ -264,17 +266,17 @@ impl Change<'_> {
         }
         let role = self.role(name)?;
         self.backend.delete(Bucket::AuthRoles, name);
-        let state = self.changed();
+        let state = self.bump_revision();
         state.remove_role(&role.name);
         let users = state.users.iter().map(|(_, account)| &account.user);
         let users: Vec<User> =
             users.filter(|user| user.roles.contains(&role.name)).cloned().collect();
         for mut user in users {
-            take_role(&mut user, name);
+            remove_role_from(&mut user, name);
             self.store_user(&user);
             Arc::make_mut(self.state).put_user(user);
         }
-        self.log_messages.push(LogMessage::RoleDeleted(text(name)));
+        self.log_messages.push(LogMessage::RoleDeleted(lossy_name(name)));
         Ok(())
     }
 
@@ -284,7 +286,8 @@ impl Change<'_> {
             return Err(api::Error::InvalidAuthMgmt);
         }
         let role = self.role(&request.role)?;
-        self.log_messages.push(LogMessage::PermissionGranted(text(&request.role), granted.clone()));
+        self.log_messages
+            .push(LogMessage::PermissionGranted(lossy_name(&request.role), granted.clone()));
         let positions = role.positions_of(&granted.key);
         let position = positions.start;
         match role.permissions(positions).next().filter(|first| is_replaced_by(first, &granted)) {
@@ -311,7 +314,11 @@ impl Change<'_> {
         self.put_role(role.splice(positions, &remaining), &revoked, &[]);
         let key = request.key.clone();
         let range_end = request.range_end.clone();
-        self.log_messages.push(LogMessage::PermissionRevoked(text(&request.role), key, range_end));
+        self.log_messages.push(LogMessage::PermissionRevoked(
+            lossy_name(&request.role),
+            key,
+            range_end,
+        ));
         Ok(())
     }
 
@@ -326,7 +333,7 @@ impl Change<'_> {
 
     fn put_user(&mut self, user: User) {
         self.store_user(&user);
-        self.changed().put_user(user);
+        self.bump_revision().put_user(user);
     }
 
     fn store_user(&mut self, user: &User) {
@@ -334,13 +341,13 @@ impl Change<'_> {
     }
 
     fn put_role(&mut self, role: Role, revoked: &[Permission], added: &[Permission]) {
-        self.backend.put(Bucket::AuthRoles, &role.name, role.row.clone());
-        self.changed().put_role(role, revoked, added);
+        self.backend.put(Bucket::AuthRoles, &role.name, role.record.clone());
+        self.bump_revision().put_role(role, revoked, added);
     }
 
     /// Bumps the auth revision, which distinguishes tokens issued before the change from later
     /// ones.
-    fn changed(&mut self) -> &mut AuthState {
+    fn bump_revision(&mut self) -> &mut AuthState {
         let state = Arc::make_mut(self.state);
         state.revision = state.revision.wrapping_add(1);
         save_revision(self.backend, state.revision);
@@ -350,7 +357,7 @@ impl Change<'_> {
     /// The bcrypt hash of a password. The proposer sends the hash in base64. Only members before
     /// 3.5 send the password itself, and each member then generates its own salt. Here the salt is
     /// derived from the request ID and the index of the entry, which no other entry has.
-    fn stored_password(&self, password: &[u8], hashed: &[u8]) -> Result<Bytes> {
+    fn password_hash(&self, password: &[u8], hashed: &[u8]) -> Result<Bytes> {
         if !password.is_empty() && hashed.is_empty() {
             let salt = u128::from(self.id) << 64 | u128::from(self.index);
             let hash = bcrypt::hash_with_salt(password, BCRYPT_COST, salt.to_be_bytes());
@@ -371,12 +378,12 @@ fn check_length(name: &[u8]) -> Result<()> {
 /// A name for a response or for the log, with U+FFFD in place of bytes that are not UTF-8.
 ///
 /// DIFF(etcd): 3.5 and 3.6 respond with the bytes, which most clients cannot decode.
-fn text(name: &[u8]) -> String {
+fn lossy_name(name: &[u8]) -> String {
     String::from_utf8_lossy(name).into_owned()
 }
 
-fn texts<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
-    names.into_iter().map(|name| text(name)).collect()
+fn lossy_names<'a>(names: impl IntoIterator<Item = &'a Bytes>) -> Vec<String> {
+    names.into_iter().map(|name| lossy_name(name)).collect()
 }
 
 /// The permissions of a role. The role root may do everything, whatever is stored for it.
@@ -393,10 +400,10 @@ fn has_no_password(user: &User) -> bool {
 }
 
 /// Removes a role from a user. Returns whether the user had it.
-fn take_role(user: &mut User, name: &[u8]) -> bool {
-    let before = user.roles.len();
+fn remove_role_from(user: &mut User, name: &[u8]) -> bool {
+    let old_len = user.roles.len();
     user.roles.retain(|role| role != name);
-    user.roles.len() < before
+    user.roles.len() < old_len
 }
 
 /// Whether a grant replaces the role's first permission with the same key. As in etcd, the others

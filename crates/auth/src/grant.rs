@@ -29,11 +29,11 @@ impl Reader {
     /// How to give `role` this permission in place of those that it has for the same range.
     #[must_use]
     pub fn plan_grant(&self, role: &str, granted: &Permission) -> GrantPlan {
-        let stored = self.stored_permissions(role, &granted.key);
+        let existing = self.stored_permissions(role, &granted.key);
         let is_for_range =
             |permission: &&Permission| is_same_range(permission, &granted.key, &granted.range_end);
-        let is_replaced = stored.first().is_some_and(|first| is_replaced_by(first, granted));
-        let mut remaining = stored.iter().skip(usize::from(is_replaced)).filter(is_for_range);
+        let is_replaced = existing.first().is_some_and(|first| is_replaced_by(first, granted));
+        let mut remaining = existing.iter().skip(usize::from(is_replaced)).filter(is_for_range);
         let is_wider = |permission: &Permission| {
             ACCESSES
                 .into_iter()
@@ -42,10 +42,10 @@ impl Reader {
         if !is_valid_range(granted) || !remaining.any(is_wider) {
             return GrantPlan::Alone;
         }
-        let had = |access| {
-            stored.iter().filter(is_for_range).any(|permission| allows(permission, access))
+        let had_access = |access| {
+            existing.iter().filter(is_for_range).any(|permission| allows(permission, access))
         };
-        if ACCESSES.into_iter().all(|access| had(access) || !allows(granted, access)) {
+        if ACCESSES.into_iter().all(|access| had_access(access) || !allows(granted, access)) {
             GrantPlan::WithRevocation
         } else {
             GrantPlan::AfterRevocation
@@ -82,12 +82,12 @@ mod tests {
     const ROLE: &str = "r";
 
     /// A store with one role.
-    struct OneRole {
+    struct SingleRoleStore {
         backend: Backend,
         store: Store,
     }
 
-    impl OneRole {
+    impl SingleRoleStore {
         fn with(permissions: &[&Permission]) -> Self {
             let options = backend::Options::default();
             let (mut backend, _) =
@@ -119,13 +119,13 @@ mod tests {
             self.apply(OpRef::AuthRoleRevokePermission(&revoke.encode_to_vec()));
         }
 
-        /// The kinds of access that the role has for exactly the range of `like`.
-        fn rights(&self, like: &Permission) -> [bool; 2] {
-            let stored = self.store.reader().stored_permissions(ROLE, &like.key);
+        /// The kinds of access that the role has for exactly the range of `range`.
+        fn rights(&self, range: &Permission) -> [bool; 2] {
+            let stored = self.store.reader().stored_permissions(ROLE, &range.key);
             let same = || {
                 stored
                     .iter()
-                    .filter(|permission| is_same_range(permission, &like.key, &like.range_end))
+                    .filter(|permission| is_same_range(permission, &range.key, &range.range_end))
             };
             ACCESSES.map(|access| same().any(|permission| allows(permission, access)))
         }
@@ -148,7 +148,7 @@ mod tests {
             let [history @ .., granted] =
                 [0, 1, 2, 3].map(|digit| &permissions[number / count.pow(digit) % count]);
             let required = ACCESSES.map(|access| allows(granted, access));
-            let mut role = OneRole::with(&history);
+            let mut role = SingleRoleStore::with(&history);
             let before = role.rights(granted);
             let plan = role.store.reader().plan_grant(ROLE, granted);
             let scenario = format!("{history:?}, then {granted:?}");
@@ -159,7 +159,7 @@ mod tests {
                 assert_eq!(role.rights(granted), before, "without the revocation: {scenario}");
             }
             if plan != GrantPlan::Alone {
-                let mut role = OneRole::with(&history);
+                let mut role = SingleRoleStore::with(&history);
                 role.revoke(granted);
                 assert!(!role.store.reader().has_permission(ROLE, granted), "{scenario}");
                 role.grant(granted);

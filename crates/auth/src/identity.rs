@@ -19,7 +19,7 @@ impl Identity {
         Self { name: name.into(), revision }
     }
 
-    /// Whether the request was made without a user.
+    /// Whether the request is anonymous, that is, made without a user.
     #[must_use]
     pub fn is_nobody(&self) -> bool {
         self.name.is_empty() && self.revision == 0

@@ -76,11 +76,12 @@ impl Tree {
         let mut parent = NIL;
         let mut side = LEFT;
         let mut node = self.root;
+        let (new_start, new_end) = &interval;
         while node != NIL {
             let (start, end) = &self.nodes[node].interval;
-            let order = compare(&interval.0, start).then_with(|| match tie_break {
+            let order = compare(new_start, start).then_with(|| match tie_break {
                 TieBreak::ByInsertion => Ordering::Greater,
-                TieBreak::ByEnd => compare(&interval.1, end),
+                TieBreak::ByEnd => compare(new_end, end),
             });
             side = if order.is_lt() { LEFT } else { RIGHT };
             parent = node;
@@ -127,7 +128,7 @@ impl Tree {
     /// Moves a node down to this side; its other child takes its place.
     fn rotate(&mut self, node: usize, side: usize) {
         let pivot = self.nodes[node].children[1 - side];
-        let moved = self.nodes[pivot].children[side];
+        let inner_child = self.nodes[pivot].children[side];
         let parent = self.nodes[node].parent;
         if parent == NIL {
             self.root = pivot;
@@ -135,9 +136,9 @@ impl Tree {
             let position = self.side(node);
             self.nodes[parent].children[position] = pivot;
         }
-        self.nodes[node].children[1 - side] = moved;
-        if moved != NIL {
-            self.nodes[moved].parent = node;
+        self.nodes[node].children[1 - side] = inner_child;
+        if inner_child != NIL {
+            self.nodes[inner_child].parent = node;
         }
         self.nodes[pivot].children[side] = node;
         (self.nodes[pivot].parent, self.nodes[node].parent) = (parent, pivot);

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use crate::shared_map::{SharedMap, Value};
 
 /// For a user with up to this many roles, a check looks at each role.
-const FEW_ROLES: usize = 4;
+const LINEAR_SEARCH_ROLES_MAX: usize = 4;
 
 /// The keys from the first one up to the second, which is excluded. An empty second one means that
 /// the interval has no end.
@@ -29,7 +29,7 @@ impl End {
     }
 
     /// Whether an interval with this end overlaps or touches a later one that begins at `key`.
-    fn reaches(&self, key: &[u8]) -> bool {
+    fn touches(&self, key: &[u8]) -> bool {
         !matches!(self, Self::Before(end) if end.as_ref() < key)
     }
 }
@@ -52,10 +52,11 @@ pub(crate) struct Intervals {
 impl Intervals {
     /// Adds the keys of some permissions to a role.
     pub(crate) fn add(&mut self, role: &Bytes, permissions: impl Iterator<Item = Permission>) {
-        let mut intervals = permissions.filter_map(|permission| keys_of(&permission)).peekable();
+        let mut intervals =
+            permissions.filter_map(|permission| nonempty_interval(&permission)).peekable();
         while let Some((start, mut end)) = intervals.next() {
             while let Some((_, next_end)) =
-                intervals.next_if(|(next, _)| start <= *next && end.reaches(next))
+                intervals.next_if(|(next, _)| start <= *next && end.touches(next))
             {
                 end = end.max(next_end);
             }
@@ -63,14 +64,14 @@ impl Intervals {
             if let End::Before(end) = &mut end {
                 *end = Bytes::copy_from_slice(end);
             }
-            self.join(role, Bytes::copy_from_slice(&start), end);
+            self.insert_merged(role, Bytes::copy_from_slice(&start), end);
         }
     }
 
     /// Adds an interval, which absorbs those of the role that it overlaps or touches.
-    fn join(&mut self, role: &Bytes, mut start: Bytes, mut end: End) {
-        while let Some((other_start, other_end)) = self.last(role, |other| end.reaches(other))
-            && other_end.reaches(&start)
+    fn insert_merged(&mut self, role: &Bytes, mut start: Bytes, mut end: End) {
+        while let Some((other_start, other_end)) = self.last(role, |other| end.touches(other))
+            && other_end.touches(&start)
         {
             let other_start = other_start.clone();
             end = end.max(other_end.clone());
@@ -111,7 +112,7 @@ impl Intervals {
             let order = owner.cmp(role);
             order.is_lt() || order.is_eq() && is_before_bound(start)
         })?;
-        (owner == role).then_some((start, end))
+        if owner == role { Some((start, end)) } else { None }
     }
 
     fn containing(&self, role: &Bytes, key: &[u8]) -> Option<(&Bytes, &End)> {
@@ -122,7 +123,7 @@ impl Intervals {
     ///
     /// The search looks at the given roles or at the roles that have the key, whichever are fewer.
     pub(crate) fn end(&self, roles: &[Bytes], key: &[u8]) -> Option<&End> {
-        if roles.len() > FEW_ROLES {
+        if roles.len() > LINEAR_SEARCH_ROLES_MAX {
             let mut containing =
                 self.by_key.select(|(start, _)| start.as_ref() <= key, |end| end.is_after(key));
             for _ in roles {
@@ -152,10 +153,10 @@ impl Intervals {
 
 /// The interval of a permission, unless it has no keys. Old releases accept permissions for empty
 /// ranges.
-fn keys_of(permission: &Permission) -> Option<(Bytes, End)> {
+fn nonempty_interval(permission: &Permission) -> Option<(Bytes, End)> {
     let (start, end) = interval(permission);
     let end = if end.is_empty() { End::Open } else { End::Before(end) };
-    (!start.is_empty() && end.is_after(&start)).then_some((start, end))
+    if !start.is_empty() && end.is_after(&start) { Some((start, end)) } else { None }
 }
 
 /// The interval of keys that a permission is for.
@@ -204,7 +205,7 @@ mod tests {
                 check(&all, 0, 2, true),
                 check(&all, 1, 2, false),
                 check(&all, shared, 0, true),
-                check(&all[size - 2 * FEW_ROLES..], shared, 0, true),
+                check(&all[size - 2 * LINEAR_SEARCH_ROLES_MAX..], shared, 0, true),
                 check(&[key(large)], 0, 2, true),
                 steps(|| grant(&mut intervals, large, [size + 1, size + 2])),
             ]

@@ -5,7 +5,7 @@
 //! the crate reads no clock and draws no random numbers.
 //!
 //! ```text
-//! entry --Store::apply--> rows of auth, authUsers, authRoles
+//! entry --Store::apply--> records of auth, authUsers, authRoles
 //!                         Reader: one revision of users and roles, with the keys of each role
 //!                         TokenChange --> Tokens of this member
 //! ```

@@ -35,15 +35,15 @@ impl Quicksort<'_> {
 
     fn sort(&mut self, mut from: usize, mut to: usize) {
         let mut was_balanced = true;
-        let mut was_in_order = true;
+        let mut was_partitioned = true;
         while to - from > INSERTION_MAX {
             if !was_balanced {
                 self.break_patterns(from, to - from);
             }
-            let (pivot, looks_sorted) = self.choose_pivot(from, to - from);
+            let (pivot, is_likely_sorted) = self.choose_pivot(from, to - from);
             if was_balanced
-                && was_in_order
-                && looks_sorted
+                && was_partitioned
+                && is_likely_sorted
                 && self.0[from..to].is_sorted_by_key(|permission| &permission.key)
             {
                 return;
@@ -53,15 +53,15 @@ impl Quicksort<'_> {
                 from = self.partition(from, to, pivot, |sort, index| !sort.is_less(from, index)).0;
                 continue;
             }
-            let (end, in_order) =
+            let (end, already_partitioned) =
                 self.partition(from, to, pivot, |sort, index| sort.is_less(index, from));
             let middle = end - 1;
             self.0.swap(middle, from);
-            was_in_order = in_order;
-            let left = middle - from;
-            let right = to - middle;
-            was_balanced = left.min(right) >= (to - from) / 8;
-            if left < right {
+            was_partitioned = already_partitioned;
+            let left_len = middle - from;
+            let right_len = to - middle;
+            was_balanced = left_len.min(right_len) >= (to - from) / 8;
+            if left_len < right_len {
                 self.sort(from, middle);
                 from = middle + 1;
             } else {
@@ -84,7 +84,7 @@ impl Quicksort<'_> {
         self.0.swap(from, pivot);
         let mut low = from + 1;
         let mut high = to;
-        let mut in_order = true;
+        let mut already_partitioned = true;
         loop {
             while low < high && is_before(self, low) {
                 low += 1;
@@ -93,26 +93,26 @@ impl Quicksort<'_> {
                 high -= 1;
             }
             if low >= high {
-                return (low, in_order);
+                return (low, already_partitioned);
             }
             self.0.swap(low, high - 1);
             low += 1;
             high -= 1;
-            in_order = false;
+            already_partitioned = false;
         }
     }
 
     /// The position of the median of three elements, and whether the three were in order.
     fn choose_pivot(&self, from: usize, len: usize) -> (usize, bool) {
         let mut samples = [1, 2, 3].map(|quarter| from + len / 4 * quarter);
-        let mut looks_sorted = true;
+        let mut is_likely_sorted = true;
         for index in [0, 1, 0] {
             if self.is_less(samples[index + 1], samples[index]) {
                 samples.swap(index, index + 1);
-                looks_sorted = false;
+                is_likely_sorted = false;
             }
         }
-        (samples[1], looks_sorted)
+        (samples[1], is_likely_sorted)
     }
 
     /// Swaps some elements after a badly balanced split, to break the pattern that caused it.

@@ -23,7 +23,7 @@ pub fn decode_hash(text: &[u8]) -> Option<Vec<u8>> {
 
 /// A request that names a user or a role.
 #[derive(Message)]
-pub(crate) struct Named {
+pub(crate) struct NameRequest {
     #[prost(bytes = "bytes", tag = "1")]
     pub(crate) name: Bytes,
 }

@@ -16,7 +16,7 @@ const PERMISSION_FIELD: u32 = 2;
 /// and copies the other bytes.
 pub(crate) struct Role {
     pub(crate) name: Bytes,
-    pub(crate) row: Bytes,
+    pub(crate) record: Bytes,
     /// Where the field of each permission begins in the record, and then the record's length.
     offsets: Vec<usize>,
 }
@@ -24,8 +24,9 @@ pub(crate) struct Role {
 impl Role {
     /// A role without permissions.
     pub(crate) fn new(name: Bytes) -> Self {
-        let row = authpb::Role { name: name.clone(), key_permission: Vec::new() }.encode_to_vec();
-        Self { name, offsets: vec![row.len()], row: row.into() }
+        let record =
+            authpb::Role { name: name.clone(), key_permission: Vec::new() }.encode_to_vec();
+        Self { name, offsets: vec![record.len()], record: record.into() }
     }
 
     /// The number of permissions.
@@ -45,7 +46,7 @@ impl Role {
 
     fn decode(&self, offset: usize) -> Permission {
         // The field's number takes one byte.
-        Permission::decode_length_delimited(self.row.slice(offset + 1..))
+        Permission::decode_length_delimited(self.record.slice(offset + 1..))
             .expect("`splice` has encoded a permission here")
     }
 
@@ -62,19 +63,19 @@ impl Role {
         let head = self.offsets[positions.start];
         let tail = self.offsets[positions.end];
         let moved_tail = head + message::encoded_len_repeated(PERMISSION_FIELD, new);
-        let mut row = Vec::with_capacity(moved_tail + self.row.len() - tail);
+        let mut record = Vec::with_capacity(moved_tail + self.record.len() - tail);
         let mut offsets = Vec::with_capacity(self.offsets.len() - positions.len() + new.len());
-        row.extend_from_slice(&self.row[..head]);
+        record.extend_from_slice(&self.record[..head]);
         offsets.extend_from_slice(&self.offsets[..positions.start]);
         for permission in new {
-            offsets.push(row.len());
-            message::encode(PERMISSION_FIELD, permission, &mut row);
+            offsets.push(record.len());
+            message::encode(PERMISSION_FIELD, permission, &mut record);
         }
-        row.extend_from_slice(&self.row[tail..]);
+        record.extend_from_slice(&self.record[tail..]);
         // Checks for overflow would keep this loop from being vectorised.
         let shift = moved_tail.wrapping_sub(tail);
         offsets
             .extend(self.offsets[positions.end..].iter().map(|offset| offset.wrapping_add(shift)));
-        Self { name: self.name.clone(), row: row.into(), offsets }
+        Self { name: self.name.clone(), record: record.into(), offsets }
     }
 }

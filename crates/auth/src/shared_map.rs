@@ -62,11 +62,11 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
         K: AsRef<[u8]>,
     {
         let (found_key, value) = self.last(|other| other.as_ref() <= key)?;
-        (found_key.as_ref() == key).then_some(value)
+        if found_key.as_ref() == key { Some(value) } else { None }
     }
 
     /// The entries whose key `is_before_bound` and whose value `is_selected`, in the order of the
-    /// keys. If a value is high, all values that it does not outrank must be high, too.
+    /// keys. If a value is selected, all values that it does not outrank must be selected, too.
     pub(crate) fn select(
         &self,
         is_before_bound: impl Fn(&K) -> bool,
@@ -106,7 +106,7 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
     }
 
     fn set(&mut self, key: K, value: Option<V>) {
-        self.set_below(key, value);
+        self.set_in_subtree(key, value);
         if self.entries.len() > ENTRIES_MAX {
             self.entries = Arc::new(std::mem::take(self).into_entries().collect());
         } else if let [Entry { node: Some(only), .. }] = &self.entries[..] {
@@ -115,14 +115,14 @@ impl<K: Clone + Ord, V: Value> SharedMap<K, V> {
     }
 
     /// Leaves this node with one entry too many at most, or with none.
-    fn set_below(&mut self, key: K, value: Option<V>) {
+    fn set_in_subtree(&mut self, key: K, value: Option<V>) {
         #[cfg(test)]
         tests::count_step();
         let entries = Arc::make_mut(&mut self.entries);
         let after = entries.partition_point(|entry| entry.key <= key);
         let index = after.saturating_sub(1);
         if let Some(mut node) = entries.get_mut(index).and_then(|entry| entry.node.take()) {
-            node.set_below(key, value);
+            node.set_in_subtree(key, value);
             entries.splice(index..=index, node.into_entries());
         } else {
             let exists = entries.get(index).is_some_and(|entry| entry.key == key);

@@ -80,7 +80,7 @@ impl Store {
         let revision = backend.get(Bucket::Auth, AUTH_REVISION_KEY)?.unwrap_or_default();
         let revision = revision.first_chunk().copied().map_or(0, u64::from_be_bytes);
         let mut state = AuthState { is_enabled, revision, ..AuthState::default() };
-        for stored in rows::<authpb::Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
+        for stored in decode_records::<authpb::Role>(backend, Bucket::AuthRoles, "authpb.Role")? {
             let role = Role::new(stored.name).splice(0..0, &stored.key_permission);
             if known_bug!("permissions-lost-on-restart") {
                 state.put_role(role, &[], &[]);
@@ -88,7 +88,7 @@ impl Store {
             }
             state.put_role(role, &[], &stored.key_permission);
         }
-        for user in rows::<User>(backend, Bucket::AuthUsers, "authpb.User")? {
+        for user in decode_records::<User>(backend, Bucket::AuthUsers, "authpb.User")? {
             state.put_user(user);
         }
         if revision == 0 {
@@ -108,7 +108,7 @@ impl Store {
         tokens: &mut Vec<TokenChange>,
     ) -> Result<(), RestoreError> {
         self.reader.state = Self::restore(backend)?.reader.state;
-        self.count_change();
+        self.bump_version();
         if self.reader.is_enabled() {
             tokens.push(TokenChange::Enabled);
         }
@@ -116,7 +116,7 @@ impl Store {
     }
 
     /// Marks all readers handed out before as outdated.
-    fn count_change(&mut self) {
+    fn bump_version(&mut self) {
         self.reader.version += 1;
         self.reader.latest.store(self.reader.version, Ordering::Release);
     }
@@ -150,31 +150,33 @@ impl Store {
         let response = Change { state, id, index, backend, tokens, log_messages }.apply(op)?;
         let state = &self.reader.state;
         if (state.is_enabled, state.revision) != (was_enabled, revision) {
-            self.count_change();
+            self.bump_version();
         }
         Ok(response)
     }
 }
 
-fn rows<M: Message + Default>(
+fn decode_records<M: Message + Default>(
     backend: &Backend,
     bucket: Bucket,
     message: &'static str,
 ) -> Result<Vec<M>, RestoreError> {
-    let mut rows = Ok(Vec::new());
-    backend.reader().scan(bucket, &[], &[], 0, |key, row| match (M::decode(row), &mut rows) {
-        (Ok(row), Ok(rows)) => {
-            rows.push(row);
-            ControlFlow::Continue(())
+    let mut records = Ok(Vec::new());
+    backend.reader().scan(bucket, &[], &[], 0, |key, record| {
+        match (M::decode(record), &mut records) {
+            (Ok(record), Ok(records)) => {
+                records.push(record);
+                ControlFlow::Continue(())
+            }
+            (Err(reason), _) => {
+                let name = String::from_utf8_lossy(key).into_owned();
+                records = Err(RestoreError::Damaged { message, name, reason });
+                ControlFlow::Break(())
+            }
+            _ => ControlFlow::Break(()),
         }
-        (Err(reason), _) => {
-            let name = String::from_utf8_lossy(key).into_owned();
-            rows = Err(RestoreError::Damaged { message, name, reason });
-            ControlFlow::Break(())
-        }
-        _ => ControlFlow::Break(()),
     })?;
-    rows
+    records
 }
 
 pub(crate) fn save_revision(backend: &mut Backend, revision: u64) {

@@ -45,7 +45,7 @@ pub struct Tokens {
     entries: FxHashMap<Token, TokenEntry>,
     /// The tokens in the order in which they were renewed, which is also the order in which they
     /// expire.
-    by_use: BTreeMap<u64, Token>,
+    by_last_use: BTreeMap<u64, Token>,
     by_user: FxHashMap<Arc<str>, BTreeSet<Token>>,
     last_sequence: u64,
 }
@@ -54,7 +54,7 @@ pub struct Tokens {
 struct TokenEntry {
     user: Arc<str>,
     refreshed_at: Duration,
-    /// The key in [`Tokens::by_use`].
+    /// The key in [`Tokens::by_last_use`].
     sequence: u64,
 }
 
@@ -66,7 +66,7 @@ impl Tokens {
             ttl,
             is_enabled: false,
             entries: FxHashMap::default(),
-            by_use: BTreeMap::new(),
+            by_last_use: BTreeMap::new(),
             by_user: FxHashMap::default(),
             last_sequence: 0,
         }
@@ -90,13 +90,13 @@ impl Tokens {
         self.expire(now);
         self.remove(token.as_str());
         while self.entries.len() >= TOKENS_MAX
-            && let Some((_, oldest)) = self.by_use.pop_first()
+            && let Some((_, oldest)) = self.by_last_use.pop_first()
         {
             self.remove(oldest.as_str());
         }
         self.by_user.entry(Arc::clone(&user)).or_default().insert(token.clone());
         self.last_sequence += 1;
-        self.by_use.insert(self.last_sequence, token.clone());
+        self.by_last_use.insert(self.last_sequence, token.clone());
         self.entries
             .insert(token, TokenEntry { user, refreshed_at: now, sequence: self.last_sequence });
     }
@@ -109,11 +109,11 @@ impl Tokens {
             return None;
         }
         if now >= entry.refreshed_at + RESOLUTION {
-            let token = self.by_use.remove(&entry.sequence);
+            let token = self.by_last_use.remove(&entry.sequence);
             self.last_sequence += 1;
             entry.refreshed_at = now;
             entry.sequence = self.last_sequence;
-            self.by_use.extend(token.map(|token| (self.last_sequence, token)));
+            self.by_last_use.extend(token.map(|token| (self.last_sequence, token)));
         }
         Some(Arc::clone(&entry.user))
     }
@@ -132,14 +132,14 @@ impl Tokens {
 
     /// Removes expired tokens. Call it about once a second; it is cheap if nothing has expired.
     pub fn expire(&mut self, now: Duration) {
-        while let Some((_, token)) = self.by_use.first_key_value()
+        while let Some((_, token)) = self.by_last_use.first_key_value()
             && let token = token.clone()
             && self
                 .entries
                 .get(&token)
                 .is_none_or(|entry| is_expired(entry.refreshed_at, self.ttl, now))
         {
-            self.by_use.pop_first();
+            self.by_last_use.pop_first();
             self.remove(token.as_str());
         }
     }
@@ -158,7 +158,7 @@ impl Tokens {
 
     fn remove(&mut self, token: &str) {
         let Some(entry) = self.entries.remove(token) else { return };
-        self.by_use.remove(&entry.sequence);
+        self.by_last_use.remove(&entry.sequence);
         if let Some(tokens) = self.by_user.get_mut(&entry.user) {
             tokens.remove(token);
             if tokens.is_empty() {
@@ -203,7 +203,7 @@ mod tests {
         tokens.expire(at(801));
         assert_eq!(tokens.len(), 1);
         tokens.expire(at(802));
-        assert!(tokens.is_empty() && tokens.by_use.is_empty() && tokens.by_user.is_empty());
+        assert!(tokens.is_empty() && tokens.by_last_use.is_empty() && tokens.by_user.is_empty());
     }
 
     #[test]
@@ -213,8 +213,8 @@ mod tests {
             assign(&mut tokens, token, user, at(0));
         }
         tokens.change(TokenChange::UserDropped("alice".into()), at(1));
-        let left = ["a1", "a2", "b"].map(|token| tokens.look_up(token, at(1)).is_some());
-        assert_eq!(left, [false, false, true]);
+        let remaining = ["a1", "a2", "b"].map(|token| tokens.look_up(token, at(1)).is_some());
+        assert_eq!(remaining, [false, false, true]);
         tokens.change(TokenChange::AllDropped, at(1));
         assign(&mut tokens, "c", "bob", at(1));
         assert!(tokens.is_empty(), "nothing is kept while authentication is off");

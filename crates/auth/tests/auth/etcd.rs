@@ -16,28 +16,28 @@ use platform::MemDisk;
 use prost::Message;
 use sha2::{Digest, Sha256};
 
-const STORY: &str = include_str!("../testdata/story.txt");
+const SCENARIO: &str = include_str!("../testdata/story.txt");
 
-struct Teller {
+struct ScenarioRunner {
     backend: Backend,
     store: Store,
     index: u64,
-    /// Words of the scenario, each with the bytes that the store gets in its place.
-    spellings: &'static [[&'static [u8]; 2]],
+    /// Names in the scenario, each with the bytes that the store gets in its place.
+    substitutions: &'static [[&'static [u8]; 2]],
 }
 
-impl Teller {
+impl ScenarioRunner {
     fn new() -> Self {
         let options = backend::Options::default();
         let (mut backend, _) = Backend::open(MemDisk::new(), Path::new("db"), options).expect("db");
         let store = Store::restore(&mut backend).expect("a new store");
-        Self { backend, store, index: 1, spellings: &[] }
+        Self { backend, store, index: 1, substitutions: &[] }
     }
 
     fn step(&mut self, step: &str) -> String {
-        let tokens: Vec<&str> = step.split(' ').map(|word| word.trim_matches('"')).collect();
+        let tokens: Vec<&str> = step.split(' ').map(|token| token.trim_matches('"')).collect();
         let result = match tokens[..] {
-            ["rows"] => return self.rows(),
+            ["rows"] => return self.hash_records(),
             ["admin" | "put" | "delete" | "range", ..] => self.check(&tokens),
             _ => self.change(&tokens),
         };
@@ -45,7 +45,7 @@ impl Teller {
     }
 
     fn check(&self, tokens: &[&str]) -> Result<(), api::Error> {
-        let name = self.respell(tokens[1].as_bytes(), [0, 1]);
+        let name = self.substitute(tokens[1].as_bytes(), [0, 1]);
         let checks =
             self.store.reader().checks_of_entry(&name, tokens[2].parse().expect("a revision"));
         match *tokens {
@@ -111,14 +111,14 @@ impl Teller {
             }
             _ => panic!("{tokens:?}"),
         };
-        let message = self.respell(&message, [0, 1]);
+        let message = self.substitute(&message, [0, 1]);
         self.apply(number, &message).map(|response| assert_eq!(response, Answer::Done))
     }
 
-    /// Replaces one side of each spelling by the other.
-    fn respell(&self, bytes: &[u8], [from, to]: [usize; 2]) -> Vec<u8> {
+    /// Replaces one side of each substitution by the other.
+    fn substitute(&self, bytes: &[u8], [from, to]: [usize; 2]) -> Vec<u8> {
         let mut bytes = bytes.to_vec();
-        for pair in self.spellings {
+        for pair in self.substitutions {
             while let Some(at) =
                 bytes.windows(pair[from].len()).position(|window| window == pair[from])
             {
@@ -129,7 +129,7 @@ impl Teller {
     }
 
     /// Applies a request whose fields, from the first on, have these bytes.
-    fn fields(&mut self, number: u32, fields: &[&[u8]]) -> Result<Answer, api::Error> {
+    fn apply_fields(&mut self, number: u32, fields: &[&[u8]]) -> Result<Answer, api::Error> {
         let mut message = Vec::new();
         for (tag, field) in (1..).zip(fields) {
             prost::encoding::bytes::encode(tag, &field.to_vec(), &mut message);
@@ -148,28 +148,28 @@ impl Teller {
     }
 
     fn user(&self, name: &[u8]) -> User {
-        let row = self.backend.get(Bucket::AuthUsers, name).expect("a disk in memory");
-        User::decode(&*row.expect("a user")).expect("a message")
+        let record = self.backend.get(Bucket::AuthUsers, name).expect("a disk in memory");
+        User::decode(&*record.expect("a user")).expect("a message")
     }
 
-    fn tell(mut self) {
-        for (number, line) in (1..).zip(STORY.lines()) {
+    fn run_scenario(mut self) {
+        for (number, line) in (1..).zip(SCENARIO.lines()) {
             let (step, expected) = line.split_once(" = ").expect("a step and what came of it");
             assert_eq!(self.step(step), expected, "line {number}: {step}");
         }
     }
 
     /// A hash of all records. Also restores the store from these records.
-    fn rows(&mut self) -> String {
+    fn hash_records(&mut self) -> String {
         let mut hash = Sha256::new();
         for bucket in [Bucket::Auth, Bucket::AuthUsers, Bucket::AuthRoles] {
-            let scanned = self.backend.reader().scan(bucket, &[], &[], 0, |key, row| {
+            let scanned = self.backend.reader().scan(bucket, &[], &[], 0, |key, record| {
                 for part in [bucket.name(), b" "] {
                     hash.update(part);
                 }
-                for (part, end) in [(key, " "), (row, "\n")] {
+                for (part, end) in [(key, " "), (record, "\n")] {
                     hash.update(format!("{} ", part.len()));
-                    hash.update(self.respell(part, [1, 0]));
+                    hash.update(self.substitute(part, [1, 0]));
                     hash.update(end);
                 }
                 ControlFlow::Continue(())
@@ -185,44 +185,47 @@ impl Teller {
 }
 
 /// Decodes a hexadecimal word that ends with a dot.
-fn bytes(word: &str) -> Vec<u8> {
-    let digits = word.trim_end_matches('.');
+fn bytes(token: &str) -> Vec<u8> {
+    let digits = token.trim_end_matches('.');
     let byte = |at| u8::from_str_radix(&digits[at..at + 2], 16).expect("hexadecimal");
     (0..digits.len()).step_by(2).map(byte).collect()
 }
 
 #[test]
-fn every_response_and_every_row_is_that_of_etcd() {
-    Teller::new().tell();
+fn every_response_and_every_record_is_that_of_etcd() {
+    ScenarioRunner::new().run_scenario();
 }
 
-/// The new spellings keep the lengths and the order of the names.
+/// The substitutions keep the lengths and the order of the names.
 #[test]
-fn names_that_are_not_utf8_change_no_response_and_no_row() {
-    let spellings: &[[&[u8]; 2]] = &[
+fn names_that_are_not_utf8_change_no_response_and_no_record() {
+    let substitutions: &[[&[u8]; 2]] = &[
         [b"alice", b"a\xffice"],
         [b"carol", b"caro\xc3"],
         [b"reader", b"re\x80der"],
         [b"writer", b"\xffriter"],
     ];
-    Teller { spellings, ..Teller::new() }.tell();
+    ScenarioRunner { substitutions, ..ScenarioRunner::new() }.run_scenario();
 }
 
 #[test]
 fn names_that_look_alike_in_responses_stay_apart_and_in_the_order_of_their_bytes() {
-    let mut teller = Teller::new();
+    let mut runner = ScenarioRunner::new();
     let names: [&[u8]; 4] = [b"\x80", "\u{fffd}".as_bytes(), b"\xfe", b"\xff"];
     for name in names.into_iter().rev() {
         // The password of a user who has none is not used.
-        assert_eq!(teller.fields(1100, &[name, b"\xff", b"\x08\x01", b"\xff"]), Ok(Answer::Done));
-        assert_eq!(teller.fields(1200, &[name]), Ok(Answer::Done));
-        assert_eq!(teller.fields(1104, &[b"\xff", name]), Ok(Answer::Done));
+        assert_eq!(
+            runner.apply_fields(1100, &[name, b"\xff", b"\x08\x01", b"\xff"]),
+            Ok(Answer::Done)
+        );
+        assert_eq!(runner.apply_fields(1200, &[name]), Ok(Answer::Done));
+        assert_eq!(runner.apply_fields(1104, &[b"\xff", name]), Ok(Answer::Done));
     }
-    assert_eq!(teller.user(b"\xff").roles, names);
-    let shown = vec!["\u{fffd}".to_owned(); names.len()];
-    assert_eq!(teller.fields(1102, &[b"\xff"]), Ok(Answer::UserGet(shown.clone())));
-    assert_eq!(teller.fields(1106, &[]), Ok(Answer::UserList(shown.clone())));
-    assert_eq!(teller.fields(1107, &[]), Ok(Answer::RoleList(shown)));
+    assert_eq!(runner.user(b"\xff").roles, names);
+    let displayed_names = vec!["\u{fffd}".to_owned(); names.len()];
+    assert_eq!(runner.apply_fields(1102, &[b"\xff"]), Ok(Answer::UserGet(displayed_names.clone())));
+    assert_eq!(runner.apply_fields(1106, &[]), Ok(Answer::UserList(displayed_names.clone())));
+    assert_eq!(runner.apply_fields(1107, &[]), Ok(Answer::RoleList(displayed_names)));
 }
 
 #[test]
@@ -243,14 +246,14 @@ fn a_hash_is_decoded_as_by_go() {
         (b"YQ\xff=", None),
     ];
     for (text, hash) in cases {
-        let mut teller = Teller::new();
-        assert_eq!(teller.fields(1100, &[b"old"]), Ok(Answer::Done));
-        let added = teller.fields(1100, &[b"new", b"", b"", text]);
-        let changed = teller.fields(1103, &[b"old", b"", text]);
+        let mut runner = ScenarioRunner::new();
+        assert_eq!(runner.apply_fields(1100, &[b"old"]), Ok(Answer::Done));
+        let added = runner.apply_fields(1100, &[b"new", b"", b"", text]);
+        let changed = runner.apply_fields(1103, &[b"old", b"", text]);
         for (name, response) in [(b"new", added), (b"old", changed)] {
-            let stored = response.map(|_| teller.user(name).password);
+            let stored = response.map(|_| runner.user(name).password);
             assert_eq!(stored.as_deref(), hash.ok_or(&api::Error::NoPasswordUser), "{text:?}");
         }
-        assert_eq!(teller.store.reader().revision(), if hash.is_some() { 4 } else { 2 });
+        assert_eq!(runner.store.reader().revision(), if hash.is_some() { 4 } else { 2 });
     }
 }

@@ -89,19 +89,19 @@ impl Member {
         self.restart();
     }
 
-    fn row(&self, bucket: Bucket, name: &[u8]) -> Bytes {
+    fn record(&self, bucket: Bucket, name: &[u8]) -> Bytes {
         self.backend.get(bucket, name).expect("a disk in memory").expect("a row")
     }
 
     fn stored_permissions(&self, role: &[u8]) -> Vec<Permission> {
-        let row = self.row(Bucket::AuthRoles, role);
-        let role = Role::decode(row.clone()).expect("a role");
-        assert_eq!(role.encode_to_vec(), row);
+        let record = self.record(Bucket::AuthRoles, role);
+        let role = Role::decode(record.clone()).expect("a role");
+        assert_eq!(role.encode_to_vec(), record);
         role.key_permission
     }
 
     fn permissions_of_user(&self, name: &str) -> Vec<Permission> {
-        let user = User::decode(self.row(Bucket::AuthUsers, name.as_bytes())).expect("a user");
+        let user = User::decode(self.record(Bucket::AuthUsers, name.as_bytes())).expect("a user");
         user.roles.iter().flat_map(|role| self.stored_permissions(role)).collect()
     }
 
@@ -142,9 +142,9 @@ fn a_user_takes_no_memory_for_the_permissions_of_a_shared_role() {
         let mut restored = |member: &mut Member| {
             bytes_of(|| stores.push(Store::restore(&mut member.backend).expect("rows"))).1
         };
-        let alone = restored(&mut member);
+        let bytes_without_tenants = restored(&mut member);
         let (_, added) = bytes_of(|| (0..TENANTS).for_each(|number| member.add_tenant(number)));
-        [added, restored(&mut member) - alone]
+        [added, restored(&mut member) - bytes_without_tenants]
     };
     let small = measure(200);
     let large = measure(2000);
@@ -152,10 +152,10 @@ fn a_user_takes_no_memory_for_the_permissions_of_a_shared_role() {
 }
 
 #[test]
-fn a_role_keeps_none_of_its_earlier_rows() {
+fn a_role_keeps_none_of_its_earlier_records() {
     let measure = |permissions: usize| {
         let mut member = with_tenants(0, 0);
-        let (_, kept) = bytes_of(|| {
+        let (_, retained_bytes) = bytes_of(|| {
             // Each revocation leaves an interval that is made from the record.
             for number in 0..permissions {
                 let key = Permission { range_end: Bytes::new(), ..numbered(number) };
@@ -164,7 +164,7 @@ fn a_role_keeps_none_of_its_earlier_rows() {
                 member.revoke("large", key);
             }
         });
-        kept
+        retained_bytes
     };
     let small = measure(50);
     let large = measure(500);
@@ -172,10 +172,10 @@ fn a_role_keeps_none_of_its_earlier_rows() {
 }
 
 #[test]
-fn a_change_of_a_role_allocates_little_beside_its_row() {
+fn a_change_of_a_role_allocates_little_beside_its_record() {
     let measure = |permissions, tenants| {
         let mut member = with_tenants(permissions, tenants);
-        let row = member.row(Bucket::AuthRoles, b"large").len();
+        let record = member.record(Bucket::AuthRoles, b"large").len();
         let changed = numbered(permissions / 2);
         let narrowed = Permission { perm_type: 0, ..changed.clone() };
         [
@@ -183,7 +183,7 @@ fn a_change_of_a_role_allocates_little_beside_its_row() {
             bytes_of(|| drop(member.grant("large", changed).expect("a valid range"))),
             bytes_of(|| drop(member.grant("large", narrowed).expect("a valid range"))),
         ]
-        .map(|(allocated, _)| allocated.saturating_sub(row * 3 / 2))
+        .map(|(allocated, _)| allocated.saturating_sub(record * 3 / 2))
     };
     let small = measure(200, 20);
     for large in [measure(2000, 20), measure(200, 200)] {
@@ -265,12 +265,13 @@ fn compare(reader: &Reader, user: &str, permissions: &[Permission], keys: &[Byte
             for end in (rejected.max(2)..keys.len()).take(2) {
                 expect(&keys[end], permitted[first] && end == rejected);
             }
-            let some = || (first..keys.len()).step_by(2).take(3);
-            let next = |from: &[u8]| some().map(|at| &keys[at][..]).find(|key| *key >= from);
+            let sampled_indexes = || (first..keys.len()).step_by(2).take(3);
+            let next =
+                |from: &[u8]| sampled_indexes().map(|at| &keys[at][..]).find(|key| *key >= from);
             let response = checks.each_key(access, next).is_ok();
             assert_eq!(
                 response,
-                some().all(|at| permitted[at]),
+                sampled_indexes().all(|at| permitted[at]),
                 "seed {seed}: {user} from {key:?}"
             );
         }
