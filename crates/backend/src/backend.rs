@@ -111,14 +111,14 @@ pub struct Backend {
     /// called for it.
     is_expedited: bool,
     /// The number of the frozen batch, until it is committed.
-    in_flight: Option<u64>,
-    batches: u64,
+    in_flight_batch: Option<u64>,
+    last_batch_id: u64,
     consistent_index: ConsistentIndex,
     /// The consistent index in the batch that was frozen last, or in the file if there was none.
-    consistent_index_frozen: ConsistentIndex,
+    frozen_consistent_index: ConsistentIndex,
     last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
-    leaves: Option<Box<bolt::Leaves>>,
+    verified_leaves: Option<Box<bolt::Leaves>>,
 }
 
 /// Makes several writes under one lock: a single call of a reader sees all of them or none.
@@ -152,14 +152,14 @@ impl Backend {
         db.sync_inherited()?;
         let file = db.begin_read();
         let consistent_index = ConsistentIndex::of_file(&file)?;
-        let mut missing = 0;
+        let mut missing_buckets = 0;
         for bucket in Bucket::ALL {
-            missing += usize::from(file.bucket(bucket.name())?.is_none());
+            missing_buckets += usize::from(file.bucket(bucket.name())?.is_none());
         }
         let backend = Self {
             reader: Reader::of_file(file),
             options,
-            pending: missing,
+            pending: missing_buckets,
             pending_bytes: 0,
             frozen_bytes: 0,
             unfinished_bytes: 0,
@@ -171,12 +171,12 @@ impl Backend {
             small_batch_delay: Duration::ZERO,
             commit_tokens: TokenBucket::default(),
             is_expedited: false,
-            in_flight: None,
-            batches: 0,
+            in_flight_batch: None,
+            last_batch_id: 0,
             consistent_index,
-            consistent_index_frozen: consistent_index,
+            frozen_consistent_index: consistent_index,
             last_request: None,
-            leaves: None,
+            verified_leaves: None,
         };
         Ok((backend, Committer::new(disk, db)))
     }
@@ -187,7 +187,7 @@ impl Backend {
     /// a snapshot waits for it.
     pub fn set_leaves(&mut self, leaves: Option<Box<bolt::Leaves>>) {
         self.pending = self.pending.max(1);
-        self.leaves = leaves;
+        self.verified_leaves = leaves;
     }
 
     /// Sets a record.
@@ -278,7 +278,7 @@ impl Backend {
     /// Whether the open batch removes revisions, and waits for the commit of the frozen one.
     #[must_use]
     pub fn has_queued_removals(&self) -> bool {
-        self.in_flight.is_some() && self.removes_revisions
+        self.in_flight_batch.is_some() && self.removes_revisions
     }
 
     /// Whether revisions are removed whose pages the file has not freed yet.
@@ -300,7 +300,7 @@ impl Backend {
     #[must_use]
     pub fn may_wait(&self) -> bool {
         let entries =
-            self.consistent_index.index.saturating_sub(self.consistent_index_frozen.index);
+            self.consistent_index.index.saturating_sub(self.frozen_consistent_index.index);
         self.options.small_batches_wait
             && !self.is_expedited
             && self.pending <= SMALL_BATCH_ROWS
@@ -321,7 +321,7 @@ impl Backend {
     /// committed separately, as in etcd: the next commit can then reuse the pages that this one
     /// frees, while a single commit would need more space in the file.
     pub fn wants_commit(&mut self, now: Duration) -> bool {
-        if self.pending == 0 || self.in_flight.is_some() {
+        if self.pending == 0 || self.in_flight_batch.is_some() {
             return false;
         }
         if self.pending_since.is_none() {
@@ -345,7 +345,7 @@ impl Backend {
     /// batch is committed before.
     #[must_use]
     pub fn next_commit(&self) -> Option<Duration> {
-        if self.pending == 0 || self.in_flight.is_some() {
+        if self.pending == 0 || self.in_flight_batch.is_some() {
             return None;
         }
         let deadline = |since: Duration| since.saturating_add(self.commit_delay());
@@ -355,17 +355,17 @@ impl Backend {
     /// Closes the open batch and returns it for [`Committer::commit`]; its records stay visible.
     /// `None` if there is nothing to write, or if another frozen batch is waiting for its commit.
     pub fn freeze(&mut self) -> Option<Batch> {
-        if self.in_flight.is_some() {
+        if self.in_flight_batch.is_some() {
             return None;
         }
-        if self.consistent_index != self.consistent_index_frozen {
+        if self.consistent_index != self.frozen_consistent_index {
             let ConsistentIndex { index, term } = self.consistent_index;
-            let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
+            let encode_u64 = |encode_u64: u64| Bytes::copy_from_slice(&encode_u64.to_be_bytes());
             let mut writer = self.write();
-            writer.put(Bucket::Meta, CONSISTENT_INDEX_KEY, number(index));
-            writer.put(Bucket::Meta, TERM_KEY, number(term));
+            writer.put(Bucket::Meta, CONSISTENT_INDEX_KEY, encode_u64(index));
+            writer.put(Bucket::Meta, TERM_KEY, encode_u64(term));
             drop(writer);
-            self.consistent_index_frozen = self.consistent_index;
+            self.frozen_consistent_index = self.consistent_index;
         }
         if self.pending == 0 {
             return None;
@@ -383,13 +383,13 @@ impl Backend {
         self.removes_member = false;
         self.rewritten_bytes = 0;
         self.frozen_bytes = std::mem::take(&mut self.pending_bytes);
-        self.batches += 1;
-        self.in_flight = Some(self.batches);
+        self.last_batch_id += 1;
+        self.in_flight_batch = Some(self.last_batch_id);
         Some(Batch {
-            id: self.batches,
+            id: self.last_batch_id,
             overlay,
             last_request: self.last_request,
-            leaves: self.leaves.take(),
+            verified_leaves: self.verified_leaves.take(),
         })
     }
 
@@ -400,8 +400,12 @@ impl Backend {
         let old_file = std::mem::replace(&mut layers.file, committed.file);
         let old_overlay = match committed.batch_id {
             Some(id) => {
-                assert_eq!(self.in_flight, Some(id), "batches are committed as they were frozen");
-                self.in_flight = None;
+                assert_eq!(
+                    self.in_flight_batch,
+                    Some(id),
+                    "batches are committed as they were frozen"
+                );
+                self.in_flight_batch = None;
                 self.frozen_bytes = 0;
                 self.frozen_removes_revisions = false;
                 layers.frozen.take()

@@ -24,7 +24,7 @@ pub struct Batch {
     pub(crate) overlay: Arc<Overlay>,
     pub(crate) last_request: Option<LastRequest>,
     /// See [`Backend::set_leaves`].
-    pub(crate) leaves: Option<Box<bolt::Leaves>>,
+    pub(crate) verified_leaves: Option<Box<bolt::Leaves>>,
 }
 
 /// The result of a commit or of a defragmentation, for
@@ -124,7 +124,7 @@ impl<D: Disk> Committer<D> {
         batch: Batch,
         mut on_step: impl FnMut(CommitStep),
     ) -> Result<Committed, Error> {
-        if let Some(leaves) = &batch.leaves {
+        if let Some(leaves) = &batch.verified_leaves {
             self.db.find_free_pages(leaves)?;
         }
         self.db.set_note(batch.last_request.map(LastRequest::to_note));
@@ -156,7 +156,8 @@ impl<D: Disk> Committer<D> {
         let file = self.view();
         let dir = file.path().parent().unwrap_or(Path::new("."));
         let needed_bytes = file.size() / CHECKSUM_SPACE_DIVISOR + CHECKSUM_SPARE_BYTES;
-        if !file.is_sealed() && self.disk.free_bytes(dir).unwrap_or(u64::MAX) >= needed_bytes {
+        let lacks_space = || self.disk.free_bytes(dir).is_some_and(|free| free < needed_bytes);
+        if !file.is_sealed() && !lacks_space() {
             self.db.seal(progress)?;
             backend.handle_committed(self.committed(None));
         }

@@ -23,12 +23,12 @@ pub fn defrag_space(in_use: u64) -> u64 {
     in_use + RESERVE_BYTES.min(in_use / 3)
 }
 
-/// A defragmentation that has begun.
+/// A defragmentation in progress.
 #[derive(Debug)]
 pub(crate) struct Defrag<D: Disk> {
     db: bolt::Db<D>,
     /// The file of `db`, if it is to be fsynced. `db` itself would fsync twice in each step.
-    synced_file: Option<D::File>,
+    file_to_sync: Option<D::File>,
     copier: bolt::Copier,
     /// How many bytes must be copied by the end of the next step, so that the copy catches up with
     /// the commits.
@@ -45,11 +45,11 @@ struct TempFile<D: Disk> {
 }
 
 impl<D: Disk> Defrag<D> {
-    /// Creates the new file beside that of `old`. Each copy needs its own `number`, because a
-    /// disk's layer still knows `old` by the name that it had as a copy. Startup removes what a
+    /// Creates the new file beside that of `old_db`. Each copy needs its own `number`, because a
+    /// disk's layer still knows `old_db` by the name that it had as a copy. Startup removes what a
     /// crash has left.
-    pub(crate) fn start(disk: &D, old: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
-        let path = old.path().with_file_name(format!("db.tmp.{number}"));
+    pub(crate) fn start(disk: &D, old_db: &bolt::Db<D>, number: u64) -> Result<Self, Error> {
+        let path = old_db.path().with_file_name(format!("db.tmp.{number}"));
         match disk.remove(&path) {
             Err(err) if err.kind() == ErrorKind::NotFound => {}
             result => result.map_err(|source| Error::disk("remove", &path, source))?,
@@ -57,13 +57,13 @@ impl<D: Disk> Defrag<D> {
         let temp_file = TempFile { disk: disk.clone(), path: path.clone() };
         // DIFF(etcd): etcd uses the page size of the host, with which the copy can be larger than
         // the original.
-        let page_size = old.begin_read().page_size();
-        let options = bolt::Options { page_size, no_sync: true, ..old.options().clone() };
+        let page_size = old_db.begin_read().page_size();
+        let options = bolt::Options { page_size, no_sync: true, ..old_db.options().clone() };
         let mut db = bolt::Db::open(disk.clone(), &path, options)?;
-        if old.begin_read().is_sealed() {
+        if old_db.begin_read().is_sealed() {
             db.seal(|_| ())?;
         }
-        let synced_file = if old.options().no_sync {
+        let file_to_sync = if old_db.options().no_sync {
             None
         } else {
             let file = disk.open(&path, Open::ReadWrite);
@@ -71,27 +71,27 @@ impl<D: Disk> Defrag<D> {
         };
         let reserve_bytes = RESERVE_BYTES.min(temp_file.free_bytes() / 4);
         let copier = bolt::Copier::default();
-        Ok(Self { db, synced_file, copier, target_bytes: 0, reserve_bytes, temp_file })
+        Ok(Self { db, file_to_sync, copier, target_bytes: 0, reserve_bytes, temp_file })
     }
 
     /// Copies about `bytes` bytes, and fsyncs them so that a WAL fsync never waits behind much
     /// data. Returns whether the copy is complete.
-    pub(crate) fn step(&mut self, old: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
-        self.db.set_note(old.note());
+    pub(crate) fn step(&mut self, old_file: &bolt::ReadTx, bytes: usize) -> Result<bool, Error> {
+        self.db.set_note(old_file.note());
         let is_complete = loop {
             let free_bytes = self.temp_file.free_bytes();
             if free_bytes < self.reserve_bytes {
-                let path = old.path().to_owned();
-                let needed_bytes = old.size_in_use();
+                let path = old_file.path().to_owned();
+                let needed_bytes = old_file.size_in_use();
                 return Err(Error::NoSpace { path, needed_bytes });
             }
-            let is_complete = self.copier.step(old, &mut self.db, bytes)?;
+            let is_complete = self.copier.step(old_file, &mut self.db, bytes)?;
             if is_complete || self.copied_bytes() >= self.target_bytes {
                 break is_complete;
             }
         };
         self.target_bytes = self.copied_bytes();
-        match &self.synced_file {
+        match &self.file_to_sync {
             None => {}
             Some(_) if is_complete => self.db.sync()?,
             Some(file) => {
@@ -118,20 +118,21 @@ impl<D: Disk> Defrag<D> {
         self.copier.copied_bytes()
     }
 
-    /// Replaces `old` with the completed copy.
-    pub(crate) fn replace(mut self, old: &mut bolt::Db<D>) -> Result<(), Error> {
-        let renamed = self.db.rename(old.path());
+    /// Replaces `old_db` with the completed copy.
+    pub(crate) fn replace(mut self, old_db: &mut bolt::Db<D>) -> Result<(), Error> {
+        let rename_result = self.db.rename(old_db.path());
         if known_bugs::known_bug!("commit-to-file-before-defrag") {
-            return Ok(renamed?);
+            return Ok(rename_result?);
         }
-        if self.db.path() == old.path() {
-            *old = self.db;
+        if self.db.path() == old_db.path() {
+            *old_db = self.db;
         }
-        Ok(renamed?)
+        Ok(rename_result?)
     }
 }
 
 impl<D: Disk> TempFile<D> {
+    /// The free space on the file's disk. If it cannot be determined, it counts as unlimited.
     fn free_bytes(&self) -> u64 {
         self.disk.free_bytes(self.path.parent().unwrap_or(Path::new("."))).unwrap_or(u64::MAX)
     }

@@ -12,7 +12,7 @@ use crate::Bucket;
 use crate::reader::is_below;
 
 /// The number of deletions that take about 50 µs.
-const STEP_DELETES: usize = 64;
+const DELETES_PER_STEP: usize = 64;
 
 /// The records of one batch, by bucket.
 #[derive(Debug, Default)]
@@ -81,7 +81,7 @@ impl Overlay {
 
     /// Sets and removes the records of a bucket in a file, in ascending order while `should_write`
     /// holds for their keys. Creates the bucket if it is missing. Calls `on_deletes` after every
-    /// [`STEP_DELETES`] removals.
+    /// [`DELETES_PER_STEP`] removals.
     pub(crate) fn write<D: platform::Disk>(
         &self,
         bucket: Bucket,
@@ -101,7 +101,7 @@ impl Overlay {
                 Some(value) => file_bucket.put_shared(key.as_slice(), value)?,
                 None => deletes.push(key.as_slice()),
             }
-            if deletes.len() == STEP_DELETES {
+            if deletes.len() == DELETES_PER_STEP {
                 file_bucket.delete_many(&deletes)?;
                 deletes.clear();
                 on_deletes();

@@ -66,7 +66,7 @@ impl Reader {
         mut visit: impl FnMut(usize, Option<Row<'_>>) -> ControlFlow<()>,
     ) -> Result<(), Error> {
         let layers = self.layers.read();
-        let open: Vec<Option<Option<Bytes>>> = if layers.open.is_empty() {
+        let in_open_batch: Vec<Option<Option<Bytes>>> = if layers.open.is_empty() {
             Vec::new()
         } else {
             let record = |(bucket, key): &(Bucket, K)| {
@@ -79,14 +79,14 @@ impl Reader {
         drop(layers);
         let in_file = immutable.get_many_from_file(keys)?;
         for (index, (bucket, key)) in keys.iter().enumerate() {
-            let flow = match (open.get(index), in_file.get(index)) {
+            let flow = match (in_open_batch.get(index), in_file.get(index)) {
                 (Some(Some(record)), _) => visit(index, record.as_ref().map(Row::Memory)),
                 (_, Some(value)) => {
-                    let record = immutable.get_frozen(*bucket, key.as_ref());
-                    visit(
-                        index,
-                        record.unwrap_or(value.map(|value| Row::File(value, &immutable.file))),
-                    )
+                    let record = match immutable.get_frozen(*bucket, key.as_ref()) {
+                        Some(frozen_record) => frozen_record,
+                        None => value.map(|value| Row::File(value, &immutable.file)),
+                    };
+                    visit(index, record)
                 }
                 (_, None) => visit(index, immutable.get(*bucket, key.as_ref())?),
             };
@@ -151,12 +151,12 @@ impl Reader {
     ) -> Result<Option<Box<bolt::Leaves>>, Error> {
         let limit = if limit == 0 { usize::MAX } else { limit };
         let layers = self.layers.read();
-        let open = layers.open.bucket(bucket).clone_range(from, to, limit);
+        let open_records = layers.open.bucket(bucket).clone_range(from, to, limit);
         let immutable = layers.immutable();
         drop(layers);
 
-        let mut open =
-            open.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).peekable();
+        let mut open_records =
+            open_records.iter().map(|(key, value)| (key.as_slice(), value.as_deref())).peekable();
         let frozen = immutable.frozen.as_ref().map(|frozen| frozen.bucket(bucket).iter_from(from));
         let mut frozen = frozen
             .into_iter()
@@ -175,7 +175,7 @@ impl Reader {
         loop {
             // The next key is the least one of the three layers; if several layers have it, the
             // newest record counts.
-            let heads = [open.peek().copied(), frozen.peek().copied(), file.head()];
+            let heads = [open_records.peek().copied(), frozen.peek().copied(), file.head()];
             let Some(key) = heads.iter().flatten().map(|(key, _)| *key).min() else { break };
             let versions = || heads.iter().flatten().filter(|(head, _)| *head == key);
             let mut newest = versions().next();
@@ -186,7 +186,7 @@ impl Reader {
                 newest = versions().find(|(_, value)| value.is_some());
             }
             let value = newest.and_then(|(_, value)| *value);
-            open.next_if(|(head, _)| *head == key);
+            open_records.next_if(|(head, _)| *head == key);
             frozen.next_if(|(head, _)| *head == key);
             if let Some(value) = value {
                 remaining -= 1;

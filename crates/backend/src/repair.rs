@@ -70,8 +70,12 @@ impl Mender {
         while self.corrupted_pages.len() < FAILURES_MAX
             && let Some(page) = pages.next()
         {
-            let Some(response) = encode_request(&page).map_or(Some(Bytes::new()), &mut fetch)
-            else {
+            let response = match encode_request(&page) {
+                Some(request) => fetch(request),
+                // No other database has this page, so the source is not queried.
+                None => Some(Bytes::new()),
+            };
+            let Some(response) = response else {
                 self.corrupted_pages.push(page);
                 break;
             };

@@ -21,7 +21,7 @@ const EXPEDITED_STEP_BYTES: u64 = 64 << 20;
 const RECHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
-struct Pass {
+struct ScrubPass {
     scrub: Scrub,
     is_expedited: bool,
     /// Later revisions are left to the next pass. Clients may write them faster than it reads, and
@@ -29,7 +29,7 @@ struct Pass {
     last_revision: i64,
 }
 
-impl Pass {
+impl ScrubPass {
     fn skip_later_revisions(&mut self) {
         if let Some([bucket, key]) = self.scrub.position()
             && bucket == Bucket::Key.name()
@@ -43,17 +43,17 @@ impl Pass {
 
     /// Encodes the last revision, each part of the position after its length, and a checksum.
     fn encode(&self) -> Option<Vec<u8>> {
-        let mut record = self.last_revision.to_be_bytes().to_vec();
+        let mut checkpoint = self.last_revision.to_be_bytes().to_vec();
         for part in self.scrub.position()? {
-            record.put_u32(part.len() as u32);
-            record.put_slice(part);
+            checkpoint.put_u32(part.len() as u32);
+            checkpoint.put_slice(part);
         }
-        record.put_u32(crc32c::crc32c(&record));
-        Some(record)
+        checkpoint.put_u32(crc32c::crc32c(&checkpoint));
+        Some(checkpoint)
     }
 
-    fn decode(record: &[u8]) -> Option<Self> {
-        let (mut rest, checksum) = record.split_last_chunk()?;
+    fn decode(checkpoint: &[u8]) -> Option<Self> {
+        let (mut rest, checksum) = checkpoint.split_last_chunk()?;
         if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
             return None;
         }
@@ -76,10 +76,10 @@ pub struct Scrubber {
     /// The time between the beginnings of two passes; zero for none.
     interval: Duration,
     next_pass_at: Duration,
-    pass: Option<Pass>,
-    stepped_at: Duration,
+    pass: Option<ScrubPass>,
+    last_step_at: Duration,
     /// The store's current revision.
-    revision: i64,
+    current_revision: i64,
     /// By bucket and first key.
     corrupted_pages: BTreeMap<(Vec<Vec<u8>>, Vec<u8>), Hole>,
     recheck_at: Duration,
@@ -99,8 +99,8 @@ impl Scrubber {
             interval,
             next_pass_at: now + Self::delay(interval),
             pass: None,
-            stepped_at: now,
-            revision: i64::MAX,
+            last_step_at: now,
+            current_revision: i64::MAX,
             corrupted_pages: BTreeMap::new(),
             recheck_at: now,
             bytes: 0,
@@ -127,8 +127,8 @@ impl Scrubber {
     }
 
     /// Continues the pass of an earlier process. Returns false for a corrupted checkpoint.
-    pub fn resume(&mut self, record: &[u8], now: Duration) -> bool {
-        let Some(pass) = Pass::decode(record) else { return false };
+    pub fn resume(&mut self, checkpoint: &[u8], now: Duration) -> bool {
+        let Some(pass) = ScrubPass::decode(checkpoint) else { return false };
         if !self.interval.is_zero() {
             self.pass = Some(pass);
             // The pass may have run for half of the interval already.
@@ -140,14 +140,17 @@ impl Scrubber {
     /// Sets the store's current revision. A pass stops at the revision that was current when it
     /// started.
     pub fn set_revision(&mut self, revision: i64) {
-        self.revision = revision;
+        self.current_revision = revision;
     }
 
     /// Starts a fast scan for all corruption that reads can hit. A pass in progress restarts
     /// afterwards.
     pub fn hurry(&mut self) {
-        let expedited =
-            Pass { scrub: Scrub::new(Medium::Map), is_expedited: true, last_revision: i64::MAX };
+        let expedited = ScrubPass {
+            scrub: Scrub::new(Medium::Map),
+            is_expedited: true,
+            last_revision: i64::MAX,
+        };
         if self.pass.replace(expedited).is_some_and(|pass| !pass.is_expedited) {
             self.next_pass_at = Duration::ZERO;
         }
@@ -172,21 +175,25 @@ impl Scrubber {
         if self.pass.is_none() && now >= self.next_pass_at && !self.interval.is_zero() {
             self.next_pass_at = now.saturating_add(self.interval);
             let scrub = Scrub::new(Medium::Disk);
-            self.pass = Some(Pass { scrub, is_expedited: false, last_revision: self.revision });
+            self.pass = Some(ScrubPass {
+                scrub,
+                is_expedited: false,
+                last_revision: self.current_revision,
+            });
         }
         let paced_bytes = self.step_bytes(file, now);
-        self.stepped_at = now;
+        self.last_step_at = now;
         let pass = self.pass.as_mut()?;
         pass.skip_later_revisions();
-        let Pass { scrub, is_expedited, .. } = pass;
+        let ScrubPass { scrub, is_expedited, .. } = pass;
         let bytes_before = scrub.bytes();
         for page in scrub.step(file, if *is_expedited { EXPEDITED_STEP_BYTES } else { paced_bytes })
         {
             let location = (page.bucket.clone(), page.from.clone());
-            let previous = self.corrupted_pages.get(&location).map(|old| &old.damage);
-            if previous
-                .is_none_or(|old| old.page != page.damage.page || old.what != page.damage.what)
-            {
+            let is_already_reported = self.corrupted_pages.get(&location).is_some_and(|old| {
+                old.damage.page == page.damage.page && old.damage.what == page.damage.what
+            });
+            if !is_already_reported {
                 on_corruption(&page);
             }
             self.corrupted_pages.insert(location, page);
@@ -203,7 +210,7 @@ impl Scrubber {
     /// A pass takes half of the interval, which leaves time for a file that grows. On a slow disk
     /// there are fewer steps, so each reads more.
     fn step_bytes(&self, file: &ReadTx, now: Duration) -> u64 {
-        let step_time = now.saturating_sub(self.stepped_at).clamp(Self::PAUSE, STEP_TIME_MAX);
+        let step_time = now.saturating_sub(self.last_step_at).clamp(Self::PAUSE, STEP_TIME_MAX);
         let steps = ((self.interval / 2).as_millis() / step_time.as_millis()) as u64;
         (file.size_in_use() / steps.max(1)).clamp(STEP_BYTES_MIN, EXPEDITED_STEP_BYTES)
     }

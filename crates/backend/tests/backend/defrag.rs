@@ -17,26 +17,26 @@ const PATH: &str = "/d/db";
 
 /// Makes a single operation fail.
 #[derive(Clone, Debug)]
-struct Hiccup {
+struct SingleFault {
     /// How many operations come before the one that fails; negative once it is over.
-    left: Arc<AtomicI64>,
+    remaining_operations: Arc<AtomicI64>,
 }
 
-impl Hiccup {
+impl SingleFault {
     fn new() -> Self {
-        Self { left: Arc::new(AtomicI64::new(-1)) }
+        Self { remaining_operations: Arc::new(AtomicI64::new(-1)) }
     }
 
     fn fail_after(&self, operations: i64) {
-        self.left.store(operations, Ordering::Relaxed);
+        self.remaining_operations.store(operations, Ordering::Relaxed);
     }
 
-    fn is_over(&self) -> bool {
-        self.left.load(Ordering::Relaxed) < 0
+    fn has_fired(&self) -> bool {
+        self.remaining_operations.load(Ordering::Relaxed) < 0
     }
 }
 
-impl Layer for Hiccup {
+impl Layer for SingleFault {
     fn before(&self, _: &Path, call: Call<'_>) -> io::Result<()> {
         let is_safe = matches!(
             call,
@@ -50,7 +50,7 @@ impl Layer for Hiccup {
                 | Call::Unlock
                 | Call::IsReadElsewhere
         );
-        if !is_safe && self.left.fetch_sub(1, Ordering::Relaxed) == 0 {
+        if !is_safe && self.remaining_operations.fetch_sub(1, Ordering::Relaxed) == 0 {
             return Err(ErrorKind::StorageFull.into());
         }
         Ok(())
@@ -65,8 +65,8 @@ fn open<D: Disk>(disk: D) -> (Backend, Committer<D>) {
 
 fn commit<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>) {
     let batch = backend.freeze().expect("something to write");
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
 }
 
 fn fill<D: Disk>(backend: &mut Backend, committer: &mut Committer<D>, records: u32) {
@@ -106,16 +106,16 @@ fn free_pages_are_reclaimed_while_reads_continue() {
     // its records stay visible.
     backend.put(Bucket::Lease, b"open", Bytes::from_static(b"1"));
     let batch = backend.freeze().expect("a row");
-    let done = committer.defrag().expect("defrag");
+    let committed = committer.defrag().expect("defrag");
     assert_eq!(keys(&backend), expected);
     assert_eq!(backend.size(), size);
-    backend.handle_committed(done);
+    backend.handle_committed(committed);
     assert!(backend.size() < size / 3, "{} of {size}", backend.size());
     assert_eq!(keys(&backend), expected);
     assert_eq!(backend::hash(&old, |_, _| false).expect("hash"), hash.expect("hash"));
     assert_eq!(backend.get(Bucket::Lease, b"open").expect("get").as_deref(), Some(&b"1"[..]));
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
     assert_eq!(backend.get(Bucket::Lease, b"open").expect("get").as_deref(), Some(&b"1"[..]));
     assert_eq!(disk.list(Path::new("/d")).expect("list"), ["db"]);
     drop((backend, committer, old));
@@ -131,19 +131,19 @@ fn a_failed_defragmentation_leaves_the_old_file() {
     let expected: Vec<u32> = (0..400).step_by(8).collect();
     let mut failures = 0;
     for after in 0.. {
-        let disk = Layered::new(MemDisk::new(), Hiccup::new());
+        let disk = Layered::new(MemDisk::new(), SingleFault::new());
         let (mut backend, mut committer) = open(disk.clone());
         fill(&mut backend, &mut committer, 400);
         disk.layer().fail_after(after);
         let result = committer.defrag();
-        let struck = disk.layer().is_over();
+        let fault_fired = disk.layer().has_fired();
         disk.layer().fail_after(-1);
         assert_eq!(disk.list(Path::new("/d")).expect("list"), ["db"], "operation {after}");
         match result {
-            Ok(done) => {
-                backend.handle_committed(done);
+            Ok(committed) => {
+                backend.handle_committed(committed);
                 assert_eq!(keys(&backend), expected);
-                if !struck {
+                if !fault_fired {
                     assert!(failures > 8, "{failures} operations can fail");
                     return;
                 }
@@ -156,7 +156,7 @@ fn a_failed_defragmentation_leaves_the_old_file() {
                 backend.put(Bucket::Lease, b"later", Bytes::from_static(b"1"));
                 let batch = backend.freeze().expect("a row");
                 match committer.commit(batch) {
-                    Ok(done) => backend.handle_committed(done),
+                    Ok(committed) => backend.handle_committed(committed),
                     Err(failed) => assert!(text.starts_with("sync folder"), "{text}: {failed}"),
                 }
             }
@@ -174,8 +174,8 @@ fn commits_after_a_defragmentation_are_durable() {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = open(disk.clone());
     fill(&mut backend, &mut committer, 100);
-    let done = committer.defrag().expect("defrag");
-    backend.handle_committed(done);
+    let committed = committer.defrag().expect("defrag");
+    backend.handle_committed(committed);
     backend.set_consistent_index(9, 1);
     commit(&mut backend, &mut committer);
     let (backend, _committer) = open(disk.crashed());
@@ -196,16 +196,16 @@ fn reads_stay_consistent_while_records_move_between_layers() {
             scope.spawn(|| {
                 let mut newest = 0;
                 while !stop.load(Ordering::Relaxed) {
-                    let mut seen = Vec::new();
+                    let mut values = Vec::new();
                     let visit = |_, record: Option<Row<'_>>| {
                         let number = record.and_then(|record| (*record).try_into().ok());
-                        seen.push(number.map_or(0, u64::from_be_bytes));
+                        values.push(number.map_or(0, u64::from_be_bytes));
                         ControlFlow::Continue(())
                     };
                     reader.get_many(&pair, visit).expect("get many");
-                    assert_eq!(seen[0], seen[1], "one of two");
-                    assert!(seen[0] >= newest, "back in time");
-                    newest = seen[0];
+                    assert_eq!(values[0], values[1], "one of two");
+                    assert!(values[0] >= newest, "back in time");
+                    newest = values[0];
                     let visit = |_: &[u8], value: &[u8]| {
                         let number = u64::from_be_bytes(value.try_into().expect("eight bytes"));
                         assert!(number >= newest, "back in time");
@@ -224,8 +224,8 @@ fn reads_stay_consistent_while_records_move_between_layers() {
             match round % 8 {
                 3 => commit(&mut backend, &mut committer),
                 7 if round % 64 == 63 => {
-                    let done = committer.defrag().expect("defrag");
-                    backend.handle_committed(done);
+                    let committed = committer.defrag().expect("defrag");
+                    backend.handle_committed(committed);
                 }
                 _ => {}
             }
@@ -279,9 +279,9 @@ fn a_defragmentation_overtakes_commits_that_are_larger_than_its_steps() {
     fill(&mut backend, &mut committer, 800);
     let mut expected = keys(&backend);
     let mut records = 800..1000_u32;
-    let done = loop {
-        if let DefragProgress::Finished(done) = committer.defrag_step(1).expect("a step") {
-            break done;
+    let committed = loop {
+        if let DefragProgress::Finished(committed) = committer.defrag_step(1).expect("a step") {
+            break committed;
         }
         assert!(!records.is_empty(), "the copy falls behind");
         for record in records.by_ref().take(10) {
@@ -290,15 +290,15 @@ fn a_defragmentation_overtakes_commits_that_are_larger_than_its_steps() {
         }
         commit(&mut backend, &mut committer);
     };
-    backend.handle_committed(done);
+    backend.handle_committed(committed);
     assert_eq!(keys(&backend), expected);
 }
 
 /// Rejects writes to the new file of a defragmentation while it is set.
 #[derive(Clone, Debug, Default)]
-struct FullCopy(Arc<AtomicBool>);
+struct CopyDiskFull(Arc<AtomicBool>);
 
-impl Layer for FullCopy {
+impl Layer for CopyDiskFull {
     fn before(&self, path: &Path, call: Call<'_>) -> io::Result<()> {
         let is_copy = path != Path::new(PATH) && matches!(call, Call::WriteAllAt { .. });
         if is_copy && self.0.load(Ordering::Relaxed) {
@@ -311,7 +311,7 @@ impl Layer for FullCopy {
 
 #[test]
 fn a_commit_succeeds_although_the_new_file_rejects_it() {
-    let disk = Layered::new(MemDisk::new(), FullCopy::default());
+    let disk = Layered::new(MemDisk::new(), CopyDiskFull::default());
     let (mut backend, mut committer) = open(disk.clone());
     fill(&mut backend, &mut committer, 80);
     committer.defrag_step(500).expect("a step");

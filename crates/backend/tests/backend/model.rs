@@ -41,7 +41,7 @@ enum Op {
     /// One step of a defragmentation, of this many bytes.
     DefragStep(usize),
     Scan(Bucket, u16, u16, usize),
-    Lend(Bucket, u16),
+    ZeroCopyRead(Bucket, u16),
 }
 
 fn op() -> impl Strategy<Value = Op> {
@@ -59,7 +59,7 @@ fn op() -> impl Strategy<Value = Op> {
         6 => (0..600_usize).prop_map(Op::DefragStep),
         6 => (bucket.clone(), key.clone(), key.clone(), 0..20_usize)
             .prop_map(|(bucket, from, to, limit)| Op::Scan(bucket, from, to, limit)),
-        3 => (bucket, key).prop_map(|(bucket, key)| Op::Lend(bucket, key)),
+        3 => (bucket, key).prop_map(|(bucket, key)| Op::ZeroCopyRead(bucket, key)),
     ]
 }
 
@@ -69,26 +69,35 @@ fn key_bytes(key: u16) -> Vec<u8> {
 }
 
 /// A backend with its committer, and the batch or the result that is passed between them.
-struct Run {
+struct Harness {
     backend: Backend,
     committer: Committer<MemDisk>,
     model: Model,
     frozen: Option<Batch>,
-    done: Option<Committed>,
+    committed: Option<Committed>,
     appended: u16,
     writes: u64,
-    /// The records that were lent, and copies of them from that time.
-    lent: Vec<(Bytes, Bytes)>,
+    /// The values of zero-copy reads, and copies of them from that time.
+    zero_copy_values: Vec<(Bytes, Bytes)>,
 }
 
-impl Run {
+impl Harness {
     fn new(disk: &MemDisk) -> Self {
         let (backend, committer) = open(disk);
         let model = Model::new();
         let frozen = None;
-        let done = None;
+        let committed = None;
         let zero_copy = Vec::new();
-        Self { backend, committer, model, frozen, done, appended: 400, writes: 0, lent: zero_copy }
+        Self {
+            backend,
+            committer,
+            model,
+            frozen,
+            committed,
+            appended: 400,
+            writes: 0,
+            zero_copy_values: zero_copy,
+        }
     }
 
     fn put(&mut self, bucket: Bucket, key: u16) {
@@ -120,39 +129,39 @@ impl Run {
             Op::Freeze => {
                 self.backend.set_consistent_index(self.writes, 1);
                 let batch = self.backend.freeze();
-                assert!(batch.is_none() || (self.frozen.is_none() && self.done.is_none()));
+                assert!(batch.is_none() || (self.frozen.is_none() && self.committed.is_none()));
                 self.frozen = self.frozen.take().or(batch);
             }
             Op::Commit => {
                 if let Some(batch) = self.frozen.take() {
-                    self.done = Some(self.committer.commit(batch).expect("commit"));
+                    self.committed = Some(self.committer.commit(batch).expect("commit"));
                 }
             }
             Op::Committed => {
-                if let Some(done) = self.done.take() {
-                    self.backend.handle_committed(done);
+                if let Some(committed) = self.committed.take() {
+                    self.backend.handle_committed(committed);
                 }
             }
             Op::Defrag => {
                 self.step(&Op::Committed);
-                self.done = Some(self.committer.defrag().expect("defrag"));
+                self.committed = Some(self.committer.defrag().expect("defrag"));
                 self.step(&Op::Committed);
             }
             Op::DefragStep(bytes) => {
                 self.step(&Op::Committed);
                 let progress = self.committer.defrag_step(bytes).expect("a step");
-                if let backend::DefragProgress::Finished(done) = progress {
-                    self.backend.handle_committed(done);
+                if let backend::DefragProgress::Finished(committed) = progress {
+                    self.backend.handle_committed(committed);
                 }
             }
             Op::Scan(bucket, from, to, limit) => {
                 verify_scan(&self.backend.reader(), &self.model, bucket, from, to, limit);
             }
-            Op::Lend(bucket, key) => {
+            Op::ZeroCopyRead(bucket, key) => {
                 let visit = |_, record: Option<Row<'_>>| {
                     let record =
                         record.map(|record| (record.lend(), Bytes::copy_from_slice(&record)));
-                    self.lent.extend(record);
+                    self.zero_copy_values.extend(record);
                     ControlFlow::Continue(())
                 };
                 let keys = [(bucket, key_bytes(key))];
@@ -226,22 +235,22 @@ proptest! {
     #[test]
     fn a_read_sees_what_was_written(ops in prop::collection::vec(op(), 1..80)) {
         let disk = MemDisk::new();
-        let mut run = Run::new(&disk);
+        let mut harness = Harness::new(&disk);
         for op in &ops {
-            run.step(op);
+            harness.step(op);
         }
-        verify(&run.backend, &run.model);
+        verify(&harness.backend, &harness.model);
         for op in [Op::Commit, Op::Committed, Op::Freeze, Op::Commit, Op::Committed] {
-            run.step(&op);
-            verify(&run.backend, &run.model);
+            harness.step(&op);
+            verify(&harness.backend, &harness.model);
         }
-        prop_assert!(bolt::check(&run.backend.reader().snapshot()).is_empty());
-        for (lent, was) in &run.lent {
-            prop_assert_eq!(lent, was, "what is lent stays as it is");
+        prop_assert!(bolt::check(&harness.backend.reader().snapshot()).is_empty());
+        for (zero_copy_values, expected) in &harness.zero_copy_values {
+            prop_assert_eq!(zero_copy_values, expected, "what is lent stays as it is");
         }
-        let model = run.model;
-        let writes = run.writes;
-        drop((run.backend, run.committer));
+        let model = harness.model;
+        let writes = harness.writes;
+        drop((harness.backend, harness.committer));
         let (backend, _committer) = open(&disk);
         verify(&backend, &model);
         prop_assert_eq!(backend.consistent_index(), ConsistentIndex { index: writes, term: 1 });
@@ -256,7 +265,7 @@ proptest! {
     ) {
         for after in 0.. {
             let disk = MemDisk::new();
-            let mut run = Run::new(&disk);
+            let mut harness = Harness::new(&disk);
             // The states by their consistent index, which here counts the writes.
             let mut states = BTreeMap::from([(0, Model::new())]);
             let mut durable = 0;
@@ -265,18 +274,18 @@ proptest! {
             for batch in &batches {
                 for op in batch {
                     if matches!(op, Op::Put(..) | Op::Append(_) | Op::Delete(..)) {
-                        run.step(op);
+                        harness.step(op);
                     }
                 }
-                states.insert(run.writes, run.model.clone());
-                run.backend.set_consistent_index(run.writes, 1);
-                let Some(batch) = run.backend.freeze() else { continue };
-                let result = run.committer.commit(batch).and_then(|done| {
-                    durable = run.writes;
-                    run.backend.handle_committed(done);
+                states.insert(harness.writes, harness.model.clone());
+                harness.backend.set_consistent_index(harness.writes, 1);
+                let Some(batch) = harness.backend.freeze() else { continue };
+                let result = harness.committer.commit(batch).and_then(|committed| {
+                    durable = harness.writes;
+                    harness.backend.handle_committed(committed);
                     if defrag {
-                        let done = run.committer.defrag()?;
-                        run.backend.handle_committed(done);
+                        let committed = harness.committer.defrag()?;
+                        harness.backend.handle_committed(committed);
                     }
                     Ok(())
                 });
@@ -285,8 +294,8 @@ proptest! {
                     break;
                 }
             }
-            verify(&run.backend, &run.model);
-            drop((run.backend, run.committer));
+            verify(&harness.backend, &harness.model);
+            drop((harness.backend, harness.committer));
             disk.set_fault(None);
             for disk in [disk.crashed(), disk] {
                 let (backend, _committer) = open(&disk);
@@ -313,14 +322,16 @@ fn a_batch_is_due_when_it_is_full_or_old() {
     let batch = backend.freeze().expect("buckets");
     assert!(batch.is_empty());
     assert!(backend.freeze().is_none());
-    let done = committer.commit(batch).expect("commit");
+    let committed = committer.commit(batch).expect("commit");
     assert_eq!(backend.size(), 4 * 4096);
-    backend.handle_committed(done);
+    backend.handle_committed(committed);
     assert_eq!(backend.size(), 5 * 4096);
     let names: Vec<_> = Bucket::ALL.iter().map(|bucket| bucket.name()).collect();
     let tx = backend.reader().snapshot();
-    let found = tx.buckets().expect("buckets");
-    assert!(names.iter().all(|name| found.contains(name)) && found.len() == names.len());
+    let bucket_names = tx.buckets().expect("buckets");
+    assert!(
+        names.iter().all(|name| bucket_names.contains(name)) && bucket_names.len() == names.len()
+    );
 
     assert!(!backend.wants_commit(at(1000)), "nothing to write");
     backend.put(Bucket::Key, b"a", Bytes::new());
@@ -334,8 +345,8 @@ fn a_batch_is_due_when_it_is_full_or_old() {
     assert_eq!((batch.len(), backend.pending()), (2, 0));
     (0..3).for_each(|_| backend.put(Bucket::Key, b"c", Bytes::new()));
     assert!(!backend.wants_commit(at(2000)), "one batch at a time");
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
     assert!(backend.wants_commit(at(2000)));
     assert!(backend.size_in_use() <= backend.size());
 }
@@ -345,14 +356,14 @@ fn an_index_alone_is_written_on_request() {
     let disk = MemDisk::new();
     let (mut backend, mut committer) = open(&disk);
     let batch = backend.freeze().expect("buckets");
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
     assert!(backend.freeze().is_none());
     backend.set_consistent_index(0x0102, 3);
     assert!(!backend.wants_commit(Duration::from_secs(9)));
     let batch = backend.freeze().expect("index");
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
     let record = |key: &[u8]| backend.get(Bucket::Meta, key).expect("get");
     assert_eq!(record(b"consistent_index").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 1, 2][..]));
     assert_eq!(record(b"term").as_deref(), Some(&[0, 0, 0, 0, 0, 0, 0, 3][..]));
@@ -372,8 +383,8 @@ fn the_hash_goes_over_names_keys_and_values() {
     backend.put(Bucket::Meta, b"storageVersion", Bytes::from_static(b"3.7.0"));
     backend.set_consistent_index(0, 7);
     let batch = backend.freeze().expect("rows");
-    let done = committer.commit(batch).expect("commit");
-    backend.handle_committed(done);
+    let committed = committer.commit(batch).expect("commit");
+    backend.handle_committed(committed);
     let tx = backend.reader().snapshot();
     let local = b"alarmauthauthRolesauthUsersclusterkeyk1v1k2v2leasemembersmembers_removed\
         metaconfState{}";
@@ -383,9 +394,9 @@ fn the_hash_goes_over_names_keys_and_values() {
     assert_eq!(backend::hash(&tx, |_, _| false).expect("hash"), crc32c::crc32c(&all));
 }
 
-/// Lent records, which may still be on their way to a client, do not keep the file locked, and the
+/// Zero-copy values, which may still be in transit to a client, do not keep the file locked. The
 /// next database on the same file does not overwrite them.
-fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
+fn check_zero_copy_values_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
     let open = || Backend::open(disk.clone(), path, options()).expect("open");
     let write = |(backend, committer): &mut (Backend, Committer<D>), letter: u8| {
         for key in 0..50_u8 {
@@ -424,11 +435,11 @@ fn check_lent_rows_outlive_the_backend<D: Disk>(disk: &D, path: &Path) {
 
 #[test]
 fn zero_copy_values_outlive_the_backend() {
-    check_lent_rows_outlive_the_backend(&MemDisk::new(), Path::new(PATH));
+    check_zero_copy_values_outlive_the_backend(&MemDisk::new(), Path::new(PATH));
     let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join("lent_rows");
     OsDisk.remove_dir_all(&dir).expect("clean scratch folder");
     OsDisk.create_dir_all(&dir, 0o700).expect("make scratch folder");
-    check_lent_rows_outlive_the_backend(&OsDisk, &dir.join("db"));
+    check_zero_copy_values_outlive_the_backend(&OsDisk, &dir.join("db"));
 }
 
 #[test]

@@ -66,26 +66,26 @@ impl Database {
     }
 
     /// Returns the number of pages that are still corrupted.
-    fn mend(&self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
+    fn repair(&self, fetch: impl FnMut(Bytes) -> Option<Bytes>) -> usize {
         let mut repairer = Mender::new(self.committer.view());
         repairer.mend(fetch).expect("the disk works");
         repairer.holes().len()
     }
 
-    fn repair_from(&self, donor: &Reader) -> usize {
-        self.mend(|request| Some(donor.rows_for(&request)))
+    fn repair_from(&self, source: &Reader) -> usize {
+        self.repair(|request| Some(source.rows_for(&request)))
     }
 }
 
 #[test]
 fn each_leaf_is_restored_exactly_from_a_database_with_other_pages_and_later_records() {
     let local = Database::new(200, 3, 1);
-    let donor = Database::new(260, 50, 1);
+    let source = Database::new(260, 50, 1);
     let intact = local.bytes();
     let leaves = local.leaves();
     assert!(leaves.len() > 20);
     leaves.iter().for_each(|page| local.zero(*page));
-    assert_eq!(local.repair_from(&donor.backend.reader()), 0);
+    assert_eq!(local.repair_from(&source.backend.reader()), 0);
     assert!(local.bytes() == intact);
 }
 
@@ -98,11 +98,11 @@ fn wrong_records_and_malformed_responses_change_nothing() {
     leaves.iter().for_each(|page| local.zero(*page));
     let corrupted = local.bytes();
     assert_eq!(local.repair_from(&wrong.backend.reader()), leaves.len());
-    assert_eq!(local.mend(|_| None), leaves.len());
+    assert_eq!(local.repair(|_| None), leaves.len());
     let changes: [fn(&mut Vec<u8>); 3] =
         [|bytes| bytes.truncate(9), |bytes| bytes[0] = 0xff, |bytes| bytes[7] ^= 1];
     for change in changes {
-        let remaining = local.mend(|request| {
+        let remaining = local.repair(|request| {
             let mut response = right.backend.reader().rows_for(&request).to_vec();
             change(&mut response);
             Some(response.into())
@@ -115,8 +115,8 @@ fn wrong_records_and_malformed_responses_change_nothing() {
 
 #[test]
 fn a_repair_that_fails_at_any_write_can_be_done_again() {
-    let donor = Database::new(39, 39, 1).backend.reader();
-    let fetch = |request: Bytes| Some(donor.rows_for(&request));
+    let source = Database::new(39, 39, 1).backend.reader();
+    let fetch = |request: Bytes| Some(source.rows_for(&request));
     for after in 0.. {
         let local = Database::new(39, 39, 1);
         let intact = local.bytes();
@@ -124,7 +124,7 @@ fn a_repair_that_fails_at_any_write_can_be_done_again() {
         local.disk.set_fault(Some(Fault { after, error: ErrorKind::StorageFull }));
         let result = Mender::new(local.committer.view()).mend(fetch);
         local.disk.set_fault(None);
-        assert_eq!((local.mend(fetch), local.bytes() == intact), (0, true));
+        assert_eq!((local.repair(fetch), local.bytes() == intact), (0, true));
         if result.is_ok() {
             assert!(after > 2, "a repair takes several operations");
             return;
@@ -147,17 +147,17 @@ fn databases_with_corruption_in_neighbouring_pages_repair_each_other() {
 #[test]
 fn a_commit_does_not_fail_at_the_corrupted_neighbour_of_a_page_that_it_empties() {
     for leaf in 0..Database::new(39, 39, 1).leaves().len() {
-        let [mut local, mut donor] = [(); 2].map(|()| Database::new(39, 39, 1));
+        let [mut local, mut source] = [(); 2].map(|()| Database::new(39, 39, 1));
         local.zero(local.leaves()[leaf]);
         let records = local.backend.reader();
         for key in (0..39_u32).filter(|number| number % 8 != 0).map(u32::to_be_bytes) {
             if records.get(Bucket::Key, &key).is_ok() {
                 local.backend.write().delete(Bucket::Key, &key);
-                donor.backend.write().delete(Bucket::Key, &key);
+                source.backend.write().delete(Bucket::Key, &key);
             }
         }
         local.commit();
-        donor.commit();
-        assert_eq!(local.repair_from(&donor.backend.reader()), 0);
+        source.commit();
+        assert_eq!(local.repair_from(&source.backend.reader()), 0);
     }
 }

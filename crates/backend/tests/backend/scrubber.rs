@@ -11,7 +11,7 @@ const PATH: &str = "/d/db";
 const HOUR: Duration = Duration::from_secs(3600);
 
 /// A checksummed database of 2 MB.
-fn filled(disk: &MemDisk) -> Committer<MemDisk> {
+fn filled_database(disk: &MemDisk) -> Committer<MemDisk> {
     let options = Options { map_bytes: 16 << 20, alloc_bytes: 0, ..Options::default() };
     let (mut backend, mut committer) =
         Backend::open(disk.clone(), Path::new(PATH), options).expect("open");
@@ -23,41 +23,42 @@ fn filled(disk: &MemDisk) -> Committer<MemDisk> {
     committer
 }
 
-fn damage(disk: &MemDisk, pages: &[u64]) {
+fn corrupt(disk: &MemDisk, pages: &[u64]) {
     let file = disk.open(Path::new(PATH), Open::ReadWrite).expect("open");
     pages.iter().for_each(|page| file.write_all_at(&[2], page * 4096 + 999).expect("write"));
 }
 
 /// Runs the steps of these seconds. Returns the pages that were reported.
 fn run(scrubber: &mut Scrubber, file: &bolt::ReadTx, seconds: std::ops::Range<u64>) -> Vec<u64> {
-    let mut found = Vec::new();
+    let mut reported_pages = Vec::new();
     for second in seconds {
         let before = scrubber.bytes();
-        scrubber.step(file, Duration::from_secs(second), |page| found.push(page.damage.page));
+        scrubber
+            .step(file, Duration::from_secs(second), |page| reported_pages.push(page.damage.page));
         assert!(scrubber.bytes() - before < 300 << 10, "a step is short");
     }
-    found
+    reported_pages
 }
 
 #[test]
 fn corruption_is_reported_once_and_forgotten_with_the_file() {
     let disk = MemDisk::new();
-    let file = filled(&disk).view();
+    let file = filled_database(&disk).view();
     let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
     assert_eq!((run(&mut scrubber, &file, 0..3000), scrubber.passes()), (vec![], 1));
-    damage(&disk, &[20, 400]);
+    corrupt(&disk, &[20, 400]);
     assert_eq!((run(&mut scrubber, &file, 3000..7300), scrubber.passes()), (vec![20, 400], 3));
     assert_eq!(scrubber.damaged_pages(), 2);
-    run(&mut scrubber, &filled(&MemDisk::new()).view(), 7300..7320);
+    run(&mut scrubber, &filled_database(&MemDisk::new()).view(), 7300..7320);
     assert_eq!(scrubber.damaged_pages(), 0);
 }
 
 #[test]
 fn a_corrupted_page_is_reported_again_when_it_fails_in_another_way() {
     let disk = MemDisk::new();
-    let file = filled(&disk).view();
+    let file = filled_database(&disk).view();
     let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
-    damage(&disk, &[20]);
+    corrupt(&disk, &[20]);
     assert_eq!(run(&mut scrubber, &file, 0..3000), [20]);
     let writer = disk.open(Path::new(PATH), Open::ReadWrite).expect("open");
     writer.write_all_at(&[0; 4096], 20 * 4096).expect("write");
@@ -68,8 +69,8 @@ fn a_corrupted_page_is_reported_again_when_it_fails_in_another_way() {
 #[test]
 fn without_an_interval_only_a_failed_read_starts_a_pass() {
     let disk = MemDisk::new();
-    let file = filled(&disk).view();
-    damage(&disk, &[20, 400]);
+    let file = filled_database(&disk).view();
+    corrupt(&disk, &[20, 400]);
     let mut scrubber = Scrubber::new(Duration::ZERO, Duration::ZERO);
     assert_eq!((run(&mut scrubber, &file, 0..100), scrubber.bytes()), (vec![], 0));
     scrubber.hurry();
@@ -79,31 +80,32 @@ fn without_an_interval_only_a_failed_read_starts_a_pass() {
 
 #[test]
 fn a_pass_that_is_longer_than_the_uptime_resumes_after_each_restart() {
-    let file = filled(&MemDisk::new()).view();
-    let mut record: Option<Vec<u8>> = None;
+    let file = filled_database(&MemDisk::new()).view();
+    let mut checkpoint: Option<Vec<u8>> = None;
     let mut bytes = 0;
     let restarts = (0..10).find(|_| {
         let mut scrubber = Scrubber::new(HOUR / 60, Duration::ZERO);
-        if let Some(record) = &record {
+        if let Some(checkpoint) = &checkpoint {
             assert!(
-                (0..record.len()).all(|length| !scrubber.resume(&record[..length], Duration::ZERO))
+                (0..checkpoint.len())
+                    .all(|length| !scrubber.resume(&checkpoint[..length], Duration::ZERO))
             );
-            assert!(scrubber.resume(record, Duration::ZERO));
+            assert!(scrubber.resume(checkpoint, Duration::ZERO));
         }
         run(&mut scrubber, &file, 0..3);
-        record = scrubber.progress();
+        checkpoint = scrubber.progress();
         bytes += scrubber.bytes();
         scrubber.passes() == 1
     });
     assert!(restarts > Some(1) && bytes > 2000 * 900, "{restarts:?} {bytes}");
-    assert_eq!(record, None);
+    assert_eq!(checkpoint, None);
 }
 
 #[test]
 fn a_restart_does_not_skip_known_corruption() {
     let disk = MemDisk::new();
-    let file = filled(&disk).view();
-    damage(&disk, &[20]);
+    let file = filled_database(&disk).view();
+    corrupt(&disk, &[20]);
     let mut scrubber = Scrubber::new(HOUR, Duration::ZERO);
     assert_eq!(run(&mut scrubber, &file, 0..62), [20]);
     assert_eq!((scrubber.passes(), scrubber.progress()), (0, None));
@@ -111,7 +113,7 @@ fn a_restart_does_not_skip_known_corruption() {
 
 #[test]
 fn a_slow_disk_does_not_make_a_pass_longer_than_the_interval() {
-    let file = filled(&MemDisk::new()).view();
+    let file = filled_database(&MemDisk::new()).view();
     let mut scrubber = Scrubber::new(Duration::from_secs(16), Duration::ZERO);
     for second in [4, 8, 12, 16] {
         scrubber.step(&file, Duration::from_secs(second), |_| ());
