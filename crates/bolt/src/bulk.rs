@@ -21,7 +21,7 @@ const READAHEAD_BYTES: u64 = 1 << 20;
 const GROUP_LEAVES: usize = 32;
 /// Page cache residency is queried in chunks of this size.
 const CHUNK_BYTES: u64 = 2 << 20;
-/// How far beyond the wanted pages residency is queried. The kernel reads ahead by itself, and
+/// How far beyond the requested pages residency is queried. The kernel reads ahead by itself, and
 /// those pages must not count as cached.
 const RESIDENCY_LOOKAHEAD_BYTES: u64 = 8 << 20;
 
@@ -33,19 +33,19 @@ pub(crate) struct BulkRead {
     source: Arc<dyn Source>,
     page_size: u64,
     high_water: u64,
-    /// The chunks for which `uncached` is known, by number.
+    /// The chunks for which `uncached_pages` is known, by number.
     probed_chunks: PageSet,
     /// The pages that the cache lacked before the pass came near them.
-    uncached: PageSet,
+    uncached_pages: PageSet,
     /// The pages that were fetched and not evicted yet.
-    fetched: PageSet,
+    fetched_pages: PageSet,
     /// The same pages, oldest first, and their number.
-    runs: VecDeque<Range<u64>>,
+    fetched_ranges: VecDeque<Range<u64>>,
     fetched_count: u64,
-    /// The page after those that were wanted last.
-    last_end: u64,
+    /// The page after those that were requested last.
+    last_fetch_end: u64,
     /// The progress in the branch at each depth.
-    path: Vec<BranchProgress>,
+    branch_path: Vec<BranchProgress>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -68,24 +68,24 @@ impl BulkRead {
             page_size,
             high_water,
             probed_chunks: PageSet::new(pages.meta.size() / CHUNK_BYTES + 1),
-            uncached: PageSet::new(high_water),
-            fetched: PageSet::new(high_water),
-            runs: VecDeque::new(),
+            uncached_pages: PageSet::new(high_water),
+            fetched_pages: PageSet::new(high_water),
+            fetched_ranges: VecDeque::new(),
             fetched_count: 0,
-            last_end: high_water,
-            path: Vec::new(),
+            last_fetch_end: high_water,
+            branch_path: Vec::new(),
         })
     }
 
     /// Prepares for reading the `index`-th child of a branch, and then those after it. `depth`
     /// pages lie above the branch.
     pub(crate) fn before_child(&mut self, branch: Page<'_>, index: usize, depth: usize) {
-        self.path.resize(depth + 1, BranchProgress::default());
+        self.branch_path.resize(depth + 1, BranchProgress::default());
         let count = branch.count();
         if index >= count {
             return;
         }
-        if self.path[depth].id == branch.id && index < self.path[depth].next_child {
+        if self.branch_path[depth].id == branch.id && index < self.branch_path[depth].next_child {
             return;
         }
         self.evict_if_full();
@@ -112,7 +112,7 @@ impl BulkRead {
                 break;
             }
         }
-        self.path[depth] = BranchProgress { id: branch.id, next_child: index + group.len() };
+        self.branch_path[depth] = BranchProgress { id: branch.id, next_child: index + group.len() };
         self.fetch_all(group);
     }
 
@@ -121,15 +121,16 @@ impl BulkRead {
         // Commits write to the pages that this state does not use, so an early residency check of
         // those is out of date.
         for chunk in bytes.start.div_ceil(CHUNK_BYTES)..bytes.end.div_ceil(CHUNK_BYTES) {
-            let ahead = chunk + (READAHEAD_BYTES + RESIDENCY_LOOKAHEAD_BYTES).div_ceil(CHUNK_BYTES);
-            if !self.chunk_pages(ahead).is_empty() {
-                self.probe_residency(ahead);
+            let lookahead_chunk =
+                chunk + (READAHEAD_BYTES + RESIDENCY_LOOKAHEAD_BYTES).div_ceil(CHUNK_BYTES);
+            if !self.chunk_pages(lookahead_chunk).is_empty() {
+                self.probe_residency(lookahead_chunk);
             }
         }
         let end = (bytes.end + READAHEAD_BYTES / 2).next_multiple_of(READAHEAD_BYTES / 2);
         self.before_pages(bytes.start / self.page_size..end / self.page_size);
         // That may have evicted the branches.
-        self.path.clear();
+        self.branch_path.clear();
     }
 
     /// Prepares for reading these pages.
@@ -144,15 +145,17 @@ impl BulkRead {
         if ids.is_empty() {
             return;
         }
-        self.last_end = ids.end;
+        self.last_fetch_end = ids.end;
         self.probe_residency_near(&ids);
-        for run in runs(ids, |id| self.uncached.contains(id) && !self.fetched.contains(id)) {
-            self.source.map().prefetch(self.bytes(&run));
-            for id in run.clone() {
-                self.fetched.insert(id);
+        for range in matching_ranges(ids, |id| {
+            self.uncached_pages.contains(id) && !self.fetched_pages.contains(id)
+        }) {
+            self.source.map().prefetch(self.bytes(&range));
+            for id in range.clone() {
+                self.fetched_pages.insert(id);
             }
-            self.fetched_count += run.end - run.start;
-            self.runs.push_back(run);
+            self.fetched_count += range.end - range.start;
+            self.fetched_ranges.push_back(range);
         }
     }
 
@@ -165,7 +168,7 @@ impl BulkRead {
             if self.fetched_count > 0 {
                 self.probe_residency_near(&merged);
                 for ids in self.uncached_now(&merged) {
-                    ids.clone().for_each(|id| _ = self.uncached.insert(id));
+                    ids.clone().for_each(|id| _ = self.uncached_pages.insert(id));
                     ranges.push(ids);
                 }
             }
@@ -181,17 +184,17 @@ impl BulkRead {
         }
     }
 
-    fn evict_down_to(&mut self, bytes: u64) {
-        let mut oldest = Vec::new();
-        while self.fetched_count * self.page_size > bytes
-            && let Some(run) = self.runs.pop_front()
+    fn evict_down_to(&mut self, bytes_max: u64) {
+        let mut oldest_ranges = Vec::new();
+        while self.fetched_count * self.page_size > bytes_max
+            && let Some(range) = self.fetched_ranges.pop_front()
         {
-            run.clone().for_each(|id| self.fetched.remove(id));
-            self.fetched_count -= run.end - run.start;
-            oldest.push(run);
+            range.clone().for_each(|id| self.fetched_pages.remove(id));
+            self.fetched_count -= range.end - range.start;
+            oldest_ranges.push(range);
         }
-        for run in coalesce(oldest, 0) {
-            self.source.map().evict(self.bytes(&run));
+        for range in coalesce(oldest_ranges, 0) {
+            self.source.map().evict(self.bytes(&range));
         }
     }
 
@@ -209,11 +212,11 @@ impl BulkRead {
     fn probe_residency(&mut self, chunk: u64) {
         let ids = self.chunk_pages(chunk);
         if !self.probed_chunks.insert(chunk) {
-            let not_fetched = ids.clone().filter(|id| !self.fetched.contains(*id));
-            not_fetched.for_each(|id| self.uncached.remove(id));
+            let not_fetched = ids.clone().filter(|id| !self.fetched_pages.contains(*id));
+            not_fetched.for_each(|id| self.uncached_pages.remove(id));
         }
         for id in self.uncached_now(&ids).into_iter().flatten() {
-            self.uncached.insert(id);
+            self.uncached_pages.insert(id);
         }
     }
 
@@ -243,27 +246,28 @@ impl Drop for BulkRead {
         self.evict_down_to(0);
         // Evict the kernel's readahead too, or the next scrub step would treat it as already
         // cached.
-        let end = self.high_water.min(self.last_end + RESIDENCY_LOOKAHEAD_BYTES / self.page_size);
-        let ahead = self.last_end..end;
-        if ahead.clone().any(|id| self.uncached.contains(id)) {
-            for id in self.uncached_now(&ahead).into_iter().flatten() {
-                self.uncached.remove(id);
+        let end =
+            self.high_water.min(self.last_fetch_end + RESIDENCY_LOOKAHEAD_BYTES / self.page_size);
+        let lookahead_pages = self.last_fetch_end..end;
+        if lookahead_pages.clone().any(|id| self.uncached_pages.contains(id)) {
+            for id in self.uncached_now(&lookahead_pages).into_iter().flatten() {
+                self.uncached_pages.remove(id);
             }
-            for run in runs(ahead, |id| self.uncached.contains(id)) {
-                self.source.map().evict(self.bytes(&run));
+            for range in matching_ranges(lookahead_pages, |id| self.uncached_pages.contains(id)) {
+                self.source.map().evict(self.bytes(&range));
             }
         }
     }
 }
 
-/// The runs of wanted IDs.
-fn runs(ids: Range<u64>, include: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
-    let mut runs: Vec<Range<u64>> = Vec::new();
+/// The ranges of consecutive IDs for which `include` holds.
+fn matching_ranges(ids: Range<u64>, include: impl Fn(u64) -> bool) -> Vec<Range<u64>> {
+    let mut ranges: Vec<Range<u64>> = Vec::new();
     for id in ids.filter(|id| include(*id)) {
-        match runs.last_mut() {
-            Some(run) if run.end == id => run.end += 1,
-            _ => runs.push(id..id + 1),
+        match ranges.last_mut() {
+            Some(range) if range.end == id => range.end += 1,
+            _ => ranges.push(id..id + 1),
         }
     }
-    runs
+    ranges
 }

@@ -61,7 +61,7 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
     let walk = Walk::new(pages, page);
     let mut checker = Checker { pages, walk, leaf_levels: Vec::new(), problems: Vec::new() };
     let checks_freelist = meta.freelist != FREELIST_NONE && scope != Scope::Buckets;
-    let free = if checks_freelist { Some(checker.free_pages()) } else { None };
+    let free_set = if checks_freelist { Some(checker.free_pages()) } else { None };
     while let Some(visit) = checker.walk.next() {
         if checker.problems.len() >= PROBLEMS_MAX {
             break;
@@ -70,8 +70,8 @@ pub fn check_with(tx: &ReadTx, scope: Scope, mut before_page: impl FnMut()) -> V
         let result = checker.check_page(&visit, scope);
         checker.record_error(result);
     }
-    if let Some(free) = free {
-        checker.check_freelist(&free, scope);
+    if let Some(free_set) = free_set {
+        checker.check_freelist(&free_set, scope);
     }
     checker.problems
 }
@@ -113,33 +113,33 @@ impl<'a> Checker<'a> {
 
     /// Reads the file's freelist, and marks the pages of the list itself as reached.
     fn free_pages(&mut self) -> PageSet {
-        let mut free = PageSet::new(self.pages.meta.high_water);
-        let result = self.read_free_pages(&mut free);
+        let mut free_set = PageSet::new(self.pages.meta.high_water);
+        let result = self.read_free_pages(&mut free_set);
         self.record_error(result);
-        free
+        free_set
     }
 
-    fn read_free_pages(&mut self, free: &mut PageSet) -> Result<(), Error> {
+    fn read_free_pages(&mut self, free_set: &mut PageSet) -> Result<(), Error> {
         let pages = self.pages;
         let id = pages.meta.freelist;
         let (header, bytes) = pages.raw(Pointer::unchecked(id))?;
         let free_ids = freelist_ids(bytes).map_err(|reason| pages.corrupted(id, reason))?;
         for id in id..=id + u64::from(header.overflow) {
-            self.walk.reached.insert(id);
+            self.walk.reachable_pages.insert(id);
         }
         for page in free_ids {
             if !(2..pages.meta.high_water).contains(&page) {
                 self.report(id, format!("free page {page} is out of range"));
-            } else if !free.insert(page) {
+            } else if !free_set.insert(page) {
                 self.report(page, "page is in the list of free pages twice");
             }
         }
         Ok(())
     }
 
-    fn check_freelist(&mut self, free: &PageSet, scope: Scope) {
+    fn check_freelist(&mut self, free_set: &PageSet, scope: Scope) {
         for id in 2..self.pages.meta.high_water {
-            match (self.walk.reached.contains(id), free.contains(id)) {
+            match (self.walk.reachable_pages.contains(id), free_set.contains(id)) {
                 (true, true) => self.report(id, "page is free and reached"),
                 (false, false) if scope == Scope::File => {
                     self.report(id, "page is neither free nor reached")

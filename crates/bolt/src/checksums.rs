@@ -33,8 +33,8 @@ impl<D: Disk> Db<D> {
         let mut walk = Walk::new(pages, pages.meta.root.root);
         let mut root = new_bucket(pages.meta.root);
         // The old branches: first page to length.
-        let mut branches = BTreeMap::new();
-        let mut bytes = 0;
+        let mut old_branches = BTreeMap::new();
+        let mut bytes_read = 0;
         while let Some(visit) = walk.next() {
             visit.check_nesting(pages)?;
             let page = walk.enter(&visit)?;
@@ -42,8 +42,8 @@ impl<D: Disk> Db<D> {
             if visit.is_inline() {
                 continue;
             }
-            bytes += page.bytes().len() as u64;
-            progress(bytes);
+            bytes_read += page.bytes().len() as u64;
+            progress(bytes_read);
             let mut bucket = &mut root;
             for name in walk.bucket() {
                 if let (false, Origin::Bucket { stored, .. }) =
@@ -65,12 +65,12 @@ impl<D: Disk> Db<D> {
                 }
                 (false, branch) => {
                     let extent = pages.extent(page);
-                    branches.insert(extent.id, extent.count);
+                    old_branches.insert(extent.id, extent.count);
                     branch.get_or_insert_with(|| Node::branch(&[]));
                 }
             }
         }
-        self.begin_write()?.commit_with_checksums(root, branches)
+        self.begin_write()?.commit_with_checksums(root, old_branches)
     }
 }
 

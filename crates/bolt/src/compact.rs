@@ -13,7 +13,7 @@ const TX_ELEMENTS_MAX: usize = 10_000;
 
 /// A bucket that is being copied, and the position that the copy has reached.
 #[derive(Debug)]
-struct Level<'a> {
+struct BucketLevel<'a> {
     name: &'a [u8],
     sequence: u64,
     cursor: Cursor<'a>,
@@ -25,17 +25,17 @@ struct Level<'a> {
 #[derive(Debug)]
 struct TxBudget {
     remaining_elements: usize,
-    bytes: usize,
+    used_bytes: usize,
     bytes_max: usize,
 }
 
 /// Why copying a bucket stopped.
 #[derive(Debug)]
-enum Stop<'a> {
+enum StopReason<'a> {
     /// All its elements are copied.
     Done,
     /// The next element is this bucket.
-    Bucket(Level<'a>),
+    Bucket(BucketLevel<'a>),
     /// The transaction is full.
     Full,
 }
@@ -92,18 +92,21 @@ impl Copier {
     ) -> Result<bool, Error> {
         let mut levels = self.resume(src)?;
         let mut tx = dst.begin_write()?;
-        let mut budget =
-            TxBudget { remaining_elements: TX_ELEMENTS_MAX, bytes_max: bytes_max.max(1), bytes: 0 };
+        let mut budget = TxBudget {
+            remaining_elements: TX_ELEMENTS_MAX,
+            bytes_max: bytes_max.max(1),
+            used_bytes: 0,
+        };
         while !levels.is_empty() {
             match copy_elements(src, &mut tx, &mut levels, &mut budget, self.fill_percent)? {
-                Stop::Done => {
+                StopReason::Done => {
                     levels.pop();
                 }
-                Stop::Bucket(level) if levels.len() <= NESTING_MAX => levels.push(level),
-                Stop::Bucket(_) => {
+                StopReason::Bucket(level) if levels.len() <= NESTING_MAX => levels.push(level),
+                StopReason::Bucket(_) => {
                     return Err(src.pages().corrupted(0, "buckets are nested too deep"));
                 }
-                Stop::Full => break,
+                StopReason::Full => break,
             }
         }
         tx.commit()?;
@@ -111,7 +114,7 @@ impl Copier {
             dst.repeat_commit()?;
         }
         self.position = levels.iter().map(|level| level.last_key.to_vec()).collect();
-        self.copied_bytes += budget.bytes as u64;
+        self.copied_bytes += budget.used_bytes as u64;
         Ok(self.position.is_empty())
     }
 
@@ -130,14 +133,14 @@ impl Copier {
 
     /// Opens the buckets from the one that holds the top-level buckets down to the one that is
     /// being copied.
-    fn resume<'a>(&'a self, src: &'a ReadTx) -> Result<Vec<Level<'a>>, Error> {
+    fn resume<'a>(&'a self, src: &'a ReadTx) -> Result<Vec<BucketLevel<'a>>, Error> {
         let mut levels = Vec::new();
-        let mut inner = Some(Level::new(b"", src.root()?));
+        let mut next_level = Some(BucketLevel::new(b"", src.root()?));
         for key in &self.position {
-            let Some(mut level) = inner.take() else { break };
+            let Some(mut level) = next_level.take() else { break };
             level.last_key = key;
             if level.cursor.seek(key)?.is_some_and(|item| item.key == key) {
-                inner = level.cursor.bucket()?.map(|bucket| Level::new(key, bucket));
+                next_level = level.cursor.bucket()?.map(|bucket| BucketLevel::new(key, bucket));
             } else {
                 // The element is gone, and the cursor is on one that is not copied yet.
                 level.cursor.prev()?;
@@ -152,37 +155,37 @@ impl Copier {
 fn copy_elements<'a, D: Disk>(
     src: &ReadTx,
     tx: &mut WriteTx<'_, D>,
-    levels: &mut [Level<'a>],
+    levels: &mut [BucketLevel<'a>],
     budget: &mut TxBudget,
     fill_percent: f64,
-) -> Result<Stop<'a>, Error> {
+) -> Result<StopReason<'a>, Error> {
     let mut bucket = open_destination_bucket(tx, levels, fill_percent)?;
-    let Some(level) = levels.last_mut() else { return Ok(Stop::Done) };
-    while budget.remaining_elements > 0 && budget.bytes < budget.bytes_max {
+    let Some(level) = levels.last_mut() else { return Ok(StopReason::Done) };
+    while budget.remaining_elements > 0 && budget.used_bytes < budget.bytes_max {
         budget.remaining_elements -= 1;
-        let Some(item) = level.cursor.next()? else { return Ok(Stop::Done) };
+        let Some(item) = level.cursor.next()? else { return Ok(StopReason::Done) };
         if item.key <= level.last_key {
             // The next step would resume at an earlier element, so the copy might never end.
             return Err(src.pages().corrupted(0, "keys are not in order"));
         }
         level.last_key = item.key;
         if let Some(inner) = level.cursor.bucket()? {
-            return Ok(Stop::Bucket(Level::new(item.key, inner)));
+            return Ok(StopReason::Bucket(BucketLevel::new(item.key, inner)));
         }
         let Some(bucket) = &mut bucket else {
             return Err(src.pages().corrupted(0, "a value among the top-level buckets"));
         };
         bucket.put(item.key, item.value)?;
-        budget.bytes += item.key.len() + item.value.len();
+        budget.used_bytes += item.key.len() + item.value.len();
     }
-    Ok(Stop::Full)
+    Ok(StopReason::Full)
 }
 
 /// Returns the copy of the innermost bucket, which is created if it is missing; `None` for the
 /// bucket that holds the top-level buckets.
 fn open_destination_bucket<'tx, D: Disk>(
     tx: &'tx mut WriteTx<'_, D>,
-    levels: &[Level<'_>],
+    levels: &[BucketLevel<'_>],
     fill_percent: f64,
 ) -> Result<Option<BucketMut<'tx>>, Error> {
     let mut inner = levels.iter().skip(1);
@@ -198,7 +201,7 @@ fn open_destination_bucket<'tx, D: Disk>(
     Ok(Some(bucket))
 }
 
-impl<'a> Level<'a> {
+impl<'a> BucketLevel<'a> {
     fn new(name: &'a [u8], bucket: Bucket<'a>) -> Self {
         Self { name, sequence: bucket.sequence(), cursor: bucket.cursor(), last_key: b"" }
     }

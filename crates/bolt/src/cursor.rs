@@ -86,15 +86,15 @@ impl<'tx> Cursor<'tx> {
         self.stack.clear();
         let mut page = self.root;
         loop {
-            let corrupted = || self.pages.corrupted(page.id, "a row lies outside the page");
+            let corruption_error = || self.pages.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
-                let index = match page.search(key).ok_or_else(corrupted)? {
+                let index = match page.search(key).ok_or_else(corruption_error)? {
                     Ok(pos) | Err(pos) => pos,
                 };
                 self.stack.push(Frame { page, index });
                 break;
             }
-            let index = page.search_branch(key).ok_or_else(corrupted)?;
+            let index = page.search_branch(key).ok_or_else(corruption_error)?;
             self.stack.push(Frame { page, index });
             page = self.child(page, index)?;
         }

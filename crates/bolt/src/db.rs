@@ -55,7 +55,7 @@ pub struct Db<D: Disk> {
     /// Whether readers of an earlier [`Db`] of this file may still see its pages.
     has_stale_readers: bool,
     /// Shared with every [`ReadTx`], to count them.
-    readers: Arc<()>,
+    reader_count: Arc<()>,
     /// In ascending order of their transactions. The last one is the last commit; the others still
     /// have readers.
     snapshots: Vec<Arc<Snapshot>>,
@@ -98,7 +98,7 @@ impl<D: Disk> Db<D> {
             file,
             file_len,
             has_stale_readers,
-            readers: Arc::new(()),
+            reader_count: Arc::new(()),
             snapshots: vec![Arc::new(Snapshot::new(pages))],
             freelist: None,
             misshapen: Vec::new(),
@@ -111,14 +111,14 @@ impl<D: Disk> Db<D> {
     /// A view of the last committed state.
     #[must_use]
     pub fn begin_read(&self) -> ReadTx {
-        ReadTx::new(Arc::clone(self.last()), Arc::clone(&self.readers))
+        ReadTx::new(Arc::clone(self.latest_snapshot()), Arc::clone(&self.reader_count))
     }
 
     /// Finds the free pages without reading `leaves` again, which spares the first
     /// [`Db::begin_write`] its walk. Does nothing if the free pages are known, or if the leaves are
     /// of another state. Fails if the tree is corrupted.
     pub fn find_free_pages(&mut self, leaves: &Leaves) -> Result<(), Error> {
-        if leaves.matches_state(&self.last().pages) {
+        if leaves.matches_state(&self.latest_snapshot().pages) {
             self.load_freelist(Some(leaves))?;
         }
         Ok(())
@@ -127,9 +127,9 @@ impl<D: Disk> Db<D> {
     /// Returns the free pages. The first call walks the tree to find them, and the misshapen pages.
     fn load_freelist(&mut self, verified_leaves: Option<&Leaves>) -> Result<&mut Freelist, Error> {
         if self.freelist.is_none() {
-            let pages = &self.last().pages;
-            let (used, misshapen) = scan_tree(pages, verified_leaves)?;
-            self.freelist = Some(Freelist::from_used_pages(&used, pages.meta.high_water));
+            let pages = &self.latest_snapshot().pages;
+            let (used_pages, misshapen) = scan_tree(pages, verified_leaves)?;
+            self.freelist = Some(Freelist::from_used_pages(&used_pages, pages.meta.high_water));
             self.misshapen = misshapen;
         }
         Ok(self.freelist.as_mut().expect("set above"))
@@ -143,20 +143,20 @@ impl<D: Disk> Db<D> {
             return Err(Error::Failed(self.path.to_path_buf()));
         }
         if self.has_stale_readers {
-            let is_read = self.file.is_read_elsewhere();
-            self.has_stale_readers = is_read.map_err(Error::disk("lock", &self.path))?;
+            let is_read_elsewhere = self.file.is_read_elsewhere();
+            self.has_stale_readers = is_read_elsewhere.map_err(Error::disk("lock", &self.path))?;
         }
-        let last = Arc::clone(self.last());
+        let latest = Arc::clone(self.latest_snapshot());
         // Unlike reading the reference count, `get_mut` also synchronizes with readers on other
         // threads: everything that a reader did before it ended happens before the writes that
         // reuse its pages.
         self.snapshots.retain_mut(|snapshot| Arc::get_mut(snapshot).is_none());
-        let readers: Vec<u64> = self.snapshots.iter().map(|s| s.pages.meta.txid).collect();
+        let reader_txids: Vec<u64> = self.snapshots.iter().map(|s| s.pages.meta.txid).collect();
         let is_reuse_blocked = self.has_stale_readers;
         let freelist = self.load_freelist(None)?;
-        freelist.release(&readers);
+        freelist.release(&reader_txids);
         freelist.set_reuse_blocked(is_reuse_blocked);
-        WriteTx::new(self, last.pages.clone())
+        WriteTx::new(self, latest.pages.clone())
     }
 
     /// Sets the metadata ([`Note`]) that the next commits store. It is not inherited: a commit
@@ -190,7 +190,7 @@ impl<D: Disk> Db<D> {
     pub fn repeat_commit(&mut self) -> Result<(), Error> {
         // Like any commit, this needs the free pages, and is rejected after a failure.
         drop(self.begin_write()?);
-        let meta = self.last().pages.meta;
+        let meta = self.latest_snapshot().pages.meta;
         let meta = Meta { txid: meta.txid + 1, note: self.note, ..meta };
         let (_, mut buffer) = self.begin_commit();
         self.write_pages(&mut buffer, &meta)?;
@@ -217,11 +217,11 @@ impl<D: Disk> Db<D> {
     pub fn rename(&mut self, to: &Path) -> Result<(), Error> {
         self.disk.rename(&self.path, to).map_err(Error::disk("rename", &self.path))?;
         self.path = Arc::new(to.to_owned());
-        let last = self.last();
-        let mut pages = last.pages.clone();
+        let latest = self.latest_snapshot();
+        let mut pages = latest.pages.clone();
         pages.path = Arc::clone(&self.path);
         let renamed =
-            Snapshot { pages, free_pages: last.free_pages, pinned_pages: last.pinned_pages };
+            Snapshot { pages, free_pages: latest.free_pages, pinned_pages: latest.pinned_pages };
         self.snapshots.push(Arc::new(renamed));
         let parent = to.parent().unwrap_or(Path::new("."));
         self.failed = true;
@@ -230,7 +230,7 @@ impl<D: Disk> Db<D> {
         Ok(())
     }
 
-    fn last(&self) -> &Arc<Snapshot> {
+    fn latest_snapshot(&self) -> &Arc<Snapshot> {
         self.snapshots.last().expect("the last commit is always there")
     }
 
@@ -254,13 +254,13 @@ impl<D: Disk> Db<D> {
         meta: &Meta,
     ) -> Result<(), Error> {
         let page_size = u64::from(meta.page_size);
-        let needed = meta.size() + page_size;
-        if needed > self.file_len {
-            let len = needed + self.options.alloc_bytes;
+        let needed_bytes = meta.size() + page_size;
+        if needed_bytes > self.file_len {
+            let len = needed_bytes + self.options.alloc_bytes;
             self.file.set_len(len).map_err(Error::disk("grow", &self.path))?;
             self.file_len = len;
         }
-        buffer.flush(&self.last().pages)?;
+        buffer.flush(&self.latest_snapshot().pages)?;
         if known_bug!("meta-page-before-data") {
             self.write_at(&meta.encode_with_note(), meta.slot() * page_size)?;
             return self.sync_data();
@@ -271,16 +271,20 @@ impl<D: Disk> Db<D> {
     }
 
     /// Makes a committed state the one that new transactions see.
-    pub(crate) fn publish(&mut self, meta: Meta, freed: BTreeMap<u64, u64>) -> Result<(), Error> {
-        let previous = Arc::clone(self.last());
+    pub(crate) fn publish(
+        &mut self,
+        meta: Meta,
+        freed_extents: BTreeMap<u64, u64>,
+    ) -> Result<(), Error> {
+        let previous = Arc::clone(self.latest_snapshot());
         let mut pages = previous.pages.clone();
         if meta.size() > pages.source.map().len() {
             let map = map_file(&*self.file, &self.path, meta.size(), self.options.map_bytes)?;
             pages.source = Arc::new(Mapped { file: Arc::clone(&self.file), map });
         }
         let freelist = self.freelist.as_mut().expect("made by begin_write");
-        let freed: Vec<(u64, u64)> = freed.into_iter().collect();
-        freelist.free(&freed, meta.txid, previous.pages.meta.txid);
+        let freed_extents: Vec<(u64, u64)> = freed_extents.into_iter().collect();
+        freelist.free(&freed_extents, meta.txid, previous.pages.meta.txid);
         let free_pages = freelist.free_pages();
         let pinned_pages = freelist.pinned_pages();
         self.snapshots.push(Arc::new(Snapshot {
@@ -359,18 +363,23 @@ fn open_pages<F: File>(
     Ok((Pages::new(source, Arc::clone(path), meta), file_len))
 }
 
-/// Maps at least `needed` bytes. Like bbolt, it rounds them up to a power of two, or to a multiple
-/// of 1 GiB if there are more than that. It maps `map_bytes` instead if that is larger and there is
-/// enough address space. A large file gets address space to grow fourfold, because every page of a
-/// new map must be faulted in again.
-fn map_file<F: File>(file: &F, path: &Path, needed: u64, map_bytes: u64) -> Result<F::Map, Error> {
+/// Maps at least `needed_bytes` bytes. Like bbolt, it rounds them up to a power of two, or to a
+/// multiple of 1 GiB if there are more than that. It maps `map_bytes` instead if that is larger and
+/// there is enough address space. A large file gets address space to grow fourfold, because every
+/// page of a new map must be faulted in again.
+fn map_file<F: File>(
+    file: &F,
+    path: &Path,
+    needed_bytes: u64,
+    map_bytes: u64,
+) -> Result<F::Map, Error> {
     const STEP: u64 = 1 << 30;
-    let rounded = if needed <= STEP {
-        needed.next_power_of_two().max(1 << 15)
+    let rounded = if needed_bytes <= STEP {
+        needed_bytes.next_power_of_two().max(1 << 15)
     } else {
-        needed.checked_next_multiple_of(STEP).unwrap_or(needed)
+        needed_bytes.checked_next_multiple_of(STEP).unwrap_or(needed_bytes)
     };
-    let headroom = if needed > STEP { rounded.saturating_mul(4) } else { 0 };
+    let headroom = if needed_bytes > STEP { rounded.saturating_mul(4) } else { 0 };
     let map_bytes = map_bytes.max(headroom);
     if map_bytes > rounded
         && let Ok(map) = file.map(map_bytes)
@@ -389,10 +398,12 @@ fn is_uninitialised<F: File>(file: &F, path: &Path) -> Result<bool, Error> {
     }
     let mut bytes = vec![0; len as usize];
     file.read_exact_at(&mut bytes, 0).map_err(Error::disk("read", path))?;
-    let Some(zeros) = bytes.iter().position(|byte| *byte != 0) else { return Ok(true) };
+    let Some(leading_zero_bytes) = bytes.iter().position(|byte| *byte != 0) else {
+        return Ok(true);
+    };
     // Page 2 is written first and begins with its ID, so the position of the first byte that is not
     // zero gives the page size.
-    let page_size = zeros / 2;
+    let page_size = leading_zero_bytes / 2;
     let is_partly_initialised = page_size.is_power_of_two()
         && page_size >= PAGE_BYTES_MIN as usize
         && len <= INITIAL_PAGES * page_size as u64;
@@ -409,7 +420,7 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
         true => Ok(()),
         false => file.sync_data().map_err(Error::disk("sync", path)),
     };
-    let page = |mut bytes: Vec<u8>| {
+    let pad_to_page = |mut bytes: Vec<u8>| {
         bytes.resize(page_size as usize, 0);
         bytes
     };
@@ -417,17 +428,17 @@ fn initialise<F: File>(file: &F, path: &Path, options: &Options) -> Result<(), E
     for (id, flags) in [(2, FLAG_FREELIST), (3, FLAG_LEAF)] {
         let mut header = Vec::new();
         PageHeader { id, flags, count: 0, overflow: 0 }.encode(&mut header);
-        bytes.extend(page(header));
+        bytes.extend(pad_to_page(header));
     }
-    let write = Error::disk("write", path);
-    file.write_all_at(&bytes, 2 * u64::from(page_size)).map_err(write)?;
+    let write_error = Error::disk("write", path);
+    file.write_all_at(&bytes, 2 * u64::from(page_size)).map_err(write_error)?;
     sync()?;
     bytes.clear();
     for txid in [0, 1] {
         let root = StoredBucket { root: Pointer::unchecked(3), sequence: 0 };
         let meta =
             Meta { page_size, root, freelist: 2, high_water: INITIAL_PAGES, txid, note: None };
-        bytes.extend(page(meta.encode(txid)));
+        bytes.extend(pad_to_page(meta.encode(txid)));
     }
     file.write_all_at(&bytes, 0).map_err(Error::disk("write", path))?;
     sync()
@@ -458,10 +469,13 @@ pub(crate) fn read_meta<F: File>(file: &F, path: &Path) -> Result<Meta, Error> {
     };
     let reason = match read(0)? {
         Ok((first, bytes)) => {
-            let second = read(u64::from(first.page_size))?.ok();
-            let newer = second
-                .filter(|(other, _)| other.page_size == first.page_size && other.txid > first.txid);
-            return with_trailer(newer.unwrap_or((first, bytes)));
+            if let Ok((second, second_bytes)) = read(u64::from(first.page_size))?
+                && second.page_size == first.page_size
+                && second.txid > first.txid
+            {
+                return with_trailer((second, second_bytes));
+            }
+            return with_trailer((first, bytes));
         }
         Err(reason) => reason,
     };

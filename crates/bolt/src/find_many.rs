@@ -68,7 +68,7 @@ fn read_leaf<'a>(leaf: Page<'a>, keys: Keys<'_>, values: &mut [Option<&'a [u8]>]
     for (key, position) in keys {
         if let Ok(index) = leaf.search(key)? {
             let element = leaf.leaf_element(index)?;
-            values[*position] = (!element.bucket).then_some(element.value);
+            values[*position] = if element.bucket { None } else { Some(element.value) };
         }
     }
     Some(())

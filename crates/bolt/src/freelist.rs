@@ -14,8 +14,8 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
     let list = pages.meta.freelist;
     if list == FREELIST_NONE {
         let (used, _) = scan_tree(pages, None)?;
-        let runs = Freelist::from_used_pages(&used, pages.meta.high_water).runs;
-        return Ok(runs.into_iter().flat_map(|(id, length)| id..id + length).collect());
+        let spans = Freelist::from_used_pages(&used, pages.meta.high_water).spans;
+        return Ok(spans.into_iter().flat_map(|(id, length)| id..id + length).collect());
     }
     let (_, bytes) = pages.raw(Pointer::unchecked(list))?;
     let mut ids = freelist_ids(bytes).map_err(|reason| pages.corrupted(list, reason))?;
@@ -26,40 +26,40 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
 /// The free pages of a file, and the replaced pages that become free once no reader can see them.
 #[derive(Debug)]
 pub(crate) struct Freelist {
-    /// Runs of free pages: first page to length. Invariant: no two runs touch.
-    runs: BTreeMap<u64, u64>,
-    /// The same runs by length.
-    by_length: BTreeSet<(u64, u64)>,
-    free: u64,
+    /// Spans of free pages: first page to length. Invariant: no two spans touch.
+    spans: BTreeMap<u64, u64>,
+    /// The same spans, as their length and first page.
+    spans_by_length: BTreeSet<(u64, u64)>,
+    free_count: u64,
     /// Whether no free page may be used, because readers of an earlier database may see it.
     is_reuse_blocked: bool,
     /// The replaced pages that are only kept for a reader, by the transaction that the reader sees.
-    pinned: BTreeMap<u64, Vec<Freed>>,
+    pinned_by_reader: BTreeMap<u64, Vec<FreedPage>>,
     pinned_pages: u64,
     /// Which transaction allocated a page, recorded while there are readers of older states. A page
     /// that was allocated and replaced after a reader began is not kept for that reader.
-    allocated: BTreeMap<u64, u64>,
+    allocating_txids: BTreeMap<u64, u64>,
 }
 
 /// A page, with its overflow pages, that a transaction replaced.
 #[derive(Clone, Copy, Debug)]
-struct Freed {
+struct FreedPage {
     id: u64,
-    pages: u64,
+    page_count: u64,
     allocated_by: u64,
     freed_by: u64,
 }
 
 impl Freelist {
     /// All pages below `high_water`, except the meta pages and those that are used.
-    pub(crate) fn from_used_pages(used: &PageSet, high_water: u64) -> Self {
+    pub(crate) fn from_used_pages(used_pages: &PageSet, high_water: u64) -> Self {
         let mut list = Self::empty();
         let mut start = None;
         for id in 2..=high_water {
-            match (start, id < high_water && !used.contains(id)) {
+            match (start, id < high_water && !used_pages.contains(id)) {
                 (None, true) => start = Some(id),
                 (Some(first), false) => {
-                    list.insert_run(first, id - first);
+                    list.insert_span(first, id - first);
                     start = None;
                 }
                 _ => {}
@@ -70,19 +70,19 @@ impl Freelist {
 
     fn empty() -> Self {
         Self {
-            runs: BTreeMap::new(),
-            by_length: BTreeSet::new(),
-            free: 0,
+            spans: BTreeMap::new(),
+            spans_by_length: BTreeSet::new(),
+            free_count: 0,
             is_reuse_blocked: false,
-            pinned: BTreeMap::new(),
+            pinned_by_reader: BTreeMap::new(),
             pinned_pages: 0,
-            allocated: BTreeMap::new(),
+            allocating_txids: BTreeMap::new(),
         }
     }
 
     /// How many pages could be allocated now.
     pub(crate) fn free_pages(&self) -> u64 {
-        self.free
+        self.free_count
     }
 
     /// How many pages are replaced, but not free yet.
@@ -96,91 +96,95 @@ impl Freelist {
         self.is_reuse_blocked = is_reuse_blocked;
     }
 
-    /// Allocates `pages` adjacent pages from the shortest run that is long enough.
-    pub(crate) fn allocate(&mut self, pages: u64, txid: u64) -> Option<u64> {
+    /// Allocates `page_count` adjacent pages from the shortest span that is long enough (best fit).
+    pub(crate) fn allocate(&mut self, page_count: u64, txid: u64) -> Option<u64> {
         if self.is_reuse_blocked {
             return None;
         }
-        let (length, id) = self.by_length.range((pages, 0)..).next().copied()?;
-        self.remove_run(id, length);
-        if length > pages {
-            self.insert_run(id + pages, length - pages);
+        let (length, id) = self.spans_by_length.range((page_count, 0)..).next().copied()?;
+        self.remove_span(id, length);
+        if length > page_count {
+            self.insert_span(id + page_count, length - page_count);
         }
-        self.allocated.insert(id, txid);
+        self.allocating_txids.insert(id, txid);
         Some(id)
     }
 
     /// Records that transaction `txid` allocated page `id` at the high-water mark.
     pub(crate) fn record_allocated(&mut self, id: u64, txid: u64) {
-        self.allocated.insert(id, txid);
+        self.allocating_txids.insert(id, txid);
     }
 
-    /// Records that transaction `txid`, which is now committed, replaced these pages. `reader` is
-    /// the transaction before it, whose readers see all of them.
-    pub(crate) fn free(&mut self, freed: &[(u64, u64)], txid: u64, reader: u64) {
+    /// Records that transaction `txid`, which is now committed, replaced these pages. `reader_txid`
+    /// is the transaction before it, whose readers see all of them.
+    pub(crate) fn free(&mut self, freed: &[(u64, u64)], txid: u64, reader_txid: u64) {
         self.pinned_pages += freed.iter().map(|(_, pages)| pages).sum::<u64>();
-        let allocated = &mut self.allocated;
+        let allocated = &mut self.allocating_txids;
         let freed = freed.iter().map(|&(id, pages)| {
             let allocated_by = allocated.remove(&id).unwrap_or(0);
-            Freed { id, pages, allocated_by, freed_by: txid }
+            FreedPage { id, page_count: pages, allocated_by, freed_by: txid }
         });
-        self.pinned.entry(reader).or_default().extend(freed);
+        self.pinned_by_reader.entry(reader_txid).or_default().extend(freed);
     }
 
-    /// Frees the replaced pages that no reader sees. `readers` are the transactions that still have
-    /// readers, in ascending order, and the last commit at the end.
-    pub(crate) fn release(&mut self, readers: &[u64]) {
-        let closed_readers: Vec<u64> =
-            self.pinned.keys().copied().filter(|id| readers.binary_search(id).is_err()).collect();
+    /// Frees the replaced pages that no reader sees. `reader_txids` are the transactions that still
+    /// have readers, in ascending order, and the last commit at the end.
+    pub(crate) fn release(&mut self, reader_txids: &[u64]) {
+        let closed_readers: Vec<u64> = self
+            .pinned_by_reader
+            .keys()
+            .copied()
+            .filter(|id| reader_txids.binary_search(id).is_err())
+            .collect();
         for reader in closed_readers {
-            for page in self.pinned.remove(&reader).unwrap_or_default() {
-                let next = readers.partition_point(|&txid| txid < page.allocated_by);
-                match readers.get(next).filter(|&&txid| txid < page.freed_by) {
-                    Some(&reader) => self.pinned.entry(reader).or_default().push(page),
+            for page in self.pinned_by_reader.remove(&reader).unwrap_or_default() {
+                let next = reader_txids.partition_point(|&txid| txid < page.allocated_by);
+                match reader_txids.get(next).filter(|&&txid| txid < page.freed_by) {
+                    Some(&reader) => self.pinned_by_reader.entry(reader).or_default().push(page),
                     None => self.add_free(page),
                 }
             }
         }
-        if readers.len() == 1 {
-            self.allocated.clear();
+        if reader_txids.len() == 1 {
+            self.allocating_txids.clear();
         }
     }
 
-    fn add_free(&mut self, page: Freed) {
-        self.pinned_pages -= page.pages;
+    fn add_free(&mut self, page: FreedPage) {
+        self.pinned_pages -= page.page_count;
         let mut id = page.id;
-        let mut length = page.pages;
-        let previous_run = self.runs.range(..=id).next_back().map(|(&id, &length)| (id, length));
-        if let Some((first, pages)) = previous_run {
+        let mut length = page.page_count;
+        let previous_span = self.spans.range(..=id).next_back().map(|(&id, &length)| (id, length));
+        if let Some((first, pages)) = previous_span {
             assert!(first + pages <= id, "page {id} is freed twice");
             if first + pages == id {
-                self.remove_run(first, pages);
+                self.remove_span(first, pages);
                 id = first;
                 length += pages;
             }
         }
-        let next_run = self.runs.range(id..).next().map(|(&id, &length)| (id, length));
-        if let Some((first, pages)) = next_run {
+        let next_span = self.spans.range(id..).next().map(|(&id, &length)| (id, length));
+        if let Some((first, pages)) = next_span {
             assert!(first >= id + length, "page {first} is freed twice");
             if first == id + length {
-                self.remove_run(first, pages);
+                self.remove_span(first, pages);
                 length += pages;
             }
         }
-        self.insert_run(id, length);
+        self.insert_span(id, length);
     }
 
-    fn insert_run(&mut self, id: u64, length: u64) {
-        self.runs.insert(id, length);
-        self.by_length.insert((length, id));
-        self.free += length;
+    fn insert_span(&mut self, id: u64, length: u64) {
+        self.spans.insert(id, length);
+        self.spans_by_length.insert((length, id));
+        self.free_count += length;
     }
 
-    fn remove_run(&mut self, id: u64, length: u64) {
+    fn remove_span(&mut self, id: u64, length: u64) {
         let was_present =
-            self.runs.remove(&id) == Some(length) && self.by_length.remove(&(length, id));
+            self.spans.remove(&id) == Some(length) && self.spans_by_length.remove(&(length, id));
         assert!(was_present, "run of {length} free pages at {id} is not known");
-        self.free -= length;
+        self.free_count -= length;
     }
 }
 
@@ -188,35 +192,35 @@ impl Freelist {
 mod tests {
     use super::*;
 
-    fn list(runs: &[(u64, u64)]) -> Freelist {
+    fn list(spans: &[(u64, u64)]) -> Freelist {
         let mut list = Freelist::empty();
-        for &(id, length) in runs {
-            list.insert_run(id, length);
+        for &(id, length) in spans {
+            list.insert_span(id, length);
         }
         list
     }
 
-    fn runs(list: &Freelist) -> Vec<(u64, u64)> {
-        list.runs.iter().map(|(&id, &length)| (id, length)).collect()
+    fn spans(list: &Freelist) -> Vec<(u64, u64)> {
+        list.spans.iter().map(|(&id, &length)| (id, length)).collect()
     }
 
     #[test]
-    fn the_shortest_run_that_is_long_enough_is_used() {
+    fn the_shortest_span_that_is_long_enough_is_used() {
         let mut list = list(&[(10, 5), (20, 2), (30, 3)]);
         assert_eq!(list.allocate(2, 7), Some(20));
         assert_eq!(list.allocate(2, 7), Some(30));
         assert_eq!(list.allocate(6, 7), None);
         assert_eq!(list.allocate(1, 7), Some(32));
-        assert_eq!(runs(&list), [(10, 5)]);
+        assert_eq!(spans(&list), [(10, 5)]);
         assert_eq!(list.free_pages(), 5);
     }
 
     #[test]
-    fn adjacent_free_runs_are_merged() {
+    fn adjacent_free_spans_are_merged() {
         let mut list = list(&[(10, 2), (15, 5)]);
         list.free(&[(12, 1), (14, 1), (13, 1), (30, 2)], 5, 4);
         list.release(&[5]);
-        assert_eq!(runs(&list), [(10, 10), (30, 2)]);
+        assert_eq!(spans(&list), [(10, 10), (30, 2)]);
         assert_eq!(list.free_pages(), 12);
     }
 
@@ -236,6 +240,6 @@ mod tests {
         list.release(&[4, 7]);
         assert_eq!(list.free_pages(), 4);
         list.release(&[7]);
-        assert_eq!(runs(&list), [(10, 4), (50, 1)]);
+        assert_eq!(spans(&list), [(10, 4), (50, 1)]);
     }
 }

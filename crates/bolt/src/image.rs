@@ -7,6 +7,9 @@ use crate::{Error, ReadTx};
 /// How many bytes of pages are verified at a time.
 const STEP_BYTES: u64 = 1 << 20;
 
+/// Makes [`Image::verify`] cover the whole file.
+const ALL_BYTES: u64 = u64::MAX;
+
 /// A complete database of [`ReadTx::size`] bytes. Both meta pages are generated for this state, so
 /// that later commits have no influence. Pages that this state does not use contain whatever the
 /// file contains at the moment.
@@ -45,7 +48,7 @@ impl Image {
         let offset = offset.min(self.size());
         let remaining = usize::try_from(self.size() - offset).unwrap_or(usize::MAX);
         let len = buf.len().min(remaining);
-        self.verify(if len == remaining { u64::MAX } else { offset + len as u64 })?;
+        self.verify(if len == remaining { ALL_BYTES } else { offset + len as u64 })?;
         if let Some(bulk) = &mut self.bulk {
             bulk.before_bytes(offset..offset + len as u64);
         }

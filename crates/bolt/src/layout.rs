@@ -99,7 +99,8 @@ pub enum InvalidMeta {
     Checksum,
 }
 
-/// Numbers that a commit stores outside of all buckets; see [`Db::set_note`](crate::Db::set_note).
+/// User metadata that a commit stores on its meta page, outside of all buckets; see
+/// [`Db::set_note`](crate::Db::set_note).
 pub type Note = [u64; 3];
 
 /// The contents of a valid meta page.
@@ -189,18 +190,18 @@ pub(crate) fn u64_at(bytes: &[u8], offset: usize) -> Option<u64> {
 
 /// Reads a freelist, given with its header and overflow pages.
 pub(crate) fn freelist_ids(page: &[u8]) -> Result<Vec<u64>, &'static str> {
-    const SHORT: &str = "list of free pages is cut short";
+    const TRUNCATED: &str = "list of free pages is cut short";
     let header = PageHeader::decode(page).filter(|header| header.flags == FLAG_FREELIST);
     let header = header.ok_or("not a list of free pages")?;
-    let (ids, _) = page.get(PAGE_HEADER_BYTES..).ok_or(SHORT)?.as_chunks();
+    let (ids, _) = page.get(PAGE_HEADER_BYTES..).ok_or(TRUNCATED)?.as_chunks();
     let mut ids = ids.iter().copied().map(u64::from_le_bytes);
     // If the count does not fit into the header, the list begins with it.
     let count = match header.count {
-        u16::MAX => ids.next().ok_or(SHORT)?,
+        u16::MAX => ids.next().ok_or(TRUNCATED)?,
         count => u64::from(count),
     };
     if count > ids.len() as u64 {
-        return Err(SHORT);
+        return Err(TRUNCATED);
     }
     Ok(ids.take(count as usize).collect())
 }
@@ -301,7 +302,7 @@ impl Meta {
     pub(crate) fn decode_note(&self, page: &[u8]) -> Option<Note> {
         let bytes = page.get(META_WITH_TRAILER_BYTES..META_WITH_NOTE_BYTES)?;
         let note = [u64_at(bytes, 0)?, u64_at(bytes, 8)?, u64_at(bytes, 16)?];
-        (self.encode_note(note) == bytes).then_some(note)
+        if self.encode_note(note) == bytes { Some(note) } else { None }
     }
 
     fn raw(&self) -> RawMeta {
@@ -317,15 +318,17 @@ impl Meta {
         let trailer =
             page.get(META_BYTES..META_WITH_TRAILER_BYTES).ok_or("meta page is cut short")?;
         let mut copies = trailer.chunks(TRAILER_COPY_BYTES);
-        let intact = copies.clone().find_map(|copy| {
-            let root = u32_at(copy, 0)?;
-            let meta = u32_at(copy, 4)?;
-            (encode_trailer_copy(root, meta) == copy).then_some((root, meta))
+        let intact_copy = copies.clone().find_map(|copy| {
+            let root_checksum = u32_at(copy, 0)?;
+            let stored_meta_checksum = u32_at(copy, 4)?;
+            (encode_trailer_copy(root_checksum, stored_meta_checksum) == copy)
+                .then_some((root_checksum, stored_meta_checksum))
         });
         let meta_checksum = RawMeta::decode(page).map(|raw| raw.checksum as u32);
-        self.root.root.checksum = match intact {
+        self.root.root.checksum = match intact_copy {
             // bbolt's surgery changes the fields of a meta page, and leaves the rest of it.
-            Some((root, meta)) => (Some(meta) == meta_checksum).then_some(root),
+            Some((_, stored_meta_checksum)) if Some(stored_meta_checksum) != meta_checksum => None,
+            Some((root_checksum, _)) => Some(root_checksum),
             None if copies.any(|copy| copy == [0; TRAILER_COPY_BYTES]) => None,
             None => {
                 return Err(
@@ -378,8 +381,8 @@ impl Meta {
     }
 }
 
-fn encode_trailer_copy(root: u32, meta: u32) -> Vec<u8> {
-    let mut copy = [root, meta].map(u32::to_le_bytes).concat();
+fn encode_trailer_copy(root_checksum: u32, meta_checksum: u32) -> Vec<u8> {
+    let mut copy = [root_checksum, meta_checksum].map(u32::to_le_bytes).concat();
     copy.extend(crc32c::crc32c(&copy).to_le_bytes());
     copy
 }

@@ -23,7 +23,7 @@ pub(crate) struct Node {
     /// The keys and values to which the elements refer.
     data: Vec<u8>,
     /// The values that are not in `data`.
-    shared: Vec<Bytes>,
+    shared_values: Vec<Bytes>,
     pub(crate) elements: Elements,
 }
 
@@ -40,7 +40,7 @@ pub(crate) struct LeafElement {
     offset: usize,
     key_len: u32,
     value_len: u32,
-    /// The value's position in [`Node::shared`].
+    /// The value's position in [`Node::shared_values`].
     shared_index: Option<u32>,
     pub(crate) bucket: bool,
 }
@@ -82,7 +82,7 @@ impl Node {
             dirty: true,
             unbalanced: false,
             data: Vec::new(),
-            shared: Vec::new(),
+            shared_values: Vec::new(),
             elements: Elements::Leaf(Vec::new()),
         }
     }
@@ -101,28 +101,32 @@ impl Node {
         Self::from_backing_page(pages, pages.page(pointer)?, &[])
     }
 
-    fn from_backing_page(pages: &Pages, page: Page<'_>, deleted: &[&[u8]]) -> Result<Self, Error> {
-        Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page, deleted)? })
+    fn from_backing_page(
+        pages: &Pages,
+        page: Page<'_>,
+        deleted_keys: &[&[u8]],
+    ) -> Result<Self, Error> {
+        Ok(Self { page: Some(pages.extent(page)), ..Self::from_page(pages, page, deleted_keys)? })
     }
 
     /// Creates a node with the elements of a page, which does not count as the node's own page. It
-    /// leaves out the values of the keys in `deleted`, which should be in ascending order.
+    /// leaves out the values of the keys in `deleted_keys`, which should be in ascending order.
     pub(crate) fn from_page(
         pages: &Pages,
         page: Page<'_>,
-        deleted: &[&[u8]],
+        deleted_keys: &[&[u8]],
     ) -> Result<Self, Error> {
         let start = page.bytes().as_ptr() as usize;
         let offset_of = |bytes: &[u8]| bytes.as_ptr() as usize - start;
         let mut total_bytes = PAGE_HEADER_BYTES;
         let elements = if page.is_leaf() {
-            let mut deleted = deleted.iter().copied().peekable();
+            let mut deleted_keys = deleted_keys.iter().copied().peekable();
             let mut elements = Vec::with_capacity(page.count() + 1);
             for index in 0..page.count() {
                 let element = pages.leaf_element(page, index)?;
                 total_bytes += ELEMENT_HEADER_BYTES + element.key.len() + element.value.len();
-                while deleted.next_if(|key| *key < element.key).is_some() {}
-                if deleted.peek() == Some(&element.key) && !element.bucket {
+                while deleted_keys.next_if(|key| *key < element.key).is_some() {}
+                if deleted_keys.peek() == Some(&element.key) && !element.bucket {
                     continue;
                 }
                 elements.push(LeafElement {
@@ -174,7 +178,7 @@ impl Node {
 
     pub(crate) fn value(&self, element: LeafElement) -> &[u8] {
         if let Some(index) = element.shared_index {
-            return &self.shared[index as usize];
+            return &self.shared_values[index as usize];
         }
         let start = element.offset + element.key_len as usize;
         &self.data[start..start + element.value_len as usize]
@@ -345,8 +349,8 @@ impl Node {
         let index = self.search(key).expect("set above");
         let Elements::Leaf(elements) = &mut self.elements else { panic!("only a leaf has values") };
         elements[index].value_len = value.len() as u32;
-        elements[index].shared_index = Some(self.shared.len() as u32);
-        self.shared.push(value.clone());
+        elements[index].shared_index = Some(self.shared_values.len() as u32);
+        self.shared_values.push(value.clone());
         Ok(())
     }
 
@@ -383,8 +387,8 @@ impl Node {
         self.dirty = true;
         self.unbalanced = true;
         if is_large && self.size() < self.data.len() / 2 {
-            let old = std::mem::take(&mut self.data);
-            self.copy_elements_from(&old);
+            let old_data = std::mem::take(&mut self.data);
+            self.copy_elements_from(&old_data);
         }
     }
 
@@ -423,26 +427,26 @@ impl Node {
         if elements.iter().all(|element| element.child.is_none()) {
             return Ok(());
         }
-        let old = std::mem::take(elements);
-        let mut new = Vec::with_capacity(old.len());
-        for mut element in old {
+        let old_elements = std::mem::take(elements);
+        let mut new_elements = Vec::with_capacity(old_elements.len());
+        for mut element in old_elements {
             let Some(child) = element.child.take() else {
-                new.push(element);
+                new_elements.push(element);
                 continue;
             };
             match write(child)? {
-                SpillResult::Unchanged => new.push(element),
+                SpillResult::Unchanged => new_elements.push(element),
                 SpillResult::Pages(pages) => {
                     self.dirty = true;
                     for (key, pointer) in pages {
                         let offset = self.data.len();
                         self.data.extend_from_slice(&key);
-                        new.push(BranchElement::new(offset, &key, pointer));
+                        new_elements.push(BranchElement::new(offset, &key, pointer));
                     }
                 }
             }
         }
-        self.elements = Elements::Branch(new);
+        self.elements = Elements::Branch(new_elements);
         Ok(())
     }
 
@@ -464,8 +468,8 @@ impl Node {
     pub(crate) fn append(&mut self, mut other: Self) {
         let shift = self.data.len();
         self.data.append(&mut other.data);
-        let shared_shift = self.shared.len() as u32;
-        self.shared.append(&mut other.shared);
+        let shared_shift = self.shared_values.len() as u32;
+        self.shared_values.append(&mut other.shared_values);
         match (&mut self.elements, other.elements) {
             (Elements::Leaf(elements), Elements::Leaf(other_elements)) => {
                 elements.extend(other_elements.into_iter().map(|element| LeafElement {

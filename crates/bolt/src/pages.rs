@@ -99,12 +99,12 @@ pub(crate) struct Pages {
     pub(crate) saw_corruption: Arc<AtomicBool>,
     /// Verified copies of the roots, by page ID. Every lookup passes two of these, and verifying
     /// them each time would double its checksum cost.
-    roots: Arc<[(u64, Box<[u8]>)]>,
+    cached_roots: Arc<[(u64, Box<[u8]>)]>,
 }
 
 impl Pages {
     pub(crate) fn new(source: Arc<dyn Source>, path: Arc<PathBuf>, meta: Meta) -> Self {
-        Self { source, path, meta, saw_corruption: Arc::default(), roots: Arc::new([]) }
+        Self { source, path, meta, saw_corruption: Arc::default(), cached_roots: Arc::new([]) }
             .with_meta(meta)
     }
 
@@ -113,7 +113,7 @@ impl Pages {
         self.meta = meta;
         // A corrupted root gets no copy, and so the lookups that need it report it.
         let roots = if meta.is_sealed() { self.cache_roots() } else { None };
-        self.roots = roots.unwrap_or_default().into();
+        self.cached_roots = roots.unwrap_or_default().into();
         self
     }
 
@@ -121,8 +121,12 @@ impl Pages {
     fn cache_roots(&self) -> Option<Vec<(u64, Box<[u8]>)>> {
         let copy = |pointer: Pointer, should_cache: fn(PageHeader) -> bool| {
             let (header, bytes) = self.raw(Pointer::unchecked(pointer.id)).ok()?;
-            let bytes: Box<[u8]> = should_cache(header).then(|| bytes.into())?;
-            (Pointer::checksummed(pointer.id, &bytes) == pointer).then_some((pointer.id, bytes))
+            if !should_cache(header) {
+                return None;
+            }
+            let bytes: Box<[u8]> = bytes.into();
+            let is_intact = Pointer::checksummed(pointer.id, &bytes) == pointer;
+            if is_intact { Some((pointer.id, bytes)) } else { None }
         };
         let (id, bytes) =
             copy(self.meta.root.root, |page| page.overflow <= CACHED_ROOT_OVERFLOW_MAX)?;
@@ -130,9 +134,8 @@ impl Pages {
         let elements =
             (0..root.count().min(CACHED_ROOTS_MAX)).filter_map(|index| root.leaf_element(index));
         let mut roots: Vec<_> = elements
-            .filter_map(|element| {
-                StoredBucket::decode(element.bucket.then_some(element.value)?, true)
-            })
+            .filter(|element| element.bucket)
+            .filter_map(|element| StoredBucket::decode(element.value, true))
             .filter(|bucket| bucket.root.id != 0)
             .filter_map(|bucket| {
                 copy(bucket.root, |page| page.flags == FLAG_BRANCH && page.overflow == 0)
@@ -162,17 +165,17 @@ impl Pages {
     }
 
     /// Checks a page as it is on the disk, which may differ from what the page cache shows. Returns
-    /// its length in pages, and sets `cached` if a read may not have reached the disk.
+    /// its length in pages, and sets `cached_read` if a read may not have reached the disk.
     pub(crate) fn verify_on_disk(
         &self,
         pointer: Pointer,
-        cached: &mut Option<CachedRead>,
+        cached_read: &mut Option<CachedRead>,
     ) -> Result<u64, Error> {
         const CHUNK_BYTES: usize = 1 << 20;
         let offset = self.offset(pointer.id)?;
         let mut read = |chunk: &mut [u8], chunk_offset: usize| {
             let read = self.source.read_from_disk_at(chunk, offset + chunk_offset as u64);
-            let read = read.map(|reason| *cached = reason.or(cached.take()));
+            let read = read.map(|reason| *cached_read = reason.or(cached_read.take()));
             read.map_err(|err| {
                 self.corrupted(pointer.id, format!("the disk cannot read it: {err}"))
             })
@@ -199,8 +202,9 @@ impl Pages {
 
     /// Reads the header of page `id` from its first bytes. Also returns the page's length with its
     /// overflow pages.
-    fn header(&self, id: u64, first: &[u8]) -> Result<(PageHeader, usize), Error> {
-        let header = PageHeader::decode(first).ok_or_else(|| self.corrupted(id, "cut short"))?;
+    fn header(&self, id: u64, first_bytes: &[u8]) -> Result<(PageHeader, usize), Error> {
+        let header =
+            PageHeader::decode(first_bytes).ok_or_else(|| self.corrupted(id, "cut short"))?;
         if header.id != id {
             return Err(self.corrupted(id, format!("page header has id {}", header.id)));
         }
@@ -230,7 +234,7 @@ impl Pages {
 
     /// Like [`Pages::page`] for the root of a bucket, which may be a copy outside of the map.
     pub(crate) fn root_page(&self, pointer: Pointer) -> Result<Page<'_>, Error> {
-        match self.roots.iter().find(|(id, _)| *id == pointer.id) {
+        match self.cached_roots.iter().find(|(id, _)| *id == pointer.id) {
             Some((id, bytes)) => {
                 Page::new(*id, bytes).map_err(|reason| self.corrupted(*id, reason))
             }
@@ -292,14 +296,14 @@ impl Pages {
         key: &[u8],
     ) -> Result<Option<LeafRow<'a>>, Error> {
         for _ in 0..DEPTH_MAX {
-            let corrupted = || self.corrupted(page.id, "a row lies outside the page");
+            let corruption_error = || self.corrupted(page.id, "a row lies outside the page");
             if page.is_leaf() {
-                return match page.search(key).ok_or_else(corrupted)? {
+                return match page.search(key).ok_or_else(corruption_error)? {
                     Ok(index) => self.leaf_element(page, index).map(Some),
                     Err(_) => Ok(None),
                 };
             }
-            let index = page.search_branch(key).ok_or_else(corrupted)?;
+            let index = page.search_branch(key).ok_or_else(corruption_error)?;
             let (_, child) = self.child(page, index)?;
             page = self.page(child)?;
         }

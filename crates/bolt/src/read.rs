@@ -35,12 +35,12 @@ impl Snapshot {
 pub struct ReadTx {
     snapshot: Arc<Snapshot>,
     /// Shared with the database and all its transactions, to count them.
-    readers: Arc<()>,
+    reader_count: Arc<()>,
 }
 
 impl ReadTx {
-    pub(crate) fn new(snapshot: Arc<Snapshot>, readers: Arc<()>) -> Self {
-        Self { snapshot, readers }
+    pub(crate) fn new(snapshot: Arc<Snapshot>, reader_count: Arc<()>) -> Self {
+        Self { snapshot, reader_count }
     }
 
     /// How many transactions read the database at this moment, this one included.
@@ -48,7 +48,7 @@ impl ReadTx {
     #[must_use]
     pub fn open_count(&self) -> usize {
         // One reference belongs to the database itself.
-        (Arc::strong_count(&self.readers) - 1).max(1)
+        (Arc::strong_count(&self.reader_count) - 1).max(1)
     }
 
     pub(crate) fn pages(&self) -> &Pages {
@@ -215,8 +215,10 @@ impl<'tx> Bucket<'tx> {
 
     /// The value of `key`; `None` if the key is missing or belongs to a bucket.
     pub fn get(&self, key: &[u8]) -> Result<Option<&'tx [u8]>, Error> {
-        let element = self.pages.find(self.root, key)?;
-        Ok(element.and_then(|element| (!element.bucket).then_some(element.value)))
+        match self.pages.find(self.root, key)? {
+            Some(element) if !element.bucket => Ok(Some(element.value)),
+            _ => Ok(None),
+        }
     }
 
     /// What [`Bucket::get`] returns for each of `keys`, which may be in any order. For many keys
@@ -247,7 +249,8 @@ impl<'tx> Bucket<'tx> {
 
     /// The ID of the root page; `None` if the bucket is stored inline.
     pub(crate) fn root_page(&self) -> Option<u64> {
-        Some(self.stored.root.id).filter(|id| *id != 0)
+        let is_inline = self.stored.root.id == 0;
+        if is_inline { None } else { Some(self.stored.root.id) }
     }
 
     /// The bucket's sequence number.

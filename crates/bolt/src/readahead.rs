@@ -137,9 +137,9 @@ mod tests {
 
     /// A file that records which of its pages were prefetched.
     #[derive(Debug)]
-    struct Noting(Arc<dyn Source>, Vec<AtomicBool>);
+    struct PrefetchRecorder(Arc<dyn Source>, Vec<AtomicBool>);
 
-    impl Source for Noting {
+    impl Source for PrefetchRecorder {
         fn map(&self) -> &dyn Map {
             self
         }
@@ -165,7 +165,7 @@ mod tests {
         }
     }
 
-    impl Map for Noting {
+    impl Map for PrefetchRecorder {
         fn len(&self) -> u64 {
             self.0.map().len()
         }
@@ -193,7 +193,7 @@ mod tests {
         tx.commit().expect("a commit");
         let mut pages = db.begin_read().pages().clone();
         let prefetched = (0..pages.meta.high_water).map(|_| AtomicBool::new(false)).collect();
-        let file = Arc::new(Noting(pages.source, prefetched));
+        let file = Arc::new(PrefetchRecorder(pages.source, prefetched));
         pages.source = file.clone();
         let tx = ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default());
         let is_prefetched = |bytes: &[u8]| {

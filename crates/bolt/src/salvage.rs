@@ -28,7 +28,7 @@ use crate::raw::RawFile;
 use crate::{BucketMut, Db, Error, WriteTx};
 
 /// How many bytes of elements a transaction of the copy holds.
-const TX_BYTES: usize = 16 << 20;
+const TX_BYTES_MAX: usize = 16 << 20;
 /// How many unused pages are tried as the list of buckets, if no meta page leads to one.
 const CANDIDATE_ROOTS_MAX: usize = 8;
 
@@ -85,7 +85,7 @@ pub struct Loss {
     /// The last intact key before the range, and the first one after it; `None` at an end of the
     /// bucket.
     pub between: [Option<Vec<u8>>; 2],
-    /// The elements that are copied from the corrupted pages.
+    /// The suspect elements, which are copied from the corrupted pages.
     pub doubtful: Vec<Row>,
     /// The keys of the elements that are copied from unused pages or from an earlier state. They
     /// may have been deleted since.
@@ -111,10 +111,10 @@ pub struct Salvage<'a> {
 pub struct SalvagedBucket<'a> {
     contents: Contents<'a>,
     /// The elements that are not on its intact leaves.
-    recovered: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
+    recovered_elements: BTreeMap<Cow<'a, [u8]>, Cow<'a, [u8]>>,
     losses: Vec<Loss>,
     /// The indexes of the losses that lack elements, in the order of their keys.
-    gaps: Vec<usize>,
+    gap_indexes: Vec<usize>,
 }
 
 impl<'a> Salvage<'a> {
@@ -126,7 +126,7 @@ impl<'a> Salvage<'a> {
         let mut tree = descend(roots.first().copied().unwrap_or_default());
         let previous = roots.get(1).filter(|root| root.id != roots[0].id && !tree.is_intact());
         let mut previous = previous.map(|root| descend(*root));
-        // A wrong checksum puts all small buckets in doubt, since they lie inside the list.
+        // A wrong checksum makes all inline buckets suspect, since they lie inside the list.
         let has_checksums = roots.first().is_some_and(|root| root.checksum.is_some());
         let needs_bucket_list =
             !tree.has_bucket_list() || (has_checksums && !tree.buckets[0].is_intact());
@@ -136,10 +136,10 @@ impl<'a> Salvage<'a> {
             tree = fallback;
             state = State::Previous;
         }
-        let mut end = file.page_count();
+        let mut page_limit = file.page_count();
         if !tree.has_bucket_list() || (state != State::Last && tree.has_missing_buckets(schema)) {
             state = State::Unknown;
-            end = page::count(file);
+            page_limit = page::count(file);
             let candidates = candidate_roots(file, schema, &tree).into_iter().map(descend);
             tree = candidates
                 .chain([tree])
@@ -150,7 +150,11 @@ impl<'a> Salvage<'a> {
         corrected.append(&mut tree.corrected);
         let buckets = tree.buckets.into_iter().map(SalvagedBucket::new).collect();
         let mut salvage = Self { state, corrected, buckets };
-        salvage.fill_gaps(page::unused_leaves(file, &tree.used, end), schema, previous.as_ref());
+        salvage.fill_gaps(
+            page::unused_leaves(file, &tree.used, page_limit),
+            schema,
+            previous.as_ref(),
+        );
         salvage.buckets.iter_mut().for_each(SalvagedBucket::add_suspect_elements);
         salvage
     }
@@ -165,8 +169,10 @@ impl<'a> Salvage<'a> {
     #[must_use]
     pub fn get(&self, bucket: &[u8], key: &[u8]) -> Option<&[u8]> {
         let bucket = self.buckets().iter().find(|candidate| candidate.path() == [bucket])?;
-        let intact = || bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value);
-        bucket.recovered.get(key).map(|value| &**value).or_else(intact)
+        match bucket.recovered_elements.get(key) {
+            Some(value) => Some(&**value),
+            None => bucket.rows().find(|(other, _)| *other == key).map(|(_, value)| value),
+        }
     }
 
     /// Whether any element can be copied.
@@ -175,7 +181,7 @@ impl<'a> Salvage<'a> {
         self.buckets().iter().any(|bucket| bucket.rows().next().is_some())
     }
 
-    /// The ranges in doubt.
+    /// The key ranges with missing or suspect elements.
     pub fn losses(&self) -> impl Iterator<Item = &Loss> {
         let losses = self.buckets.iter().flat_map(|bucket| &bucket.losses);
         losses.filter(|loss| !loss.pages.is_empty() || !loss.found.is_empty())
@@ -196,11 +202,11 @@ impl<'a> Salvage<'a> {
             let mut is_done = false;
             while !is_done {
                 let mut tx = dst.begin_write()?;
-                let mut bucket = create(&mut tx, source.path())?;
+                let mut bucket = create_bucket_path(&mut tx, source.path())?;
                 bucket.set_sequence(source.contents.sequence);
                 bucket.set_fill_percent(fill_percent);
                 let mut bytes = 0;
-                while bytes < TX_BYTES && !is_done {
+                while bytes < TX_BYTES_MAX && !is_done {
                     match elements.next() {
                         Some((key, value)) if bucket.get(key)?.is_none() => {
                             bucket.put(key, value)?;
@@ -221,21 +227,22 @@ impl<'a> Salvage<'a> {
     /// leaves.
     fn fill_gaps(
         &mut self,
-        unused: impl Iterator<Item = Page<'a>>,
+        unused_leaves: impl Iterator<Item = Page<'a>>,
         schema: &dyn Schema,
-        previous: Option<&Tree<'a>>,
+        previous_tree: Option<&Tree<'a>>,
     ) {
-        let incomplete = self.buckets.iter_mut().filter(|bucket| !bucket.gaps.is_empty());
-        let mut incomplete: BTreeMap<_, _> =
-            incomplete.map(|entry| (entry.path().to_vec(), entry)).collect();
-        if incomplete.is_empty() {
+        let incomplete_buckets =
+            self.buckets.iter_mut().filter(|bucket| !bucket.gap_indexes.is_empty());
+        let mut incomplete_buckets: BTreeMap<_, _> =
+            incomplete_buckets.map(|entry| (entry.path().to_vec(), entry)).collect();
+        if incomplete_buckets.is_empty() {
             return;
         }
         // Unused pages also have elements that were deleted long ago. So they count only beyond the
         // last key of an intact bucket.
         let mut last_keys = BTreeMap::new();
-        for contents in previous.iter().flat_map(|tree| &tree.buckets) {
-            let Some(bucket) = incomplete.get_mut(&contents.path) else { continue };
+        for contents in previous_tree.iter().flat_map(|tree| &tree.buckets) {
+            let Some(bucket) = incomplete_buckets.get_mut(&contents.path) else { continue };
             if contents.is_intact() {
                 let last_key = contents.elements().last().map(|element| element.key);
                 last_keys.insert(&contents.path, last_key);
@@ -245,14 +252,14 @@ impl<'a> Salvage<'a> {
                 bucket.recover_into_gap(key, || (key.to_vec().into(), value.to_vec().into()));
             }
         }
-        for leaf in unused {
+        for leaf in unused_leaves {
             let mut names = leaf
                 .readable_elements()
                 .map(|element| schema.bucket_of(element.key, element.value));
             if let Some(Some(name)) = names.next()
                 && names.all(|other| other == Some(name))
                 && let path = vec![name.to_vec()]
-                && let Some(bucket) = incomplete.get_mut(&path)
+                && let Some(bucket) = incomplete_buckets.get_mut(&path)
             {
                 let last_key = last_keys.get(&path).copied().flatten();
                 for element in
@@ -271,7 +278,7 @@ impl<'a> SalvagedBucket<'a> {
     fn new(contents: Contents<'a>) -> Self {
         let losses: Vec<Loss> = contents.losses().collect();
         let gaps = (0..losses.len()).filter(|index| losses[*index].has_missing_elements).collect();
-        Self { contents, recovered: BTreeMap::new(), losses, gaps }
+        Self { contents, recovered_elements: BTreeMap::new(), losses, gap_indexes: gaps }
     }
 
     /// The names of the buckets from the top-level one down to this one.
@@ -288,7 +295,7 @@ impl<'a> SalvagedBucket<'a> {
             .elements()
             .filter(|element| !element.bucket)
             .map(|element| (element.key, element.value));
-        intact.chain(self.recovered.iter().map(|(key, value)| (&**key, &**value)))
+        intact.chain(self.recovered_elements.iter().map(|(key, value)| (&**key, &**value)))
     }
 
     /// Keeps the first element that is offered for a key in a gap.
@@ -297,13 +304,14 @@ impl<'a> SalvagedBucket<'a> {
         key: &[u8],
         element: impl FnOnce() -> (Cow<'a, [u8]>, Cow<'a, [u8]>),
     ) {
-        let started_gaps =
-            self.gaps.partition_point(|gap| self.losses[*gap].between[0].as_deref() < Some(key));
-        let Some(gap) = self.gaps[..started_gaps].last() else { return };
+        let started_gaps = self
+            .gap_indexes
+            .partition_point(|gap| self.losses[*gap].between[0].as_deref() < Some(key));
+        let Some(gap) = self.gap_indexes[..started_gaps].last() else { return };
         let loss = &mut self.losses[*gap];
         let is_in_gap = loss.between[1].as_deref().is_none_or(|upper_bound| key < upper_bound);
-        if is_in_gap && !self.recovered.contains_key(key) {
-            self.recovered.extend([element()]);
+        if is_in_gap && !self.recovered_elements.contains_key(key) {
+            self.recovered_elements.extend([element()]);
             loss.found.push(key.to_vec());
         }
     }
@@ -311,7 +319,9 @@ impl<'a> SalvagedBucket<'a> {
     /// Adds the elements of corrupted leaves, unless an intact copy was found.
     fn add_suspect_elements(&mut self) {
         for (key, value) in self.contents.suspect_values() {
-            self.recovered.entry(key.to_vec().into()).or_insert_with(|| value.to_vec().into());
+            self.recovered_elements
+                .entry(key.to_vec().into())
+                .or_insert_with(|| value.to_vec().into());
         }
     }
 }
@@ -319,23 +329,24 @@ impl<'a> SalvagedBucket<'a> {
 /// Unused leaves that look like the list of buckets of an earlier transaction.
 fn candidate_roots(file: &RawFile, schema: &dyn Schema, tree: &Tree<'_>) -> Vec<Pointer> {
     let names = schema.buckets();
-    let buckets = |leaf: &Page<'_>| {
+    let schema_bucket_count = |leaf: &Page<'_>| {
         leaf.readable_elements()
             .filter(|element| element.bucket && names.contains(&element.key))
             .count()
     };
     let unused = page::unused_leaves(file, &tree.used, page::count(file));
-    let mut lists: Vec<Page<'_>> = unused.filter(|leaf| buckets(leaf) > 0).collect();
-    lists.sort_by_key(|leaf| Reverse(buckets(leaf)));
+    let mut bucket_lists: Vec<Page<'_>> =
+        unused.filter(|leaf| schema_bucket_count(leaf) > 0).collect();
+    bucket_lists.sort_by_key(|leaf| Reverse(schema_bucket_count(leaf)));
     // The elements of its buckets show whether they have checksums.
-    lists
+    bucket_lists
         .iter()
         .take(CANDIDATE_ROOTS_MAX)
         .map(|leaf| Pointer::checksummed(leaf.id, leaf.bytes()))
         .collect()
 }
 
-fn create<'tx, D: Disk>(
+fn create_bucket_path<'tx, D: Disk>(
     tx: &'tx mut WriteTx<'_, D>,
     path: &[Vec<u8>],
 ) -> Result<BucketMut<'tx>, Error> {

@@ -64,7 +64,7 @@ pub(crate) fn scan_tree(
             misshapen.push(Misshapen { page: page.id, defect, bucket: walk.path(), key });
         }
     }
-    Ok((walk.reached, misshapen))
+    Ok((walk.reachable_pages, misshapen))
 }
 
 fn defect(visit: &Visit<'_>, page: Page<'_>) -> Option<Defect> {

@@ -24,7 +24,7 @@ pub(crate) struct Spill<'a> {
     pub(crate) pages: &'a Pages,
     pub(crate) freelist: &'a mut Freelist,
     /// Pages replaced by this transaction: first page to length.
-    pub(crate) freed: &'a mut BTreeMap<u64, u64>,
+    pub(crate) freed_extents: &'a mut BTreeMap<u64, u64>,
     pub(crate) txid: u64,
     /// Whether the pointers to the written pages get checksums.
     pub(crate) has_checksums: bool,
@@ -35,7 +35,7 @@ pub(crate) struct Spill<'a> {
 
 /// What makes a node too small.
 #[derive(Clone, Copy)]
-struct Threshold {
+struct MergeThreshold {
     bytes: usize,
     page_size: usize,
 }
@@ -46,12 +46,12 @@ struct Threshold {
 pub(crate) fn rebalance(
     root: &mut Node,
     pages: &Pages,
-    freed: &mut BTreeMap<u64, u64>,
+    freed_extents: &mut BTreeMap<u64, u64>,
     fill_percent: f64,
 ) -> Result<(), Error> {
     let page_size = pages.meta.page_size as usize;
-    let threshold = Threshold { bytes: fill_bytes(page_size, fill_percent) / 2, page_size };
-    rebalance_children(root, pages, freed, threshold)?;
+    let threshold = MergeThreshold { bytes: fill_bytes(page_size, fill_percent) / 2, page_size };
+    rebalance_children(root, pages, freed_extents, threshold)?;
     while !root.is_leaf() && root.len() <= 1 {
         let page = root.page;
         let mut new_root = if root.len() == 0 {
@@ -63,7 +63,7 @@ pub(crate) fn rebalance(
         // The new root must be written again, because its parent is gone. Its old page is freed
         // then.
         new_root.dirty = true;
-        free_page(page, freed);
+        free_page(page, freed_extents);
         *root = new_root;
     }
     Ok(())
@@ -72,19 +72,19 @@ pub(crate) fn rebalance(
 fn rebalance_children(
     node: &mut Node,
     pages: &Pages,
-    freed: &mut BTreeMap<u64, u64>,
-    threshold: Threshold,
+    freed_extents: &mut BTreeMap<u64, u64>,
+    threshold: MergeThreshold,
 ) -> Result<(), Error> {
     let Elements::Branch(elements) = &mut node.elements else { return Ok(()) };
-    let mut has_small = false;
+    let mut has_small_child = false;
     for child in elements.iter_mut().filter_map(|element| element.child.as_deref_mut()) {
-        rebalance_children(child, pages, freed, threshold)?;
-        has_small |= is_small(child, threshold);
+        rebalance_children(child, pages, freed_extents, threshold)?;
+        has_small_child |= is_small(child, threshold);
     }
     // Each child is visited once. The order determines how densely the elements are packed: bbolt
     // uses the order of a Go map, which is random. Odd pages before even ones give the same result
     // on average, and the same result in every run.
-    for parity in if has_small { [1, 0].as_slice() } else { &[] } {
+    for parity in if has_small_child { [1, 0].as_slice() } else { &[] } {
         let mut index = 0;
         while index < node.len() {
             let child = node.loaded_child(index).filter(|child| {
@@ -93,18 +93,18 @@ fn rebalance_children(
             });
             match child {
                 Some(child) if child.len() == 0 => {
-                    free_page(child.page, freed);
+                    free_page(child.page, freed_extents);
                     node.remove_child(index);
                 }
                 Some(_) if node.len() > 1 => {
-                    let is_merged = merge(node, index.saturating_sub(1), pages, freed)?;
+                    let is_merged = merge(node, index.saturating_sub(1), pages, freed_extents)?;
                     index = if is_merged { index.max(1) } else { index + 1 };
                 }
                 _ => index += 1,
             }
         }
     }
-    merge_single_child_branches(node, pages, freed)
+    merge_single_child_branches(node, pages, freed_extents)
 }
 
 /// Merges each child of a branch that is too narrow for bbolt with a neighbour. An only child has
@@ -112,19 +112,19 @@ fn rebalance_children(
 fn merge_single_child_branches(
     node: &mut Node,
     pages: &Pages,
-    freed: &mut BTreeMap<u64, u64>,
+    freed_extents: &mut BTreeMap<u64, u64>,
 ) -> Result<(), Error> {
     let mut index = 0;
     while index < node.len() {
         match node.loaded_child(index) {
             Some(child) if child.len() == 0 => {
-                free_page(child.page, freed);
+                free_page(child.page, freed_extents);
                 node.remove_child(index);
             }
             Some(child) if child.len() == 1 && !child.is_leaf() => {
-                if index > 0 && merge(node, index - 1, pages, freed)? {
+                if index > 0 && merge(node, index - 1, pages, freed_extents)? {
                     index -= 1;
-                } else if index + 1 == node.len() || !merge(node, index, pages, freed)? {
+                } else if index + 1 == node.len() || !merge(node, index, pages, freed_extents)? {
                     index += 1;
                 }
             }
@@ -137,7 +137,7 @@ fn merge_single_child_branches(
 /// Whether the node has lost elements and should be merged with a neighbour. Unlike in bbolt, an
 /// element that is longer than a page may stay alone: a merge would write it and the neighbour
 /// again, and save one page at most.
-fn is_small(node: &Node, threshold: Threshold) -> bool {
+fn is_small(node: &Node, threshold: MergeThreshold) -> bool {
     let has_few_keys = || match node.is_leaf() {
         true => node.len() <= 1 && node.size() <= threshold.page_size,
         false => node.len() <= 2,
@@ -152,7 +152,7 @@ fn merge(
     node: &mut Node,
     index: usize,
     pages: &Pages,
-    freed: &mut BTreeMap<u64, u64>,
+    freed_extents: &mut BTreeMap<u64, u64>,
 ) -> Result<bool, Error> {
     if [index, index + 1].into_iter().any(|pos| node.child_mut(pages, pos).is_err()) {
         return Ok(false);
@@ -169,7 +169,7 @@ fn merge(
         }
         // A surgery command has replaced a branch with an empty leaf.
         let empty = node.remove_child(index + usize::from(!left_is_empty));
-        free_page(empty.and_then(|empty| empty.page), freed);
+        free_page(empty.and_then(|empty| empty.page), freed_extents);
         return Ok(true);
     }
     let page_count = |bytes: usize| bytes.div_ceil(pages.meta.page_size as usize);
@@ -181,34 +181,34 @@ fn merge(
         return Ok(false);
     }
     let right = *node.remove_child(index + 1).expect("loaded above");
-    free_page(right.page, freed);
+    free_page(right.page, freed_extents);
     let left = node.child_mut(pages, index)?;
     left.append(right);
     if !left_is_leaf {
-        merge_single_child_branches(left, pages, freed)?;
+        merge_single_child_branches(left, pages, freed_extents)?;
     }
     Ok(true)
 }
 
-pub(crate) fn free_page(page: Option<Extent>, freed: &mut BTreeMap<u64, u64>) {
+pub(crate) fn free_page(page: Option<Extent>, freed_extents: &mut BTreeMap<u64, u64>) {
     if let Some(Extent { id, count }) = page {
-        assert!(freed.insert(id, count).is_none(), "page {id} is freed twice");
+        assert!(freed_extents.insert(id, count).is_none(), "page {id} is freed twice");
     }
 }
 
 impl Spill<'_> {
     /// Writes a tree; returns its root page, `None` if nothing has changed.
     pub(crate) fn tree(&mut self, root: Node, fill_percent: f64) -> Result<Option<Pointer>, Error> {
-        let SpillResult::Pages(mut top) = self.write_node(root, fill_percent)? else {
+        let SpillResult::Pages(mut top_level_pages) = self.write_node(root, fill_percent)? else {
             return Ok(None);
         };
-        while top.len() > 1 {
-            match self.write_node(Node::branch(&top), fill_percent)? {
-                SpillResult::Pages(pages) => top = pages,
+        while top_level_pages.len() > 1 {
+            match self.write_node(Node::branch(&top_level_pages), fill_percent)? {
+                SpillResult::Pages(pages) => top_level_pages = pages,
                 SpillResult::Unchanged => panic!("a new branch is written"),
             }
         }
-        Ok(Some(match top.first() {
+        Ok(Some(match top_level_pages.first() {
             Some((_, root)) => *root,
             None => self.write_page(&Node::empty_leaf(), 0..0)?,
         }))
@@ -222,7 +222,7 @@ impl Spill<'_> {
         if !node.dirty {
             return Ok(SpillResult::Unchanged);
         }
-        free_page(node.page, self.freed);
+        free_page(node.page, self.freed_extents);
         let parts = split(&node, self.pages.meta.page_size as usize, fill_percent);
         let write = |part: Range<usize>| {
             let key = node.key(part.start).to_vec();
@@ -241,14 +241,14 @@ impl Spill<'_> {
             // bits.
             return Err(Error::ValueTooLarge);
         }
-        let pages = size.div_ceil(page_size);
-        let id = self.allocate(pages as u64);
+        let page_count = size.div_ceil(page_size);
+        let id = self.allocate(page_count as u64);
         if self.buffer.is_full() {
             self.buffer.flush(self.pages)?;
         }
-        let page = self.buffer.push(id, pages * page_size, |out| {
+        let page = self.buffer.push(id, page_count * page_size, |out| {
             let start = out.len();
-            encode(node, range, id, pages as u32 - 1, out);
+            encode(node, range, id, page_count as u32 - 1, out);
             assert_eq!(out.len() - start, size, "a page is as long as its rows");
         });
         Ok(match self.has_checksums {
@@ -257,12 +257,12 @@ impl Spill<'_> {
         })
     }
 
-    fn allocate(&mut self, pages: u64) -> u64 {
-        if let Some(id) = self.freelist.allocate(pages, self.txid) {
+    fn allocate(&mut self, page_count: u64) -> u64 {
+        if let Some(id) = self.freelist.allocate(page_count, self.txid) {
             return id;
         }
         let id = self.high_water;
-        self.high_water += pages;
+        self.high_water += page_count;
         self.freelist.record_allocated(id, self.txid);
         id
     }
@@ -326,17 +326,22 @@ fn fill_bytes(page_size: usize, fill_percent: f64) -> usize {
 /// only if that saves space, because the removal of one means writing the others again.
 // DIFF(etcd): bbolt puts two to four elements on each page, however long they are.
 fn split_oversized(node: &Node, page_size: usize, threshold: usize) -> Vec<Range<usize>> {
-    let pages = |bytes: usize| (PAGE_HEADER_BYTES + bytes).div_ceil(page_size);
+    let page_count = |bytes: usize| (PAGE_HEADER_BYTES + bytes).div_ceil(page_size);
     let mut parts = Vec::new();
     let mut start = 0;
     let mut size = node.element_size(0);
     for index in 1..node.len() {
         let element_bytes = node.element_size(index);
-        let shares_page = match (index - start < MIN_KEYS_PER_PAGE, pages(size + element_bytes)) {
-            (true, combined_pages) => combined_pages < pages(size) + pages(element_bytes),
-            (false, 1) => PAGE_HEADER_BYTES + size + element_bytes <= threshold,
-            (false, combined_pages) => combined_pages == pages(size).max(pages(element_bytes)),
-        };
+        let shares_page =
+            match (index - start < MIN_KEYS_PER_PAGE, page_count(size + element_bytes)) {
+                (true, combined_pages) => {
+                    combined_pages < page_count(size) + page_count(element_bytes)
+                }
+                (false, 1) => PAGE_HEADER_BYTES + size + element_bytes <= threshold,
+                (false, combined_pages) => {
+                    combined_pages == page_count(size).max(page_count(element_bytes))
+                }
+            };
         if !shares_page {
             parts.push(start..index);
             start = index;

@@ -92,12 +92,12 @@ pub fn stats(tx: &ReadTx) -> Result<BucketStats<'_>, Error> {
         let counts = &mut stack[visit.nesting].own;
         counts.depth = counts.depth.max(visit.level as u64 + 1);
         counts.rows += if page.is_leaf() { page.count() as u64 } else { 0 };
-        let kind = match page.is_leaf() {
+        let page_stats = match page.is_leaf() {
             true if visit.is_inline() => &mut counts.inline,
             true => &mut counts.leaves,
             false => &mut counts.branches,
         };
-        kind.add(measure(pages, page)?);
+        page_stats.add(measure(pages, page)?);
     }
     pop_buckets(&mut stack, 1);
     Ok(stack.remove(0))
@@ -112,12 +112,12 @@ fn pop_buckets(stack: &mut Vec<BucketStats<'_>>, count: usize) {
 }
 
 fn measure(pages: &Pages, page: Page<'_>) -> Result<PageStats, Error> {
-    let used = match page.count().checked_sub(1) {
+    let used_bytes = match page.count().checked_sub(1) {
         Some(last) => {
             page.element_range(last).ok_or_else(|| pages.invalid_element(page.id, last))?.end
         }
         None => PAGE_HEADER_BYTES,
     };
     let overflow = (page.bytes().len() as u64 - 1) / u64::from(pages.meta.page_size);
-    Ok(PageStats { pages: 1, overflow, used_bytes: used as u64 })
+    Ok(PageStats { pages: 1, overflow, used_bytes: used_bytes as u64 })
 }

@@ -76,23 +76,28 @@ pub fn abandon_freelist(file: &RawFile) -> Result<Vec<Patch>, PageError> {
 /// Adds a freelist to a file that has none, as a new transaction. The list takes the first free
 /// pages that are enough for it, or new ones.
 pub fn rebuild_freelist(tx: &ReadTx) -> Result<Vec<Patch>, Error> {
-    let old = tx.pages().meta;
+    let old_meta = tx.pages().meta;
     let page_size = tx.page_size() as usize;
-    let mut free = free_pages(tx)?;
-    let overflow = encode_freelist(0, 0, &free).len() / page_size;
-    let run = free.windows(overflow + 1).find(|run| run[overflow] - run[0] == overflow as u64);
-    let first = run.map_or(old.high_water, |run| run[0]);
-    let list_pages = first..first + overflow as u64 + 1;
-    free.retain(|id| !list_pages.contains(id));
-    let mut list = encode_freelist(first, overflow as u32, &free);
-    list.resize((overflow + 1) * page_size, 0);
+    let mut free_ids = free_pages(tx)?;
+    let overflow = encode_freelist(0, 0, &free_ids).len() / page_size;
+    let span =
+        free_ids.windows(overflow + 1).find(|span| span[overflow] - span[0] == overflow as u64);
+    let first_page = span.map_or(old_meta.high_water, |span| span[0]);
+    let list_pages = first_page..first_page + overflow as u64 + 1;
+    free_ids.retain(|id| !list_pages.contains(id));
+    let mut freelist_bytes = encode_freelist(first_page, overflow as u32, &free_ids);
+    freelist_bytes.resize((overflow + 1) * page_size, 0);
 
-    let txid_overflow = || tx.pages().corrupted(old.slot(), "impossible transaction id");
-    let txid = old.txid.checked_add(1).ok_or_else(txid_overflow)?;
-    let meta =
-        Meta { freelist: first, high_water: old.high_water.max(list_pages.end), txid, ..old };
+    let txid_overflow = || tx.pages().corrupted(old_meta.slot(), "impossible transaction id");
+    let txid = old_meta.txid.checked_add(1).ok_or_else(txid_overflow)?;
+    let meta = Meta {
+        freelist: first_page,
+        high_water: old_meta.high_water.max(list_pages.end),
+        txid,
+        ..old_meta
+    };
     Ok(vec![
-        Patch { page: first, bytes: list },
+        Patch { page: first_page, bytes: freelist_bytes },
         Patch { page: meta.slot(), bytes: meta.encode(meta.slot()) },
     ])
 }
@@ -109,38 +114,41 @@ pub struct Cleared {
 /// Replaces a page by a leaf without elements, whatever it held. A branch without elements would be
 /// corruption.
 pub fn clear_page(file: &RawFile, id: u64) -> Result<Cleared, PageError> {
-    let old = file.header(id)?;
+    let old_header = file.header(id)?;
     let header = PageHeader { id, flags: FLAG_LEAF, count: 0, overflow: 0 };
     Ok(Cleared {
         patch: with_header(header, file.page_bytes(id, 0)?),
-        abandons_pages: old.kind() != PageKind::Leaf || old.overflow > 0,
+        abandons_pages: old_header.kind() != PageKind::Leaf || old_header.overflow > 0,
     })
 }
 
 /// Removes elements from a branch or a leaf. Only the other elements need to be readable.
 pub fn clear_rows(file: &RawFile, id: u64, range: Range<usize>) -> Result<Cleared, PageError> {
     let page = file.page(id)?;
-    let old = page.header;
-    let retained: Vec<usize> =
-        (0..old.count.into()).filter(|index| !range.contains(index)).collect();
-    if retained.is_empty() {
+    let old_header = page.header;
+    let retained_indexes: Vec<usize> =
+        (0..old_header.count.into()).filter(|index| !range.contains(index)).collect();
+    if retained_indexes.is_empty() {
         return clear_page(file, id);
     }
-    let bytes = pack_elements(page, &retained)?;
+    let bytes = pack_elements(page, &retained_indexes)?;
     let overflow = ((bytes.len() - 1) / file.page_size() as usize) as u32;
     Ok(Cleared {
-        patch: with_header(PageHeader { count: retained.len() as u16, overflow, ..old }, &bytes),
-        abandons_pages: old.kind() == PageKind::Branch || overflow != old.overflow,
+        patch: with_header(
+            PageHeader { count: retained_indexes.len() as u16, overflow, ..old_header },
+            &bytes,
+        ),
+        abandons_pages: old_header.kind() == PageKind::Branch || overflow != old_header.overflow,
     })
 }
 
 /// Lays out some elements of a page without gaps, after space for the header.
-fn pack_elements(page: RawPage<'_>, retained: &[usize]) -> Result<Vec<u8>, PageError> {
+fn pack_elements(page: RawPage<'_>, retained_indexes: &[usize]) -> Result<Vec<u8>, PageError> {
     let parsed = page.as_page()?;
     let header_offset = |index: usize| PAGE_HEADER_BYTES + index * ELEMENT_HEADER_BYTES;
     let position_field = if parsed.is_leaf() { 4..8 } else { 0..4 };
-    let mut out = vec![0; header_offset(retained.len())];
-    for (to, &from) in retained.iter().enumerate() {
+    let mut out = vec![0; header_offset(retained_indexes.len())];
+    for (to, &from) in retained_indexes.iter().enumerate() {
         let data = parsed.element_range(from).ok_or(PageError::Row(from))?;
         if out.len() + data.len() > page.bytes.len() {
             return Err(PageError::Malformed("the remaining rows overlap"));

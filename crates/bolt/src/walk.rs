@@ -76,7 +76,7 @@ pub(crate) struct Walk<'a> {
     /// The bucket path of the current page.
     bucket: Vec<&'a [u8]>,
     /// The pages that were read or claimed.
-    pub(crate) reached: PageSet,
+    pub(crate) reachable_pages: PageSet,
     /// Leaves that count as reached without being visited.
     pub(crate) verified_leaves: Option<&'a Leaves>,
     /// Keeps a file that is too large for the page cache from filling it.
@@ -110,7 +110,7 @@ impl<'a> Walk<'a> {
             pages,
             stack: vec![start],
             bucket: Vec::new(),
-            reached: PageSet::new(pages.meta.high_water),
+            reachable_pages: PageSet::new(pages.meta.high_water),
             verified_leaves: None,
             bulk,
             prefetches_children: true,
@@ -156,15 +156,15 @@ impl<'a> Walk<'a> {
     /// Pushes the children of a page, or the buckets on it, onto the stack. If any element is
     /// corrupted, nothing is pushed.
     pub(crate) fn descend(&mut self, visit: &Visit<'a>, page: Page<'a>) -> Result<(), Error> {
-        let first = self.stack.len();
+        let old_len = self.stack.len();
         let result = match page.is_leaf() {
             true => self.add_buckets(visit, page),
             false => self.add_children(visit, page),
         };
         if result.is_err() {
-            self.stack.truncate(first);
+            self.stack.truncate(old_len);
         }
-        let children = &mut self.stack[first..];
+        let children = &mut self.stack[old_len..];
         if self.prefetches_children && self.bulk.is_none() && visit.resume.is_empty() {
             prefetch_pages(self.pages, children.iter().map(|visit| visit.pointer.id));
         }
@@ -180,15 +180,15 @@ impl<'a> Walk<'a> {
 
     /// Records that `count` pages from `id` on are used. This is the guard against cycles.
     pub(crate) fn mark_reached(&mut self, id: u64, count: u64) -> Result<(), Error> {
-        match (id..id + count).find(|id| !self.reached.insert(*id)) {
+        match (id..id + count).find(|id| !self.reachable_pages.insert(*id)) {
             Some(id) => Err(self.pages.corrupted(id, "page is reached twice")),
             None => Ok(()),
         }
     }
 
     fn add_children(&mut self, visit: &Visit<'a>, page: Page<'a>) -> Result<(), Error> {
-        let first = visit.resume.first().and_then(|key| page.search_branch(key)).unwrap_or(0);
-        for index in first..page.count() {
+        let first_index = visit.resume.first().and_then(|key| page.search_branch(key)).unwrap_or(0);
+        for index in first_index..page.count() {
             let (pointer, bounds) = visit.bounds.child(self.pages, page, index)?;
             if let Some(count) = self.verified_leaves.and_then(|leaves| leaves.length(pointer.id)) {
                 self.mark_reached(pointer.id, count)?;
@@ -200,7 +200,7 @@ impl<'a> Walk<'a> {
                 origin: Origin::Branch { page, index },
                 level: visit.level + 1,
                 nesting: visit.nesting,
-                resume: if index == first { visit.resume } else { &[] },
+                resume: if index == first_index { visit.resume } else { &[] },
             });
         }
         Ok(())
@@ -208,10 +208,10 @@ impl<'a> Walk<'a> {
 
     fn add_buckets(&mut self, visit: &Visit<'a>, leaf: Page<'a>) -> Result<(), Error> {
         let pages = self.pages;
-        let first = visit.resume.first().map_or(&b""[..], Vec::as_slice);
+        let resume_key = visit.resume.first().map_or(&b""[..], Vec::as_slice);
         for index in 0..leaf.count() {
             let element = pages.leaf_element(leaf, index)?;
-            if !element.bucket || element.key < first {
+            if !element.bucket || element.key < resume_key {
                 continue;
             }
             let name = element.key;
@@ -229,7 +229,11 @@ impl<'a> Walk<'a> {
                 origin,
                 level: 0,
                 nesting: visit.nesting + 1,
-                resume: if name == first { visit.resume.get(1..).unwrap_or_default() } else { &[] },
+                resume: if name == resume_key {
+                    visit.resume.get(1..).unwrap_or_default()
+                } else {
+                    &[]
+                },
             });
         }
         Ok(())

@@ -34,7 +34,7 @@ pub struct WriteTx<'db, D: Disk> {
 struct BaseState {
     pages: Pages,
     /// Pages that are not needed any more: first page to length.
-    freed: BTreeMap<u64, u64>,
+    freed_extents: BTreeMap<u64, u64>,
 }
 
 /// The part of a bucket that this transaction has loaded or changed.
@@ -64,7 +64,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     pub(crate) fn new(db: &'db mut Db<D>, pages: Pages) -> Result<Self, Error> {
         let mut root = BucketState::in_file(pages.meta.root);
         let has_checksums = pages.meta.is_sealed();
-        let mut base = BaseState { pages, freed: BTreeMap::new() };
+        let mut base = BaseState { pages, freed_extents: BTreeMap::new() };
         for page in &db.misshapen {
             BucketMut { state: &mut root, base: &mut base }.mark_dirty(page)?;
         }
@@ -78,13 +78,13 @@ impl<'db, D: Disk> WriteTx<'db, D> {
     }
 
     /// Commits fully checksummed buckets in place of the file's current ones. They no longer use
-    /// `freed`. Any misshapen leaves are kept, and left to the next commit.
+    /// `freed_extents`. Any misshapen leaves are kept, and left to the next commit.
     pub(crate) fn commit_with_checksums(
         mut self,
         root: BucketState,
-        freed: BTreeMap<u64, u64>,
+        freed_extents: BTreeMap<u64, u64>,
     ) -> Result<(), Error> {
-        self.base.freed = freed;
+        self.base.freed_extents = freed_extents;
         Self { root, has_checksums: true, ..self }.write().map(drop)
     }
 
@@ -135,7 +135,7 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         let mut spill = Spill {
             pages: &base.pages,
             freelist,
-            freed: &mut base.freed,
+            freed_extents: &mut base.freed_extents,
             txid: meta.txid + 1,
             has_checksums,
             high_water: meta.high_water,
@@ -147,10 +147,10 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         let Spill { mut buffer, .. } = spill;
         meta.root = stored.unwrap_or(meta.root);
         if buffer.is_empty() {
-            assert!(base.freed.is_empty(), "freeing a page changes the root");
+            assert!(base.freed_extents.is_empty(), "freeing a page changes the root");
             if stored.is_some() {
                 // Checksums were added to a single-page file. Its next commit stores the trailer.
-                db.publish(meta, base.freed)?;
+                db.publish(meta, base.freed_extents)?;
             }
             db.end_commit(buffer);
             return Ok(db);
@@ -159,11 +159,11 @@ impl<'db, D: Disk> WriteTx<'db, D> {
         meta.note = db.note;
         if meta.freelist != FREELIST_NONE {
             let (header, _) = base.pages.raw(Pointer::unchecked(meta.freelist))?;
-            base.freed.insert(meta.freelist, u64::from(header.overflow) + 1);
+            base.freed_extents.insert(meta.freelist, u64::from(header.overflow) + 1);
             meta.freelist = FREELIST_NONE;
         }
         db.write_pages(&mut buffer, &meta)?;
-        db.publish(meta, base.freed)?;
+        db.publish(meta, base.freed_extents)?;
         db.end_commit(buffer);
         Ok(db)
     }
@@ -215,7 +215,7 @@ impl BucketState {
             None => None,
         };
         let updated = StoredBucket { root: page.unwrap_or(root_page), sequence };
-        Ok((updated != stored).then_some(updated))
+        Ok(if updated == stored { None } else { Some(updated) })
     }
 
     /// Writes the bucket; returns the new value of its element, `None` if that has not changed.
@@ -228,7 +228,7 @@ impl BucketState {
         if let Some(root) = self.root.as_ref().filter(|root| root.dirty)
             && let Some(value) = spill::inline(root, self.sequence, page_size)
         {
-            spill::free_page(root.page, spill.freed);
+            spill::free_page(root.page, spill.freed_extents);
             return Ok(Some(value));
         }
         Ok(self.write_tree(spill)?.map(|stored| stored.encode()))
@@ -240,7 +240,9 @@ impl BucketState {
             bucket.rebalance(base)?;
         }
         match &mut self.root {
-            Some(root) => spill::rebalance(root, &base.pages, &mut base.freed, self.fill_percent),
+            Some(root) => {
+                spill::rebalance(root, &base.pages, &mut base.freed_extents, self.fill_percent)
+            }
             None => Ok(()),
         }
     }
@@ -331,7 +333,7 @@ impl<'tx> BucketMut<'tx> {
     /// Removes the bucket `name` inside this one and all it holds; `false` if the bucket does not
     /// exist.
     pub fn delete_bucket(&mut self, name: &[u8]) -> Result<bool, Error> {
-        let BaseState { pages, freed } = &mut *self.base;
+        let BaseState { pages, freed_extents } = &mut *self.base;
         let value = match self.state.find(pages, name)? {
             None => return Ok(false),
             Some(LeafValue::Data(_)) => return Err(Error::IncompatibleValue),
@@ -346,7 +348,7 @@ impl<'tx> BucketMut<'tx> {
                 let page = walk.enter(&visit)?;
                 if !visit.is_inline() {
                     let extent = pages.extent(page);
-                    freed.insert(extent.id, extent.count);
+                    freed_extents.insert(extent.id, extent.count);
                 }
             }
         }

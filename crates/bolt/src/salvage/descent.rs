@@ -81,8 +81,8 @@ pub(super) struct Descent<'a, 's> {
     schema: &'s dyn Schema,
     tree: Tree<'a>,
     /// The first pages of those that were read. This is the guard against cycles.
-    visited: PageSet,
-    current: Contents<'a>,
+    visited_pages: PageSet,
+    current_bucket: Contents<'a>,
     /// The name of the current bucket, if the schema has it.
     schema_bucket: Option<&'static [u8]>,
 }
@@ -97,14 +97,20 @@ impl<'a, 's> Descent<'a, 's> {
             root: root.id,
         };
         let current = Contents::default();
-        let mut descent =
-            Self { file, schema, tree, visited: new_page_set(), current, schema_bucket: None };
+        let mut descent = Self {
+            file,
+            schema,
+            tree,
+            visited_pages: new_page_set(),
+            current_bucket: current,
+            schema_bucket: None,
+        };
         descent.visit(root, KeyHints::default(), 0);
         let mut queue = VecDeque::from(descent.top_level_buckets(root.id));
-        descent.tree.buckets.push(std::mem::take(&mut descent.current));
+        descent.tree.buckets.push(std::mem::take(&mut descent.current_bucket));
         while let Some(InnerBucket { path, page, value }) = queue.pop_front() {
             descent.bucket(path, page, &value, root.checksum.is_some());
-            let contents = std::mem::take(&mut descent.current);
+            let contents = std::mem::take(&mut descent.current_bucket);
             queue.extend(contents.inner_buckets());
             descent.tree.buckets.push(contents);
         }
@@ -113,17 +119,17 @@ impl<'a, 's> Descent<'a, 's> {
 
     /// The elements of the list of buckets, with the names that the schema expects.
     fn top_level_buckets(&mut self, root: u64) -> Vec<InnerBucket> {
-        let mut buckets = self.current.inner_buckets();
+        let mut buckets = self.current_bucket.inner_buckets();
         for name in self.schema.buckets() {
             if buckets.iter().any(|bucket| bucket.path[0] == name) {
                 continue;
             }
             if let Some(InnerBucket { path, page, .. }) =
-                buckets.iter_mut().find(|bucket| is_one_bit_off(&bucket.path[0], name))
+                buckets.iter_mut().find(|bucket| differs_by_one_bit(&bucket.path[0], name))
             {
                 path[0] = name.to_vec();
                 self.tree.corrected.push(*page);
-            } else if !self.current.is_intact() {
+            } else if !self.current_bucket.is_intact() {
                 buckets.push(InnerBucket {
                     path: vec![name.to_vec()],
                     page: root,
@@ -134,17 +140,17 @@ impl<'a, 's> Descent<'a, 's> {
         buckets
     }
 
-    /// Reads a bucket into `current`, given the value of its element on `page`.
+    /// Reads a bucket into `current_bucket`, given the value of its element on `page`.
     fn bucket(&mut self, path: Vec<Vec<u8>>, page: u64, value: &[u8], has_checksums: bool) {
         self.schema_bucket = self.schema.buckets().into_iter().find(|name| path == [*name]);
         let stored =
             StoredBucket::decode(value, has_checksums).or(StoredBucket::decode(value, false));
         let stored = if path.len() <= NESTING_MAX { stored } else { None };
-        self.current.path = path;
+        self.current_bucket.path = path;
         let Some(StoredBucket { root, sequence }) = stored else {
-            return self.current.add_gap(page);
+            return self.current_bucket.add_gap(page);
         };
-        self.current.sequence = sequence;
+        self.current_bucket.sequence = sequence;
         if root.id != 0 {
             return self.visit(root, KeyHints::default(), 0);
         }
@@ -156,41 +162,44 @@ impl<'a, 's> Descent<'a, 's> {
             Some(_) => self.add_leaf(Leaf { id: page, bytes: bytes.to_vec().into() }, true),
             None => match page::guess(page, bytes, 1).filter(Page::is_leaf) {
                 Some(leaf) => self.add_corrupted_leaf(leaf),
-                None => self.current.add_gap(page),
+                None => self.current_bucket.add_gap(page),
             },
         }
     }
 
     fn visit(&mut self, mut pointer: Pointer, hint: KeyHints<'_>, depth: usize) {
         let id = pointer.id;
-        let mut read = page::read(self.file, pointer);
-        if hint.is_suspect && matches!(read, ReadOutcome::Corrupted(_)) {
+        let mut outcome = page::read(self.file, pointer);
+        if hint.is_suspect && matches!(outcome, ReadOutcome::Corrupted(_)) {
             pointer.checksum = None;
-            read = page::read(self.file, pointer);
+            outcome = page::read(self.file, pointer);
         }
-        let (page, is_intact) = match &read {
+        let (page, is_intact) = match &outcome {
             ReadOutcome::Intact(page) => (*page, true),
             ReadOutcome::Corrected { bytes, is_verified } => {
                 (leaf_or_branch(id, bytes), *is_verified)
             }
             ReadOutcome::Corrupted(page) => (*page, false),
-            ReadOutcome::Unreadable => return self.current.add_gap(id),
+            ReadOutcome::Unreadable => return self.current_bucket.add_gap(id),
         };
         let is_verified = is_intact && pointer.checksum.is_some();
         let matches_parent = is_verified || page.count() == 0 || page.key(0) == hint.first;
-        if !(matches_parent || hint.fits(page)) || depth > DEPTH_MAX || !self.visited.insert(id) {
-            return self.current.add_gap(id);
+        if !(matches_parent || hint.fits(page))
+            || depth > DEPTH_MAX
+            || !self.visited_pages.insert(id)
+        {
+            return self.current_bucket.add_gap(id);
         }
         self.tree.used.insert(id);
         if is_intact {
             let end = page.count().checked_sub(1).and_then(|last| page.element_range(last));
             let pages = end.map_or(1, |data| data.end.div_ceil(self.file.page_size() as usize));
             (id..id + pages as u64).for_each(|id| _ = self.tree.used.insert(id));
-            if matches!(read, ReadOutcome::Corrected { .. }) {
+            if matches!(outcome, ReadOutcome::Corrected { .. }) {
                 self.tree.corrected.push(id);
             }
         }
-        match (page.is_leaf(), &read) {
+        match (page.is_leaf(), &outcome) {
             (false, _) => self.visit_children(page, pointer, is_intact, hint, depth),
             (true, _) if !is_intact => self.add_corrupted_leaf(page),
             (true, ReadOutcome::Intact(page)) => {
@@ -212,7 +221,7 @@ impl<'a, 's> Descent<'a, 's> {
         // A checksum mismatch does not show the extent of the corruption. The page may even be a
         // stale one that lacks children.
         let is_suspect = has_checksums && !is_intact;
-        let first = self.current.leaves.len();
+        let first = self.current_bucket.leaves.len();
         let key = |index: usize| if index < branch.count() { branch.key(index) } else { None };
         for index in 0..branch.count() {
             let mut hint = KeyHints { first: key(index), is_suspect, ..parent_hint };
@@ -223,16 +232,16 @@ impl<'a, 's> Descent<'a, 's> {
             let child = branch.child(index, has_checksums).map(|(_, child)| child);
             match child.or(branch.child_id(index).map(Pointer::unchecked)) {
                 Some(child) => self.visit(child, hint, depth + 1),
-                None => self.current.add_gap(branch.id),
+                None => self.current_bucket.add_gap(branch.id),
             }
         }
         if !has_checksums && !is_intact {
             self.tree.corrected.push(branch.id);
         }
         if is_suspect {
-            let end = self.current.leaves.len();
+            let end = self.current_bucket.leaves.len();
             let leaves = first.min(end)..end;
-            self.current.corrupted_pages.push(CorruptedPage {
+            self.current_bucket.corrupted_pages.push(CorruptedPage {
                 page: branch.id,
                 leaves,
                 elements: Vec::new(),
@@ -253,18 +262,18 @@ impl<'a, 's> Descent<'a, 's> {
             })
         };
         if !leaf.elements().all(is_accepted)
-            || (!matches_parent && self.current.leaves.last_mut().is_some_and(overlaps))
+            || (!matches_parent && self.current_bucket.leaves.last_mut().is_some_and(overlaps))
         {
             return self.add_corrupted_leaf(page);
         }
-        while let Some(previous) = self.current.leaves.pop_if(overlaps) {
-            let end = self.current.leaves.len();
-            for corrupted in &mut self.current.corrupted_pages {
+        while let Some(previous) = self.current_bucket.leaves.pop_if(overlaps) {
+            let end = self.current_bucket.leaves.len();
+            for corrupted in &mut self.current_bucket.corrupted_pages {
                 corrupted.leaves = corrupted.leaves.start.min(end)..corrupted.leaves.end.min(end);
             }
             self.add_corrupted_leaf(previous.page());
         }
-        self.current.leaves.push(leaf);
+        self.current_bucket.leaves.push(leaf);
     }
 
     /// Keeps the elements of a leaf that can be read, and that the schema accepts or can guess.
@@ -283,7 +292,7 @@ impl<'a, 's> Descent<'a, 's> {
                 Some(name) if !self.schema.accepts(name, key, value) => {
                     let previous_key = elements.last().map(|element| &element.key[..]);
                     let previous_key =
-                        previous_key.or(self.current.leaves.last().map(Leaf::last_key));
+                        previous_key.or(self.current_bucket.leaves.last().map(Leaf::last_key));
                     let mut guesses = self.schema.guesses(name, key, value).into_iter();
                     let guess = guesses.find(|(key, _)| Some(&key[..]) > previous_key);
                     elements.extend(guess.map(|(key, value)| Element {
@@ -299,9 +308,9 @@ impl<'a, 's> Descent<'a, 's> {
                 }),
             }
         }
-        let next = self.current.leaves.len();
+        let next = self.current_bucket.leaves.len();
         let has_missing_elements = elements.len() < leaf.count();
-        self.current.corrupted_pages.push(CorruptedPage {
+        self.current_bucket.corrupted_pages.push(CorruptedPage {
             page: leaf.id,
             leaves: next..next,
             elements,
@@ -385,8 +394,8 @@ impl Contents<'_> {
         self.corrupted_pages.chunk_by(|left, right| left.leaves == right.leaves).map(
             |corrupted_pages| {
                 let Range { start, end } = corrupted_pages[0].leaves;
-                let after = start.checked_sub(1).map(|index| self.leaves[index].last_key());
-                let before = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
+                let lower_bound = start.checked_sub(1).map(|index| self.leaves[index].last_key());
+                let upper_bound = self.leaves.get(end).and_then(|leaf| leaf.page().key(0));
                 let mut pages: Vec<u64> = corrupted_pages
                     .iter()
                     .map(|corrupted| corrupted.page)
@@ -397,7 +406,7 @@ impl Contents<'_> {
                 Loss {
                     pages,
                     bucket: self.path.clone(),
-                    between: [after, before].map(|key| key.map(<[u8]>::to_vec)),
+                    between: [lower_bound, upper_bound].map(|key| key.map(<[u8]>::to_vec)),
                     doubtful: elements
                         .map(|element| (element.key.clone(), element.value.clone()))
                         .collect(),
@@ -473,7 +482,7 @@ fn leaf_or_branch(id: u64, bytes: &[u8]) -> Page<'_> {
     Page::new(id, bytes).expect("the page was found well-formed")
 }
 
-fn is_one_bit_off(left: &[u8], right: &[u8]) -> bool {
+fn differs_by_one_bit(left: &[u8], right: &[u8]) -> bool {
     let bits = left.iter().zip(right).map(|(left, right)| (left ^ right).count_ones());
     left.len() == right.len() && bits.sum::<u32>() == 1
 }

@@ -65,19 +65,20 @@ pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> ReadOut
         return ReadOutcome::Unreadable;
     }
     let Ok(header) = file.header(id) else { return ReadOutcome::Unreadable };
-    let per_header = file.page_bytes(id, header.overflow).ok();
-    let matches = |bytes: &&[u8]| checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes));
-    if let Some(page) = per_header.filter(matches).and_then(|bytes| well_formed(id, bytes))
+    let declared_bytes = file.page_bytes(id, header.overflow).ok();
+    let matches_checksum = |bytes: &&[u8]| checksum.is_none_or(|sum| sum == crc32c::crc32c(bytes));
+    if let Some(page) =
+        declared_bytes.filter(matches_checksum).and_then(|bytes| well_formed(id, bytes))
         && (checksum.is_some() || !has_uncounted_elements(page))
     {
         return ReadOutcome::Intact(page);
     }
     let page_size = file.page_size() as usize;
     let rest = &file.bytes()[id as usize * page_size..];
-    let guessed = guess(id, rest, page_size);
+    let guessed_page = guess(id, rest, page_size);
     // The flipped bit may be in the header's length, or in the elements from which the length is
     // guessed.
-    for bytes in per_header.into_iter().chain(guessed.map(|page| page.bytes())) {
+    for bytes in declared_bytes.into_iter().chain(guessed_page.map(|page| page.bytes())) {
         if let Some(bit) = checksum.and_then(|checksum| flipped_bit(bytes, checksum)) {
             let bytes = flip(bytes, bit);
             if well_formed(id, &bytes).is_some() {
@@ -88,13 +89,13 @@ pub(super) fn read(file: &RawFile, Pointer { id, checksum }: Pointer) -> ReadOut
             }
         }
     }
-    guessed.map_or(ReadOutcome::Unreadable, ReadOutcome::Corrupted)
+    guessed_page.map_or(ReadOutcome::Unreadable, ReadOutcome::Corrupted)
 }
 
 /// The page, if its header is right and all its elements can be read in order.
 fn well_formed(id: u64, bytes: &[u8]) -> Option<Page<'_>> {
     let page = Page::new(id, bytes).ok()?;
-    (PageHeader::decode(bytes)?.id == id && is_in_order(page)).then_some(page)
+    if PageHeader::decode(bytes)?.id == id && is_in_order(page) { Some(page) } else { None }
 }
 
 /// Whether all elements can be read, have ascending keys, and do not overlap.

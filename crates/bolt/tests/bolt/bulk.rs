@@ -39,8 +39,8 @@ static DISK: LazyLock<MemDisk> = LazyLock::new(|| {
 /// A model of the page cache.
 #[derive(Debug, Default)]
 struct Cache {
-    is_roomy: bool,
-    has: Vec<bool>,
+    fits_file: bool,
+    is_resident: Vec<bool>,
     count: usize,
     count_max: usize,
     /// The pages that were read from the disk.
@@ -50,14 +50,14 @@ struct Cache {
     queued: usize,
     queued_max: usize,
     /// A page that makes the kernel read on when it is used.
-    trigger: Option<usize>,
+    readahead_trigger: Option<usize>,
 }
 
 impl Cache {
     fn load(&mut self, pages: Range<usize>) -> usize {
         let before = self.count;
-        for has in self.has.iter_mut().take(pages.end).skip(pages.start) {
-            self.count += usize::from(!std::mem::replace(has, true));
+        for is_resident in self.is_resident.iter_mut().take(pages.end).skip(pages.start) {
+            self.count += usize::from(!std::mem::replace(is_resident, true));
         }
         self.count_max = self.count_max.max(self.count);
         self.loaded += self.count - before;
@@ -67,13 +67,15 @@ impl Cache {
     fn read(&mut self, bytes: Range<u64>) {
         self.queued = 0;
         for page in pages(bytes) {
-            if !self.has[page] {
+            if !self.is_resident[page] {
                 self.misses += 1;
                 self.load(page..page + 1);
             }
-            if self.trigger == Some(page) {
-                let next = (page..self.has.len()).take(KERNEL_PAGES + 1).find(|at| !self.has[*at]);
-                self.trigger = next;
+            if self.readahead_trigger == Some(page) {
+                let next = (page..self.is_resident.len())
+                    .take(KERNEL_PAGES + 1)
+                    .find(|at| !self.is_resident[*at]);
+                self.readahead_trigger = next;
                 next.map(|next| self.load(next..next + KERNEL_PAGES));
             }
         }
@@ -162,20 +164,20 @@ impl Map for Cached<MemMap> {
     }
 
     fn fits_in_cache(&self, _: u64) -> bool {
-        self.cache().is_roomy
+        self.cache().fits_file
     }
 
     fn uncached(&self, range: Range<u64>) -> Vec<Range<u64>> {
         let cache = self.cache();
-        let pages = pages(range).filter(|page| !cache.has[*page]);
+        let pages = pages(range).filter(|page| !cache.is_resident[*page]);
         pages.map(|page| page as u64 * PAGE..(page as u64 + 1) * PAGE).collect()
     }
 
     fn evict(&self, range: Range<u64>) {
         let mut cache = self.cache();
         for page in pages(range) {
-            cache.count -= usize::from(std::mem::take(&mut cache.has[page]));
-            cache.trigger.take_if(|trigger| *trigger == page);
+            cache.count -= usize::from(std::mem::take(&mut cache.is_resident[page]));
+            cache.readahead_trigger.take_if(|readahead_trigger| *readahead_trigger == page);
         }
     }
 }
@@ -183,21 +185,21 @@ impl Map for Cached<MemMap> {
 /// Opens the file with these pages in the cache, and those that opening reads.
 fn open(is_cached: impl Fn(usize) -> bool) -> (ReadTx, Cached<()>) {
     let file = DISK.open(Path::new(PATH), Open::Read).expect("the file");
-    let has: Vec<_> = pages(0..file.len().expect("a length")).map(is_cached).collect();
-    let count = has.iter().filter(|has| **has).count();
-    let cache = Cached((), Arc::new(Mutex::new(Cache { has, count, ..Cache::default() })));
+    let is_resident: Vec<_> = pages(0..file.len().expect("a length")).map(is_cached).collect();
+    let count = is_resident.iter().filter(|is_resident| **is_resident).count();
+    let cache = Cached((), Arc::new(Mutex::new(Cache { is_resident, count, ..Cache::default() })));
     let tx = bolt::read_file(Cached(file, Arc::clone(&cache.1)), Path::new(PATH)).expect("a state");
-    let Cache { has, count, .. } = std::mem::take(&mut *cache.cache());
-    *cache.cache() = Cache { has, count, count_max: count, ..Cache::default() };
+    let Cache { is_resident, count, .. } = std::mem::take(&mut *cache.cache());
+    *cache.cache() = Cache { is_resident, count, count_max: count, ..Cache::default() };
     (tx, cache)
 }
 
-fn read_image(tx: &ReadTx, mut before_piece: impl FnMut(u64)) {
+fn read_image(tx: &ReadTx, mut before_chunk: impl FnMut(u64)) {
     let mut image = tx.image();
-    let mut piece = vec![0; 32 << 10];
-    for offset in (0..image.size()).step_by(piece.len()) {
-        before_piece(offset);
-        image.read_at(offset, &mut piece).expect("no damage");
+    let mut chunk = vec![0; 32 << 10];
+    for offset in (0..image.size()).step_by(chunk.len()) {
+        before_chunk(offset);
+        image.read_at(offset, &mut chunk).expect("no damage");
     }
 }
 
@@ -227,20 +229,20 @@ const PASSES: [Pass; 6] = [
 
 #[test]
 fn a_pass_prefetches_a_few_pages_at_a_time_and_leaves_the_cache_as_it_was() {
-    for (name, times, pass) in PASSES {
+    for (name, read_count, pass) in PASSES {
         let (tx, cache) = open(|page| page % 1000 < 50 || page % 13 == 0);
         let (before, count) = {
             let cache = cache.cache();
-            (cache.has.clone(), cache.count)
+            (cache.is_resident.clone(), cache.count)
         };
         assert!(before.len() - count > 2 * CACHED_PAGES_MAX);
         pass(&tx);
         let cache = cache.cache();
-        assert!(cache.has == before, "{name}: {count} pages before, {} after", cache.count);
+        assert!(cache.is_resident == before, "{name}: {count} pages before, {} after", cache.count);
         assert_eq!(cache.misses, 0, "{name}");
         assert!(cache.count_max - count <= CACHED_PAGES_MAX, "{name}: {}", cache.count_max - count);
         assert!(cache.queued_max <= QUEUED_PAGES_MAX, "{name}: {}", cache.queued_max);
-        assert!(cache.loaded <= times * before.len() * 11 / 10, "{name}: {}", cache.loaded);
+        assert!(cache.loaded <= read_count * before.len() * 11 / 10, "{name}: {}", cache.loaded);
     }
 }
 
@@ -248,7 +250,7 @@ fn a_pass_prefetches_a_few_pages_at_a_time_and_leaves_the_cache_as_it_was() {
 fn what_the_kernel_reads_ahead_does_not_stay() {
     for (name, _, pass) in PASSES {
         let (tx, cache) = open(|page| page < 2000);
-        cache.cache().trigger = Some(1999);
+        cache.cache().readahead_trigger = Some(1999);
         pass(&tx);
         let count = cache.cache().count;
         assert!(count < 2000 + 3 * KERNEL_PAGES, "{name}: {count}");
@@ -259,7 +261,7 @@ fn what_the_kernel_reads_ahead_does_not_stay() {
 fn a_file_that_fits_stays_in_the_cache() {
     for (name, _, pass) in PASSES {
         let (tx, cache) = open(|_| false);
-        cache.cache().is_roomy = true;
+        cache.cache().fits_file = true;
         pass(&tx);
         let cache = cache.cache();
         assert!(cache.count >= cache.loaded, "{name}");
@@ -278,7 +280,7 @@ fn an_image_leaves_the_pages_that_commits_write_meanwhile() {
         }
     });
     assert!(written.len() > 100);
-    assert!(written.iter().all(|id| cache.cache().has[*id as usize]));
+    assert!(written.iter().all(|id| cache.cache().is_resident[*id as usize]));
 }
 
 #[test]
@@ -286,7 +288,7 @@ fn a_scan_prefetches_pages_that_the_system_has_evicted_meanwhile() {
     let (tx, cache) = open(|page| page % 2 == 0);
     let mut cursor = tx.cursor(b"rows").expect("no damage").expect("a bucket").in_bulk();
     cursor.first().expect("no damage");
-    cache.cache().has[1000..2000].fill(false);
+    cache.cache().is_resident[1000..2000].fill(false);
     while cursor.next().expect("no damage").is_some() {}
     assert_eq!(cache.cache().misses, 0);
 }

@@ -67,7 +67,7 @@ fn fill(
 }
 
 /// A file that was checksummed between its commits, as it was before the last one and after it.
-fn sample() -> (Vec<u8>, Vec<u8>, Elements) {
+fn test_file() -> (Vec<u8>, Vec<u8>, Elements) {
     let disk = MemDisk::new();
     let mut elements = Elements::new();
     let mut db = open(&disk).expect("open");
@@ -96,8 +96,8 @@ fn is_in(corrupted_page: &Hole, bucket: &[u8], key: &[u8]) -> bool {
     corrupted_page.bucket.is_empty() || (corrupted_page.bucket == [bucket] && has_key)
 }
 
-/// Checks that exactly the elements in holes fail, in each way to read them, and that the others
-/// are right. Returns whether there is a hole.
+/// Checks that exactly the elements on corrupted pages fail, in each way to read them, and that the
+/// others are right. Returns whether a page is corrupted.
 fn check_reads(tx: &ReadTx, elements: &Elements) -> bool {
     let corrupted_pages = corrupted_pages(tx, Medium::Map, 20 * PAGE as u64);
     for ((bucket, key), value) in elements.iter().step_by(3).chain(elements.iter().rev().take(9)) {
@@ -145,10 +145,10 @@ fn pages(bytes: &[u8]) -> Vec<(usize, bool)> {
 
 #[test]
 fn a_flipped_bit_in_any_page_is_never_served() {
-    let (_, mut bytes, elements) = sample();
+    let (_, mut bytes, elements) = test_file();
     assert!(!check_file(&bytes, &elements));
     for (id, is_used) in pages(&bytes) {
-        // The places go through the header, the elements' headers and the data.
+        // The offsets go through the header, the elements' headers and the data.
         let at = id * PAGE + id * 37 % [16, 200, PAGE][id % 3];
         bytes[at] ^= 1 << (id % 8);
         assert_eq!(check_file(&bytes, &elements), is_used, "byte {at}");
@@ -158,7 +158,7 @@ fn a_flipped_bit_in_any_page_is_never_served() {
 
 #[test]
 fn a_lost_or_misplaced_write_is_never_served() {
-    let (before, after, elements) = sample();
+    let (before, after, elements) = test_file();
     let page = |bytes: &[u8], id: usize| bytes.get(id * PAGE..(id + 1) * PAGE).map(<[u8]>::to_vec);
     let mut written = pages(&after);
     written.retain(|(id, is_used)| *is_used && page(&before, *id) != page(&after, *id));
@@ -180,7 +180,7 @@ fn a_lost_or_misplaced_write_is_never_served() {
 
 #[test]
 fn corruption_after_the_first_read_is_detected_and_never_gets_a_new_checksum() {
-    let (_, bytes, mut elements) = sample();
+    let (_, bytes, mut elements) = test_file();
     let disk = disk_with(&bytes);
     let mut db = open(&disk).expect("open");
     fill(&mut db, &mut elements, 6, 100).expect("commit");
@@ -209,8 +209,8 @@ fn corruption_after_the_first_read_is_detected_and_never_gets_a_new_checksum() {
 }
 
 #[test]
-fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_corruption_is() {
-    let (_, mut bytes, _) = sample();
+fn the_last_chunk_of_a_snapshot_is_withheld_wherever_the_corruption_is() {
+    let (_, mut bytes, _) = test_file();
     let (first, _) = *pages(&bytes).iter().find(|(_, is_used)| *is_used).expect("a page");
     bytes[first * PAGE + PAGE - 1] ^= 1;
     let tx = open(&disk_with(&bytes)).expect("open").begin_read();
@@ -222,7 +222,7 @@ fn the_last_piece_of_a_snapshot_is_withheld_wherever_the_corruption_is() {
 
 #[test]
 fn a_scrub_passes_every_element_while_commits_move_the_pages() {
-    let (_, bytes, mut elements) = sample();
+    let (_, bytes, mut elements) = test_file();
     let mut db = open(&disk_with(&bytes)).expect("open");
     let mut scrub = Scrub::new(Medium::Disk);
     let mut steps = 0;
@@ -280,7 +280,7 @@ fn keys_that_are_out_of_order_get_no_checksums() {
 
 #[test]
 fn checksums_are_added_again_after_a_commit_without_them() {
-    let (_, bytes, mut elements) = sample();
+    let (_, bytes, mut elements) = test_file();
     let disk = disk_with(&bytes);
     let raw = bolt::raw::RawFile::open(&disk, Path::new(PATH)).expect("open");
     let patches = bolt::surgery::unseal(&raw).expect("meta pages");

@@ -38,7 +38,7 @@ fn key(number: u32) -> Vec<u8> {
 }
 
 /// A file with deep trees, overflow pages, buckets in buckets, and free pages.
-fn sample(page_size: u32) -> Vec<u8> {
+fn sample_file(page_size: u32) -> Vec<u8> {
     let disk = MemDisk::new();
     let mut db = Db::open(disk.clone(), Path::new(PATH), options(page_size)).expect("open");
     for round in 0..3 {
@@ -65,7 +65,7 @@ fn sample(page_size: u32) -> Vec<u8> {
 
 /// The sample on pages of 1024 bytes.
 fn small_sample() -> Vec<u8> {
-    static SAMPLE: LazyLock<Vec<u8>> = LazyLock::new(|| sample(1024));
+    static SAMPLE: LazyLock<Vec<u8>> = LazyLock::new(|| sample_file(1024));
     SAMPLE.clone()
 }
 
@@ -240,13 +240,13 @@ proptest! {
 #[test]
 fn a_truncated_file_is_an_error_that_names_it() {
     for page_size in [1024, 4096] {
-        let bytes = sample(page_size);
+        let bytes = sample_file(page_size);
         let size = open_bytes(&bytes).expect("open").size() as usize;
         for len in (page_size as usize..size).step_by(page_size as usize) {
-            let Err(Error::Damaged(damage)) = open_bytes(&bytes[..len]) else {
+            let Err(Error::Damaged(corruption)) = open_bytes(&bytes[..len]) else {
                 panic!("{len} of {size} bytes")
             };
-            assert_eq!(damage.path, Path::new(PATH));
+            assert_eq!(corruption.path, Path::new(PATH));
             let disk = disk_with(&bytes[..len]);
             Db::open(disk.clone(), Path::new(PATH), options(4096)).expect_err("cut");
             assert_eq!(read_file(&disk), bytes[..len], "opening must not write");
@@ -257,7 +257,7 @@ fn a_truncated_file_is_an_error_that_names_it() {
 #[test]
 fn either_meta_page_alone_is_enough() {
     for page_size in [1024, 4096, 16384] {
-        let bytes = sample(page_size);
+        let bytes = sample_file(page_size);
         let txid = open_bytes(&bytes).expect("open").txid();
         let newer = (txid % 2) as usize * page_size as usize;
         let older = (1 - txid % 2) as usize * page_size as usize;
@@ -310,11 +310,11 @@ fn a_non_database_file_is_rejected_and_left_unchanged() {
 }
 
 /// A file whose pages, of 1024 bytes each, are written by hand.
-struct ByHand {
+struct HandcraftedFile {
     bytes: Vec<u8>,
 }
 
-impl ByHand {
+impl HandcraftedFile {
     fn new(pages: u64, freelist: u64) -> Self {
         // The meta pages of an empty database, with other numbers and a new checksum.
         let disk = MemDisk::new();
@@ -384,14 +384,14 @@ impl ByHand {
 
     fn problems(&self) -> Vec<String> {
         let tx = open_bytes(&self.bytes).expect("open");
-        bolt::check(&tx).into_iter().map(|damage| damage.to_string()).collect()
+        bolt::check(&tx).into_iter().map(|corruption| corruption.to_string()).collect()
     }
 }
 
 #[test]
 fn cursors_pass_over_empty_leaves() {
     for empty in 0..3 {
-        let mut file = ByHand::new(8, u64::MAX);
+        let mut file = HandcraftedFile::new(8, u64::MAX);
         file.bucket(4);
         file.branch(4, &[(b"a", 5), (b"c", 6), (b"e", 7)]);
         let mut expected = Vec::new();
@@ -426,7 +426,7 @@ fn cursors_pass_over_empty_leaves() {
 
 #[test]
 fn traversal_of_a_cyclic_tree_terminates() {
-    let mut file = ByHand::new(8, u64::MAX);
+    let mut file = HandcraftedFile::new(8, u64::MAX);
     file.bucket(4);
     file.branch(4, &[(b"a", 5), (b"c", 4)]);
     file.leaf(5, &[(0, b"a", b"1")]);
@@ -455,7 +455,7 @@ fn traversal_of_a_cyclic_tree_terminates() {
 #[test]
 fn buckets_nested_without_end_do_not_exhaust_the_stack() {
     const PAGES: usize = 20_000;
-    let mut file = ByHand::new(PAGES as u64, u64::MAX);
+    let mut file = HandcraftedFile::new(PAGES as u64, u64::MAX);
     for page in 3..PAGES {
         let mut header = (page as u64 + 1).to_le_bytes().to_vec();
         header.extend([0; 8]);
@@ -478,7 +478,7 @@ fn buckets_nested_without_end_do_not_exhaust_the_stack() {
 #[test]
 fn the_checker_reports_what_is_wrong() {
     let check = |elements: &[(u32, &[u8], &[u8])], expected: &str| {
-        let mut file = ByHand::new(6, u64::MAX);
+        let mut file = HandcraftedFile::new(6, u64::MAX);
         file.bucket(4);
         file.branch(4, &[(b"b", 5)]);
         file.leaf(5, elements);
@@ -494,7 +494,7 @@ fn the_checker_reports_what_is_wrong() {
 
 #[test]
 fn the_checker_finds_trees_that_bbolt_only_reads() {
-    let mut file = ByHand::new(9, u64::MAX);
+    let mut file = HandcraftedFile::new(9, u64::MAX);
     file.bucket(4);
     file.branch(4, &[(b"a", 5), (b"b", 6)]);
     file.leaf(5, &[(0, b"a", b"")]);
@@ -509,7 +509,7 @@ fn the_checker_finds_trees_that_bbolt_only_reads() {
 
 #[test]
 fn each_misshapen_page_is_reported_and_the_first_commit_rewrites_it() {
-    let reshape = |file: &ByHand, expected: &str, elements: u64| {
+    let reshape = |file: &HandcraftedFile, expected: &str, elements: u64| {
         assert_eq!(file.problems(), [""; 0]);
         let disk = disk_with(&file.bytes);
         let mut db = Db::open(disk, Path::new(PATH), options(1024)).expect("open");
@@ -520,7 +520,7 @@ fn each_misshapen_page_is_reported_and_the_first_commit_rewrites_it() {
         assert_eq!(bolt::misshapen_pages(&tx).expect("no damage"), []);
         assert_eq!(bolt::stats(&tx).expect("no damage").children[0].own.rows, elements);
     };
-    let mut file = ByHand::new(7, u64::MAX);
+    let mut file = HandcraftedFile::new(7, u64::MAX);
     file.bucket(4);
     file.branch(4, &[(b"a", 5)]);
     file.leaf(5, &[(0, b"a", b"")]);
@@ -542,7 +542,7 @@ fn each_misshapen_page_is_reported_and_the_first_commit_rewrites_it() {
 fn a_stored_freelist_is_checked_and_then_dropped() {
     for long_form in [false, true] {
         let list = |free: &[u64]| {
-            let mut file = ByHand::new(9, 2);
+            let mut file = HandcraftedFile::new(9, 2);
             file.bucket(4);
             file.leaf(4, &[(0, b"a", b"1")]);
             let count = if long_form { u16::MAX } else { free.len() as u16 };

@@ -22,17 +22,17 @@ fn open(disk: &MemDisk) -> Result<Db<MemDisk>, Error> {
 
 /// Records the operations on a disk's files.
 #[derive(Clone, Debug, Default)]
-struct Log {
+struct CallRecorder {
     lines: Arc<Mutex<Vec<String>>>,
 }
 
-impl Log {
+impl CallRecorder {
     fn take(&self) -> String {
         std::mem::take(&mut *self.lines.lock().expect("log")).join("\n")
     }
 }
 
-impl Layer for Log {
+impl Layer for CallRecorder {
     fn before(&self, path: &Path, call: Call<'_>) -> io::Result<()> {
         let line = match call {
             Call::SyncDir => Some(format!("sync folder {}", path.display())),
@@ -52,7 +52,7 @@ impl Layer for Log {
 
 #[test]
 fn the_meta_page_is_written_after_its_pages_are_durable() {
-    let disk = Layered::new(MemDisk::new(), Log::default());
+    let disk = Layered::new(MemDisk::new(), CallRecorder::default());
     let options = Options { alloc_bytes: 16 << 20, map_bytes: 0, ..Options::default() };
     let mut db = Db::open(disk.clone(), Path::new(PATH), options).expect("open");
     let creation_calls = "write pages 2..4\nsync\nwrite pages 0..2\nsync\nsync folder /d";
@@ -81,7 +81,7 @@ fn the_meta_page_is_written_after_its_pages_are_durable() {
 
 #[test]
 fn without_sync_nothing_is_synced_until_requested() {
-    let disk = Layered::new(MemDisk::new(), Log::default());
+    let disk = Layered::new(MemDisk::new(), CallRecorder::default());
     let options = Options { no_sync: true, ..options() };
     let mut db = Db::open(disk.clone(), Path::new(PATH), options).expect("open");
     let mut tx = db.begin_write().expect("begin");
@@ -126,7 +126,7 @@ fn replaced_pages_are_reused_once_no_reader_sees_them() {
         let value = reader.get(b"key", &element.to_be_bytes()).expect("get");
         assert_eq!(value, Some(&[19; 100][..]));
     }
-    // A lent value keeps the same pages from being reused as its reader.
+    // A zero-copy value keeps the same pages from being reused as its reader.
     let value = reader.get(b"key", &7_u32.to_be_bytes()).expect("get").expect("there");
     let zero_copy = reader.lend(value);
     assert_eq!(zero_copy.as_ptr(), value.as_ptr(), "without a copy");

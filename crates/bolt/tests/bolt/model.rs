@@ -22,7 +22,7 @@ enum Op {
     Put { bucket: usize, key: u16, len: usize },
     Delete { bucket: usize, key: u16 },
     DeleteRange { bucket: usize, from: u16, count: u16 },
-    Ascend { bucket: usize, from: u16, count: u16, len: usize },
+    PutAscending { bucket: usize, from: u16, count: u16, len: usize },
     DropBucket { bucket: usize },
     Sequence { bucket: usize, sequence: u64 },
     Commit,
@@ -66,7 +66,7 @@ fn op() -> impl Strategy<Value = Op> {
         3 => (bucket.clone(), key.clone(), 1..400_u16)
             .prop_map(|(bucket, from, count)| Op::DeleteRange { bucket, from, count }),
         4 => (bucket.clone(), key, 1..300_u16, 0..60_usize)
-            .prop_map(|(bucket, from, count, len)| Op::Ascend { bucket, from, count, len }),
+            .prop_map(|(bucket, from, count, len)| Op::PutAscending { bucket, from, count, len }),
         1 => bucket.clone().prop_map(|bucket| Op::DropBucket { bucket }),
         1 => (bucket, any::<u64>())
             .prop_map(|(bucket, sequence)| Op::Sequence { bucket, sequence }),
@@ -122,8 +122,8 @@ fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
         model.values.insert(key, value);
     };
     let delete = |tx: &mut BucketMut<'_>, model: &mut Model, key: u16| {
-        let was = tx.delete(&key_bytes(key)).expect("delete");
-        assert_eq!(was, model.values.remove(&key_bytes(key)).is_some());
+        let existed = tx.delete(&key_bytes(key)).expect("delete");
+        assert_eq!(existed, model.values.remove(&key_bytes(key)).is_some());
     };
     match *op {
         Op::Put { bucket, key, len } => {
@@ -137,15 +137,15 @@ fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
             let model = model_mut(model, bucket);
             (from..from + count).for_each(|key| delete(&mut tx, model, key));
         }
-        Op::Ascend { bucket, from, count, len } => {
+        Op::PutAscending { bucket, from, count, len } => {
             let mut tx = bucket_mut(tx, bucket);
             let model = model_mut(model, bucket);
             tx.set_fill_percent(0.9);
             (from..from + count).for_each(|key| put(&mut tx, model, key, len));
         }
         Op::DropBucket { bucket } => {
-            let (name, above) = BUCKETS[bucket].split_last().expect("a name");
-            let was = match above {
+            let (name, parents) = BUCKETS[bucket].split_last().expect("a name");
+            let existed = match parents {
                 [] => tx.delete_bucket(name).expect("delete bucket"),
                 [a] => match tx.bucket(a).expect("bucket") {
                     Some(mut a) => a.delete_bucket(name).expect("delete bucket"),
@@ -160,10 +160,10 @@ fn apply(tx: &mut WriteTx<'_, MemDisk>, model: &mut Model, op: &Op) {
                 },
             };
             let mut at = Some(&mut *model);
-            for name in above {
+            for name in parents {
                 at = at.and_then(|at| at.buckets.get_mut(*name));
             }
-            assert_eq!(was, at.is_some_and(|at| at.buckets.remove(*name).is_some()));
+            assert_eq!(existed, at.is_some_and(|at| at.buckets.remove(*name).is_some()));
         }
         Op::Sequence { bucket, sequence } => {
             bucket_mut(tx, bucket).set_sequence(sequence);
@@ -314,7 +314,7 @@ proptest! {
 /// Such a commit writes its first pages before it has encoded the last ones.
 #[test]
 fn a_failed_commit_of_megabytes_leaves_the_state_before_or_after() {
-    let large = |from| Op::Ascend { bucket: 0, from, count: 12, len: 250_000 };
+    let large = |from| Op::PutAscending { bucket: 0, from, count: 12, len: 250_000 };
     fail_each_operation(&[large(0)], &[Op::DeleteRange { bucket: 0, from: 2, count: 3 }, large(8)]);
 }
 

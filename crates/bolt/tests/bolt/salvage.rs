@@ -18,9 +18,9 @@ const ELEMENTS: u32 = 600;
 type Elements = BTreeMap<Vec<Vec<u8>>, Vec<u8>>;
 
 /// The bucket `log` has elements that never change.
-struct Log;
+struct LogSchema;
 
-impl Schema for Log {
+impl Schema for LogSchema {
     fn buckets(&self) -> Vec<&'static [u8]> {
         vec![b"log", b"small"]
     }
@@ -56,7 +56,7 @@ fn elements_of(db: &Db<MemDisk>) -> Elements {
 }
 
 /// A file with three levels, long elements, nested and inline buckets, and free pages.
-struct Sample {
+struct SampleFile {
     bytes: Vec<u8>,
     rows: Elements,
     /// The elements before the last transaction.
@@ -65,11 +65,11 @@ struct Sample {
     pages: Vec<(usize, PageKind, usize)>,
 }
 
-impl Sample {
-    fn new(is_sealed: bool) -> Self {
+impl SampleFile {
+    fn new(has_checksums: bool) -> Self {
         let disk = MemDisk::new();
         let mut db = open(&disk);
-        if is_sealed {
+        if has_checksums {
             db.seal(|_| ()).expect("a seal");
         }
         let mut previous = Elements::new();
@@ -107,35 +107,36 @@ impl Sample {
         Self { bytes, rows: elements, previous, pages }
     }
 
-    /// Salvages a corrupted copy. If `is_named`, each element that is missing or wrong afterwards
-    /// must lie in a loss.
-    fn salvage(&self, is_named: bool, damage: impl FnOnce(&mut Vec<u8>)) -> Outcome {
+    /// Salvages a corrupted copy. If `is_reported`, each element that is missing or wrong
+    /// afterwards must lie in a loss.
+    fn salvage(&self, is_reported: bool, corrupt: impl FnOnce(&mut Vec<u8>)) -> Outcome {
         let mut bytes = self.bytes.clone();
-        damage(&mut bytes);
+        corrupt(&mut bytes);
         let disk = MemDisk::new();
         let file = disk.open(Path::new(PATH), Open::Create(0o600)).expect("a file");
         file.write_all_at(&bytes, 0).expect("a write");
         let file = RawFile::open(&disk, Path::new(PATH)).expect("a file");
-        let salvage = Salvage::plan(&file, &Log);
+        let salvage = Salvage::plan(&file, &LogSchema);
         let mut copy = open(&MemDisk::new());
         let count = salvage.write(&mut copy, 0.9).expect("a copy");
         let recovered = elements_of(&copy);
         assert_eq!(count, recovered.len() as u64);
         let expected = if salvage.state == State::Last { &self.rows } else { &self.previous };
-        for path in
-            expected.keys().filter(|path| is_named && recovered.get(*path) != expected.get(*path))
+        for path in expected
+            .keys()
+            .filter(|path| is_reported && recovered.get(*path) != expected.get(*path))
         {
             let is_around = |loss: &bolt::salvage::Loss| {
                 let Some([key, ..]) = path.strip_prefix(&loss.bucket[..]) else { return false };
                 let [after, before] = &loss.between;
                 after.as_ref() < Some(key) && before.as_ref().is_none_or(|before| key < before)
             };
-            let is_named = salvage.losses().any(is_around) || salvage.state == State::Unknown;
-            assert!(is_named, "{path:?} is not among {:?}", Vec::from_iter(salvage.losses()));
+            let is_reported = salvage.losses().any(is_around) || salvage.state == State::Unknown;
+            assert!(is_reported, "{path:?} is not among {:?}", Vec::from_iter(salvage.losses()));
         }
         let lost =
             self.rows.iter().filter(|(path, value)| recovered.get(*path) != Some(value)).count();
-        Outcome { lost, kept: recovered.len(), is_lossless: salvage.is_lossless() }
+        Outcome { lost, recovered_count: recovered.len(), is_lossless: salvage.is_lossless() }
     }
 }
 
@@ -143,7 +144,7 @@ impl Sample {
 struct Outcome {
     /// The elements that are missing or wrong.
     lost: usize,
-    kept: usize,
+    recovered_count: usize,
     is_lossless: bool,
 }
 
@@ -153,7 +154,7 @@ fn flip(bit: usize) -> impl FnOnce(&mut Vec<u8>) {
 
 #[test]
 fn a_checksum_corrects_any_flipped_bit() {
-    let sample = Sample::new(true);
+    let sample = SampleFile::new(true);
     let page_bits = 8 * PAGE_BYTES;
     let pages = 0..sample.bytes.len() / PAGE_BYTES;
     // In each page, one bit of the header, of the first elements, and of any place.
@@ -169,7 +170,7 @@ fn a_checksum_corrects_any_flipped_bit() {
 
 #[test]
 fn without_checksums_a_flipped_bit_in_a_branch_loses_nothing() {
-    let sample = Sample::new(false);
+    let sample = SampleFile::new(false);
     for (page, _, count) in sample.pages.iter().filter(|(_, kind, _)| *kind == PageKind::Branch) {
         for bit in (0..8 * (16 + 26 * count)).step_by(29).chain(80..96) {
             let outcome = sample.salvage(true, flip(8 * page * PAGE_BYTES + bit));
@@ -180,21 +181,22 @@ fn without_checksums_a_flipped_bit_in_a_branch_loses_nothing() {
 
 #[test]
 fn without_checksums_a_flipped_bit_in_a_leaf_loses_one_element_at_most() {
-    let sample = Sample::new(false);
+    let sample = SampleFile::new(false);
     let leaves =
         sample.pages.iter().filter(|(_, kind, count)| *kind == PageKind::Leaf && *count > 4);
     for (page, ..) in leaves {
         for bit in [page * 13 % 128, 80 + page % 5, 128 + page * 7919 % 4000] {
             let outcome = sample.salvage(false, flip(8 * page * PAGE_BYTES + bit));
-            let is_kept = outcome.lost <= 1 && outcome.kept + 1 >= sample.rows.len();
-            assert!(is_kept, "page {page}, bit {bit}: {outcome:?}");
+            let is_recovered =
+                outcome.lost <= 1 && outcome.recovered_count + 1 >= sample.rows.len();
+            assert!(is_recovered, "page {page}, bit {bit}: {outcome:?}");
         }
     }
 }
 
 #[test]
 fn a_destroyed_page_loses_only_its_own_elements_or_the_last_transaction() {
-    for sample in [false, true].map(Sample::new) {
+    for sample in [false, true].map(SampleFile::new) {
         let last = sample.rows.len() - sample.previous.len();
         let metas = [0, 1].map(|page| (page, PageKind::Meta, 0));
         for (page, kind, count) in sample.pages.iter().chain(&metas) {
@@ -211,7 +213,7 @@ fn a_destroyed_page_loses_only_its_own_elements_or_the_last_transaction() {
 
 #[test]
 fn elements_are_found_without_meta_pages_and_without_any_branch() {
-    let sample = Sample::new(true);
+    let sample = SampleFile::new(true);
     assert_eq!(sample.salvage(true, |bytes| bytes[..2 * PAGE_BYTES].fill(0)).lost, 0);
     let outcome = sample.salvage(true, |bytes| {
         bytes.chunks_mut(PAGE_BYTES).filter(|page| page[8] == 1).for_each(|page| page.fill(0));
@@ -230,7 +232,7 @@ proptest! {
         moves in prop::collection::vec((2..90_usize, 2..90_usize), 0..4),
         cut in prop::option::weighted(0.2, 4 * PAGE_BYTES..90 * PAGE_BYTES),
     ) {
-        Sample::new(is_sealed).salvage(is_sealed, |bytes| {
+        SampleFile::new(is_sealed).salvage(is_sealed, |bytes| {
             for (page, at, noise) in noise {
                 bytes[page * PAGE_BYTES + at..][..noise.len()].copy_from_slice(&noise);
             }
@@ -244,7 +246,7 @@ proptest! {
 
 #[test]
 fn an_element_that_is_shifted_into_a_long_last_element_does_not_cut_that_off() {
-    let sample = Sample::new(false);
+    let sample = SampleFile::new(false);
     let is_long = |page: usize| sample.bytes[page * PAGE_BYTES + 12] > 0;
     let leaves = sample
         .pages

@@ -66,8 +66,8 @@ fn pages(disk: &MemDisk, kind: PageKind) -> Vec<(u64, usize)> {
 }
 
 /// Leaves one element of a page, or none.
-fn cut(disk: &MemDisk, (page, count): (u64, usize), how: u8) {
-    let elements = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(how)].clone();
+fn clear_elements(disk: &MemDisk, (page, count): (u64, usize), variant: u8) {
+    let elements = [1..count, 0..count.saturating_sub(1), 0..count][usize::from(variant)].clone();
     let patch = surgery::clear_rows(&raw(disk), page, elements).expect("a surgery").patch;
     overwrite(disk, page, &patch.bytes);
 }
@@ -76,7 +76,7 @@ fn cut(disk: &MemDisk, (page, count): (u64, usize), how: u8) {
 fn misshapen_tree() -> MemDisk {
     let disk = deep_tree();
     for page in pages(&disk, PageKind::Branch).into_iter().rev().skip(1).step_by(5) {
-        cut(&disk, page, 0);
+        clear_elements(&disk, page, 0);
     }
     disk
 }
@@ -103,20 +103,20 @@ proptest! {
     #[test]
     fn the_first_commit_rewrites_any_tree_and_keeps_its_elements(
         cuts in prop::collection::vec((any::<Index>(), any::<bool>(), 0..3_u8), 1..60),
-        seals in any::<bool>(),
-        knows_leaves in any::<bool>(),
+        adds_checksums in any::<bool>(),
+        has_verified_leaves in any::<bool>(),
     ) {
         let disk = deep_tree();
-        for (index, is_leaf, how) in cuts {
+        for (index, is_leaf, variant) in cuts {
             let pages = pages(&disk, if is_leaf { PageKind::Leaf } else { PageKind::Branch });
-            cut(&disk, *index.get(&pages), how);
+            clear_elements(&disk, *index.get(&pages), variant);
         }
         let mut db = open(&disk);
         let before = keys(&db.begin_read());
-        if seals {
+        if adds_checksums {
             db.seal(|_| ()).expect("a seal");
         }
-        if knows_leaves {
+        if has_verified_leaves {
             drop(db);
             db = open(&disk);
             let tx = db.begin_read();
@@ -129,7 +129,7 @@ proptest! {
         let after = db.begin_read();
         prop_assert!(is_well_shaped(&after));
         prop_assert_eq!(keys(&after), before);
-        prop_assert_eq!(after.is_sealed(), seals);
+        prop_assert_eq!(after.is_sealed(), adds_checksums);
         db.begin_write().expect("a transaction").commit().expect("a commit");
         prop_assert_eq!(db.begin_read().txid(), after.txid(), "a sound tree is left alone");
     }

@@ -8,7 +8,7 @@ use bolt::{BucketMut, Db, Options};
 use platform::MemDisk;
 
 /// A load on the database, and the file size that bbolt reaches under it.
-struct Load {
+struct Workload {
     /// The number of keys, which are written in random order.
     keys: u64,
     /// The limit of the values' lengths, which are random.
@@ -20,22 +20,22 @@ struct Load {
     /// Puts between two compactions.
     writes: usize,
     /// Whether the transactions of a compaction also contain puts.
-    together: bool,
+    compacts_with_puts: bool,
     /// Elements that a transaction of a compaction examines.
-    looked_at: usize,
+    compaction_batch: usize,
     /// The file's pages in bbolt 1.5.0, and those of them that are free.
     bbolt: (u64, u64),
 }
 
 /// `go run ./cmd/bboltsize` in `conformance/go` prints these numbers.
 #[rustfmt::skip]
-const LOADS: [Load; 6] = [
-    Load { keys: 1000, value_max: 200, batch: 100, rounds: 6, writes: 5000, together: false, looked_at: 1000, bbolt: (262, 148) },
-    Load { keys: 1000, value_max: 200, batch: 100, rounds: 6, writes: 5000, together: true, looked_at: 1000, bbolt: (250, 196) },
-    Load { keys: 10000, value_max: 1000, batch: 500, rounds: 6, writes: 10000, together: false, looked_at: 1000, bbolt: (4151, 1636) },
-    Load { keys: 10000, value_max: 1000, batch: 500, rounds: 6, writes: 10000, together: true, looked_at: 1000, bbolt: (3647, 1619) },
-    Load { keys: 3000, value_max: 3000, batch: 50, rounds: 6, writes: 3000, together: false, looked_at: 1000, bbolt: (3554, 1671) },
-    Load { keys: 20000, value_max: 60, batch: 2000, rounds: 4, writes: 20000, together: false, looked_at: 10000, bbolt: (1075, 312) },
+const WORKLOADS: [Workload; 6] = [
+    Workload { keys: 1000, value_max: 200, batch: 100, rounds: 6, writes: 5000, compacts_with_puts: false, compaction_batch: 1000, bbolt: (262, 148) },
+    Workload { keys: 1000, value_max: 200, batch: 100, rounds: 6, writes: 5000, compacts_with_puts: true, compaction_batch: 1000, bbolt: (250, 196) },
+    Workload { keys: 10000, value_max: 1000, batch: 500, rounds: 6, writes: 10000, compacts_with_puts: false, compaction_batch: 1000, bbolt: (4151, 1636) },
+    Workload { keys: 10000, value_max: 1000, batch: 500, rounds: 6, writes: 10000, compacts_with_puts: true, compaction_batch: 1000, bbolt: (3647, 1619) },
+    Workload { keys: 3000, value_max: 3000, batch: 50, rounds: 6, writes: 3000, compacts_with_puts: false, compaction_batch: 1000, bbolt: (3554, 1671) },
+    Workload { keys: 20000, value_max: 60, batch: 2000, rounds: 4, writes: 20000, compacts_with_puts: false, compaction_batch: 10000, bbolt: (1075, 312) },
 ];
 
 /// Generates the same random numbers as the program that measures bbolt.
@@ -51,7 +51,7 @@ impl Random {
 
 /// Writes elements, and records which of them a compaction keeps.
 struct Writer<'a> {
-    load: &'a Load,
+    load: &'a Workload,
     random: Random,
     revision: u64,
     latest: BTreeMap<u64, u64>,
@@ -76,7 +76,7 @@ fn element(revision: u64) -> [u8; 17] {
 }
 
 /// Runs a load; returns the number of pages in the file, and how many of them are free.
-fn run(load: &Load) -> (u64, u64) {
+fn run(load: &Workload) -> (u64, u64) {
     let options = Options { map_bytes: 1 << 30, ..Options::default() };
     let mut db = Db::open(MemDisk::new(), Path::new("db"), options).expect("open");
     let mut writer = Writer { load, random: Random(1), revision: 1, latest: BTreeMap::new() };
@@ -96,7 +96,7 @@ fn run(load: &Load) -> (u64, u64) {
             let mut cursor = file.cursor(b"key").expect("cursor").expect("bucket");
             let mut item = cursor.seek(&element(next)).expect("seek");
             let mut deleted = Vec::new();
-            for _ in 0..load.looked_at {
+            for _ in 0..load.compaction_batch {
                 let Some(element) = item else { break };
                 let revision = u64::from_be_bytes(*element.key.first_chunk().expect("a revision"));
                 next = revision + 1;
@@ -111,7 +111,7 @@ fn run(load: &Load) -> (u64, u64) {
             drop(file);
             let mut tx = db.begin_write().expect("begin");
             let mut bucket = tx.create_bucket_if_missing(b"key").expect("bucket");
-            if load.together {
+            if load.compacts_with_puts {
                 bucket.set_fill_percent(0.9);
                 writer.put(&mut bucket);
             }
@@ -127,18 +127,18 @@ fn run(load: &Load) -> (u64, u64) {
 
 #[test]
 fn a_file_is_as_large_as_that_of_bbolt() {
-    for (number, load) in LOADS.iter().enumerate() {
+    for (number, load) in WORKLOADS.iter().enumerate() {
         let (pages, free) = run(load);
         let bbolt = load.bbolt;
         let difference = pages.abs_diff(bbolt.0) as f64 / bbolt.0 as f64;
         assert!(difference < 0.03, "load {number}: {pages} pages; bbolt: {}", bbolt.0);
         // In small files, a difference of a page or two is a large part.
         let used = pages - free;
-        let used_there = bbolt.0 - bbolt.1;
-        let allowed = (used_there / 20).max(8);
+        let bbolt_used = bbolt.0 - bbolt.1;
+        let allowed = (bbolt_used / 20).max(8);
         assert!(
-            used.abs_diff(used_there) <= allowed,
-            "load {number}: {used} used; bbolt: {used_there}"
+            used.abs_diff(bbolt_used) <= allowed,
+            "load {number}: {used} used; bbolt: {bbolt_used}"
         );
     }
 }
