@@ -21,17 +21,18 @@ pub const BUMPED_REVISION_MAX: i64 = REVISION_MAX / 2;
 /// If the backend fails or is corrupted.
 pub fn stored_revision(backend_reader: &backend::Reader) -> Result<i64, Error> {
     let file = backend_reader.snapshot();
-    let last_record = file
-        .cursor(Bucket::Key.name())
-        .and_then(|cursor| cursor.map_or(Ok(None), |mut cursor| cursor.last()));
-    let last = match last_record.map_err(backend::Error::from)? {
+    let last_record = match file.cursor(Bucket::Key.name()).map_err(backend::Error::from)? {
+        Some(mut cursor) => cursor.last(),
+        None => Ok(None),
+    };
+    let last_revision = match last_record.map_err(backend::Error::from)? {
         Some(record) => {
             let (rev, _) = hash::parse_revision_key(record.key)?;
             rev.main
         }
         None => 0,
     };
-    Ok(last.max(stored_compact_revision(backend_reader)?.unwrap_or(0)))
+    Ok(last_revision.max(stored_compact_revision(backend_reader)?.unwrap_or(0)))
 }
 
 /// The revision of the last compaction that was requested in a database.

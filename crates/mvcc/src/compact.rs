@@ -12,20 +12,20 @@ use backend::{Backend, Bucket, REWRITTEN_BYTES_MAX};
 
 use crate::hash::{HASHES_MAX, Hasher, parse_revision_key};
 use crate::index::Cursor;
-use crate::shared::{GracePeriod, WALK_KEYS};
+use crate::shared::{GracePeriod, KEYS_PER_LOCK};
 use crate::store::{FINISHED_COMPACT_KEY, write_compact_rev};
 use crate::{Error, KvHash, Reader, Rev};
 
-/// How many chunks of [`WALK_KEYS`] keys one step prunes in the index: a fraction of a millisecond,
-/// in which no entry is applied.
-const WALKS_PER_STEP: usize = 4;
+/// How many chunks of [`KEYS_PER_LOCK`] keys one step prunes in the index: a fraction of a
+/// millisecond, in which no entry is applied.
+const CHUNKS_PER_STEP: usize = 4;
 
 /// The most records that one step looks at. A larger batch takes several steps, and its records are
 /// removed by the last one.
 const STEP_RECORDS_MAX: usize = 250;
 
 /// The number of revisions that are sorted at once.
-const RUN_REVS: usize = 4 * 1024;
+const REVS_PER_RUN: usize = 4 * 1024;
 
 /// The outcome of a call of [`crate::Store::compaction_step`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,10 +49,10 @@ pub enum CompactionProgress {
 /// The requested compactions, and the progress of the first one.
 #[derive(Debug)]
 pub(crate) struct Compactor {
-    scheduled: Option<i64>,
-    finished: Option<i64>,
+    scheduled_rev: Option<i64>,
+    finished_rev: Option<i64>,
     /// The requested compactions, oldest first. Invariant: at most two.
-    jobs: VecDeque<Job>,
+    jobs: VecDeque<CompactionJob>,
     phase: Phase,
     /// Whether the last step had to wait for reads.
     is_blocked_by_reads: bool,
@@ -61,7 +61,7 @@ pub(crate) struct Compactor {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Job {
+struct CompactionJob {
     revision: i64,
     /// The previous compact revision.
     prev_compact_rev: i64,
@@ -76,8 +76,8 @@ enum Phase {
     Wait(GracePeriod),
     Index {
         cursor: Cursor,
-        removed: RemovedRevisions,
-        any_kept: bool,
+        removed_revs: RemovedRevisions,
+        any_retained: bool,
     },
     Backend(BackendScan),
 }
@@ -85,11 +85,11 @@ enum Phase {
 /// A walk over the records up to the compact revision, which deletes those to remove.
 #[derive(Debug)]
 struct BackendScan {
-    next: Rev,
-    end: Rev,
-    removed: RemovedRevisions,
+    next_rev: Rev,
+    end_rev: Rev,
+    removed_revs: RemovedRevisions,
     /// Whether any revision up to the end remains.
-    any_kept: bool,
+    any_retained: bool,
     hasher: Hasher,
     removed_records: u64,
     /// How many records of the current batch were looked at.
@@ -106,25 +106,25 @@ struct Neighbours {
     bytes: usize,
     follows_removed: bool,
     /// The size of the previous record, if it stays and is not counted yet.
-    previous: usize,
+    previous_bytes: usize,
 }
 
 /// The revisions to remove. They are collected in key order and looked up in revision order. They
 /// are sorted in runs, because sorting all at once would block apply for too long.
 #[derive(Debug, Default)]
 struct RemovedRevisions {
-    runs: Vec<Vec<Rev>>,
+    sorted_runs: Vec<Vec<Rev>>,
     /// The lowest remaining revision of each run, with the number of the run.
     heads: BinaryHeap<Reverse<(Rev, usize)>>,
     /// The number of runs that are sorted, counted from the first.
-    sorted: usize,
+    sorted_run_count: usize,
 }
 
 impl Compactor {
-    pub(crate) fn new(scheduled: Option<i64>, finished: Option<i64>) -> Self {
+    pub(crate) fn new(scheduled_rev: Option<i64>, finished_rev: Option<i64>) -> Self {
         Self {
-            scheduled,
-            finished,
+            scheduled_rev,
+            finished_rev,
             jobs: VecDeque::new(),
             phase: Phase::default(),
             is_blocked_by_reads: false,
@@ -136,11 +136,13 @@ impl Compactor {
     /// the first, because each would walk the whole store, and neither has a valid hash.
     // DIFF(etcd): etcd runs every compaction.
     pub(crate) fn schedule(&mut self, revision: i64, prev_compact_rev: i64) {
-        let is_hash_valid = self.scheduled == self.finished;
-        self.scheduled = Some(revision);
+        let is_hash_valid = self.scheduled_rev == self.finished_rev;
+        self.scheduled_rev = Some(revision);
         match self.jobs.get_mut(1) {
             Some(queued) => queued.revision = revision,
-            None => self.jobs.push_back(Job { revision, prev_compact_rev, is_hash_valid }),
+            None => {
+                self.jobs.push_back(CompactionJob { revision, prev_compact_rev, is_hash_valid })
+            }
         }
     }
 
@@ -174,18 +176,20 @@ impl Compactor {
                     self.is_blocked_by_reads = !has_elapsed;
                     if has_elapsed { Some(Phase::index()) } else { None }
                 }
-                Phase::Index { cursor, removed, any_kept } => {
+                Phase::Index { cursor, removed_revs, any_retained } => {
                     self.index_steps += 1;
-                    prune(reader, &job, cursor, removed, any_kept);
-                    cursor
-                        .is_done()
-                        .then(|| Phase::backend(&job, std::mem::take(removed), *any_kept))
+                    prune(reader, &job, cursor, removed_revs, any_retained);
+                    if cursor.is_done() {
+                        Some(Phase::backend(&job, std::mem::take(removed_revs), *any_retained))
+                    } else {
+                        None
+                    }
                 }
-                Phase::Backend(walk) => {
-                    if walk.step(reader, backend, batch_limit.max(1))? {
-                        let hash = walk.hasher.finish();
-                        let records = walk.removed_records;
-                        return Ok(self.finish(reader, backend, job, hash, records));
+                Phase::Backend(scan) => {
+                    if scan.step(reader, backend, batch_limit.max(1))? {
+                        let hash = scan.hasher.finish();
+                        let record_count = scan.removed_records;
+                        return Ok(self.finish(reader, backend, job, hash, record_count));
                     }
                     None
                 }
@@ -201,22 +205,22 @@ impl Compactor {
         &mut self,
         reader: &Reader,
         backend: &mut Backend,
-        job: Job,
+        job: CompactionJob,
         hash: KvHash,
-        records: u64,
+        removed_records: u64,
     ) -> CompactionProgress {
         write_compact_rev(backend, FINISHED_COMPACT_KEY, job.revision);
-        self.finished = Some(job.revision);
+        self.finished_rev = Some(job.revision);
         self.jobs.pop_front();
         self.phase = Phase::default();
-        let hash = job.is_hash_valid.then_some(hash);
+        let hash = if job.is_hash_valid { Some(hash) } else { None };
         if let Some(hash) = hash {
-            let mut hashes = reader.shared.hashes.write();
-            hashes.push(hash);
-            let excess = hashes.len().saturating_sub(HASHES_MAX);
-            hashes.drain(..excess);
+            let mut compaction_hashes = reader.shared.compaction_hashes.write();
+            compaction_hashes.push(hash);
+            let excess = compaction_hashes.len().saturating_sub(HASHES_MAX);
+            compaction_hashes.drain(..excess);
         }
-        CompactionProgress::Finished { revision: job.revision, hash, rows: records }
+        CompactionProgress::Finished { revision: job.revision, hash, rows: removed_records }
     }
 }
 
@@ -230,18 +234,22 @@ impl Phase {
     fn index() -> Self {
         Self::Index {
             cursor: Cursor::default(),
-            removed: RemovedRevisions::default(),
-            any_kept: false,
+            removed_revs: RemovedRevisions::default(),
+            any_retained: false,
         }
     }
 
-    fn backend(job: &Job, mut removed: RemovedRevisions, any_kept: bool) -> Self {
-        removed.finish_collecting();
+    fn backend(
+        job: &CompactionJob,
+        mut removed_revs: RemovedRevisions,
+        any_retained: bool,
+    ) -> Self {
+        removed_revs.finish_collecting();
         Self::Backend(BackendScan {
-            next: Rev::default(),
-            end: Rev::first_of(job.revision.saturating_add(1)),
-            removed,
-            any_kept,
+            next_rev: Rev::default(),
+            end_rev: Rev::first_of(job.revision.saturating_add(1)),
+            removed_revs,
+            any_retained,
             hasher: Hasher::new(job.prev_compact_rev, job.revision),
             removed_records: 0,
             batch_records: 0,
@@ -254,21 +262,21 @@ impl Phase {
 /// Prunes the next keys of the index.
 fn prune(
     reader: &Reader,
-    job: &Job,
+    job: &CompactionJob,
     cursor: &mut Cursor,
-    removed: &mut RemovedRevisions,
-    any_kept: &mut bool,
+    removed_revs: &mut RemovedRevisions,
+    any_retained: &mut bool,
 ) {
-    for _ in 0..WALKS_PER_STEP {
+    for _ in 0..CHUNKS_PER_STEP {
         if cursor.is_done() {
             return;
         }
         let mut index = reader.shared.index.write();
-        let kept_revisions =
-            index.compact(cursor, job.revision, WALK_KEYS, |rev| removed.push(rev));
+        let retained_revisions =
+            index.compact(cursor, job.revision, KEYS_PER_LOCK, |rev| removed_revs.push(rev));
         drop(index);
-        removed.sort_full();
-        *any_kept |= kept_revisions > 0;
+        removed_revs.sort_full_runs();
+        *any_retained |= retained_revisions > 0;
     }
 }
 
@@ -282,13 +290,13 @@ impl BackendScan {
         backend: &mut Backend,
         batch_limit: usize,
     ) -> Result<bool, Error> {
-        let from = self.next.to_key();
-        let end = self.end.to_key();
+        let from = self.next_rev.to_key();
+        let end = self.end_rev.to_key();
         let limit = batch_limit.saturating_sub(self.batch_records).clamp(1, STEP_RECORDS_MAX);
-        let mut records = 0;
+        let mut record_count = 0;
         let mut result = Ok(());
         reader.backend.scan(Bucket::Key, &from, &end, limit, |key, value| {
-            records += 1;
+            record_count += 1;
             result = self.visit(key, value).map(|is_removed| {
                 if is_removed {
                     self.keys_to_delete.push(key.to_vec());
@@ -299,8 +307,8 @@ impl BackendScan {
             if should_continue { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
         result?;
-        self.batch_records += records;
-        let is_last = records < limit && !self.neighbours.is_batch_full();
+        self.batch_records += record_count;
+        let is_last = record_count < limit && !self.neighbours.is_batch_full();
         if is_last || self.batch_records >= batch_limit || self.neighbours.is_batch_full() {
             self.batch_records = 0;
             backend.count_rewritten(std::mem::take(&mut self.neighbours.bytes));
@@ -314,9 +322,9 @@ impl BackendScan {
     /// Adds a record to the hash; returns whether the record is to be removed.
     fn visit(&mut self, key: &[u8], value: &[u8]) -> Result<bool, Error> {
         let (rev, _) = parse_revision_key(key)?;
-        self.next = Rev { sub: rev.sub + 1, ..rev };
-        let is_removed = self.removed.contains(rev);
-        let is_hashed = !self.any_kept || !is_removed;
+        self.next_rev = Rev { sub: rev.sub + 1, ..rev };
+        let is_removed = self.removed_revs.contains(rev);
+        let is_hashed = !self.any_retained || !is_removed;
         self.hasher.write(key, value, |_| is_hashed)?;
         Ok(is_removed)
     }
@@ -325,11 +333,11 @@ impl BackendScan {
 impl Neighbours {
     fn visit(&mut self, is_removed: bool, bytes: usize) {
         if is_removed {
-            self.bytes += std::mem::take(&mut self.previous);
+            self.bytes += std::mem::take(&mut self.previous_bytes);
         } else if self.follows_removed {
             self.bytes += bytes;
         } else {
-            self.previous = bytes;
+            self.previous_bytes = bytes;
         }
         self.follows_removed = is_removed;
     }
@@ -341,32 +349,32 @@ impl Neighbours {
 
 impl RemovedRevisions {
     fn push(&mut self, rev: Rev) {
-        match self.runs.last_mut() {
+        match self.sorted_runs.last_mut() {
             Some(run) if run.len() < run.capacity() => run.push(rev),
             _ => {
-                let mut run = Vec::with_capacity(RUN_REVS);
+                let mut run = Vec::with_capacity(REVS_PER_RUN);
                 run.push(rev);
-                self.runs.push(run);
+                self.sorted_runs.push(run);
             }
         }
     }
 
     /// Sorts the runs that are full.
-    fn sort_full(&mut self) {
-        while let Some(run) = self.runs.get_mut(self.sorted)
+    fn sort_full_runs(&mut self) {
+        while let Some(run) = self.sorted_runs.get_mut(self.sorted_run_count)
             && run.len() == run.capacity()
         {
             sort_descending(run);
-            self.sorted += 1;
+            self.sorted_run_count += 1;
         }
     }
 
     /// Ends the collection and prepares the lookups.
     fn finish_collecting(&mut self) {
-        for run in &mut self.runs[self.sorted..] {
+        for run in &mut self.sorted_runs[self.sorted_run_count..] {
             sort_descending(run);
         }
-        for (run_index, run) in self.runs.iter_mut().enumerate() {
+        for (run_index, run) in self.sorted_runs.iter_mut().enumerate() {
             if let Some(first) = run.pop() {
                 self.heads.push(Reverse((first, run_index)));
             }
@@ -380,7 +388,7 @@ impl RemovedRevisions {
                 return false;
             }
             self.heads.pop();
-            if let Some(next) = self.runs[run_index].pop() {
+            if let Some(next) = self.sorted_runs[run_index].pop() {
                 self.heads.push(Reverse((next, run_index)));
             }
             if head == rev {

@@ -13,8 +13,13 @@ fn revisions(page: &Hole) -> Option<RangeInclusive<i64>> {
         return None;
     }
     let first = Rev::from_key(&page.from).map_or(1, |(rev, _)| rev.main);
-    let next = page.to.as_deref().and_then(Rev::from_key);
-    Some(first..=next.map_or(i64::MAX, |(rev, _)| rev.main.saturating_sub((rev.sub == 0).into())))
+    let last = match page.to.as_deref().and_then(Rev::from_key) {
+        // The next page begins with the first change of a revision, so this one has none of them.
+        Some((next, _)) if next.sub == 0 => next.main.saturating_sub(1),
+        Some((next, _)) => next.main,
+        None => i64::MAX,
+    };
+    Some(first..=last)
 }
 
 /// Describes the contents of a corrupted page for an operator.

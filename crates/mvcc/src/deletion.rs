@@ -15,7 +15,7 @@ use backend::{Backend, Bucket};
 
 use crate::index::{Cursor, Keys, PendingDeletion, Span};
 use crate::rev::LATEST_REVISION;
-use crate::shared::{Shared, WALK_KEYS};
+use crate::shared::{KEYS_PER_LOCK, Shared};
 use crate::{DeleteRange, Event, EventBatch, Reader, Store, WriteTxn};
 
 /// A deletion in progress. A store has at most one.
@@ -29,7 +29,7 @@ pub struct Deletion {
     prev_kv: bool,
     events: Vec<Event>,
     /// The size of its records so far.
-    bytes: usize,
+    written_bytes: usize,
     is_done: bool,
 }
 
@@ -56,7 +56,7 @@ impl Store {
     #[must_use]
     pub fn is_doomed(&self, key: &[u8], range_end: &[u8]) -> bool {
         let index = self.reader.shared.index.read();
-        Span::new(key, range_end).is_some_and(|span| index.is_doomed(&span))
+        Span::new(key, range_end).is_some_and(|span| index.overlaps_pending_deletion(&span))
     }
 
     /// Begins to delete a range at the next revision. For the flags, see [`Store::begin`] and
@@ -100,28 +100,28 @@ impl Store {
         backend: &mut Backend,
         want_prev: bool,
         keys: Keys,
-        remaining: usize,
+        key_count: usize,
     ) -> Deletion {
-        assert!(remaining > 0, "a revision has changes");
+        assert!(key_count > 0, "a revision has changes");
         let shared = &self.reader.shared;
         let revision = self.revision() + 1;
         let previous = shared.index.write().pending_deletion.replace(PendingDeletion {
             revision,
             keys,
-            remaining,
+            remaining: key_count,
         });
         assert!(previous.is_none(), "one deletion at a time");
-        shared.set_current(revision);
-        backend.write().reserve(Bucket::Key, remaining);
-        let events = Vec::with_capacity(remaining);
+        shared.set_current_rev(revision);
+        backend.write().reserve(Bucket::Key, key_count);
+        let events = Vec::with_capacity(key_count);
         Deletion {
             revision,
-            keys: remaining,
+            keys: key_count,
             range: None,
             want_prev,
             prev_kv: false,
             events,
-            bytes: 0,
+            written_bytes: 0,
             is_done: false,
         }
     }
@@ -156,29 +156,29 @@ impl Deletion {
             WriteTxn::resume(&store.reader, backend, self.want_prev, self.revision, events);
         let mut deleted = DeleteRange::default();
         let mut result = Ok(());
-        let mut changes = Vec::new();
+        let mut tombstones = Vec::new();
         while keys_max > 0 && !self.is_done && result.is_ok() {
-            let chunk = keys_max.min(WALK_KEYS);
-            keys_max -= chunk;
+            let chunk_len = keys_max.min(KEYS_PER_LOCK);
+            keys_max -= chunk_len;
             result = txn.delete_chunk(
-                &mut changes,
+                &mut tombstones,
                 self.prev_kv,
                 &mut deleted,
                 |index, rev, on_deleted| {
                     self.is_done = match &mut self.range {
                         Some(RangeProgress { key, range_end, cursor }) => {
                             let span = Span::new(key, range_end).expect("the range has keys");
-                            index.delete_pending_range(&span, cursor, rev, chunk, on_deleted);
+                            index.delete_pending_range(&span, cursor, rev, chunk_len, on_deleted);
                             cursor.is_done()
                         }
-                        None => index.delete_pending_set(rev, chunk, on_deleted),
+                        None => index.delete_pending_set(rev, chunk_len, on_deleted),
                     };
                 },
             );
         }
         self.events = txn.suspend();
-        self.bytes += backend.unwritten_bytes() - bytes_before;
-        backend.set_unfinished_bytes(if self.is_done { 0 } else { self.bytes });
+        self.written_bytes += backend.unwritten_bytes() - bytes_before;
+        backend.set_unfinished_bytes(if self.is_done { 0 } else { self.written_bytes });
         result.map(|()| deleted)
     }
 

@@ -7,7 +7,7 @@ use api::wire::Encode;
 use backend::Bucket;
 
 use crate::index::{Cursor, Span};
-use crate::shared::WALK_KEYS;
+use crate::shared::KEYS_PER_LOCK;
 use crate::view::View;
 use crate::{Error, Rev};
 
@@ -30,30 +30,30 @@ pub struct KvHash {
 #[derive(Clone, Debug)]
 pub(crate) struct Hasher {
     crc: u32,
-    compact: i64,
+    compact_rev: i64,
     revision: i64,
 }
 
 impl Hasher {
-    /// `compact` is the compact revision that the hash is relative to.
-    pub(crate) fn new(compact: i64, revision: i64) -> Self {
-        Self { crc: crc32c::crc32c(Bucket::Key.name()), compact, revision }
+    /// `compact_rev` is the compact revision that the hash is relative to.
+    pub(crate) fn new(compact_rev: i64, revision: i64) -> Self {
+        Self { crc: crc32c::crc32c(Bucket::Key.name()), compact_rev, revision }
     }
 
-    /// Adds a record. `is_kept` is called only for records at or below `compact`, and says whether
-    /// to hash the record: yes if the compaction keeps it, or if the compaction keeps no records at
-    /// all.
+    /// Adds a record. `is_retained` is called only for records at or below `compact_rev`, and says
+    /// whether to hash the record: yes if the compaction keeps it, or if the compaction keeps no
+    /// records at all.
     pub(crate) fn write(
         &mut self,
         key: &[u8],
         value: &[u8],
-        is_kept: impl FnOnce(Rev) -> bool,
+        is_retained: impl FnOnce(Rev) -> bool,
     ) -> Result<(), Error> {
         let (rev, tombstone) = parse_revision_key(key)?;
-        let is_removed = || rev.main <= self.compact && !is_kept(rev);
+        let is_removed = || rev.main <= self.compact_rev && !is_retained(rev);
         // Members before 3.5.16 remove a tombstone at the compact revision and later ones keep it,
         // so it is never hashed.
-        let is_compact_rev_tombstone = rev.main == self.compact && tombstone;
+        let is_compact_rev_tombstone = rev.main == self.compact_rev && tombstone;
         if rev.main > self.revision || is_compact_rev_tombstone || is_removed() {
             return Ok(());
         }
@@ -63,7 +63,7 @@ impl Hasher {
     }
 
     pub(crate) fn finish(&self) -> KvHash {
-        KvHash { hash: self.crc, compact_revision: self.compact, revision: self.revision }
+        KvHash { hash: self.crc, compact_revision: self.compact_rev, revision: self.revision }
     }
 }
 
@@ -74,52 +74,53 @@ pub(crate) fn parse_revision_key(key: &[u8]) -> Result<(Rev, bool), Error> {
 /// Hashes all records up to `revision`, except those that the compaction to the compact revision
 /// removes, whether they are already gone or not.
 pub(crate) fn hash_kv(view: &View<'_>, revision: i64) -> Result<(KvHash, i64), Error> {
-    let compact = view.shared.compact();
-    if revision > 0 && revision < compact {
+    let compact_rev = view.shared.compact_rev();
+    if revision > 0 && revision < compact_rev {
         return Err(Error::Compacted);
     }
-    if revision > view.current {
+    if revision > view.current_rev {
         return Err(Error::Future);
     }
-    let revision = if revision == 0 { view.current } else { revision };
-    let LiveRevisions { any_key_exists, revisions: mut kept_revisions } =
-        live_revisions(view, revision, compact);
+    let revision = if revision == 0 { view.current_rev } else { revision };
+    let LiveRevisions { any_key_exists, revisions: mut retained_revisions } =
+        live_revisions(view, revision, compact_rev);
     if !any_key_exists {
         // With no records to keep, etcd's members hash all records that they have.
         // DIFF(etcd): in etcd, the hash then depends on how many records the compaction has removed
         // so far. Here, records that the compaction does not keep are never hashed.
-        kept_revisions = live_revisions(view, compact, compact).revisions;
+        retained_revisions = live_revisions(view, compact_rev, compact_rev).revisions;
     }
-    Ok((hash_records(view, compact, revision, kept_revisions)?, view.current))
+    Ok((hash_records(view, compact_rev, revision, retained_revisions)?, view.current_rev))
 }
 
 /// The hash that a compaction at the current revision would record, if no key exists.
 pub(crate) fn hash_of_compaction_without_keys(view: &View<'_>) -> Result<Option<KvHash>, Error> {
-    let compact = view.shared.compact();
-    let LiveRevisions { any_key_exists, revisions: kept_revisions } =
-        live_revisions(view, view.current, compact);
+    let compact_rev = view.shared.compact_rev();
+    let LiveRevisions { any_key_exists, revisions: retained_revisions } =
+        live_revisions(view, view.current_rev, compact_rev);
     if any_key_exists {
         return Ok(None);
     }
-    hash_records(view, compact, view.current, kept_revisions).map(Some)
+    hash_records(view, compact_rev, view.current_rev, retained_revisions).map(Some)
 }
 
-/// Hashes the records after `compact` up to `revision`, and the earlier ones in `kept_revisions`.
+/// Hashes the records after `compact_rev` up to `revision`, and the earlier ones in
+/// `retained_revisions`.
 fn hash_records(
     view: &View<'_>,
-    compact: i64,
+    compact_rev: i64,
     revision: i64,
-    kept_revisions: Vec<Rev>,
+    retained_revisions: Vec<Rev>,
 ) -> Result<KvHash, Error> {
-    let mut kept_revisions = kept_revisions.into_iter().peekable();
-    let mut hasher = Hasher::new(compact, revision);
+    let mut retained_revisions = retained_revisions.into_iter().peekable();
+    let mut hasher = Hasher::new(compact_rev, revision);
     let mut hash_range = |hasher: &mut Hasher, from: &[u8], to: &[u8]| {
         let mut result = Ok(());
         view.backend.scan_in_bulk(Bucket::Key, from, to, |key, value| {
-            // Both the records and `kept_revisions` are in revision order.
+            // Both the records and `retained_revisions` are in revision order.
             result = hasher.write(key, value, |rev| {
-                while kept_revisions.next_if(|next| *next < rev).is_some() {}
-                kept_revisions.peek() == Some(&rev)
+                while retained_revisions.next_if(|next| *next < rev).is_some() {}
+                retained_revisions.peek() == Some(&rev)
             });
             if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         })?;
@@ -146,7 +147,7 @@ fn add_tombstones(view: &View<'_>, revision: i64, hasher: &mut Hasher) -> Result
     let mut records = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision - 1, WALK_KEYS, |key, _| {
+        index.walk(&span, &mut cursor, revision - 1, KEYS_PER_LOCK, |key, _| {
             if index.get(key, revision).is_none() {
                 records.push(KeyValueRef::tombstone(key).encode_to_vec());
             }
@@ -166,21 +167,21 @@ struct LiveRevisions {
     revisions: Vec<Rev>,
 }
 
-/// Finds the keys that exist at `revision`, and collects their revisions up to `compact`.
-fn live_revisions(view: &View<'_>, revision: i64, compact: i64) -> LiveRevisions {
+/// Finds the keys that exist at `revision`, and collects their revisions up to `compact_rev`.
+fn live_revisions(view: &View<'_>, revision: i64, compact_rev: i64) -> LiveRevisions {
     let span = Span::new(b"", b"\0").expect("a span without end is never empty");
     let mut cursor = Cursor::default();
     let mut any_key_exists = false;
-    let mut kept_revisions = Vec::new();
+    let mut retained_revisions = Vec::new();
     while !cursor.is_done() {
         let index = view.shared.index.read();
-        index.walk(&span, &mut cursor, revision, WALK_KEYS, |_, state| {
+        index.walk(&span, &mut cursor, revision, KEYS_PER_LOCK, |_, state| {
             any_key_exists = true;
-            if state.modified.main <= compact {
-                kept_revisions.push(state.modified);
+            if state.modified.main <= compact_rev {
+                retained_revisions.push(state.modified);
             }
         });
     }
-    kept_revisions.sort_unstable();
-    LiveRevisions { any_key_exists, revisions: kept_revisions }
+    retained_revisions.sort_unstable();
+    LiveRevisions { any_key_exists, revisions: retained_revisions }
 }

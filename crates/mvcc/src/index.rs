@@ -35,9 +35,9 @@ pub(crate) struct Index {
     tree: Tree,
     histories: Histories,
     /// A reusable buffer for encoding a history.
-    packed: Vec<u8>,
+    history_buffer: Vec<u8>,
     /// Reusable buffers for the records that a deletion writes to a leaf, and for its current key.
-    records: Leaf,
+    record_buffer: Leaf,
     key: Vec<u8>,
     /// The keys of the deletion in progress.
     pub(crate) pending_deletion: Option<PendingDeletion>,
@@ -71,7 +71,7 @@ impl<'a> Span<'a> {
     }
 
     pub(crate) fn single(&self) -> Option<&'a [u8]> {
-        (self.end == End::Single).then_some(self.from)
+        if self.end == End::Single { Some(self.from) } else { None }
     }
 }
 
@@ -80,9 +80,9 @@ impl<'a> Span<'a> {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cursor {
     /// The first key that was not visited; `None` before the first chunk.
-    next: Option<Vec<u8>>,
+    resume_key: Option<Vec<u8>>,
     is_backward: bool,
-    done: bool,
+    is_done: bool,
 }
 
 impl Cursor {
@@ -92,7 +92,7 @@ impl Cursor {
     }
 
     pub(crate) fn is_done(&self) -> bool {
-        self.done
+        self.is_done
     }
 
     /// Gives `visit` the rest of `span`, in [parts](Tree::parts). `visit` ends the chunk by
@@ -104,7 +104,7 @@ impl Cursor {
         can_use_count: impl Fn(LiveCount) -> bool,
         mut visit: impl FnMut(Part<'t>) -> Option<Vec<u8>>,
     ) {
-        if self.done {
+        if self.is_done {
             return;
         }
         let end = match span.end {
@@ -114,17 +114,21 @@ impl Cursor {
         };
         let mut scan_range =
             ScanRange { from: Some(span.from), end, is_backward: self.is_backward };
-        let resume_key = self.next.take();
+        let resume_key = self.resume_key.take();
         match &resume_key {
             Some(next) if self.is_backward => scan_range.end = Bound::Included(next),
             Some(next) => scan_range.from = Some(next),
             None => {}
         }
         tree.parts(scan_range, can_use_count, |part| {
-            self.next = visit(part);
-            if self.next.is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            self.resume_key = visit(part);
+            if self.resume_key.is_some() {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         });
-        self.done = self.next.is_none();
+        self.is_done = self.resume_key.is_none();
     }
 
     /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of
@@ -150,9 +154,10 @@ impl Cursor {
                 let start = if is_backward { range.end - count } else { range.start };
                 visit(leaf, start..start + count);
             }
-            (count < range.len()).then(|| {
-                leaf.key(if is_backward { range.end - count - 1 } else { range.start + count })
-            })
+            if count == range.len() {
+                return None;
+            }
+            Some(leaf.key(if is_backward { range.end - count - 1 } else { range.start + count }))
         });
     }
 
@@ -177,7 +182,8 @@ impl Index {
     /// Whether the index is a significant part of a member's memory, as it is above about 100,000
     /// keys.
     pub(crate) fn is_large(&self) -> bool {
-        self.tree.leaves() >= 1024
+        const LARGE_LEAF_COUNT: usize = 1024;
+        self.tree.leaves() >= LARGE_LEAF_COUNT
     }
 
     /// The number of keys that exist at the current revision.
@@ -188,7 +194,7 @@ impl Index {
     }
 
     /// Whether `span` has keys of the deletion in progress.
-    pub(crate) fn is_doomed(&self, span: &Span<'_>) -> bool {
+    pub(crate) fn overlaps_pending_deletion(&self, span: &Span<'_>) -> bool {
         self.deletion_hiding(span, LATEST_REVISION).is_some()
     }
 
@@ -220,25 +226,25 @@ impl Index {
         self.tree.change(key, |leaf, live_count| {
             let position = leaf.search(key);
             let history = position.map(|pos| leaf.history(pos)).unwrap_or_default();
-            previous = self.histories.push(history, change, &mut self.packed);
+            previous = self.histories.push(history, change, &mut self.history_buffer);
             if previous.is_none() {
-                *live_count = live_count.plus(LiveCount { live: 1, since: rev.main });
+                *live_count = live_count.plus(LiveCount { live: 1, changed_at_rev: rev.main });
             }
             match position {
                 Ok(pos) => {
-                    leaf.set_history(pos, &self.packed);
+                    leaf.set_history(pos, &self.history_buffer);
                     None
                 }
                 Err(pos) => {
-                    let next = insert(leaf, pos, key, &self.packed)?;
-                    let are_all_live = live_count.live == leaf.len() + next.len();
+                    let right_leaf = insert(leaf, pos, key, &self.history_buffer)?;
+                    let are_all_live = live_count.live == leaf.len() + right_leaf.len();
                     let live = if are_all_live {
-                        next.len()
+                        right_leaf.len()
                     } else {
-                        count_in(&next, 0..next.len(), &self.histories, LATEST_REVISION)
+                        count_in(&right_leaf, 0..right_leaf.len(), &self.histories, LATEST_REVISION)
                     };
                     live_count.live -= live;
-                    Some((next, LiveCount { live, ..*live_count }))
+                    Some((right_leaf, LiveCount { live, ..*live_count }))
                 }
             }
         });
@@ -259,20 +265,22 @@ impl Index {
         let mut key = Vec::new();
         let is_backward = cursor.is_backward;
         let is_empty = |live_count: LiveCount| live_count.is_empty_at(at_rev);
-        let mut hidden = self.deletion_hiding(span, at_rev);
+        let mut hiding_deletion = self.deletion_hiding(span, at_rev);
         if known_bug!("deleted-keys-visible") {
-            hidden = None;
+            hiding_deletion = None;
         }
         cursor.advance(&self.tree, span, keys_max, is_empty, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
-            let shared = key.len();
+            let prefix_len = key.len();
             for (suffix, history) in
                 in_direction(range, is_backward).map(|position| leaf.record(position))
             {
                 if let Some(state) = self.histories.get(history, at_rev) {
-                    key.truncate(shared);
+                    key.truncate(prefix_len);
                     key.extend_from_slice(suffix);
-                    if hidden.is_none_or(|pending_deletion| !pending_deletion.contains(&key)) {
+                    if hiding_deletion
+                        .is_none_or(|pending_deletion| !pending_deletion.contains(&key))
+                    {
                         visit(&key, state);
                     }
                 }
@@ -291,14 +299,14 @@ impl Index {
         keys_max: usize,
     ) -> usize {
         let is_backward = cursor.is_backward;
-        let is_current = |live_count: LiveCount| live_count.since <= at_rev;
+        let is_current = |live_count: LiveCount| live_count.changed_at_rev <= at_rev;
         let mut count = 0;
         if self.deletion_hiding(span, at_rev).is_some() {
             // The subtree counts still include the keys being deleted.
             self.walk(span, cursor, at_rev, keys_max, |_, _| count += 1);
             return count;
         }
-        let mut visited = 0;
+        let mut visited_keys = 0;
         cursor.resume(&self.tree, span, is_current, |part| {
             match part {
                 Part::Counted(keys) => count += keys,
@@ -308,8 +316,8 @@ impl Index {
                 {
                     count += range.len();
                 }
-                Part::Leaf(leaf, range, _) if visited < keys_max => {
-                    visited += range.len();
+                Part::Leaf(leaf, range, _) if visited_keys < keys_max => {
+                    visited_keys += range.len();
                     count += count_in(leaf, range, &self.histories, at_rev);
                 }
                 Part::Leaf(leaf, range, _) => {
@@ -332,30 +340,32 @@ impl Index {
         keys_max: usize,
         mut on_deleted: impl FnMut(&[u8], KeyState, Rev),
     ) {
-        let Self { tree, histories, packed, records, key, .. } = self;
+        let Self { tree, histories, history_buffer, record_buffer: records, key, .. } = self;
         let mut delete_in = |leaf: &mut Leaf, live_count: &mut LiveCount, range: Range<usize>| {
             records.clear();
             leaf.prefix().clone_into(key);
-            let shared = key.len();
+            let prefix_len = key.len();
             for (suffix, history) in range.clone().map(|pos| leaf.record(pos)) {
-                let Some(state) = histories.delete(history, rev, packed) else {
+                let Some(state) = histories.delete(history, rev, history_buffer) else {
                     records.push([suffix, b""], history);
                     continue;
                 };
-                records.push([suffix, b""], packed);
-                key.truncate(shared);
+                records.push([suffix, b""], history_buffer);
+                key.truncate(prefix_len);
                 key.extend_from_slice(suffix);
                 on_deleted(key, state, rev);
                 rev.sub += 1;
                 // Later revisions may have overtaken an incremental deletion.
-                *live_count =
-                    LiveCount { live: live_count.live - 1, since: live_count.since.max(rev.main) };
+                *live_count = LiveCount {
+                    live: live_count.live - 1,
+                    changed_at_rev: live_count.changed_at_rev.max(rev.main),
+                };
             }
             leaf.replace(range.start, records);
             None
         };
         if let Some(single) = span.single() {
-            cursor.done = true;
+            cursor.is_done = true;
             return tree.change(single, |leaf, live_count| {
                 let pos = leaf.search(single).ok()?;
                 delete_in(leaf, live_count, pos..pos + 1)
@@ -398,10 +408,10 @@ impl Index {
         else {
             unreachable!("a set is being deleted");
         };
-        let next: Vec<_> = std::iter::from_fn(|| keys.pop_first()).take(keys_max).collect();
+        let next_keys: Vec<_> = std::iter::from_fn(|| keys.pop_first()).take(keys_max).collect();
         *remaining = keys.len();
         let is_done = keys.is_empty();
-        for key in &next {
+        for key in &next_keys {
             let span = Span { from: key, end: End::Single };
             self.delete(&span, &mut Cursor::default(), rev, 1, |key, state, deleted_at| {
                 rev.sub += 1;
@@ -421,20 +431,24 @@ impl Index {
         mut on_removed: impl FnMut(Rev),
     ) -> usize {
         let all = Span { from: b"", end: End::Unbounded };
-        let mut kept_revisions = 0;
+        let mut retained_revisions = 0;
         for (key, range) in cursor.collect_leaves(&self.tree, &all, keys_max, |_| false) {
             // The live count is unchanged, because only deleted keys are removed.
             self.tree.change(&key, |leaf, _| {
                 // Backwards, so that a removal does not move the keys that are still to be visited.
                 for position in range.rev() {
                     let history = leaf.history(position);
-                    let compacted =
-                        self.histories.compact(history, at_rev, &mut on_removed, &mut self.packed);
-                    kept_revisions += usize::from(compacted.kept);
-                    if compacted.empty {
+                    let compacted = self.histories.compact(
+                        history,
+                        at_rev,
+                        &mut on_removed,
+                        &mut self.history_buffer,
+                    );
+                    retained_revisions += usize::from(compacted.has_retained_rev);
+                    if compacted.is_empty {
                         leaf.remove(position);
                     } else {
-                        leaf.set_history(position, &self.packed);
+                        leaf.set_history(position, &self.history_buffer);
                     }
                 }
                 leaf.shrink();
@@ -442,7 +456,7 @@ impl Index {
             });
             self.tree.merge(&key);
         }
-        kept_revisions
+        retained_revisions
     }
 }
 
@@ -463,9 +477,9 @@ fn insert(leaf: &mut Leaf, pos: usize, key: &[u8], history: &[u8]) -> Option<Lea
     if !leaf.is_full() {
         return None;
     }
-    let next = leaf.slice(leaf.len() / 2..leaf.len());
+    let right_leaf = leaf.slice(leaf.len() / 2..leaf.len());
     *leaf = leaf.slice(0..leaf.len() / 2);
-    Some(next)
+    Some(right_leaf)
 }
 
 #[cfg(test)]

@@ -7,7 +7,7 @@ use bytes::Bytes;
 
 use crate::index::{Cursor, Span};
 use crate::rev::LATEST_REVISION;
-use crate::shared::WALK_KEYS;
+use crate::shared::KEYS_PER_LOCK;
 use crate::view::decode;
 use crate::{Error, Reader, Rev};
 
@@ -46,7 +46,7 @@ impl LiveKeys {
             &span,
             &mut next_cursor,
             LATEST_REVISION,
-            WALK_KEYS,
+            KEYS_PER_LOCK,
             |key, state| {
                 keys.push((key.to_vec(), state.modified));
             },

@@ -34,20 +34,21 @@ pub struct Census {
 
 #[derive(Debug)]
 struct Directories {
-    since: i64,
+    since_revision: i64,
     bytes_min: u64,
     /// The directories of the last key, from the empty prefix down.
-    open: Vec<PrefixSize>,
-    large: Vec<PrefixSize>,
+    open_prefixes: Vec<PrefixSize>,
+    large_prefixes: Vec<PrefixSize>,
 }
 
 impl Census {
     /// Looks for directories with at least `bytes_min`. Keys that were created after the revision
-    /// `since` count as new.
+    /// `since_revision` count as new.
     #[must_use]
-    pub fn new(since: i64, bytes_min: u64) -> Self {
-        let open = vec![PrefixSize::default()];
-        let directories = Directories { since, bytes_min, open, large: Vec::new() };
+    pub fn new(since_revision: i64, bytes_min: u64) -> Self {
+        let open_prefixes = vec![PrefixSize::default()];
+        let directories =
+            Directories { since_revision, bytes_min, open_prefixes, large_prefixes: Vec::new() };
         Self { keys: LiveKeys::with_prefix(b""), directories }
     }
 
@@ -58,13 +59,13 @@ impl Census {
     /// If the backend fails or is corrupted.
     pub fn step(&mut self, store: &Store) -> Result<Option<Vec<PrefixSize>>, Error> {
         self.keys.step(&store.reader, |_, kv| self.directories.add(kv))?;
-        Ok(self.keys.is_done().then(|| self.directories.finish()))
+        Ok(if self.keys.is_done() { Some(self.directories.finish()) } else { None })
     }
 }
 
 impl Directories {
     fn innermost(&mut self) -> &mut PrefixSize {
-        self.open.last_mut().expect("the empty prefix stays open")
+        self.open_prefixes.last_mut().expect("the empty prefix stays open")
     }
 
     fn add(&mut self, kv: &KeyValueRef<'_>) {
@@ -72,10 +73,10 @@ impl Directories {
         let new_part = self.innermost().prefix.len()..kv.key.len().min(PREFIX_BYTES_MAX);
         for slash in new_part.filter(|pos| kv.key[*pos] == b'/') {
             let prefix = kv.key[..=slash].to_vec();
-            self.open.push(PrefixSize { prefix, ..PrefixSize::default() });
+            self.open_prefixes.push(PrefixSize { prefix, ..PrefixSize::default() });
         }
         let bytes = (kv.key.len() + kv.value.len()) as u64 + RECORD_OVERHEAD;
-        let is_new = kv.create_revision > self.since;
+        let is_new = kv.create_revision > self.since_revision;
         let directory = self.innermost();
         directory.keys += 1;
         directory.bytes += bytes;
@@ -85,10 +86,10 @@ impl Directories {
     /// Closes the directories that do not contain `key`. A small one becomes part of its parent.
     fn close_before(&mut self, key: &[u8]) {
         while let Some(directory) =
-            self.open.pop_if(|directory| !key.starts_with(&directory.prefix))
+            self.open_prefixes.pop_if(|directory| !key.starts_with(&directory.prefix))
         {
             if directory.bytes >= self.bytes_min {
-                self.large.push(directory);
+                self.large_prefixes.push(directory);
                 continue;
             }
             let parent = self.innermost();
@@ -100,7 +101,7 @@ impl Directories {
 
     fn finish(&mut self) -> Vec<PrefixSize> {
         self.close_before(b"");
-        let mut prefixes = std::mem::take(&mut self.large);
+        let mut prefixes = std::mem::take(&mut self.large_prefixes);
         prefixes.push(std::mem::take(self.innermost()));
         prefixes.retain(|directory| directory.keys > 0);
         prefixes.sort_by_key(|directory| Reverse((directory.new_bytes, directory.bytes)));

@@ -47,7 +47,7 @@ pub(crate) struct SharedLedger {
     ledger: RwLock<Ledger>,
     has_rules: AtomicBool,
     has_full_prefixes: AtomicBool,
-    has_updates: AtomicBool,
+    has_limit_events: AtomicBool,
 }
 
 /// The state of all quotas.
@@ -72,7 +72,7 @@ pub(crate) struct Maintenance {
     /// margin.
     is_restoring: bool,
     /// The shortest period of `written=`.
-    period: Option<Duration>,
+    shortest_period: Option<Duration>,
     /// When the written bytes were last timestamped.
     window_advanced_at: Duration,
     /// Whether the member applies entries soon after they are committed.
@@ -112,7 +112,7 @@ impl SharedLedger {
         let mut ledger = self.ledger.write();
         let result = apply(&mut ledger);
         self.has_full_prefixes.store(ledger.totals.full_accounts > 0, Ordering::Relaxed);
-        self.has_updates.store(!ledger.totals.reached.is_empty(), Ordering::Relaxed);
+        self.has_limit_events.store(!ledger.totals.limit_events.is_empty(), Ordering::Relaxed);
         result
     }
 }
@@ -142,13 +142,13 @@ impl Reader {
     #[must_use]
     pub fn admits(&self, key: &[u8], value: &[u8]) -> bool {
         let ledger = self.shared.quotas.ledger.read();
-        let current = || self.current_rev(key);
-        ledger.account(key).is_none_or(|account| account.admits(size(key, value), current))
+        let Some(account) = ledger.account(key) else { return true };
+        account.admits(size(key, value), || self.latest_rev(key))
     }
 
     /// The caller may hold the accounting lock, because the writer never waits for it while holding
     /// the index lock.
-    fn current_rev(&self, key: &[u8]) -> Option<Rev> {
+    fn latest_rev(&self, key: &[u8]) -> Option<Rev> {
         self.shared.index.read().get(key, LATEST_REVISION).map(|state| state.modified)
     }
 
@@ -162,7 +162,7 @@ impl Reader {
                     if let Some((rev, false)) = Rev::from_key(rev_key)
                         && let Ok(record) = decode(record)
                         && ledger.find(record.key).is_some()
-                        && self.current_rev(record.key) == Some(rev)
+                        && self.latest_rev(record.key) == Some(rev)
                     {
                         ledger.account_stored(record.key, size(record.key, record.value), rev);
                     }
@@ -177,7 +177,8 @@ impl Reader {
     /// The state of the quotas; `None` if there are none.
     #[must_use]
     pub fn quotas(&self) -> Option<Report> {
-        self.shared.quotas.has_rules().then(|| self.shared.quotas.ledger.read().report())
+        let quotas = &self.shared.quotas;
+        if quotas.has_rules() { Some(quotas.ledger.read().report()) } else { None }
     }
 }
 
@@ -212,7 +213,7 @@ impl Store {
         }
         maintenance.is_configured = true;
         quotas.has_rules.store(!rules.is_empty(), Ordering::Relaxed);
-        maintenance.period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
+        maintenance.shortest_period = rules.iter().filter_map(|(_, limits)| limits.period()).min();
         maintenance.advance_window(quotas, now);
         maintenance.schedule(now);
     }
@@ -237,7 +238,7 @@ impl Store {
     /// Whether any quota limits the bytes written in a period.
     #[must_use]
     pub fn limits_writes(&self) -> bool {
-        self.quota_maintenance.period.is_some()
+        self.quota_maintenance.shortest_period.is_some()
     }
 
     /// When [`Store::tick_quotas`] has something to do.
@@ -275,12 +276,12 @@ impl Store {
         maintenance.schedule(if result.is_ok() { now } else { now + CORRUPTION_BACKOFF });
     }
 
-    /// Adds the prefixes that have reached a limit since the last call to `reached`.
+    /// Adds the prefixes that have reached a limit since the last call to `limit_events`.
     #[inline]
-    pub fn take_reached_quotas(&mut self, reached: &mut Vec<Usage>) {
+    pub fn take_reached_quotas(&mut self, limit_events: &mut Vec<Usage>) {
         let quotas = &self.reader.shared.quotas;
-        if quotas.has_updates.load(Ordering::Relaxed) {
-            quotas.update(|ledger| reached.append(&mut ledger.totals.reached));
+        if quotas.has_limit_events.load(Ordering::Relaxed) {
+            quotas.update(|ledger| limit_events.append(&mut ledger.totals.limit_events));
         }
     }
 }
@@ -297,7 +298,7 @@ impl Maintenance {
     }
 
     fn step_end(&self) -> Option<Duration> {
-        self.period
+        self.shortest_period
             .map(|period| step_start(self.window_advanced_at, period) + period / PERIOD_STEPS)
     }
 

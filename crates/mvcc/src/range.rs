@@ -62,12 +62,12 @@ pub struct RangeChunk {
 
 impl RangeArgs<'_> {
     /// The revision to read at, or why it cannot be read.
-    pub(crate) fn revision_at(&self, current: i64, compact: i64) -> Result<i64, Error> {
-        if self.revision > current {
+    pub(crate) fn revision_at(&self, current_rev: i64, compact_rev: i64) -> Result<i64, Error> {
+        if self.revision > current_rev {
             return Err(Error::Future);
         }
-        let at_rev = if self.revision > 0 { self.revision } else { current };
-        if at_rev < compact { Err(Error::Compacted) } else { Ok(at_rev) }
+        let at_rev = if self.revision > 0 { self.revision } else { current_rev };
+        if at_rev < compact_rev { Err(Error::Compacted) } else { Ok(at_rev) }
     }
 
     pub(crate) fn limit(&self) -> usize {

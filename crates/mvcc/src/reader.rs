@@ -33,13 +33,13 @@ impl Reader {
     /// The revision of the last finished transaction.
     #[must_use]
     pub fn current_revision(&self) -> i64 {
-        self.shared.current()
+        self.shared.current_rev()
     }
 
     /// The compact revision, -1 if the store was never compacted.
     #[must_use]
     pub fn compact_revision(&self) -> i64 {
-        self.shared.compact()
+        self.shared.compact_rev()
     }
 
     /// The number of keys that exist now.
@@ -83,7 +83,7 @@ impl Reader {
         self.read(|view| {
             let view = View { is_cancelled: Some(&is_cancelled), ..view };
             let result = view.range(args, &mut sink)?;
-            Ok((!view.is_cancelled()).then_some(result))
+            Ok(if view.is_cancelled() { None } else { Some(result) })
         })
     }
 
@@ -107,7 +107,7 @@ impl Reader {
     /// # Errors
     /// If the backend fails.
     pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        self.read(|view| view.record_at(key, view.current))
+        self.read(|view| view.record_at(key, view.current_rev))
     }
 
     /// The hash of the key space at `revision` (0 for the current one), and the current revision.
@@ -117,10 +117,15 @@ impl Reader {
     /// # Errors
     /// As [`Reader::range`].
     pub fn hash_kv(&self, revision: i64) -> Result<(KvHash, i64), Error> {
-        let cached =
-            self.shared.hashes.read().iter().find(|hash| hash.revision == revision).copied();
-        if let Some(cached) = cached {
-            return Ok((cached, self.shared.current()));
+        let cached_hash = self
+            .shared
+            .compaction_hashes
+            .read()
+            .iter()
+            .find(|hash| hash.revision == revision)
+            .copied();
+        if let Some(cached_hash) = cached_hash {
+            return Ok((cached_hash, self.shared.current_rev()));
         }
         self.read(|view| hash::hash_kv(&view, revision))
     }
@@ -141,12 +146,12 @@ impl Reader {
     /// The hashes of the last compactions, oldest first; at most 10.
     #[must_use]
     pub fn compaction_hashes(&self) -> Vec<KvHash> {
-        self.shared.hashes.read().clone()
+        self.shared.compaction_hashes.read().clone()
     }
 
     /// Runs a read, during which no compaction removes records.
     fn read<T>(&self, read: impl FnOnce(View<'_>) -> Result<T, Error>) -> Result<T, Error> {
-        let _guard = self.shared.enter();
+        let _guard = self.shared.read_guard();
         let result = read(self.view());
         if self.is_retired() {
             Err(Error::Retired)
@@ -186,9 +191,15 @@ impl Reader {
     pub(crate) fn view(&self) -> View<'_> {
         // This load order keeps the current revision at or above the compact revision, so a read at
         // it does not fail as compacted.
-        let compact = self.shared.compact();
-        let current = self.shared.current();
-        View { shared: &self.shared, backend: &self.backend, current, compact, is_cancelled: None }
+        let compact_rev = self.shared.compact_rev();
+        let current_rev = self.shared.current_rev();
+        View {
+            shared: &self.shared,
+            backend: &self.backend,
+            current_rev,
+            compact_rev,
+            is_cancelled: None,
+        }
     }
 
     /// Protects the currently readable revisions from compaction, for a series of reads or for
@@ -196,8 +207,13 @@ impl Reader {
     #[must_use]
     pub fn pin(&self) -> Pinned {
         let guard = OwnedReadGuard::new(&self.shared);
-        let View { current, compact, .. } = self.view();
-        Pinned { reader: self.clone(), revision: current, compact_revision: compact, _guard: guard }
+        let View { current_rev, compact_rev, .. } = self.view();
+        Pinned {
+            reader: self.clone(),
+            revision: current_rev,
+            compact_revision: compact_rev,
+            _guard: guard,
+        }
     }
 }
 
@@ -238,10 +254,10 @@ impl Pinned {
             yield_now();
             false
         };
-        let current = self.revision;
-        let compact = self.compact_revision;
+        let current_rev = self.revision;
+        let compact_rev = self.compact_revision;
         self.reader.read(|view| {
-            View { current, compact, is_cancelled: Some(&is_cancelled), ..view }
+            View { current_rev, compact_rev, is_cancelled: Some(&is_cancelled), ..view }
                 .range(args, &mut sink)
         })
     }

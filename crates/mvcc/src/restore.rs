@@ -14,8 +14,8 @@ use backend::{Bucket, Leaves};
 use bytes::Bytes;
 
 use self::batch::Batch;
-use self::merge::Merge;
-use self::run::{IndexEntry, Run};
+use self::merge::KWayMerge;
+use self::run::{IndexEntry, SortedRun};
 use crate::hash::parse_revision_key;
 use crate::index::{Builder, Change, ChangeKind, Index, Origin};
 use crate::view::decode;
@@ -81,10 +81,10 @@ fn decode_record<'a>(key: &[u8], value: &'a [u8]) -> Result<(&'a [u8], IndexEntr
 }
 
 /// Builds the index, and the list of keys with a lease.
-fn build(runs: Vec<Run>) -> (Index, Vec<(Bytes, i64)>) {
+fn build(runs: Vec<SortedRun>) -> (Index, Vec<(Bytes, i64)>) {
     let mut index = Builder::default();
     let mut leases = Vec::new();
-    let mut entries = Merge::new(runs);
+    let mut entries = KWayMerge::new(runs);
     let mut key = Vec::new();
     while let Some((next_key, first)) = entries.peek() {
         next_key.clone_into(&mut key);

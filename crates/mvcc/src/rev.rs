@@ -58,7 +58,7 @@ impl Rev {
         };
         let rev = Self { main: i64::from_be_bytes(*main), sub: i64::from_be_bytes(*sub) };
         let valid = *separator == b'_' && rev.main >= 0 && u32::try_from(rev.sub).is_ok();
-        valid.then_some((rev, tombstone))
+        if valid { Some((rev, tombstone)) } else { None }
     }
 }
 

@@ -10,35 +10,35 @@ use crate::index::Index;
 use crate::quota::SharedLedger;
 
 /// The number of keys visited before the index lock is released: about 100 us.
-pub(crate) const WALK_KEYS: usize = 256;
+pub(crate) const KEYS_PER_LOCK: usize = 256;
 
 /// The state that readers on any thread see.
 ///
 /// The index is behind a lock, as an exception to the rule "no locks below `server`": it is too big
 /// to copy, and apply and all readers need it for every request. Apply holds the lock for one key,
-/// or for [`WALK_KEYS`] keys of a bulk operation. Readers hold it to collect revisions, and release
-/// it before they read records.
+/// or for [`KEYS_PER_LOCK`] keys of a bulk operation. Readers hold it to collect revisions, and
+/// release it before they read records.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) index: RwLock<Index>,
     pub(crate) quotas: SharedLedger,
     /// The hashes of the last compactions, oldest first.
-    pub(crate) hashes: RwLock<Vec<KvHash>>,
+    pub(crate) compaction_hashes: RwLock<Vec<KvHash>>,
     /// Whether a read has failed at a corrupted page or record.
     pub(crate) saw_corruption: AtomicBool,
     /// The revision of the last finished transaction. It is set after all records of the
     /// transaction are visible.
-    current: AtomicI64,
-    compact: AtomicI64,
+    current_rev: AtomicI64,
+    compact_rev: AtomicI64,
     epoch: AtomicU64,
     /// The number of active reads, by the parity of the epoch in which they began.
-    reads: [AtomicU64; 2],
+    active_reads: [AtomicU64; 2],
 }
 
 /// An active read. While it exists, a compaction that begins now removes nothing.
 #[derive(Debug)]
 pub(crate) struct ReadGuard<'a> {
-    reads: &'a AtomicU64,
+    active_reads: &'a AtomicU64,
 }
 
 /// A [`ReadGuard`] that can move to another thread.
@@ -65,56 +65,56 @@ pub(crate) enum GracePeriod {
 }
 
 impl Shared {
-    pub(crate) fn new(index: Index, current: i64, compact: i64) -> Self {
+    pub(crate) fn new(index: Index, current_rev: i64, compact_rev: i64) -> Self {
         Self {
             index: RwLock::new(index),
             quotas: SharedLedger::default(),
-            hashes: RwLock::default(),
+            compaction_hashes: RwLock::default(),
             saw_corruption: AtomicBool::new(false),
-            current: AtomicI64::new(current),
-            compact: AtomicI64::new(compact),
+            current_rev: AtomicI64::new(current_rev),
+            compact_rev: AtomicI64::new(compact_rev),
             epoch: AtomicU64::new(0),
-            reads: [AtomicU64::new(0), AtomicU64::new(0)],
+            active_reads: [AtomicU64::new(0), AtomicU64::new(0)],
         }
     }
 
-    pub(crate) fn current(&self) -> i64 {
-        self.current.load(Ordering::SeqCst)
+    pub(crate) fn current_rev(&self) -> i64 {
+        self.current_rev.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn compact(&self) -> i64 {
-        self.compact.load(Ordering::SeqCst)
+    pub(crate) fn compact_rev(&self) -> i64 {
+        self.compact_rev.load(Ordering::SeqCst)
     }
 
-    pub(crate) fn set_current(&self, revision: i64) {
-        self.current.store(revision, Ordering::SeqCst);
+    pub(crate) fn set_current_rev(&self, revision: i64) {
+        self.current_rev.store(revision, Ordering::SeqCst);
     }
 
-    pub(crate) fn set_compact(&self, revision: i64) {
-        self.compact.store(revision, Ordering::SeqCst);
+    pub(crate) fn set_compact_rev(&self, revision: i64) {
+        self.compact_rev.store(revision, Ordering::SeqCst);
     }
 
     /// Begins a read: everything readable at the compact revision loaded after this call stays
     /// until the guard is dropped.
-    pub(crate) fn enter(&self) -> ReadGuard<'_> {
-        ReadGuard { reads: &self.reads[self.register_read()] }
+    pub(crate) fn read_guard(&self) -> ReadGuard<'_> {
+        ReadGuard { active_reads: &self.active_reads[self.register_read()] }
     }
 
-    /// Counts a read that begins. Returns the position of its counter in `reads`.
+    /// Counts a read that begins. Returns the position of its counter in `active_reads`.
     fn register_read(&self) -> usize {
         let parity = usize::from(self.epoch.load(Ordering::SeqCst) & 1 == 1);
-        self.reads[parity].fetch_add(1, Ordering::SeqCst);
+        self.active_reads[parity].fetch_add(1, Ordering::SeqCst);
         parity
     }
 
     fn reads_at(&self, epoch: u64) -> u64 {
-        self.reads[usize::from(epoch & 1 == 1)].load(Ordering::SeqCst)
+        self.active_reads[usize::from(epoch & 1 == 1)].load(Ordering::SeqCst)
     }
 }
 
 impl Drop for ReadGuard<'_> {
     fn drop(&mut self) {
-        self.reads.fetch_sub(1, Ordering::SeqCst);
+        self.active_reads.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -126,7 +126,7 @@ impl OwnedReadGuard {
 
 impl Drop for OwnedReadGuard {
     fn drop(&mut self) {
-        self.shared.reads[self.parity].fetch_sub(1, Ordering::SeqCst);
+        self.shared.active_reads[self.parity].fetch_sub(1, Ordering::SeqCst);
     }
 }
 
@@ -163,10 +163,10 @@ mod tests {
     fn a_compaction_waits_for_the_reads_before_it_and_no_others() {
         let shared = Shared::new(Index::default(), 1, -1);
         for _ in 0..3 {
-            let early = shared.enter();
+            let early = shared.read_guard();
             let mut grace = GracePeriod::default();
             assert!(!grace.poll(&shared));
-            let late = shared.enter();
+            let late = shared.read_guard();
             drop(early);
             assert!(grace.poll(&shared), "the late read began after the compaction");
             let mut next = GracePeriod::default();
@@ -181,8 +181,8 @@ mod tests {
         let shared = Shared::new(Index::default(), 1, -1);
         assert!(GracePeriod::default().poll(&shared));
         // This read loaded the epoch before it moved on, and is counted only now.
-        let slow = ReadGuard { reads: &shared.reads[0] };
-        shared.reads[0].fetch_add(1, Ordering::SeqCst);
+        let slow = ReadGuard { active_reads: &shared.active_reads[0] };
+        shared.active_reads[0].fetch_add(1, Ordering::SeqCst);
         let mut next = GracePeriod::default();
         assert!(!next.poll(&shared));
         drop(slow);

@@ -19,7 +19,7 @@ use crate::{Error, RangeArgs, Rev, SortOrder, SortTarget};
 pub(crate) struct Sorter<'a> {
     args: &'a RangeArgs<'a>,
     /// The number of keys that were pushed.
-    pushed: usize,
+    key_count: usize,
     /// Invariant: items that compare equal are in key order.
     items: Vec<Item>,
     /// Whether items were dropped. Then `items` begins with as many sorted ones as the limit
@@ -45,19 +45,27 @@ pub(crate) struct Item {
 
 impl<'a> Sorter<'a> {
     pub(crate) fn new(args: &'a RangeArgs<'a>) -> Self {
-        Self { args, pushed: 0, items: Vec::new(), is_truncated: false, keys_to_read: Vec::new() }
+        Self {
+            args,
+            key_count: 0,
+            items: Vec::new(),
+            is_truncated: false,
+            keys_to_read: Vec::new(),
+        }
     }
 
-    pub(crate) fn pushed(&self) -> usize {
-        self.pushed
+    pub(crate) fn key_count(&self) -> usize {
+        self.key_count
     }
 
     /// Takes the next key. This is quick enough to be done while the index is locked.
     pub(crate) fn push(&mut self, key: &[u8], state: &KeyState) {
-        self.pushed += 1;
+        self.key_count += 1;
         let modified = state.modified;
         let sort_key = match self.args.sort_target {
-            SortTarget::Key => i64::try_from(self.pushed).expect("there are fewer than 2^63 keys"),
+            SortTarget::Key => {
+                i64::try_from(self.key_count).expect("there are fewer than 2^63 keys")
+            }
             SortTarget::Version => state.version,
             SortTarget::Create => state.created,
             SortTarget::Mod => modified.main,

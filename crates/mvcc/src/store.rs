@@ -55,21 +55,23 @@ impl Store {
 
     /// `revision` is that of the newest record.
     fn load(backend_reader: backend::Reader, index: Index, revision: i64) -> Result<Self, Error> {
-        let scheduled = read_compact_rev(&backend_reader, SCHEDULED_COMPACT_KEY)?;
-        let finished = read_compact_rev(&backend_reader, FINISHED_COMPACT_KEY)?;
+        let scheduled_rev = read_compact_rev(&backend_reader, SCHEDULED_COMPACT_KEY)?;
+        let finished_rev = read_compact_rev(&backend_reader, FINISHED_COMPACT_KEY)?;
         // A compaction may have removed all records up to its revision, including those of the
         // newest one, so the store must not start below it.
-        let compact_rev = finished.into_iter().chain(scheduled).max();
-        let current = compact_rev.map_or(revision, |rev| rev.max(revision));
-        if current > REVISION_MAX {
+        let highest_compact_rev = finished_rev.into_iter().chain(scheduled_rev).max();
+        let current_rev = highest_compact_rev.map_or(revision, |rev| rev.max(revision));
+        if current_rev > REVISION_MAX {
             return Err(Error::Damaged { bucket: "key", what: "an implausibly large revision" });
         }
-        let compact = finished.unwrap_or(-1);
-        let shared = Arc::new(Shared::new(index, current, compact));
-        let mut compactor = Compactor::new(scheduled, finished);
-        if let Some(scheduled) = scheduled.filter(|scheduled| *scheduled > compact) {
-            shared.set_compact(scheduled);
-            compactor.schedule(scheduled, compact);
+        let compact_rev = finished_rev.unwrap_or(-1);
+        let shared = Arc::new(Shared::new(index, current_rev, compact_rev));
+        let mut compactor = Compactor::new(scheduled_rev, finished_rev);
+        if let Some(scheduled_rev) =
+            scheduled_rev.filter(|scheduled_rev| *scheduled_rev > compact_rev)
+        {
+            shared.set_compact_rev(scheduled_rev);
+            compactor.schedule(scheduled_rev, compact_rev);
         }
         let reader = Reader { shared, backend: backend_reader, retired: Arc::default() };
         Ok(Self { reader, compactor, quota_maintenance: Maintenance::default() })
@@ -84,8 +86,8 @@ impl Store {
         let index = &self.reader.shared.index;
         if index.read().is_large() {
             self.reader.retired.store(true, Ordering::SeqCst);
-            let old = std::mem::take(&mut *index.write());
-            drop(old);
+            let old_index = std::mem::take(&mut *index.write());
+            drop(old_index);
             platform::trim_heap();
         }
     }
@@ -121,8 +123,8 @@ impl Store {
     /// [`Error::Compacted`] if `revision` is not above the compact revision, [`Error::Future`] if
     /// it is above the current one.
     pub fn compact(&mut self, backend: &mut Backend, revision: i64) -> Result<(), Error> {
-        let compact = self.compact_revision();
-        if revision <= compact {
+        let prev_compact_rev = self.compact_revision();
+        if revision <= prev_compact_rev {
             return Err(Error::Compacted);
         }
         if revision > self.revision() {
@@ -130,8 +132,8 @@ impl Store {
         }
         // This is written before the first deletion, so it is committed with it or earlier.
         write_compact_rev(backend, SCHEDULED_COMPACT_KEY, revision);
-        self.reader.shared.set_compact(revision);
-        self.compactor.schedule(revision, compact);
+        self.reader.shared.set_compact_rev(revision);
+        self.compactor.schedule(revision, prev_compact_rev);
         Ok(())
     }
 

@@ -9,7 +9,7 @@ use bytes::Bytes;
 
 use crate::index::{Cursor, Index, KeyState, Span};
 use crate::rev::LATEST_REVISION;
-use crate::shared::WALK_KEYS;
+use crate::shared::KEYS_PER_LOCK;
 use crate::view::{View, decode};
 use crate::{Error, Event, EventBatch, EventKind, RangeArgs, RangeResult, Reader, Rev};
 
@@ -25,7 +25,7 @@ pub struct WriteTxn<'a> {
     events: Vec<Event>,
     /// The `KeyValue`s of the keys that are being deleted. It is a field so that its memory is
     /// reused.
-    encoded: Vec<u8>,
+    encoded_kvs: Vec<u8>,
 }
 
 /// The state of a key before a put.
@@ -73,7 +73,14 @@ pub struct KeyMeta {
 impl<'a> WriteTxn<'a> {
     pub(crate) fn new(reader: &'a Reader, backend: &'a mut Backend, want_prev: bool) -> Self {
         let base_revision = reader.current_revision();
-        Self { reader, backend, want_prev, base_revision, events: Vec::new(), encoded: Vec::new() }
+        Self {
+            reader,
+            backend,
+            want_prev,
+            base_revision,
+            events: Vec::new(),
+            encoded_kvs: Vec::new(),
+        }
     }
 
     /// Continues the revision of a [`Deletion`](crate::Deletion), which has these events so far. It
@@ -91,7 +98,7 @@ impl<'a> WriteTxn<'a> {
             want_prev,
             base_revision: revision - 1,
             events,
-            encoded: Vec::new(),
+            encoded_kvs: Vec::new(),
         }
     }
 
@@ -161,12 +168,12 @@ impl<'a> WriteTxn<'a> {
             return Ok(deleted);
         };
         let mut cursor = Cursor::default();
-        let mut changes = Vec::new();
+        let mut tombstones = Vec::new();
         while !cursor.is_done() {
             let is_first = deleted.count == 0;
-            self.delete_chunk(&mut changes, prev_kv, &mut deleted, |index, rev, on_deleted| {
-                assert!(!index.is_doomed(&span), "the keys are not doomed");
-                index.delete(&span, &mut cursor, rev, WALK_KEYS, on_deleted);
+            self.delete_chunk(&mut tombstones, prev_kv, &mut deleted, |index, rev, on_deleted| {
+                assert!(!index.overlaps_pending_deletion(&span), "the keys are not doomed");
+                index.delete(&span, &mut cursor, rev, KEYS_PER_LOCK, on_deleted);
             })?;
             if is_first && !cursor.is_done() {
                 self.reserve(&span, cursor.clone());
@@ -176,35 +183,35 @@ impl<'a> WriteTxn<'a> {
     }
 
     /// Lets `delete` remove some keys from the index, from the given revision on, and writes their
-    /// records and events. `changes` is empty before and after; the caller keeps it so that its
+    /// records and events. `tombstones` is empty before and after; the caller keeps it so that its
     /// memory is reused.
     pub(crate) fn delete_chunk(
         &mut self,
-        changes: &mut Vec<Tombstone>,
+        tombstones: &mut Vec<Tombstone>,
         prev_kv: bool,
         deleted: &mut DeleteRange,
         delete: impl FnOnce(&mut Index, Rev, &mut dyn FnMut(&[u8], KeyState, Rev)),
     ) -> Result<(), Error> {
-        self.encoded.clear();
+        self.encoded_kvs.clear();
         let first = self.next_rev();
-        let encoded = &mut self.encoded;
+        let encoded_kvs = &mut self.encoded_kvs;
         delete(&mut self.reader.shared.index.write(), first, &mut |key, state, rev| {
-            let start = encoded.len();
-            KeyValueRef::deleted(key, rev.main).encode(encoded);
+            let start = encoded_kvs.len();
+            KeyValueRef::deleted(key, rev.main).encode(encoded_kvs);
             let record_end = start + KeyValueRef::tombstone(key).encoded_len();
             let key = record_end - key.len()..record_end;
-            let kv = start..encoded.len();
-            changes.push(Tombstone { rev, last_state: state, key, kv, prev_kv: None });
+            let kv = start..encoded_kvs.len();
+            tombstones.push(Tombstone { rev, last_state: state, key, kv, prev_kv: None });
         });
         let quotas = &self.reader.shared.quotas;
         if quotas.has_rules() {
-            let records = changes.iter().map(|tombstone| {
-                (&self.encoded[tombstone.key.clone()], tombstone.last_state.modified)
+            let records = tombstones.iter().map(|tombstone| {
+                (&self.encoded_kvs[tombstone.key.clone()], tombstone.last_state.modified)
             });
             quotas.on_delete(records);
         }
-        self.fetch_prev(changes, prev_kv)?;
-        self.write_deletes(changes, prev_kv, deleted)
+        self.fetch_prev(tombstones, prev_kv)?;
+        self.write_deletes(tombstones, prev_kv, deleted)
     }
 
     /// Reads a range, including the changes of this transaction.
@@ -254,38 +261,38 @@ impl<'a> WriteTxn<'a> {
             return None;
         }
         let revision = self.base_revision + 1;
-        self.reader.shared.set_current(revision);
+        self.reader.shared.set_current_rev(revision);
         Some(EventBatch { revision, events: events.into(), with_prev: self.want_prev })
     }
 
     fn next_rev(&self) -> Rev {
-        Rev { main: self.base_revision + 1, sub: position(self.events.len()) }
+        Rev { main: self.base_revision + 1, sub: sub_revision(self.events.len()) }
     }
 
     fn view(&self) -> View<'_> {
         View {
             shared: &self.reader.shared,
             backend: &self.reader.backend,
-            current: self.revision(),
-            compact: self.reader.compact_revision(),
+            current_rev: self.revision(),
+            compact_rev: self.reader.compact_revision(),
             is_cancelled: None,
         }
     }
 
     /// Reserves capacity for the deletion of the rest of `span`. Growing step by step would take as
     /// long as the deletion itself.
-    fn reserve(&mut self, span: &Span<'_>, mut rest: Cursor) {
-        let keys =
-            self.reader.shared.index.read().count(span, &mut rest, LATEST_REVISION, usize::MAX);
-        self.events.reserve(keys);
-        self.backend.write().reserve(Bucket::Key, keys);
+    fn reserve(&mut self, span: &Span<'_>, mut cursor: Cursor) {
+        let key_count =
+            self.reader.shared.index.read().count(span, &mut cursor, LATEST_REVISION, usize::MAX);
+        self.events.reserve(key_count);
+        self.backend.write().reserve(Bucket::Key, key_count);
     }
 
     /// Reads the previous key-value pairs that the caller or a watcher wants, and those that have a
     /// lease.
-    fn fetch_prev(&self, changes: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
+    fn fetch_prev(&self, tombstones: &mut [Tombstone], prev_kv: bool) -> Result<(), Error> {
         let fetch_all = prev_kv || self.want_prev;
-        let mut to_fetch: Vec<_> = changes
+        let mut to_fetch: Vec<_> = tombstones
             .iter_mut()
             .filter(|tombstone| fetch_all || tombstone.last_state.leased)
             .collect();
@@ -296,8 +303,8 @@ impl<'a> WriteTxn<'a> {
         if keys.is_empty() {
             return Ok(());
         }
-        self.reader.backend.get_many(&keys, |position, record| {
-            to_fetch[position].prev_kv = record.map(|record| record.to_owned());
+        self.reader.backend.get_many(&keys, |index, record| {
+            to_fetch[index].prev_kv = record.map(|record| record.to_owned());
             ControlFlow::Continue(())
         })?;
         let are_all_found = to_fetch.iter().all(|tombstone| tombstone.prev_kv.is_some());
@@ -305,26 +312,26 @@ impl<'a> WriteTxn<'a> {
         Ok(())
     }
 
-    /// Turns `changes` into records and events.
+    /// Turns `tombstones` into records and events.
     fn write_deletes(
         &mut self,
-        changes: &mut Vec<Tombstone>,
+        tombstones: &mut Vec<Tombstone>,
         wants_prev_kvs: bool,
         deleted: &mut DeleteRange,
     ) -> Result<(), Error> {
         // The events and the records of a chunk share one buffer, which has no spare capacity.
-        let encoded = Bytes::copy_from_slice(&self.encoded);
+        let encoded_kvs = Bytes::copy_from_slice(&self.encoded_kvs);
         let mut writer = self.backend.write();
-        deleted.count += changes.len();
-        for Tombstone { rev, last_state: state, key, kv, prev_kv } in changes.drain(..) {
+        deleted.count += tombstones.len();
+        for Tombstone { rev, last_state: state, key, kv, prev_kv } in tombstones.drain(..) {
             // The stored tombstone is the event's `KeyValue` without the revision, which follows
             // the key.
-            let record = encoded.slice(kv.start..key.end);
+            let record = encoded_kvs.slice(kv.start..key.end);
             writer.put_ascending(Bucket::Key, &rev.to_tombstone_key(), record);
             if state.leased {
                 deleted
                     .leased
-                    .push((encoded.slice(key), lease_of(Some(&state), prev_kv.as_ref())?));
+                    .push((encoded_kvs.slice(key), lease_of(Some(&state), prev_kv.as_ref())?));
             }
             if wants_prev_kvs {
                 deleted.prev_kvs.extend(prev_kv.clone());
@@ -332,7 +339,7 @@ impl<'a> WriteTxn<'a> {
             // A record that was read only for its lease is freed now, and not with all events at
             // once.
             let prev_kv = if self.want_prev { prev_kv } else { None };
-            self.events.push(Event { kind: EventKind::Delete, kv: encoded.slice(kv), prev_kv });
+            self.events.push(Event { kind: EventKind::Delete, kv: encoded_kvs.slice(kv), prev_kv });
         }
         Ok(())
     }
@@ -345,7 +352,7 @@ impl Drop for WriteTxn<'_> {
     }
 }
 
-fn position(len: usize) -> i64 {
+fn sub_revision(len: usize) -> i64 {
     i64::try_from(len).expect("a vector is shorter than 2^63")
 }
 

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use crate::index::{Cursor, KeyState, Span};
 use crate::range::{RangeArgs, RangeChunk, RangeResult, SortTarget};
 use crate::rev::REV_KEY_BYTES;
-use crate::shared::{Shared, WALK_KEYS};
+use crate::shared::{KEYS_PER_LOCK, Shared};
 use crate::sort::Sorter;
 use crate::{Error, Rev};
 
@@ -26,10 +26,10 @@ pub(crate) struct View<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) backend: &'a backend::Reader,
     /// The current revision.
-    pub(crate) current: i64,
+    pub(crate) current_rev: i64,
     /// The lowest revision that can be read. It was loaded after the read had begun, so no
     /// compaction removes that revision.
-    pub(crate) compact: i64,
+    pub(crate) compact_rev: i64,
     /// Returns whether the range was cancelled. It is never called while a lock is held.
     pub(crate) is_cancelled: Option<&'a dyn Fn() -> bool>,
 }
@@ -37,7 +37,7 @@ pub(crate) struct View<'a> {
 impl View<'_> {
     /// The revision to read at, and the keys; `None` if the range is empty.
     fn resolve<'a>(&self, args: &RangeArgs<'a>) -> Result<(i64, Option<Span<'a>>), Error> {
-        let at_rev = args.revision_at(self.current, self.compact)?;
+        let at_rev = args.revision_at(self.current_rev, self.compact_rev)?;
         Ok((at_rev, Span::new(args.key, args.range_end)))
     }
 
@@ -49,12 +49,18 @@ impl View<'_> {
             return true;
         }
         let mut cursor = Cursor::default();
-        let mut keys = 0;
-        self.shared.index.read().walk(&span, &mut cursor, at_rev, SHORT_KEYS_MAX, |_, _| keys += 1);
-        let records =
-            if args.sort_target == SortTarget::Value { keys } else { args.limit().min(keys) };
+        let mut key_count = 0;
+        self.shared
+            .index
+            .read()
+            .walk(&span, &mut cursor, at_rev, SHORT_KEYS_MAX, |_, _| key_count += 1);
+        let record_count = if args.sort_target == SortTarget::Value {
+            key_count
+        } else {
+            args.limit().min(key_count)
+        };
         cursor.is_done()
-            && (args.count_only || args.is_from_index() || records <= SHORT_RECORDS_MAX)
+            && (args.count_only || args.is_from_index() || record_count <= SHORT_RECORDS_MAX)
     }
 
     /// Reads a range and passes each record to `sink`.
@@ -63,7 +69,7 @@ impl View<'_> {
         args: &RangeArgs<'_>,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeResult, Error> {
-        let mut result = RangeResult { revision: self.current, count: 0, more: false };
+        let mut result = RangeResult { revision: self.current_rev, count: 0, more: false };
         let (at_rev, Some(span)) = self.resolve(args)? else { return Ok(result) };
         if let Some(key) = span.single() {
             // The index lock is released here: apply must not wait while the record is read and
@@ -92,14 +98,14 @@ impl View<'_> {
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeChunk, Error> {
         let (at_rev, span) = self.resolve(args)?;
-        let mut chunk = RangeChunk { revision: self.current, rows: 0, next: None };
+        let mut chunk = RangeChunk { revision: self.current_rev, rows: 0, next: None };
         let Some(span) = span else { return Ok(chunk) };
         let mut cursor = Cursor::default();
         let mut pending = PendingRecords::default();
         let mut sorter = Sorter::new(args);
         let limit = args.limit();
         while !cursor.is_done() && chunk.next.is_none() {
-            let keys_max = WALK_KEYS.min((limit - chunk.rows).saturating_add(1));
+            let keys_max = KEYS_PER_LOCK.min((limit - chunk.rows).saturating_add(1));
             let index = self.shared.index.read();
             index.walk(&span, &mut cursor, at_rev, keys_max, |key, state| {
                 if chunk.rows < limit {
@@ -144,7 +150,7 @@ impl View<'_> {
     fn count(&self, span: &Span<'_>, mut cursor: Cursor, at_rev: i64) -> i64 {
         let mut count = 0;
         while !cursor.is_done() && !self.is_cancelled() {
-            count += self.shared.index.read().count(span, &mut cursor, at_rev, WALK_KEYS);
+            count += self.shared.index.read().count(span, &mut cursor, at_rev, KEYS_PER_LOCK);
         }
         i64::try_from(count).expect("there are fewer than 2^63 keys")
     }
@@ -164,7 +170,7 @@ impl View<'_> {
         let mut remaining = args.limit();
         while !cursor.is_done() && !result.more && !self.is_cancelled() {
             let index = self.shared.index.read();
-            index.walk(span, &mut cursor, at_rev, WALK_KEYS, |key, state| {
+            index.walk(span, &mut cursor, at_rev, KEYS_PER_LOCK, |key, state| {
                 result.count += 1;
                 if !args.passes_filters(&state) {
                     return;
@@ -195,17 +201,23 @@ impl View<'_> {
         let mut sorter = Sorter::new(args);
         let fetch_limit = args.fetch_limit();
         let mut cursor = Cursor::default();
-        while !cursor.is_done() && sorter.pushed() < fetch_limit && !self.is_cancelled() {
-            self.shared.index.read().walk(span, &mut cursor, at_rev, WALK_KEYS, |key, state| {
-                result.count += 1;
-                if sorter.pushed() < fetch_limit && args.passes_filters(&state) {
-                    sorter.push(key, &state);
-                }
-            });
+        while !cursor.is_done() && sorter.key_count() < fetch_limit && !self.is_cancelled() {
+            self.shared.index.read().walk(
+                span,
+                &mut cursor,
+                at_rev,
+                KEYS_PER_LOCK,
+                |key, state| {
+                    result.count += 1;
+                    if sorter.key_count() < fetch_limit && args.passes_filters(&state) {
+                        sorter.push(key, &state);
+                    }
+                },
+            );
             sorter.flush(self.backend)?;
         }
         result.count += self.count(span, cursor, at_rev);
-        result.more = sorter.pushed() > args.limit();
+        result.more = sorter.key_count() > args.limit();
         self.send_sorted(args, sorter, sink)
     }
 
@@ -216,7 +228,7 @@ impl View<'_> {
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
         let mut pending = PendingRecords::default();
-        for chunk in sorter.finish().chunks(WALK_KEYS).take_while(|_| !self.is_cancelled()) {
+        for chunk in sorter.finish().chunks(KEYS_PER_LOCK).take_while(|_| !self.is_cancelled()) {
             for item in chunk {
                 if args.is_from_index() {
                     sink(Row::Made(&item.record));
@@ -259,16 +271,17 @@ impl View<'_> {
 #[derive(Default)]
 struct PendingRecords {
     keys: Vec<(Bucket, [u8; REV_KEY_BYTES])>,
-    /// Records that are built from the index, one after the other; `ends` has the end of each.
+    /// Records that are built from the index, one after the other; `record_ends` has the end of
+    /// each.
     encoded: Vec<u8>,
-    ends: Vec<usize>,
+    record_ends: Vec<usize>,
 }
 
 impl PendingRecords {
     fn push(&mut self, args: &RangeArgs<'_>, key: &[u8], state: &KeyState) {
         if args.is_from_index() {
             index_kv(key, state).encode(&mut self.encoded);
-            self.ends.push(self.encoded.len());
+            self.record_ends.push(self.encoded.len());
         } else {
             self.keys.push((Bucket::Key, state.modified.to_key()));
         }
@@ -282,7 +295,7 @@ impl PendingRecords {
     ) -> Result<(), Error> {
         let mut result = Ok(());
         let mut start = 0;
-        for &end in &self.ends {
+        for &end in &self.record_ends {
             sink(Row::Made(&self.encoded[start..end]));
             start = end;
         }
@@ -294,7 +307,7 @@ impl PendingRecords {
                 if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
             })?;
         }
-        self.ends.clear();
+        self.record_ends.clear();
         self.encoded.clear();
         self.keys.clear();
         result

@@ -9,21 +9,24 @@ use super::{Index, KeyHistory};
 pub(crate) struct Builder {
     index: Index,
     /// The keys of the next leaf, whose prefix is not known yet.
-    open: Leaf,
+    open_leaf: Leaf,
     live_count: LiveCount,
 }
 
 impl Builder {
     /// Adds a key that is above all others. `fill` gets its history, which is empty.
     pub(crate) fn push(&mut self, key: &[u8], fill: impl FnOnce(&mut KeyHistory)) {
-        let Index { histories, packed, .. } = &mut self.index;
-        let live_count = histories.change(b"", packed, |history| {
+        let Index { histories, history_buffer, .. } = &mut self.index;
+        let live_count = histories.change(b"", history_buffer, |history| {
             fill(history);
-            LiveCount { live: usize::from(history.is_live()), since: history.liveness_changed_at() }
+            LiveCount {
+                live: usize::from(history.is_live()),
+                changed_at_rev: history.liveness_changed_at(),
+            }
         });
         self.live_count = self.live_count.plus(live_count);
-        self.open.push([key, b""], packed);
-        if self.open.is_full() {
+        self.open_leaf.push([key, b""], history_buffer);
+        if self.open_leaf.is_full() {
             self.close_leaf();
         }
     }
@@ -34,10 +37,10 @@ impl Builder {
     }
 
     fn close_leaf(&mut self) {
-        if self.open.len() == 0 {
+        if self.open_leaf.len() == 0 {
             return;
         }
-        let leaf = self.open.slice(0..self.open.len());
+        let leaf = self.open_leaf.slice(0..self.open_leaf.len());
         let live_count = std::mem::take(&mut self.live_count);
         self.index.tree.change(&leaf.key(0), |last, last_count| {
             if last.len() > 0 {
@@ -47,6 +50,6 @@ impl Builder {
             *last_count = live_count;
             None
         });
-        self.open.clear();
+        self.open_leaf.clear();
     }
 }

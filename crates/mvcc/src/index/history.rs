@@ -41,9 +41,9 @@ pub(crate) struct KeyState {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Compacted {
     /// Whether a revision up to the compact revision remains.
-    pub(crate) kept: bool,
+    pub(crate) has_retained_rev: bool,
     /// Whether no revision remains, so that the key leaves the index.
-    pub(crate) empty: bool,
+    pub(crate) is_empty: bool,
 }
 
 /// The create revision and version of a put.
@@ -66,7 +66,7 @@ pub(crate) struct KeyHistory {
     origin: Option<Origin>,
     /// The position in `changes` after each tombstone, where the next generation starts. Invariant:
     /// ascending.
-    starts: Vec<usize>,
+    generation_starts: Vec<usize>,
 }
 
 const _: () = assert!(size_of::<Change>() == 16);
@@ -93,10 +93,10 @@ impl Change {
     #[inline]
     pub(crate) fn unpack(base: i64, bytes: &mut &[u8]) -> Self {
         let main = base + varint::take(bytes).cast_signed();
-        let rest = varint::take(bytes);
-        let kind =
-            [ChangeKind::Put, ChangeKind::PutLeased, ChangeKind::Tombstone][rest as usize & 3];
-        Self { main, sub: (rest >> 2) as u32, kind }
+        let sub_and_kind = varint::take(bytes);
+        let kind = [ChangeKind::Put, ChangeKind::PutLeased, ChangeKind::Tombstone]
+            [sub_and_kind as usize & 3];
+        Self { main, sub: (sub_and_kind >> 2) as u32, kind }
     }
 
     pub(super) fn is_tombstone(self) -> bool {
@@ -136,7 +136,7 @@ impl KeyHistory {
     /// the key.
     pub(crate) fn refill(&mut self, origin: Option<Origin>, changes: impl Iterator<Item = Change>) {
         self.changes.clear();
-        self.starts.clear();
+        self.generation_starts.clear();
         self.origin = origin;
         changes.for_each(|change| self.append(change));
     }
@@ -153,7 +153,7 @@ impl KeyHistory {
 
     /// Where the current generation starts in `changes`; `changes.len()` if the key is deleted.
     fn live_start(&self) -> usize {
-        self.starts.last().copied().unwrap_or(0)
+        self.generation_starts.last().copied().unwrap_or(0)
     }
 
     /// Whether the key exists at the current revision.
@@ -182,7 +182,7 @@ impl KeyHistory {
         );
         self.changes.push(change);
         if change.is_tombstone() {
-            self.starts.push(self.changes.len());
+            self.generation_starts.push(self.changes.len());
         }
     }
 
@@ -202,8 +202,8 @@ impl KeyHistory {
 
     /// The origin of the put at `position`.
     fn origin_at(&self, position: usize) -> Origin {
-        let generation = self.starts.partition_point(|start| *start <= position);
-        let start = self.starts[..generation].last().copied().unwrap_or(0);
+        let generation = self.generation_starts.partition_point(|start| *start <= position);
+        let start = self.generation_starts[..generation].last().copied().unwrap_or(0);
         let puts = i64::try_from(position - start).expect("a vector is shorter than 2^63");
         let first = match self.origin {
             Some(origin) if start == 0 => origin,
@@ -215,28 +215,28 @@ impl KeyHistory {
     /// Removes all revisions up to `at_rev` except the newest. The newest goes too if it is a
     /// tombstone below `at_rev`; a tombstone at `at_rev` stays for watchers that start there.
     pub(super) fn compact(&mut self, at_rev: i64, on_removed: &mut impl FnMut(Rev)) -> Compacted {
-        let after = self.changes.partition_point(|change| change.main <= at_rev);
-        let Some(newest) = after.checked_sub(1) else {
-            return Compacted { kept: false, empty: false };
+        let first_later = self.changes.partition_point(|change| change.main <= at_rev);
+        let Some(newest) = first_later.checked_sub(1) else {
+            return Compacted { has_retained_rev: false, is_empty: false };
         };
         let change = self.changes[newest];
-        let mut is_kept = !change.is_tombstone() || change.main == at_rev;
+        let mut is_retained = !change.is_tombstone() || change.main == at_rev;
         if known_bug!("compaction-drops-tombstone") {
-            is_kept = !change.is_tombstone();
+            is_retained = !change.is_tombstone();
         }
-        let first = if is_kept { newest } else { after };
-        self.origin = (!change.is_tombstone()).then(|| self.origin_at(newest));
-        for change in self.changes.drain(..first) {
+        let first_retained = if is_retained { newest } else { first_later };
+        self.origin = if change.is_tombstone() { None } else { Some(self.origin_at(newest)) };
+        for change in self.changes.drain(..first_retained) {
             on_removed(change.rev());
         }
-        self.starts.retain_mut(|start| {
-            *start = start.saturating_sub(first);
+        self.generation_starts.retain_mut(|start| {
+            *start = start.saturating_sub(first_retained);
             *start > 0
         });
         if self.changes.capacity() / 4 > self.changes.len().max(4) {
             self.changes.shrink_to_fit();
-            self.starts.shrink_to_fit();
+            self.generation_starts.shrink_to_fit();
         }
-        Compacted { kept: is_kept, empty: self.changes.is_empty() }
+        Compacted { has_retained_rev: is_retained, is_empty: self.changes.is_empty() }
     }
 }

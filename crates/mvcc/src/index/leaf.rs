@@ -23,12 +23,12 @@ const GROWTH_KEYS: usize = 16;
 pub(super) struct Leaf {
     bytes: Vec<u8>,
     /// Where each record starts in `bytes`. The prefix ends where the first one starts.
-    starts: Vec<u32>,
+    record_offsets: Vec<u32>,
 }
 
 impl Leaf {
     pub(super) fn len(&self) -> usize {
-        self.starts.len()
+        self.record_offsets.len()
     }
 
     /// Whether the leaf is to be split. A single key may have any length.
@@ -106,10 +106,10 @@ impl Leaf {
         record[0] = length_byte(history);
         record[1..=history.len()].copy_from_slice(history);
         record[1 + history.len()..].copy_from_slice(suffix);
-        if self.starts.len() == self.starts.capacity() {
-            self.starts.reserve_exact(GROWTH_KEYS);
+        if self.record_offsets.len() == self.record_offsets.capacity() {
+            self.record_offsets.reserve_exact(GROWTH_KEYS);
         }
-        self.starts.insert(pos, offset(start));
+        self.record_offsets.insert(pos, offset(start));
     }
 
     pub(super) fn set_history(&mut self, pos: usize, history: &[u8]) {
@@ -127,20 +127,20 @@ impl Leaf {
         let end = pos + records.len();
         self.resize(start..self.start(end), records.bytes.len(), end)
             .copy_from_slice(&records.bytes);
-        for (old, new) in self.starts[pos..end].iter_mut().zip(&records.starts) {
+        for (old, new) in self.record_offsets[pos..end].iter_mut().zip(&records.record_offsets) {
             *old = offset(start) + new;
         }
     }
 
     pub(super) fn remove(&mut self, pos: usize) {
         self.resize(self.start(pos)..self.start(pos + 1), 0, pos + 1);
-        self.starts.remove(pos);
+        self.record_offsets.remove(pos);
     }
 
     /// Appends a key that is above all others. `suffix` has the parts of the key after the prefix.
     #[inline]
     pub(super) fn push(&mut self, suffix: [&[u8]; 2], history: &[u8]) {
-        self.starts.push(offset(self.bytes.len()));
+        self.record_offsets.push(offset(self.bytes.len()));
         self.bytes.push(length_byte(history));
         for part in [history, suffix[0], suffix[1]] {
             if !part.is_empty() {
@@ -151,14 +151,15 @@ impl Leaf {
 
     pub(super) fn clear(&mut self) {
         self.bytes.clear();
-        self.starts.clear();
+        self.record_offsets.clear();
     }
 
     /// A tightly allocated leaf with the keys in `range`, which must not be empty.
     pub(super) fn slice(&self, range: Range<usize>) -> Self {
         let first = self.key(range.start);
-        let shared = common_prefix_len(self.record(range.start).0, self.record(range.end - 1).0);
-        self.copy(range, &first[..self.start(0) + shared])
+        let shared_len =
+            common_prefix_len(self.record(range.start).0, self.record(range.end - 1).0);
+        self.copy(range, &first[..self.start(0) + shared_len])
     }
 
     /// Appends the keys of `next`, which are above those of this leaf.
@@ -172,19 +173,19 @@ impl Leaf {
     pub(super) fn shrink(&mut self) {
         if self.bytes.capacity() - self.bytes.len() > 2 * GROWTH_BYTES {
             self.bytes.shrink_to_fit();
-            self.starts.shrink_to_fit();
+            self.record_offsets.shrink_to_fit();
         }
     }
 
     /// The memory of the buffers.
     #[cfg(test)]
     pub(super) fn heap_bytes(&self) -> usize {
-        self.bytes.capacity() + self.starts.capacity() * size_of::<u32>()
+        self.bytes.capacity() + self.record_offsets.capacity() * size_of::<u32>()
     }
 
     #[inline]
     fn start(&self, pos: usize) -> usize {
-        self.starts.get(pos).map_or(self.bytes.len(), |start| *start as usize)
+        self.record_offsets.get(pos).map_or(self.bytes.len(), |start| *start as usize)
     }
 
     /// A leaf with the keys at these positions, which all begin with `prefix`.
@@ -194,7 +195,7 @@ impl Leaf {
         let mut bytes =
             Vec::with_capacity(prefix.len() + uncompressed_bytes - range.len() * prefix.len());
         bytes.extend_from_slice(prefix);
-        let mut leaf = Self { bytes, starts: Vec::with_capacity(range.len()) };
+        let mut leaf = Self { bytes, record_offsets: Vec::with_capacity(range.len()) };
         leaf.extend(self, range);
         leaf
     }
@@ -223,7 +224,7 @@ impl Leaf {
             self.bytes.copy_within(range.end..old_len, range.start + len);
             self.bytes.truncate(new_len);
             let shift = offset(new_len).wrapping_sub(offset(old_len));
-            for start in &mut self.starts[first_moved..] {
+            for start in &mut self.record_offsets[first_moved..] {
                 *start = start.wrapping_add(shift);
             }
         }

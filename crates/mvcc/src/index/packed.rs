@@ -1,7 +1,7 @@
 //! Packs the history of a key into a few bytes, which a leaf stores beside the key.
 //!
 //! ```text
-//! WHOLE | change...                          the first change creates the key, or is a tombstone
+//! COMPLETE | change...                       the first change creates the key, or is a tombstone
 //! PARTIAL | created | version | change...    earlier puts of the key were compacted
 //! LONG | id                                  the history is in a table, where it can be searched
 //! ```
@@ -53,9 +53,14 @@ impl Histories {
         };
         let mut state = None;
         for change in changes.take_while(|change| change.rev().main <= at_rev) {
-            let Origin { created, version } = origin.unwrap_or(Origin::of(change));
-            state = (!change.is_tombstone()).then(|| change.to_state(created, version));
-            origin = state.map(|_| Origin { created, version: version.saturating_add(1) });
+            if change.is_tombstone() {
+                state = None;
+                origin = None;
+            } else {
+                let Origin { created, version } = origin.unwrap_or(Origin::of(change));
+                state = Some(change.to_state(created, version));
+                origin = Some(Origin { created, version: version.saturating_add(1) });
+            }
         }
         state
     }

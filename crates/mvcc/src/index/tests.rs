@@ -14,7 +14,7 @@ fn scramble(number: u64) -> u64 {
 
 /// Keys that change often, keys with long prefixes, keys longer than a leaf, and keys that begin
 /// with other keys.
-fn some_key(seed: u64) -> Vec<u8> {
+fn random_key(seed: u64) -> Vec<u8> {
     let number = scramble(seed) as usize;
     match seed % 16 {
         0 | 1 => format!("hot{}", number % 5).into_bytes(),
@@ -43,12 +43,12 @@ fn count(
 }
 
 #[derive(Default)]
-struct Both {
+struct IndexWithModel {
     index: Index,
     model: BTreeMap<Vec<u8>, KeyHistory>,
 }
 
-impl Both {
+impl IndexWithModel {
     fn put(&mut self, key: Vec<u8>, rev: Rev) {
         let replaced = self.index.put(&key, rev, true);
         let change = Change::new(rev, ChangeKind::PutLeased);
@@ -69,20 +69,21 @@ impl Both {
         assert!(expected.iter().all(|(key, state)| self.index.get(key, at) == Some(*state)));
         for start in [Cursor::default(), Cursor::backward()] {
             let mut cursor = start.clone();
-            let mut seen = Vec::new();
+            let mut visited = Vec::new();
             while !cursor.is_done() {
-                let before = seen.len();
-                self.index
-                    .walk(span, &mut cursor, at, 50, |key, state| seen.push((key.to_vec(), state)));
-                assert!(seen.len() - before <= 50);
+                let before = visited.len();
+                self.index.walk(span, &mut cursor, at, 50, |key, state| {
+                    visited.push((key.to_vec(), state))
+                });
+                assert!(visited.len() - before <= 50);
             }
-            assert_eq!(seen, expected);
-            assert_eq!(count(&self.index, span, start.clone(), at, 50).0, seen.len());
+            assert_eq!(visited, expected);
+            assert_eq!(count(&self.index, span, start.clone(), at, 50).0, visited.len());
             // A paginated read: a walk over the first keys, and a count of the others.
             let mut cursor = start;
             let mut first = 0;
             self.index.walk(span, &mut cursor, at, 70, |_, _| first += 1);
-            assert_eq!(first + count(&self.index, span, cursor, at, 1).0, seen.len());
+            assert_eq!(first + count(&self.index, span, cursor, at, 1).0, visited.len());
             expected.reverse();
         }
     }
@@ -109,7 +110,8 @@ impl Both {
         while !cursor.is_done() {
             self.index.compact(&mut cursor, at, 90, |rev| removed.push(rev));
         }
-        self.model.retain(|_, history| !history.compact(at, &mut |rev| expected.push(rev)).empty);
+        self.model
+            .retain(|_, history| !history.compact(at, &mut |rev| expected.push(rev)).is_empty);
         removed.sort_unstable();
         expected.sort_unstable();
         assert_eq!(removed, expected);
@@ -128,57 +130,57 @@ impl Both {
 
 #[test]
 fn the_index_agrees_with_a_plain_map() {
-    let mut both = Both::default();
+    let mut fixture = IndexWithModel::default();
     for main in 1..40_000 {
         let seed = scramble(main as u64);
-        let key = some_key(scramble(seed));
-        let end = some_key(scramble(seed + 1));
+        let key = random_key(scramble(seed));
+        let end = random_key(scramble(seed + 1));
         let rev = Rev { main, sub: i64::from(seed as u32) };
         let span = Span::new(&key, &end).unwrap_or(ALL);
         match seed % 4000 {
-            0 => both.rebuild(),
+            0 => fixture.rebuild(),
             1 | 2 => {
-                both.delete(&span, rev);
-                both.check(&ALL, main - 1);
-                both.check(&ALL, main);
+                fixture.delete(&span, rev);
+                fixture.check(&ALL, main - 1);
+                fixture.check(&ALL, main);
             }
-            3..8 => both.compact(main - 100),
-            8..20 => both.check(&span, main - 50),
-            20..26 => both.check(&span, main - (scramble(seed) % 100) as i64),
-            26..30 => both.check(&span, main),
-            30..400 => both.delete(&Span { from: &key, end: End::Single }, rev),
-            _ => both.put(key, rev),
+            3..8 => fixture.compact(main - 100),
+            8..20 => fixture.check(&span, main - 50),
+            20..26 => fixture.check(&span, main - (scramble(seed) % 100) as i64),
+            26..30 => fixture.check(&span, main),
+            30..400 => fixture.delete(&Span { from: &key, end: End::Single }, rev),
+            _ => fixture.put(key, rev),
         }
     }
-    both.delete(&ALL, Rev::first_of(40_000));
-    both.compact(40_001);
-    assert_eq!((both.index.tree.leaves(), both.index.histories.long()), (1, 0));
+    fixture.delete(&ALL, Rev::first_of(40_000));
+    fixture.compact(40_001);
+    assert_eq!((fixture.index.tree.leaves(), fixture.index.histories.long()), (1, 0));
 }
 
 #[test]
 fn a_walk_skips_deleted_keys_only_at_revisions_after_their_deletion() {
     let key = |number: i64| format!("{number:08}").into_bytes();
-    let mut both = Both::default();
+    let mut fixture = IndexWithModel::default();
     for number in 0..3000 {
-        both.put(key(number), Rev { main: 2, sub: number });
+        fixture.put(key(number), Rev { main: 2, sub: number });
     }
-    both.delete(&Span { from: &key(10), end: End::Before(&key(2000)) }, Rev::first_of(3));
-    both.put(key(1000), Rev::first_of(4));
-    both.delete(&ALL, Rev::first_of(5));
+    fixture.delete(&Span { from: &key(10), end: End::Before(&key(2000)) }, Rev::first_of(3));
+    fixture.put(key(1000), Rev::first_of(4));
+    fixture.delete(&ALL, Rev::first_of(5));
     let inner = Span { from: &key(500), end: End::Before(&key(2500)) };
     for _restart in 0..2 {
         for at in 1..=5 {
-            both.check(&ALL, at);
-            both.check(&inner, at);
+            fixture.check(&ALL, at);
+            fixture.check(&inner, at);
         }
         // Keys that cannot be skipped count against the limit of a chunk, although they do not
         // exist.
         for mut cursor in [Cursor::default(), Cursor::backward()] {
             let cost =
-                crate::meter::measure(|| both.index.walk(&ALL, &mut cursor, 1, 50, |_, _| ()));
+                crate::meter::measure(|| fixture.index.walk(&ALL, &mut cursor, 1, 50, |_, _| ()));
             assert!(cost.steps < 70 && !cursor.is_done(), "{cost:?}");
         }
-        both.rebuild();
+        fixture.rebuild();
     }
 }
 
@@ -225,31 +227,31 @@ fn a_key_of_32_bytes_takes_less_than_50_in_any_order() {
 fn a_count_looks_only_into_the_leaves_that_have_gained_or_lost_a_key_since_its_revision() {
     const KEYS: i64 = 20_000;
     let key = |number: i64| format!("{number:08}").into_bytes();
-    let mut both = Both::default();
+    let mut fixture = IndexWithModel::default();
     for number in 0..KEYS {
-        both.put(key(number * 7919 % KEYS), Rev::first_of(1 + number));
+        fixture.put(key(number * 7919 % KEYS), Rev::first_of(1 + number));
     }
     for number in 0..KEYS {
-        both.put(key(number), Rev::first_of(KEYS + 1 + number));
+        fixture.put(key(number), Rev::first_of(KEYS + 1 + number));
     }
     for number in [100, 9000, 19_000] {
-        both.delete(&Span { from: &key(number), end: End::Single }, Rev::first_of(3 * KEYS));
+        fixture.delete(&Span { from: &key(number), end: End::Single }, Rev::first_of(3 * KEYS));
     }
     let from = key(5000);
     let span = Span { from: &from, end: End::Unbounded };
     for _restart in 0..2 {
         // With a limit of one key, each leaf that is looked into is a chunk.
-        assert_eq!(count(&both.index, &span, Cursor::default(), KEYS, 1), (15_000, 2));
-        assert_eq!(count(&both.index, &span, Cursor::default(), 3 * KEYS, 1), (14_998, 1));
-        both.check(&span, KEYS / 2);
+        assert_eq!(count(&fixture.index, &span, Cursor::default(), KEYS, 1), (15_000, 2));
+        assert_eq!(count(&fixture.index, &span, Cursor::default(), 3 * KEYS, 1), (14_998, 1));
+        fixture.check(&span, KEYS / 2);
         let mut parts = 0;
         let scan_range = ScanRange { from: Some(&from), end: Bound::Unbounded, is_backward: false };
-        let is_current = |live_count: LiveCount| live_count.since <= 3 * KEYS;
-        both.index.tree.parts(scan_range, is_current, |_| {
+        let is_current = |live_count: LiveCount| live_count.changed_at_rev <= 3 * KEYS;
+        fixture.index.tree.parts(scan_range, is_current, |_| {
             parts += 1;
             ControlFlow::Continue(())
         });
-        assert!(parts < 24 && both.index.tree.leaves() > 150, "{parts} parts");
-        both.rebuild();
+        assert!(parts < 24 && fixture.index.tree.leaves() > 150, "{parts} parts");
+        fixture.rebuild();
     }
 }

@@ -15,7 +15,7 @@ pub(super) struct LiveCount {
     /// The number of live keys at the current revision.
     pub(super) live: usize,
     /// No key was created or deleted after this main revision, so `live` holds from here on.
-    pub(super) since: i64,
+    pub(super) changed_at_rev: i64,
 }
 
 /// The leaves in the order of their keys. Invariant: a leaf is empty only if it is the only one.
@@ -61,12 +61,15 @@ pub(super) enum Part<'a> {
 impl LiveCount {
     /// The sum of two counts.
     pub(super) fn plus(self, other: Self) -> Self {
-        Self { live: self.live + other.live, since: self.since.max(other.since) }
+        Self {
+            live: self.live + other.live,
+            changed_at_rev: self.changed_at_rev.max(other.changed_at_rev),
+        }
     }
 
     /// Whether the count proves that no key exists at revision `at_rev`.
     pub(super) fn is_empty_at(self, at_rev: i64) -> bool {
-        self.live == 0 && self.since <= at_rev
+        self.live == 0 && self.changed_at_rev <= at_rev
     }
 }
 
@@ -126,11 +129,11 @@ impl Tree {
         edit: impl FnOnce(&mut Leaf, &mut LiveCount) -> Option<(Leaf, LiveCount)>,
     ) {
         let leaves = &mut self.leaves;
-        let next = self
+        let right_sibling = self
             .root
             .change(key, |leaf, live_count| edit(leaf, live_count).inspect(|_| *leaves += 1));
-        if let Some(next) = next {
-            self.root = Node::branch(vec![std::mem::take(&mut self.root), next]);
+        if let Some(right_sibling) = right_sibling {
+            self.root = Node::branch(vec![std::mem::take(&mut self.root), right_sibling]);
         }
     }
 
@@ -205,11 +208,11 @@ impl Node {
     ) -> Option<Self> {
         let children = match &mut self.kind {
             NodeKind::Leaf(leaf) => {
-                let (next, live_count) = edit(leaf, &mut self.live_count)?;
+                let (right_sibling, live_count) = edit(leaf, &mut self.live_count)?;
                 return Some(Self {
-                    from: separator(leaf, &next),
+                    from: separator(leaf, &right_sibling),
                     live_count,
-                    kind: NodeKind::Leaf(next),
+                    kind: NodeKind::Leaf(right_sibling),
                 });
             }
             NodeKind::Branch(children) => children,
@@ -217,10 +220,10 @@ impl Node {
         let pos = position(children, key);
         let child = &mut children[pos];
         self.live_count.live -= child.live_count.live;
-        let next = child.change(key, edit);
+        let right_sibling = child.change(key, edit);
         self.live_count = self.live_count.plus(child.live_count);
-        children.insert(pos + 1, next?);
-        let next = if children.len() > CHILDREN_MAX {
+        children.insert(pos + 1, right_sibling?);
+        let right_sibling = if children.len() > CHILDREN_MAX {
             let half = children.split_off(children.len() / 2);
             children.shrink_to_fit();
             Some(Self::branch(half))
@@ -228,7 +231,7 @@ impl Node {
             None
         };
         self.live_count = sum(children);
-        next
+        right_sibling
     }
 
     /// Does [`Tree::merge`] on each level below this node, from the bottom up.

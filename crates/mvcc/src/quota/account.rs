@@ -8,7 +8,7 @@ use rustc_hash::FxHashMap;
 
 use super::reservations::{WaitQueue, WaitQueues};
 use super::rules::{Limits, Scope};
-use super::write_rate::{Expiries, step_start};
+use super::write_rate::{SlidingWindow, step_start};
 use crate::Rev;
 
 /// Which puts a prefix admits.
@@ -55,7 +55,7 @@ pub(super) struct Totals {
     /// The number of accounts that reject some puts.
     pub(super) full_accounts: usize,
     /// The accounts that have reached a limit, for logging.
-    pub(super) reached: Vec<Usage>,
+    pub(super) limit_events: Vec<Usage>,
 }
 
 #[derive(Debug)]
@@ -66,17 +66,17 @@ pub(super) struct Account {
     /// The number of such accounts below this one, if its rule has a `*`.
     pub(super) children: usize,
     pub(super) queue: Arc<WaitQueue>,
-    pub(super) expiries: Expiries,
+    pub(super) write_window: SlidingWindow,
     level: AdmissionLevel,
     /// The size of each current record. The index does not have it, and reading a replaced record
     /// would cost more than the put.
-    sizes: FxHashMap<PackedRev, u32>,
+    record_sizes: FxHashMap<PackedRev, u32>,
     /// The hard limit on growth while the byte limit is reached. It is based on the usage at that
     /// time, so that a quota far below the usage still leaves a margin. See also
     /// [`Account::base_margin_on_limit`].
-    pub(super) ceiling: Option<u64>,
+    pub(super) hard_limit: Option<u64>,
     /// Whether reaching a limit was logged, and the usage has stayed near it.
-    is_logged: bool,
+    is_limit_logged: bool,
 }
 
 /// A revision in twelve bytes.
@@ -113,11 +113,11 @@ impl Account {
             usage: Usage { scope, limits, bytes: 0, keys: 0, written: 0, refused: 0 },
             is_child,
             children: 0,
-            expiries: Expiries::default(),
+            write_window: SlidingWindow::default(),
             level: AdmissionLevel::AcceptAll,
-            sizes: FxHashMap::default(),
-            ceiling: None,
-            is_logged: false,
+            record_sizes: FxHashMap::default(),
+            hard_limit: None,
+            is_limit_logged: false,
         }
     }
 
@@ -125,19 +125,22 @@ impl Account {
         &self.usage.scope.prefix
     }
 
-    /// Whether it admits a put of this size. `current` finds the record that the put would replace.
-    pub(super) fn admits(&self, size: u32, current: impl FnOnce() -> Option<Rev>) -> bool {
+    /// Whether it admits a put of this size. `replaced_rev` finds the record that the put would
+    /// replace.
+    pub(super) fn admits(&self, size: u32, replaced_rev: impl FnOnce() -> Option<Rev>) -> bool {
         match self.level {
             AdmissionLevel::AcceptAll => true,
-            AdmissionLevel::UpdatesOnly => current().is_some(),
-            AdmissionLevel::NoGrowth => current().and_then(|rev| self.size_of(rev)) >= Some(size),
+            AdmissionLevel::UpdatesOnly => replaced_rev().is_some(),
+            AdmissionLevel::NoGrowth => {
+                replaced_rev().and_then(|rev| self.size_of(rev)) >= Some(size)
+            }
             AdmissionLevel::RejectAll => false,
         }
     }
 
     /// The size of a current record, if it is counted here.
     pub(super) fn size_of(&self, rev: Rev) -> Option<u32> {
-        self.sizes.get(&rev.into()).copied()
+        self.record_sizes.get(&rev.into()).copied()
     }
 
     /// Whether it rejects new keys.
@@ -152,32 +155,32 @@ impl Account {
 
     pub(super) fn set_limits(&mut self, limits: Limits) {
         let old_limits = std::mem::replace(&mut self.usage.limits, limits);
-        self.is_logged &= old_limits == limits;
+        self.is_limit_logged &= old_limits == limits;
         // A stricter rule must give a full tenant no new headroom.
         if limits.bytes.is_none() || limits.bytes > old_limits.bytes || old_limits.is_report_only {
             self.reset_margin();
         }
         if let (Some(old), Some(new)) = (old_limits.period(), limits.period()) {
-            self.expiries.change_period(old, new);
+            self.write_window.change_period(old, new);
         } else {
             self.usage.written = 0;
-            self.expiries = Expiries::default();
+            self.write_window = SlidingWindow::default();
         }
     }
 
     pub(super) fn reset_margin(&mut self) {
-        self.ceiling = None;
+        self.hard_limit = None;
     }
 
     /// Caps the margin at 10 % above the limit, regardless of usage.
     pub(super) fn base_margin_on_limit(&mut self, totals: &mut Totals) {
-        self.ceiling = self.usage.limits.bytes.map(with_margin);
+        self.hard_limit = self.usage.limits.bytes.map(with_margin);
         self.update_level_near_limit(totals);
     }
 
     #[inline]
     pub(super) fn add(&mut self, rev: Rev, size: u32) {
-        self.sizes.insert(rev.into(), size);
+        self.record_sizes.insert(rev.into(), size);
         self.usage.bytes += u64::from(size);
         self.usage.keys += 1;
     }
@@ -195,18 +198,19 @@ impl Account {
     /// older than the period.
     pub(super) fn advance_window(&mut self, since: Duration, lag: Duration, now: Duration) {
         let Some(period) = self.usage.limits.period() else { return };
-        let new_bytes = self.usage.written - self.expiries.bytes;
+        let new_bytes = self.usage.written - self.write_window.bytes;
         if new_bytes > 0 {
-            self.expiries.add(step_start((since + period).saturating_sub(lag), period), new_bytes);
+            self.write_window
+                .add(step_start((since + period).saturating_sub(lag), period), new_bytes);
         }
-        self.expiries.expire(now);
-        self.usage.written = self.expiries.bytes;
+        self.write_window.expire(now);
+        self.usage.written = self.write_window.bytes;
     }
 
     /// Returns whether the record was counted here.
     #[inline]
     pub(super) fn remove(&mut self, rev: Rev) -> bool {
-        let Some(size) = self.sizes.remove(&rev.into()) else { return false };
+        let Some(size) = self.record_sizes.remove(&rev.into()) else { return false };
         self.usage.bytes -= u64::from(size);
         self.usage.keys -= 1;
         true
@@ -214,15 +218,15 @@ impl Account {
 
     /// Releases memory after most keys were deleted.
     pub(super) fn shrink(&mut self) {
-        if self.sizes.len() < self.sizes.capacity() / 8 {
-            self.sizes.shrink_to(2 * self.sizes.len());
+        if self.record_sizes.len() < self.record_sizes.capacity() / 8 {
+            self.record_sizes.shrink_to(2 * self.record_sizes.len());
         }
     }
 
     /// Sets the level after a change.
     #[inline]
     pub(super) fn update_level(&mut self, totals: &mut Totals) {
-        if self.is_logged || self.reaches_limit(|used| used) {
+        if self.is_limit_logged || self.reaches_limit(|used| used) {
             self.update_level_near_limit(totals);
         }
     }
@@ -235,11 +239,13 @@ impl Account {
             || limits.written.is_some_and(|(limit, _)| adjust(*written) >= limit)
     }
 
-    /// Like [`Account::update_level`], without the shortcut for an account that was and is open.
+    /// Like [`Account::update_level`], without the shortcut for an account that stays below its
+    /// limits.
     pub(super) fn update_level_near_limit(&mut self, totals: &mut Totals) {
         let Usage { limits, bytes, written, .. } = self.usage;
-        let ceiling = self.ceiling.unwrap_or(u64::MAX).min(with_margin(bytes));
-        self.ceiling = limits.bytes.is_some_and(|limit| bytes >= limit).then_some(ceiling);
+        let hard_limit = self.hard_limit.unwrap_or(u64::MAX).min(with_margin(bytes));
+        let is_at_byte_limit = limits.bytes.is_some_and(|limit| bytes >= limit);
+        self.hard_limit = if is_at_byte_limit { Some(hard_limit) } else { None };
         let is_reached = self.reaches_limit(|used| used);
         let mut is_enforced = !limits.is_report_only;
         if known_bug!("report-only-quota-rejects") {
@@ -249,7 +255,7 @@ impl Account {
             AdmissionLevel::AcceptAll
         } else if limits.written.is_some_and(|(limit, _)| written >= with_margin(limit)) {
             AdmissionLevel::RejectAll
-        } else if bytes >= ceiling {
+        } else if bytes >= hard_limit {
             AdmissionLevel::NoGrowth
         } else {
             AdmissionLevel::UpdatesOnly
@@ -257,9 +263,10 @@ impl Account {
         totals.full_accounts += usize::from(level != AdmissionLevel::AcceptAll);
         totals.full_accounts -= usize::from(self.level != AdmissionLevel::AcceptAll);
         self.level = level;
-        if is_reached && !self.is_logged {
-            totals.reached.push(self.usage.clone());
+        if is_reached && !self.is_limit_logged {
+            totals.limit_events.push(self.usage.clone());
         }
-        self.is_logged = is_reached || (self.is_logged && self.reaches_limit(with_margin));
+        self.is_limit_logged =
+            is_reached || (self.is_limit_logged && self.reaches_limit(with_margin));
     }
 }

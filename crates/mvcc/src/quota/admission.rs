@@ -54,15 +54,15 @@ enum Effect {
 
 /// What a request may put below one prefix.
 #[derive(Debug, Default)]
-struct Demand<'a> {
+struct PrefixDemand<'a> {
     /// One of the keys.
     key: &'a [u8],
-    load: Reservation,
+    reservation: Reservation,
     effect: Effect,
     /// The present sizes of the records that `ignore_value` stores again: their sum, and the
     /// largest.
-    copied: u64,
-    copied_max: u64,
+    copied_bytes: u64,
+    copied_bytes_max: u64,
 }
 
 /// The puts of a transaction, in all branches and at any depth.
@@ -136,7 +136,7 @@ impl Reader {
     ) -> Result<Verdict, Error> {
         // No other write is checked until this one has its new queue position.
         let sequence = queue_position.map(Place::into_sequence);
-        let demands = match demands(ledger, puts, |key| self.current_rev(key)) {
+        let demands = match demands(ledger, puts, |key| self.latest_rev(key)) {
             Ok(demands) => demands,
             Err(key) => return Err(ledger.reject(key)),
         };
@@ -150,10 +150,13 @@ impl Reader {
             }
             let queue = Arc::clone(&account.queue);
             let reserved = queue.load();
-            let is_next = sequence.map_or(!queue.has_waiters(), |sequence| queue.is_next(sequence));
+            let is_next = match sequence {
+                Some(sequence) => queue.is_next(sequence),
+                None => !queue.has_waiters(),
+            };
             // The write that crosses a limit succeeds, but may copy only one value with
             // `ignore_value`.
-            let copies = reserved.copies + demand.load.copies.saturating_sub(1);
+            let copies = reserved.copies + demand.reservation.copies.saturating_sub(1);
             let fits = reserved.puts == 0
                 || has_headroom(
                     account,
@@ -163,9 +166,10 @@ impl Reader {
                 );
             if !(is_next && fits) {
                 let sequence = sequence.unwrap_or_else(|| ledger.queues.next_sequence());
-                return Ok(Verdict::Wait(Place::new(queue, sequence, is_next.then_some(reserved))));
+                let blocked_by = if is_next { Some(reserved) } else { None };
+                return Ok(Verdict::Wait(Place::new(queue, sequence, blocked_by)));
             }
-            reservations.push((queue, demand.load));
+            reservations.push((queue, demand.reservation));
         }
         let reservation =
             if reservations.is_empty() { None } else { Some(Claim::of(reservations)) };
@@ -190,37 +194,38 @@ impl Reader {
 fn demands<'a>(
     ledger: &Ledger,
     puts: &[PutRequestRef<'a>],
-    current: impl Fn(&[u8]) -> Option<Rev>,
-) -> Result<BTreeMap<&'a [u8], Demand<'a>>, &'a [u8]> {
+    find_latest_rev: impl Fn(&[u8]) -> Option<Rev>,
+) -> Result<BTreeMap<&'a [u8], PrefixDemand<'a>>, &'a [u8]> {
     let mut demands = BTreeMap::new();
     for &PutRequestRef { key, value, ignore_value, .. } in puts {
         let Some((owner, new_child)) = ledger.find(key) else { continue };
-        let account = new_child.is_none().then_some(owner);
+        let account = if new_child.is_none() { Some(owner) } else { None };
         let put_size = size(key, value);
-        if account.is_some_and(|account| !account.admits(put_size, || current(key))) {
+        if account.is_some_and(|account| !account.admits(put_size, || find_latest_rev(key))) {
             return Err(key);
         }
         if owner.usage.limits.is_report_only {
             continue;
         }
-        let current_rev = current(key);
-        let stored_size = account
-            .zip(current_rev)
-            .and_then(|(account, current_rev)| account.size_of(current_rev))
-            .unwrap_or(0);
+        let latest_rev = find_latest_rev(key);
+        let stored_size = match (account, latest_rev) {
+            (Some(account), Some(rev)) => account.size_of(rev).unwrap_or(0),
+            _ => 0,
+        };
         let prefix = new_child.unwrap_or(&key[..owner.prefix().len()]);
-        let demand = demands.entry(prefix).or_insert(Demand { key, ..Demand::default() });
-        demand.load.bytes += u64::from(put_size);
-        demand.load.puts += 1;
+        let demand =
+            demands.entry(prefix).or_insert(PrefixDemand { key, ..PrefixDemand::default() });
+        demand.reservation.bytes += u64::from(put_size);
+        demand.reservation.puts += 1;
         let mut copies_value = ignore_value;
         if known_bug!("ignore-value-under-reserved") {
             copies_value = false;
         }
         if copies_value {
-            demand.load.copies += 1;
-            demand.copied += u64::from(stored_size);
-            demand.copied_max = demand.copied_max.max(stored_size.into());
-        } else if current_rev.is_none() {
+            demand.reservation.copies += 1;
+            demand.copied_bytes += u64::from(stored_size);
+            demand.copied_bytes_max = demand.copied_bytes_max.max(stored_size.into());
+        } else if latest_rev.is_none() {
             demand.effect = Effect::Creates;
         } else if put_size > stored_size {
             demand.effect = demand.effect.max(Effect::Grows);
@@ -231,8 +236,8 @@ fn demands<'a>(
 
 /// Whether the values that a request stores again would use up `written=` even without the largest
 /// of them.
-fn exceeds_write_limit_by_copies(account: &Account, demand: &Demand<'_>) -> bool {
-    let written = account.usage.written + demand.copied - demand.copied_max;
+fn exceeds_write_limit_by_copies(account: &Account, demand: &PrefixDemand<'_>) -> bool {
+    let written = account.usage.written + demand.copied_bytes - demand.copied_bytes_max;
     account.usage.limits.written.is_some_and(|(limit, _)| written >= with_margin(limit))
 }
 
@@ -254,13 +259,13 @@ fn has_headroom(
 ) -> bool {
     let Sharing { members, request_bytes_max } = sharing;
     let usage = &account.usage;
-    let fits = |reserved: u64, used: u64, ceiling: u64| {
-        reserved.saturating_mul(members) < ceiling.saturating_sub(used)
+    let fits = |reserved: u64, used: u64, hard_limit: u64| {
+        reserved.saturating_mul(members) < hard_limit.saturating_sub(used)
     };
     let fits_bytes = |limit: u64| match effect {
         Effect::Creates => fits(reserved.bytes, usage.bytes, limit),
         Effect::Grows => {
-            fits(reserved.bytes, usage.bytes, account.ceiling.unwrap_or(with_margin(limit)))
+            fits(reserved.bytes, usage.bytes, account.hard_limit.unwrap_or(with_margin(limit)))
         }
         Effect::NoGrowth => reserved.bytes < request_bytes_max || fits(reserved.bytes, 0, limit),
     };
@@ -274,8 +279,8 @@ fn has_headroom(
         // A put through any member can enlarge a value before it is stored again.
         let bytes =
             reserved.copies.saturating_mul(request_bytes_max).saturating_add(reserved.bytes);
-        let ceiling = if effect == Effect::Creates { limit } else { with_margin(limit) };
-        fits(bytes, usage.written, ceiling)
+        let hard_limit = if effect == Effect::Creates { limit } else { with_margin(limit) };
+        fits(bytes, usage.written, hard_limit)
     };
     if known_bug!("quota-not-reserved") {
         return true;

@@ -73,9 +73,9 @@ impl Ledger {
     }
 
     #[inline]
-    pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced: Option<Rev>) {
+    pub(super) fn put(&mut self, key: &[u8], size: u32, rev: Rev, replaced_rev: Option<Rev>) {
         let lag = if rev.main > self.counted_revision { self.lag } else { None };
-        self.update_account(key, replaced, |account| {
+        self.update_account(key, replaced_rev, |account| {
             account.add(rev, size);
             if let Some(lag) = lag {
                 account.record_write(size, lag);
@@ -86,11 +86,11 @@ impl Ledger {
     /// Counts a record that a pass over the stored keys has found. A put may have counted it
     /// already.
     pub(super) fn account_stored(&mut self, key: &[u8], size: u32, rev: Rev) {
-        let mut replaced = Some(rev);
+        let mut replaced_rev = Some(rev);
         if known_bug!("quota-counts-key-twice") {
-            replaced = None;
+            replaced_rev = None;
         }
-        self.update_account(key, replaced, |account| {
+        self.update_account(key, replaced_rev, |account| {
             account.add(rev, size);
             account.reset_margin();
         });
@@ -106,23 +106,23 @@ impl Ledger {
         }
     }
 
-    /// Removes the record `replaced`, and lets `add` change the key's account.
+    /// Removes the record `replaced_rev`, and lets `add` change the key's account.
     pub(super) fn update_account(
         &mut self,
         key: &[u8],
-        replaced: Option<Rev>,
+        replaced_rev: Option<Rev>,
         add: impl FnOnce(&mut Account),
     ) {
-        let account = match self.tenants.position(key).or_else(|| self.open_child(key)) {
+        let account = match self.tenants.position(key).or_else(|| self.create_child_account(key)) {
             Some(pos) => Some(self.tenants.at(pos)),
             None => self.parents.get_mut(key),
         };
         let Some(account) = account else { return };
-        let is_removed = replaced.is_some_and(|rev| account.remove(rev));
+        let is_removed = replaced_rev.is_some_and(|rev| account.remove(rev));
         let is_parent = account.usage.scope.is_per_child;
         add(account);
         account.update_level(&mut self.totals);
-        if let Some(rev) = replaced
+        if let Some(rev) = replaced_rev
             && !is_removed
             && !is_parent
         {
@@ -185,7 +185,7 @@ impl Ledger {
     }
 
     #[inline(never)]
-    fn open_child(&mut self, key: &[u8]) -> Option<usize> {
+    fn create_child_account(&mut self, key: &[u8]) -> Option<usize> {
         let child = self.new_child(key)?;
         self.parents.get_mut(key)?.children += 1;
         Some(self.tenants.insert(child))
@@ -202,7 +202,7 @@ impl Ledger {
     /// See [`Account::advance_window`].
     pub(super) fn advance_window(&mut self, since: Duration, now: Duration) {
         let lag = self.lag.unwrap_or_default();
-        let tenants = self.tenants.accounts().len();
+        let tenant_count = self.tenants.accounts().len();
         for accounts in [&mut self.tenants, &mut self.parents] {
             accounts.retain(|account| {
                 if account.usage.written > 0 {
@@ -212,7 +212,7 @@ impl Ledger {
                 !account.is_unused()
             });
         }
-        if self.tenants.accounts().len() != tenants {
+        if self.tenants.accounts().len() != tenant_count {
             self.count_children();
         }
     }

@@ -49,7 +49,10 @@ impl Reader {
         if account.usage.limits.written.is_none() || !is_contended {
             return None;
         }
-        self.current_rev(key).map_or(Some(0), |rev| account.size_of(rev))
+        match self.latest_rev(key) {
+            Some(rev) => account.size_of(rev),
+            None => Some(0),
+        }
     }
 }
 

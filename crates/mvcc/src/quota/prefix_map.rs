@@ -18,15 +18,15 @@ pub(super) struct PrefixMap {
     /// The number of leading bytes that all prefixes have in common, or fewer.
     common_len: usize,
     /// The next eight bytes of each prefix.
-    heads: Vec<u64>,
-    /// A cache of the last position found, indexed by a hash of the key's [`head`]. Apply looks up
-    /// the same keys as admission just did.
+    abbreviated_keys: Vec<u64>,
+    /// A cache of the last position found, indexed by a hash of the abbreviated key. Apply
+    /// looks up the same keys as admission just did.
     hints: Vec<AtomicU32>,
 }
 
 /// The eight bytes after `common_len`, padded with zeros. Their order agrees with that of the keys.
 #[inline]
-fn head(key: &[u8], common_len: usize) -> u64 {
+fn abbreviate(key: &[u8], common_len: usize) -> u64 {
     let rest = key.get(common_len..).unwrap_or_default();
     if rest.len() < 8
         && let Some(last) = key.last_chunk()
@@ -52,28 +52,32 @@ impl PrefixMap {
     /// The position of the account whose prefix `key` begins with.
     #[inline]
     pub(super) fn position(&self, key: &[u8]) -> Option<usize> {
-        let key_head = head(key, self.common_len);
-        let hash = key_head.swap_bytes().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
+        let abbreviated_key = abbreviate(key, self.common_len);
+        let hash = abbreviated_key.swap_bytes().wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 40;
         let hint = self.hints.get(hash as usize & self.hints.len().wrapping_sub(1))?;
         let pos = hint.load(Ordering::Relaxed) as usize;
         // A hint may be outdated, but only one account can match.
         if self.accounts.get(pos).is_some_and(|account| key.starts_with(account.prefix())) {
             return Some(pos);
         }
-        self.search(key, key_head).inspect(|pos| hint.store(*pos as u32, Ordering::Relaxed))
+        self.search(key, abbreviated_key).inspect(|pos| hint.store(*pos as u32, Ordering::Relaxed))
     }
 
     #[inline(never)]
-    fn search(&self, key: &[u8], key_head: u64) -> Option<usize> {
+    fn search(&self, key: &[u8], abbreviated_key: u64) -> Option<usize> {
         let is_match = |pos: &usize| key.starts_with(self.accounts[*pos].prefix());
-        let last = self.heads.partition_point(|head| *head <= key_head).checked_sub(1)?;
+        let last = self
+            .abbreviated_keys
+            .partition_point(|abbreviate| *abbreviate <= abbreviated_key)
+            .checked_sub(1)?;
         if is_match(&last) {
             return Some(last);
         }
-        if self.heads[last] != key_head {
+        if self.abbreviated_keys[last] != abbreviated_key {
             return None;
         }
-        let first = self.heads[..last].partition_point(|head| *head < key_head);
+        let first = self.abbreviated_keys[..last]
+            .partition_point(|abbreviate| *abbreviate < abbreviated_key);
         let offset = self.accounts[first..last].partition_point(|other| other.prefix() <= key);
         (first + offset).checked_sub(1).filter(is_match)
     }
@@ -94,7 +98,7 @@ impl PrefixMap {
     /// Returns the position of the account.
     pub(super) fn insert(&mut self, account: Account) -> usize {
         let pos = self.accounts.partition_point(|other| other.prefix() < account.prefix());
-        self.heads.insert(pos, head(account.prefix(), self.common_len));
+        self.abbreviated_keys.insert(pos, abbreviate(account.prefix(), self.common_len));
         self.accounts.insert(pos, Box::new(account));
         self.hints.resize_with(
             (HINTS_PER_ACCOUNT * self.accounts.len()).next_power_of_two(),
@@ -104,26 +108,26 @@ impl PrefixMap {
         let common_len = common_prefix_len(self.accounts[0].prefix(), self.accounts[last].prefix());
         if common_len != self.common_len {
             self.common_len = common_len;
-            self.rebuild_heads();
+            self.rebuild_abbreviated_keys();
         }
         pos
     }
 
     pub(super) fn remove(&mut self, position: usize) {
-        self.heads.remove(position);
+        self.abbreviated_keys.remove(position);
         self.accounts.remove(position);
     }
 
     /// Lets `keep` change each account, and removes those for which it returns false.
     pub(super) fn retain(&mut self, mut keep: impl FnMut(&mut Account) -> bool) {
         self.accounts.retain_mut(|account| keep(account.as_mut()));
-        if self.heads.len() != self.accounts.len() {
-            self.rebuild_heads();
+        if self.abbreviated_keys.len() != self.accounts.len() {
+            self.rebuild_abbreviated_keys();
         }
     }
 
-    fn rebuild_heads(&mut self) {
-        self.heads =
-            self.accounts.iter().map(|other| head(other.prefix(), self.common_len)).collect();
+    fn rebuild_abbreviated_keys(&mut self) {
+        self.abbreviated_keys =
+            self.accounts.iter().map(|other| abbreviate(other.prefix(), self.common_len)).collect();
     }
 }

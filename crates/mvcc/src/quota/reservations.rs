@@ -29,8 +29,8 @@ pub(super) struct WaitQueue {
     copies: AtomicU64,
     waiters: AtomicU64,
     /// The sequence numbers of the writes that are blocked by reservations.
-    blocked: Mutex<BTreeSet<u64>>,
-    moves: AtomicU64,
+    blocked_sequences: Mutex<BTreeSet<u64>>,
+    recheck_count: AtomicU64,
 }
 
 impl WaitQueue {
@@ -50,7 +50,7 @@ impl WaitQueue {
 
     /// Whether no write that is older than the one with this number waits for quota.
     pub(super) fn is_next(&self, sequence: u64) -> bool {
-        self.blocked.lock().first().is_none_or(|first| *first >= sequence)
+        self.blocked_sequences.lock().first().is_none_or(|first| *first >= sequence)
     }
 
     #[inline]
@@ -69,7 +69,7 @@ impl WaitQueue {
 pub(super) struct WaitQueues {
     by_prefix: BTreeMap<Arc<[u8]>, Weak<WaitQueue>>,
     /// The map size at which unused queues are purged.
-    purge_at: usize,
+    purge_at_len: usize,
     last_sequence: u64,
 }
 
@@ -78,9 +78,9 @@ impl WaitQueues {
         if let Some(queue) = self.by_prefix.get(prefix).and_then(Weak::upgrade) {
             return queue;
         }
-        if self.by_prefix.len() >= self.purge_at {
+        if self.by_prefix.len() >= self.purge_at_len {
             self.by_prefix.retain(|_, queue| queue.strong_count() > 0);
-            self.purge_at = 2 * self.by_prefix.len();
+            self.purge_at_len = 2 * self.by_prefix.len();
         }
         let queue = Arc::new(WaitQueue { prefix: Arc::clone(prefix), ..WaitQueue::default() });
         self.by_prefix.insert(Arc::clone(prefix), Arc::downgrade(&queue));
@@ -97,18 +97,18 @@ impl WaitQueues {
 /// The quota reservation of an admitted write. Drop it when the write is applied, or can never be;
 /// see [`Doubts`].
 #[derive(Debug)]
-pub struct Claim(Parts);
+pub struct Claim(ReservationKind);
 
 /// The common case needs no allocation. Both variants are small, because every proposal has a field
 /// for one.
 #[derive(Debug)]
-enum Parts {
+enum ReservationKind {
     Put(Arc<WaitQueue>, u32),
-    Multiple(Box<Multiple>),
+    PerPrefix(Box<PerPrefix>),
 }
 
 #[derive(Debug)]
-struct Multiple(Vec<(Arc<WaitQueue>, Reservation)>);
+struct PerPrefix(Vec<(Arc<WaitQueue>, Reservation)>);
 
 #[inline]
 fn put_reservation(size: u32) -> Reservation {
@@ -119,12 +119,12 @@ impl Claim {
     #[inline]
     pub(super) fn of_put(queue: &Arc<WaitQueue>, size: u32) -> Self {
         queue.adjust(put_reservation(size), AtomicU64::fetch_add);
-        Self(Parts::Put(Arc::clone(queue), size))
+        Self(ReservationKind::Put(Arc::clone(queue), size))
     }
 
     pub(super) fn of(amounts: Vec<(Arc<WaitQueue>, Reservation)>) -> Self {
         amounts.iter().for_each(|(queue, amount)| queue.adjust(*amount, AtomicU64::fetch_add));
-        Self(Parts::Multiple(Box::new(Multiple(amounts))))
+        Self(ReservationKind::PerPrefix(Box::new(PerPrefix(amounts))))
     }
 }
 
@@ -132,8 +132,10 @@ impl Drop for Claim {
     #[inline]
     fn drop(&mut self) {
         match &self.0 {
-            Parts::Put(queue, size) => queue.adjust(put_reservation(*size), AtomicU64::fetch_sub),
-            Parts::Multiple(amounts) => {
+            ReservationKind::Put(queue, size) => {
+                queue.adjust(put_reservation(*size), AtomicU64::fetch_sub)
+            }
+            ReservationKind::PerPrefix(amounts) => {
                 amounts
                     .0
                     .iter()
@@ -148,7 +150,7 @@ impl Drop for Claim {
 #[derive(Debug)]
 pub struct Place {
     queue: Arc<WaitQueue>,
-    number: u64,
+    sequence: u64,
     /// The reservations that block it; `None` if it waits only for an older write.
     blocked_by: Option<Reservation>,
 }
@@ -161,9 +163,9 @@ impl Place {
     ) -> Self {
         queue.waiters.fetch_add(1, Relaxed);
         if blocked_by.is_some() {
-            queue.blocked.lock().insert(sequence);
+            queue.blocked_sequences.lock().insert(sequence);
         }
-        Self { queue, number: sequence, blocked_by }
+        Self { queue, sequence, blocked_by }
     }
 
     /// The prefix for which the write waits.
@@ -174,33 +176,33 @@ impl Place {
 
     /// Leaves the queue in order to be checked again.
     pub(super) fn into_sequence(self) -> u64 {
-        self.queue.moves.fetch_add(1, Relaxed);
-        self.number
+        self.queue.recheck_count.fetch_add(1, Relaxed);
+        self.sequence
     }
 
     /// How often writes that have waited for the prefix were checked again.
     #[must_use]
     pub fn moves(&self) -> u64 {
-        self.queue.moves.load(Relaxed)
+        self.queue.recheck_count.load(Relaxed)
     }
 
     /// The sequence number within the prefix's queue. A caller with several waiting writes checks
     /// them in this order.
     #[must_use]
     pub fn number(&self) -> u64 {
-        self.number
+        self.sequence
     }
 
     /// Whether the write should be checked again.
     #[must_use]
     pub fn is_due(&self) -> bool {
-        self.blocked_by != Some(self.queue.load()) && self.queue.is_next(self.number)
+        self.blocked_by != Some(self.queue.load()) && self.queue.is_next(self.sequence)
     }
 }
 
 impl Drop for Place {
     fn drop(&mut self) {
-        self.queue.blocked.lock().remove(&self.number);
+        self.queue.blocked_sequences.lock().remove(&self.sequence);
         self.queue.waiters.fetch_sub(1, Relaxed);
     }
 }

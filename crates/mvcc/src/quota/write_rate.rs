@@ -26,29 +26,29 @@ pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
 
 /// The written bytes of an account, without those since the last tick.
 #[derive(Debug, Default)]
-pub(super) struct Expiries {
+pub(super) struct SlidingWindow {
     /// Expiry times with their byte counts, in ascending order.
-    ends: VecDeque<(Duration, u64)>,
+    expiring_bytes: VecDeque<(Duration, u64)>,
     pub(super) bytes: u64,
 }
 
-impl Expiries {
-    pub(super) fn add(&mut self, end: Duration, bytes: u64) {
+impl SlidingWindow {
+    pub(super) fn add(&mut self, expires_at: Duration, bytes: u64) {
         self.bytes += bytes;
-        match self.ends.back_mut() {
-            Some((last, sum)) if *last >= end => *sum += bytes,
-            _ => self.ends.push_back((end, bytes)),
+        match self.expiring_bytes.back_mut() {
+            Some((last, sum)) if *last >= expires_at => *sum += bytes,
+            _ => self.expiring_bytes.push_back((expires_at, bytes)),
         }
     }
 
     pub(super) fn change_period(&mut self, old: Duration, new: Duration) {
-        self.ends.iter_mut().for_each(|(end, _)| *end = (*end + new).saturating_sub(old));
+        self.expiring_bytes.iter_mut().for_each(|(end, _)| *end = (*end + new).saturating_sub(old));
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        while let Some(&(_, bytes)) = self.ends.front().filter(|(end, _)| *end <= now) {
+        while let Some(&(_, bytes)) = self.expiring_bytes.front().filter(|(end, _)| *end <= now) {
             self.bytes -= bytes;
-            self.ends.pop_front();
+            self.expiring_bytes.pop_front();
         }
     }
 }
@@ -56,10 +56,10 @@ impl Expiries {
 /// The cap on one step's bytes when a checkpoint is loaded, so that no sum overflows.
 const STEP_BYTES_MAX: u64 = 1 << 40;
 /// Encodes an unknown lag in a checkpoint.
-const UNKNOWN: u64 = u64::MAX;
+const UNKNOWN_LAG: u64 = u64::MAX;
 
 fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(UNKNOWN)
+    u64::try_from(time.as_millis()).unwrap_or(UNKNOWN_LAG)
 }
 
 fn read_u64(rest: &mut &[u8]) -> Option<u64> {
@@ -68,14 +68,20 @@ fn read_u64(rest: &mut &[u8]) -> Option<u64> {
     Some(u64::from_be_bytes(*number))
 }
 
-/// Loads a checkpoint into the accounts. Returns its revision, and how long ago the member was last
-/// up to date.
-fn load(
+/// The position in the write history at which a checkpoint was saved.
+struct CheckpointPosition {
+    revision: i64,
+    /// How long ago the member was last up to date.
+    lag: Duration,
+}
+
+/// Loads a checkpoint into the accounts. Returns `None` if it is corrupted.
+fn load_checkpoint(
     ledger: &mut Ledger,
     checkpoint: &[u8],
     now: Duration,
     unix_time: Duration,
-) -> Option<(i64, Duration)> {
+) -> Option<CheckpointPosition> {
     let (mut rest, checksum) = checkpoint.split_last_chunk::<4>()?;
     if crc32c::crc32c(rest) != u32::from_be_bytes(*checksum) {
         return None;
@@ -98,13 +104,13 @@ fn load(
                 if let Some(period) = account.usage.limits.period()
                     && account.prefix() == prefix
                 {
-                    account.expiries.add(now + remaining.min(period), bytes);
+                    account.write_window.add(now + remaining.min(period), bytes);
                     account.usage.written += bytes;
                 }
             });
         }
     }
-    Some((revision, lag))
+    Some(CheckpointPosition { revision, lag })
 }
 
 impl Store {
@@ -118,13 +124,13 @@ impl Store {
         self.quota_maintenance.advance_window(quotas, now);
         let ledger = quotas.ledger.read();
         let revision = self.revision().max(ledger.counted_revision).cast_unsigned();
-        let header = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN, millis)];
+        let header = [millis(unix_time), revision, ledger.lag.map_or(UNKNOWN_LAG, millis)];
         let mut checkpoint: Vec<u8> = header.map(u64::to_be_bytes).concat();
-        for account in ledger.accounts().filter(|account| account.expiries.bytes > 0) {
+        for account in ledger.accounts().filter(|account| account.write_window.bytes > 0) {
             checkpoint.extend((account.prefix().len() as u64).to_be_bytes());
             checkpoint.extend(account.prefix());
-            checkpoint.extend((account.expiries.ends.len() as u64).to_be_bytes());
-            for (end, bytes) in &account.expiries.ends {
+            checkpoint.extend((account.write_window.expiring_bytes.len() as u64).to_be_bytes());
+            for (end, bytes) in &account.write_window.expiring_bytes {
                 checkpoint.extend(millis(end.saturating_sub(now)).to_be_bytes());
                 checkpoint.extend(bytes.to_be_bytes());
             }
@@ -138,7 +144,7 @@ impl Store {
     /// `now` on both clocks. The writes that only the snapshot has do not count, because their age
     /// is not known.
     pub fn inherit_written(&mut self, checkpoint: &[u8], now: Duration) {
-        self.reader.shared.quotas.update(|ledger| load(ledger, checkpoint, now, now));
+        self.reader.shared.quotas.update(|ledger| load_checkpoint(ledger, checkpoint, now, now));
     }
 
     /// Continues from the checkpoint of the member's last run, once the quotas are set. The writes
@@ -154,8 +160,8 @@ impl Store {
         if !self.limits_writes() {
             return true;
         }
-        let loaded = quotas.update(|ledger| load(ledger, checkpoint, now, unix_time));
-        let Some((revision, lag)) = loaded else { return false };
+        let loaded = quotas.update(|ledger| load_checkpoint(ledger, checkpoint, now, unix_time));
+        let Some(CheckpointPosition { revision, lag }) = loaded else { return false };
         let is_recent = quotas.update(|ledger| {
             ledger.lag = Some(lag);
             ledger.counted_revision = revision;

@@ -1,7 +1,7 @@
 //! Sorts a batch of [`IndexEntry`]s by key. Comparing whole keys would take most of the startup
 //! time, so they are sorted by eight-byte digits, most significant first.
 
-use super::run::{IndexEntry, Run};
+use super::run::{IndexEntry, SortedRun};
 use crate::index::common_prefix_len;
 
 /// Records in revision order.
@@ -40,9 +40,9 @@ impl Batch {
     }
 
     /// Empties the batch, and returns its records sorted by key, then by revision.
-    pub(super) fn take_sorted(&mut self) -> Run {
+    pub(super) fn take_sorted(&mut self) -> SortedRun {
         self.sort();
-        let run = Run::new(self.key_refs.drain(..).map(|key_ref| {
+        let run = SortedRun::new(self.key_refs.drain(..).map(|key_ref| {
             let start = key_ref.start as usize;
             let len = key_ref.len as usize;
             (&self.records[start..start + len + usize::from(self.records[start - 1])], len)
@@ -55,9 +55,9 @@ impl Batch {
         // The ranges still to be sorted, each with the length of its keys' common prefix. An
         // explicit stack avoids deep recursion on long keys, which clients control.
         let mut pending = vec![(0, self.key_refs.len(), 0)];
-        while let Some((start, end, from)) = pending.pop() {
+        while let Some((start, end, known_prefix_len)) = pending.pop() {
             let range = &mut self.key_refs[start..end];
-            let Some(prefix_len) = range_prefix_len(&self.records, range, from) else {
+            let Some(prefix_len) = range_prefix_len(&self.records, range, known_prefix_len) else {
                 range.sort_unstable_by_key(|key_ref| key_ref.start);
                 continue;
             };
@@ -83,24 +83,24 @@ impl KeyRef {
     }
 }
 
-/// The length of the common prefix of the keys in `range`, which is known to be at least `from`.
-/// `None` if all keys are equal.
-fn range_prefix_len(records: &[u8], range: &[KeyRef], from: usize) -> Option<usize> {
-    let first = &range.first()?.key(records)[from..];
+/// The length of the common prefix of the keys in `range`, which is known to be at least
+/// `known_prefix_len`. `None` if all keys are equal.
+fn range_prefix_len(records: &[u8], range: &[KeyRef], known_prefix_len: usize) -> Option<usize> {
+    let first = &range.first()?.key(records)[known_prefix_len..];
     let mut prefix_len = first.len();
     let mut are_all_equal = true;
     for key_ref in range {
-        let key = &key_ref.key(records)[from..];
+        let key = &key_ref.key(records)[known_prefix_len..];
         prefix_len = common_prefix_len(&first[..prefix_len], key);
         are_all_equal &= prefix_len == first.len() && prefix_len == key.len();
     }
-    (!are_all_equal).then_some(from + prefix_len)
+    if are_all_equal { None } else { Some(known_prefix_len + prefix_len) }
 }
 
 /// Packs the next seven bytes of `key`, plus the remaining length capped at 8, into a `u64` that
 /// sorts in the same order as the keys, as far as it goes.
-fn sort_digit(key: &[u8], from: usize) -> u64 {
-    let rest = key.get(from..).unwrap_or_default();
+fn sort_digit(key: &[u8], known_prefix_len: usize) -> u64 {
+    let rest = key.get(known_prefix_len..).unwrap_or_default();
     if let Some(bytes) = rest.first_chunk() {
         return (u64::from_be_bytes(*bytes) & !0xff) | 8;
     }

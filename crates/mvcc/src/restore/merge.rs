@@ -6,7 +6,7 @@
 
 use std::hint::select_unpredictable;
 
-use super::run::{IndexEntry, Run};
+use super::run::{IndexEntry, SortedRun};
 use crate::index::common_prefix_len;
 
 /// Keys are coded in columns of this many bytes.
@@ -17,8 +17,8 @@ const EXHAUSTED_CODE: u64 = u64::MAX;
 
 /// The records of several runs in key order. Records of the same key come in the order of their
 /// runs.
-pub(super) struct Merge {
-    runs: Vec<Run>,
+pub(super) struct KWayMerge {
+    runs: Vec<SortedRun>,
     /// The loser of each match, coded against the winner of that match. Node `n` is the parent of
     /// `2n` and `2n + 1`, and run `r` is node `runs.len() + r`.
     losers: Vec<Candidate>,
@@ -32,9 +32,9 @@ struct Candidate {
     run: usize,
 }
 
-impl Merge {
+impl KWayMerge {
     /// Begins to merge at least one run.
-    pub(super) fn new(runs: Vec<Run>) -> Self {
+    pub(super) fn new(runs: Vec<SortedRun>) -> Self {
         let losers = vec![Candidate::default(); runs.len()];
         let mut merge = Self { runs, losers, winner: Candidate::default() };
         merge.winner = merge.build_subtree(1);
@@ -84,9 +84,10 @@ impl Merge {
     }
 
     fn advance(&mut self, run: usize) -> Candidate {
-        let shared = self.runs[run].advance();
+        let shared_len = self.runs[run].advance();
         Candidate {
-            code: shared.map_or(EXHAUSTED_CODE, |shared| code(&self.runs[run].key, shared)),
+            code: shared_len
+                .map_or(EXHAUSTED_CODE, |shared_len| code(&self.runs[run].key, shared_len)),
             run,
         }
     }
@@ -105,22 +106,22 @@ impl Merge {
     #[cold]
     fn compare_keys(&self, a: Candidate, b: Candidate) -> (Candidate, Candidate) {
         let key = |candidate: Candidate| self.runs[candidate.run].key.as_slice();
-        let shared = common_prefix_len(key(a), key(b));
-        let a_wins = (key(a).get(shared), a.run) < (key(b).get(shared), b.run);
+        let shared_len = common_prefix_len(key(a), key(b));
+        let a_wins = (key(a).get(shared_len), a.run) < (key(b).get(shared_len), b.run);
         let (winner, loser) = if a_wins { (a, b) } else { (b, a) };
-        (winner, Candidate { code: code(key(loser), shared), ..loser })
+        (winner, Candidate { code: code(key(loser), shared_len), ..loser })
     }
 }
 
-/// The code of `key` against a key that is not greater and has the same first `shared` bytes. From
-/// the highest bit: the inverted number of the column (29 bits, since a key is shorter than 2 GiB),
-/// its bytes (32), and their count (3).
+/// The code of `key` against a key that is not greater and has the same first `shared_len` bytes.
+/// From the highest bit: the inverted number of the column (29 bits, since a key is shorter than 2
+/// GiB), its bytes (32), and their count (3).
 #[inline]
-fn code(key: &[u8], shared: usize) -> u64 {
-    if shared == key.len() {
+fn code(key: &[u8], shared_len: usize) -> u64 {
+    if shared_len == key.len() {
         return EQUAL_CODE;
     }
-    let column = shared / COLUMN_BYTES;
+    let column = shared_len / COLUMN_BYTES;
     let rest = &key[column * COLUMN_BYTES..];
     let padded = || std::array::from_fn(|at| rest.get(at).copied().unwrap_or(0));
     let bytes = u32::from_be_bytes(rest.first_chunk().copied().unwrap_or_else(padded));
@@ -158,10 +159,10 @@ mod tests {
                 }
                 runs.push(batch.take_sorted());
             }
-            let mut merge = Merge::new(runs);
-            for (key, rows) in expected {
-                prop_assert_eq!(merge.peek(), Some((key.as_slice(), rows[0])));
-                prop_assert_eq!(merge.take_key().collect::<Vec<_>>(), rows);
+            let mut merge = KWayMerge::new(runs);
+            for (key, entries) in expected {
+                prop_assert_eq!(merge.peek(), Some((key.as_slice(), entries[0])));
+                prop_assert_eq!(merge.take_key().collect::<Vec<_>>(), entries);
             }
             prop_assert_eq!(merge.peek(), None);
         }

@@ -34,7 +34,7 @@ impl IndexEntry {
 }
 
 /// Sorted records that are read once.
-pub(super) struct Run {
+pub(super) struct SortedRun {
     /// The current record and its key; `None` before the first record and after the last.
     pub(super) entry: Option<IndexEntry>,
     pub(super) key: Vec<u8>,
@@ -44,7 +44,7 @@ pub(super) struct Run {
     remaining_blocks: std::vec::IntoIter<Vec<u8>>,
 }
 
-impl Run {
+impl SortedRun {
     /// Each item is a key followed by its packed record, and the length of the key.
     pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], usize)>) -> Self {
         let mut blocks = Vec::new();
@@ -52,10 +52,10 @@ impl Run {
         let mut previous: &[u8] = b"";
         for (record, key_len) in sorted {
             let key = &record[..key_len];
-            let shared = common_prefix_len(previous, key);
-            varint::put(&mut block, shared as u64);
-            varint::put(&mut block, (key.len() - shared) as u64);
-            block.extend_from_slice(&record[shared..]);
+            let shared_len = common_prefix_len(previous, key);
+            varint::put(&mut block, shared_len as u64);
+            varint::put(&mut block, (key.len() - shared_len) as u64);
+            block.extend_from_slice(&record[shared_len..]);
             previous = key;
             if block.len() >= BLOCK_BYTES {
                 // A clone has no spare capacity.
@@ -78,13 +78,13 @@ impl Run {
             self.offset = 0;
         }
         let mut bytes = &self.block[self.offset..];
-        let shared = varint::take(&mut bytes) as usize;
+        let shared_len = varint::take(&mut bytes) as usize;
         let len = varint::take(&mut bytes) as usize;
         let (rest, mut bytes) = bytes.split_at(len);
-        self.key.truncate(shared);
+        self.key.truncate(shared_len);
         self.key.extend_from_slice(rest);
         self.entry = Some(IndexEntry::unpack(&mut bytes));
         self.offset = self.block.len() - bytes.len();
-        Some(shared)
+        Some(shared_len)
     }
 }

@@ -10,8 +10,8 @@ use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::group::Group;
-use super::pass::{Pass, ScanResult, WATCHERS_MAX, WatcherEvents};
+use super::group::WatcherGroup;
+use super::pass::{ScanResult, SyncPass, WATCHERS_MAX, WatcherEvents};
 use super::shared_scan::{RECENT_REVISIONS, TIERS};
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Kind, Response};
@@ -43,20 +43,26 @@ impl Hub {
     /// Makes one pass, for the next tier or part of the queue that has watchers.
     fn serve_next_group(&mut self, now: Duration, out: &mut Vec<Response>) -> Result<(), Error> {
         let reader = self.reader.clone();
-        let _guard = reader.shared.enter();
-        let compact = reader.compact_revision();
+        let _guard = reader.shared.read_guard();
+        let compact_rev = reader.compact_revision();
         self.resume_next_stream();
-        self.cancel_all_compacted(compact, out);
-        let recent = (self.revision - RECENT_REVISIONS, 0);
+        self.cancel_all_compacted(compact_rev, out);
+        let recent_start = (self.revision - RECENT_REVISIONS, 0);
         for _ in 0..GROUPS {
-            self.group = (self.group + 1) % GROUPS;
-            match self.group {
-                RECENT_GROUP if self.queue.last().is_some_and(|last| *last >= recent) => {
-                    return self.serve_queue(Bound::Included(recent), compact, out).map(drop);
+            self.last_served_group = (self.last_served_group + 1) % GROUPS;
+            match self.last_served_group {
+                RECENT_GROUP
+                    if self.unsynced_queue.last().is_some_and(|last| *last >= recent_start) =>
+                {
+                    return self
+                        .serve_queue(Bound::Included(recent_start), compact_rev, out)
+                        .map(drop);
                 }
-                QUEUE_GROUP if !self.queue.is_empty() => return self.continue_round(compact, out),
+                QUEUE_GROUP if !self.unsynced_queue.is_empty() => {
+                    return self.continue_round(compact_rev, out);
+                }
                 tier if self.tiers.is_ready(tier) => {
-                    return self.advance_scan(tier, now, compact, out);
+                    return self.advance_scan(tier, now, compact_rev, out);
                 }
                 _ => {}
             }
@@ -66,33 +72,36 @@ impl Hub {
 
     /// Cancels all watchers that wait for a compacted revision. There is no limit for one pass,
     /// because these watchers can never catch up.
-    fn cancel_all_compacted(&mut self, compact: i64, out: &mut Vec<Response>) {
-        while let Some(watcher) = self.tiers.first_below(compact) {
+    fn cancel_all_compacted(&mut self, compact_rev: i64, out: &mut Vec<Response>) {
+        while let Some(watcher) = self.tiers.first_below(compact_rev) {
             self.detach(watcher);
             self.enqueue(watcher);
         }
-        while let Some(&(min_revision, watcher)) = self.queue.first()
-            && min_revision < compact
+        while let Some(&(min_revision, watcher)) = self.unsynced_queue.first()
+            && min_revision < compact_rev
         {
             self.detach(watcher);
             if self.is_full(self.watchers[watcher].stream) {
                 self.stall(watcher);
             } else {
-                self.cancel_compacted(watcher, compact, out);
+                self.cancel_compacted(watcher, compact_rev, out);
             }
         }
     }
 
     /// A round goes through the queue from the lowest awaited revision to the one that the hub had
     /// when the round began. So every watcher is served, however many join.
-    fn continue_round(&mut self, compact: i64, out: &mut Vec<Response>) -> Result<(), Error> {
-        let next = self.queue.range((Bound::Excluded(self.cursor), Bound::Unbounded)).next();
-        if next.is_none_or(|(min_revision, _)| *min_revision > self.round_end) {
-            self.cursor = (0, 0);
-            self.round_end = self.revision;
+    fn continue_round(&mut self, compact_rev: i64, out: &mut Vec<Response>) -> Result<(), Error> {
+        let next = self
+            .unsynced_queue
+            .range((Bound::Excluded(self.queue_cursor), Bound::Unbounded))
+            .next();
+        if next.is_none_or(|(min_revision, _)| *min_revision > self.round_end_rev) {
+            self.queue_cursor = (0, 0);
+            self.round_end_rev = self.revision;
         }
-        let last = self.serve_queue(Bound::Excluded(self.cursor), compact, out)?;
-        self.cursor = last.unwrap_or(self.cursor);
+        let last = self.serve_queue(Bound::Excluded(self.queue_cursor), compact_rev, out)?;
+        self.queue_cursor = last.unwrap_or(self.queue_cursor);
         Ok(())
     }
 
@@ -101,55 +110,58 @@ impl Hub {
     fn serve_queue(
         &mut self,
         after: Bound<(i64, WatcherKey)>,
-        compact: i64,
+        compact_rev: i64,
         out: &mut Vec<Response>,
     ) -> Result<Option<(i64, WatcherKey)>, Error> {
-        let next = self.queue.range((after, Bound::Unbounded)).take(WATCHERS_MAX).copied();
-        let (full, mut selected): (Vec<_>, Vec<_>) =
+        let next = self.unsynced_queue.range((after, Bound::Unbounded)).take(WATCHERS_MAX).copied();
+        let (blocked_watchers, mut selected_watchers): (Vec<_>, Vec<_>) =
             next.partition(|(_, watcher)| self.is_full(self.watchers[*watcher].stream));
-        for (_, watcher) in full {
+        for (_, watcher) in blocked_watchers {
             self.detach(watcher);
             self.stall(watcher);
         }
-        let Some(&(first, slowest)) = selected.first() else { return Ok(None) };
-        let mut group = Group::default();
-        for (_, watcher) in &selected {
+        let Some(&(first_revision, slowest_watcher)) = selected_watchers.first() else {
+            return Ok(None);
+        };
+        let mut group = WatcherGroup::default();
+        for (_, watcher) in &selected_watchers {
             group.add(&self.watchers[*watcher].keys, *watcher);
         }
-        let fragment = selected.iter().all(|(_, watcher)| self.watchers[*watcher].fragment);
-        let scanned = Pass::new(self, compact, &group, fragment).walk(first);
+        let fragment =
+            selected_watchers.iter().all(|(_, watcher)| self.watchers[*watcher].fragment);
+        let scan_result = SyncPass::new(self, compact_rev, &group, fragment).walk(first_revision);
         let Some(ScanResult { end, events, watcher_events, .. }) =
-            self.check_scan_result(scanned, slowest, out)?
+            self.check_scan_result(scan_result, slowest_watcher, out)?
         else {
             return Ok(None);
         };
-        let served = self.deliver(&events, watcher_events, end, out);
-        selected.retain(|(min_revision, _)| *min_revision < end);
-        selected.retain(|(_, watcher)| self.watchers[*watcher].state == SyncState::Queued);
-        for entry in &selected {
+        let served_watchers = self.deliver(&events, watcher_events, end, out);
+        selected_watchers.retain(|(min_revision, _)| *min_revision < end);
+        selected_watchers.retain(|(_, watcher)| self.watchers[*watcher].state == SyncState::Queued);
+        for entry in &selected_watchers {
             let (_, watcher) = *entry;
             self.detach(watcher);
             self.watchers[watcher].min_revision = end;
-            if end <= self.revision && served.binary_search(entry).is_ok() {
+            if end <= self.revision && served_watchers.binary_search(entry).is_ok() {
                 self.enqueue(watcher);
             } else {
                 self.sync_or_join_scan(watcher);
             }
         }
-        Ok(selected.last().copied())
+        Ok(selected_watchers.last().copied())
     }
 
-    /// The result of a pass, if it is usable. If the pass hit corruption, the `slowest` watcher
+    /// The result of a pass, if it is usable. If the pass hit corruption, the `slowest_watcher`
     /// is cancelled.
     pub(super) fn check_scan_result(
         &mut self,
-        scanned: Result<ScanResult, Error>,
-        slowest: WatcherKey,
+        scan_result: Result<ScanResult, Error>,
+        slowest_watcher: WatcherKey,
         out: &mut Vec<Response>,
     ) -> Result<Option<ScanResult>, Error> {
-        let result = scanned.inspect_err(|error| {
+        let result = scan_result.inspect_err(|error| {
             self.reader.record_error(error);
-            self.cancel_watcher(slowest, Kind::Damaged, out);
+            self.cancel_watcher(slowest_watcher, Kind::Damaged, out);
         })?;
         #[cfg(test)]
         {
@@ -157,7 +169,7 @@ impl Hub {
         }
         // The events of a retired store may lack their previous values. The watchers catch up from
         // the next store.
-        Ok((!self.reader.is_retired()).then_some(result))
+        Ok(if self.reader.is_retired() { None } else { Some(result) })
     }
 
     /// Sends the events of a pass that has read all revisions below `end`, and stalls the watchers
@@ -173,11 +185,11 @@ impl Hub {
         watcher_events
             .sort_by_key(|entry| (self.watchers[entry.watcher].min_revision, entry.watcher));
         let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
-        let mut served = Vec::new();
-        for WatcherEvents { watcher, first, event_indexes } in watcher_events {
+        let mut served_watchers = Vec::new();
+        for WatcherEvents { watcher, first_revision, event_indexes } in watcher_events {
             if self.is_full(self.watchers[watcher].stream) {
                 self.detach(watcher);
-                self.watchers[watcher].min_revision = first;
+                self.watchers[watcher].min_revision = first_revision;
                 self.stall(watcher);
                 continue;
             }
@@ -187,8 +199,8 @@ impl Hub {
             // DIFF(etcd): etcd reports its current revision even if more events follow. Clients
             // that resume after the header's revision would lose those.
             self.respond_events(watcher, end - 1, Arc::clone(slice), out);
-            served.push((self.watchers[watcher].min_revision, watcher));
+            served_watchers.push((self.watchers[watcher].min_revision, watcher));
         }
-        served
+        served_watchers
     }
 }

@@ -23,12 +23,12 @@ impl Hub {
         }
         self.revision = batch.revision;
         if let [event] = &batch.events[..] {
-            let mut matched = std::mem::take(&mut self.matched);
-            self.synced.find(event.key(), &mut matched);
-            for watcher in matched.drain(..) {
+            let mut matched_watchers = std::mem::take(&mut self.matched_watchers);
+            self.synced.find(event.key(), &mut matched_watchers);
+            for watcher in matched_watchers.drain(..) {
                 self.send_new(watcher, batch, &batch.events, out);
             }
-            self.matched = matched;
+            self.matched_watchers = matched_watchers;
         } else {
             self.notify_many(batch, out);
         }
@@ -37,16 +37,16 @@ impl Hub {
 
     /// Delivers a batch of several events. Each watcher gets its events in one response.
     fn notify_many(&mut self, batch: &EventBatch, out: &mut Vec<Response>) {
-        let mut matched = std::mem::take(&mut self.matched);
-        let mut hits = std::mem::take(&mut self.hits);
+        let mut matched_watchers = std::mem::take(&mut self.matched_watchers);
+        let mut watcher_event_pairs = std::mem::take(&mut self.watcher_event_pairs);
         for (index, event) in batch.events.iter().enumerate() {
-            self.synced.find(event.key(), &mut matched);
-            hits.extend(matched.drain(..).map(|watcher| (watcher, index)));
+            self.synced.find(event.key(), &mut matched_watchers);
+            watcher_event_pairs.extend(matched_watchers.drain(..).map(|watcher| (watcher, index)));
         }
-        hits.sort_unstable();
+        watcher_event_pairs.sort_unstable();
         // Watchers of the same keys get the same events, so they share one slice.
         let mut slices: BTreeMap<Vec<usize>, Arc<Vec<Event>>> = BTreeMap::new();
-        for watcher_hits in hits.chunk_by(|(a, _), (b, _)| a == b) {
+        for watcher_hits in watcher_event_pairs.chunk_by(|(a, _), (b, _)| a == b) {
             let (watcher, _) = watcher_hits[0];
             if watcher_hits.len() == batch.events.len() {
                 self.send_new(watcher, batch, &batch.events, out);
@@ -58,9 +58,9 @@ impl Hub {
             });
             self.send_new(watcher, batch, &Arc::clone(events), out);
         }
-        hits.clear();
-        self.hits = hits;
-        self.matched = matched;
+        watcher_event_pairs.clear();
+        self.watcher_event_pairs = watcher_event_pairs;
+        self.matched_watchers = matched_watchers;
     }
 
     /// Sends a synced watcher its events of `batch`, unless it starts at a later revision or
@@ -80,8 +80,8 @@ impl Hub {
         if starts_later {
             return;
         }
-        let filtered = events.iter().filter(|event| watcher.filters_out(event.kind)).count();
-        if filtered < events.len() {
+        let filtered_count = events.iter().filter(|event| watcher.filters_out(event.kind)).count();
+        if filtered_count < events.len() {
             let is_full = self.streams[watcher.stream].is_full(&self.options, &self.pool);
             if is_full || (watcher.prev_kv && !batch.with_prev) {
                 watcher.min_revision = batch.revision;
@@ -92,7 +92,7 @@ impl Hub {
                 self.enqueue(key);
                 return;
             }
-            let events = if filtered == 0 {
+            let events = if filtered_count == 0 {
                 Arc::clone(events)
             } else {
                 Arc::new(

@@ -15,14 +15,14 @@ pub(crate) enum Keys {
 
 /// A group of watchers, each a number, indexed by their keys.
 #[derive(Debug, Default)]
-pub(crate) struct Group {
+pub(crate) struct WatcherGroup {
     singles: BTreeMap<Box<[u8]>, Vec<usize>>,
     ranges: IntervalMap<Vec<usize>>,
 }
 
-impl Group {
+impl WatcherGroup {
     /// Adds a watcher. Returns its position among the watchers of the same keys, which
-    /// [`Group::remove`] needs.
+    /// [`WatcherGroup::remove`] needs.
     pub(crate) fn add(&mut self, keys: &Keys, watcher: usize) -> usize {
         let watchers = match keys {
             Keys::Single(key) => match self.singles.get_mut(key) {
@@ -54,11 +54,11 @@ impl Group {
         moved
     }
 
-    /// Appends the watchers of `key` to `matched`.
-    pub(crate) fn find(&self, key: &[u8], matched: &mut Vec<usize>) {
+    /// Appends the watchers of `key` to `matched_watchers`.
+    pub(crate) fn find(&self, key: &[u8], matched_watchers: &mut Vec<usize>) {
         if let Some(watchers) = self.singles.get(key) {
-            matched.extend_from_slice(watchers);
+            matched_watchers.extend_from_slice(watchers);
         }
-        self.ranges.stab(key, |watchers| matched.extend_from_slice(watchers));
+        self.ranges.stab(key, |watchers| matched_watchers.extend_from_slice(watchers));
     }
 }

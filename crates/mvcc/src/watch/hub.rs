@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use known_bugs::known_bug;
 use slab::Slab;
 
-use super::group::{Group, Keys};
+use super::group::{Keys, WatcherGroup};
 use super::interval::End;
 use super::pool::MemoryPool;
 use super::progress::Progress;
@@ -30,31 +30,31 @@ pub struct Hub {
     pub(super) streams: Slab<Stream>,
     pub(super) stream_keys: BTreeMap<StreamId, StreamKey>,
     /// The synced watchers.
-    pub(super) synced: Group,
+    pub(super) synced: WatcherGroup,
     /// The scans, with the watchers that catch up in them.
     pub(super) tiers: LagTiers,
     /// The other watchers that are behind and not stalled, ordered by the first revision that they
     /// lack.
-    pub(super) queue: BTreeSet<(i64, WatcherKey)>,
-    /// The position in `queue` up to which the present round has served it, and the revision at
-    /// which that round ends.
-    pub(super) cursor: (i64, WatcherKey),
-    pub(super) round_end: i64,
+    pub(super) unsynced_queue: BTreeSet<(i64, WatcherKey)>,
+    /// The position in `unsynced_queue` up to which the present round has served it, and the
+    /// revision at which that round ends.
+    pub(super) queue_cursor: (i64, WatcherKey),
+    pub(super) round_end_rev: i64,
     /// The tier or part of the queue that was served last.
-    pub(super) group: usize,
+    pub(super) last_served_group: usize,
     /// The streams that have drained and still have stalled watchers, and the last one whose
     /// watchers have resumed.
-    pub(super) resuming: BTreeSet<StreamKey>,
-    pub(super) last_resumed: StreamKey,
+    pub(super) resuming_streams: BTreeSet<StreamKey>,
+    pub(super) last_resumed_stream: StreamKey,
     /// The number of stalled watchers.
-    pub(super) stalled: usize,
+    pub(super) stalled_watchers: usize,
     /// The number of events in unacknowledged responses.
     pub(super) pending_events: usize,
     pub(super) progress: Progress,
     /// Buffers of [`Hub::notify`], kept so that it allocates nothing: the watchers of one event,
     /// and pairs of a watcher and the number of an event.
-    pub(super) matched: Vec<WatcherKey>,
-    pub(super) hits: Vec<(WatcherKey, usize)>,
+    pub(super) matched_watchers: Vec<WatcherKey>,
+    pub(super) watcher_event_pairs: Vec<(WatcherKey, usize)>,
     #[cfg(test)]
     pub(super) steps: super::tests::Steps,
 }
@@ -74,19 +74,19 @@ impl Hub {
             watchers: Slab::new(),
             streams: Slab::new(),
             stream_keys: BTreeMap::new(),
-            synced: Group::default(),
+            synced: WatcherGroup::default(),
             tiers: LagTiers::default(),
-            queue: BTreeSet::new(),
-            cursor: (0, 0),
-            round_end: 0,
-            group: 0,
-            resuming: BTreeSet::new(),
-            last_resumed: 0,
-            stalled: 0,
+            unsynced_queue: BTreeSet::new(),
+            queue_cursor: (0, 0),
+            round_end_rev: 0,
+            last_served_group: 0,
+            resuming_streams: BTreeSet::new(),
+            last_resumed_stream: 0,
+            stalled_watchers: 0,
             pending_events: 0,
             progress: Progress::default(),
-            matched: Vec::new(),
-            hits: Vec::new(),
+            matched_watchers: Vec::new(),
+            watcher_event_pairs: Vec::new(),
             #[cfg(test)]
             steps: super::tests::Steps::default(),
         }
@@ -104,7 +104,9 @@ impl Hub {
         Stats {
             streams: self.streams.len(),
             watchers: self.watchers.len(),
-            slow_watchers: self.tiers.watchers() + self.queue.len() + self.stalled,
+            slow_watchers: self.tiers.watchers()
+                + self.unsynced_queue.len()
+                + self.stalled_watchers,
             pending_events: self.pending_events,
         }
     }
@@ -126,7 +128,8 @@ impl Hub {
             let (Keys::Single(key) | Keys::Range(key, _)) = &watcher.keys;
             key[..key.len().min(key_bytes_max)].to_vec()
         });
-        (keys.collect(), (end < self.watchers.capacity()).then_some(end))
+        let next_position = if end < self.watchers.capacity() { Some(end) } else { None };
+        (keys.collect(), next_position)
     }
 
     /// Handles a command. A stream begins with its first [`Command::Create`]; other commands for an
@@ -143,16 +146,16 @@ impl Hub {
 
     fn create(&mut self, create: Create, out: &mut Vec<Response>) {
         let stream = self.find_or_add_stream(create.stream);
-        let current = self.reader.current_revision();
+        let current_rev = self.reader.current_revision();
         match self.check_create(stream, &create) {
             Ok((watch_id, keys)) => {
-                self.respond(stream, watch_id, current, Kind::Created, out);
-                let watcher = self.add_watcher(stream, watch_id, keys, current, create);
+                self.respond(stream, watch_id, current_rev, Kind::Created, out);
+                let watcher = self.add_watcher(stream, watch_id, keys, current_rev, create);
                 // The permission may have changed since the RPC layer checked it.
                 self.cancel_unless_permitted(watcher, out);
             }
             Err(rejection) => {
-                self.respond(stream, NO_WATCHER, current, Kind::Refused(rejection), out)
+                self.respond(stream, NO_WATCHER, current_rev, Kind::Refused(rejection), out)
             }
         }
     }
@@ -193,14 +196,14 @@ impl Hub {
         stream: StreamKey,
         watch_id: i64,
         keys: Keys,
-        current: i64,
+        current_rev: i64,
         create: Create,
     ) -> WatcherKey {
         // Without a start revision, a watcher starts after the store's revision, not after the
         // hub's, which may be older: the client gets the store's revision with the `created`
         // response.
         let mut min_revision = match create.start_revision {
-            0 => current + 1,
+            0 => current_rev + 1,
             start => start,
         };
         if known_bug!("new-watcher-gets-old-events") && create.start_revision == 0 {
@@ -256,8 +259,8 @@ impl Hub {
         self.streams[stream].watchers.remove(&watch_id);
         self.remove_watcher(key);
         self.retry_progress(stream);
-        let current = self.reader.current_revision();
-        self.respond(stream, watch_id, current, reason, out);
+        let current_rev = self.reader.current_revision();
+        self.respond(stream, watch_id, current_rev, reason, out);
     }
 
     fn close(&mut self, stream: StreamId) {
@@ -267,7 +270,7 @@ impl Hub {
         for watcher in std::mem::take(&mut self.streams[key].watchers).into_values() {
             self.remove_watcher(watcher);
         }
-        self.resuming.remove(&key);
+        self.resuming_streams.remove(&key);
         let mut stream = self.streams.remove(key);
         self.pending_events -= stream.acknowledge(u32::MAX, &mut self.pool);
         self.progress.remove_stream(key);
@@ -291,11 +294,11 @@ impl Hub {
         // Otherwise the watchers of a slow stream would switch between stalled and behind all the
         // time.
         let mut may_resume =
-            !stream.stalled.is_empty() && stream.is_drained(&self.options, &self.pool);
+            !stream.stalled_watchers.is_empty() && stream.is_drained(&self.options, &self.pool);
         if known_bug!("slow-watcher-starves") {
             may_resume = false;
         }
-        if may_resume && self.resuming.insert(key) {
+        if may_resume && self.resuming_streams.insert(key) {
             self.resume(key);
         }
         self.respond_to_progress(out);

@@ -313,14 +313,14 @@ mod tests {
                 prop_assert_eq!(map.check(map.root).1, list.len());
             }
             for key in keys {
-                let mut hits = Vec::new();
-                map.stab(&key, |number| hits.push(*number));
+                let mut matches = Vec::new();
+                map.stab(&key, |number| matches.push(*number));
                 let expected: Vec<u32> = list
                     .iter()
                     .filter(|((start, end), _)| **start <= *key && end.is_after(&key))
                     .map(|(_, number)| *number)
                     .collect();
-                prop_assert_eq!(hits, expected);
+                prop_assert_eq!(matches, expected);
             }
         }
     }

@@ -57,10 +57,10 @@ pub struct Outbox {
     /// Responses that wait until the client has read earlier ones. The hub limits their number.
     /// They are not encoded yet, because that would take more memory: watchers share the events in
     /// them.
-    waiting: VecDeque<Response>,
+    queued_responses: VecDeque<Response>,
     /// The responses that went to the connection and are not acknowledged yet, and the bytes of
     /// their events.
-    sent: u32,
+    sent_responses: u32,
     sent_bytes: usize,
     is_ack_urgent: bool,
 }
@@ -69,7 +69,13 @@ impl Outbox {
     /// Creates the empty outbox of a stream.
     #[must_use]
     pub fn new(stream: StreamId) -> Self {
-        Self { stream, waiting: VecDeque::new(), sent: 0, sent_bytes: 0, is_ack_urgent: false }
+        Self {
+            stream,
+            queued_responses: VecDeque::new(),
+            sent_responses: 0,
+            sent_bytes: 0,
+            is_ack_urgent: false,
+        }
     }
 
     /// The stream's ID at the hub.
@@ -84,11 +90,11 @@ impl Outbox {
     #[must_use]
     #[inline]
     pub fn offer(&mut self, response: &Response, unsent: Unsent) -> bool {
-        let is_due = self.waiting.is_empty() && unsent.has_room();
+        let is_due = self.queued_responses.is_empty() && unsent.has_room();
         if is_due {
             self.record_sent(response);
         } else {
-            self.waiting.push_back(response.clone());
+            self.queued_responses.push_back(response.clone());
         }
         is_due
     }
@@ -100,15 +106,15 @@ impl Outbox {
         if !unsent.has_room() {
             return None;
         }
-        let response = self.waiting.pop_front()?;
-        super::shrink(&mut self.waiting);
+        let response = self.queued_responses.pop_front()?;
+        super::shrink(&mut self.queued_responses);
         self.record_sent(&response);
         Some(response)
     }
 
     #[inline]
     fn record_sent(&mut self, response: &Response) {
-        self.sent += 1;
+        self.sent_responses += 1;
         self.sent_bytes += response.bytes();
         self.is_ack_urgent |= response.is_ack_urgent;
     }
@@ -117,8 +123,8 @@ impl Outbox {
     /// does not keep up.
     #[inline]
     pub fn acknowledge(&mut self, unsent: Unsent, commands: &mut Commands) -> bool {
-        if unsent.has_room() && self.sent > 0 {
-            let responses = std::mem::take(&mut self.sent);
+        if unsent.has_room() && self.sent_responses > 0 {
+            let responses = std::mem::take(&mut self.sent_responses);
             commands.acknowledge(self.stream, responses, std::mem::take(&mut self.sent_bytes));
             commands.is_due |= std::mem::take(&mut self.is_ack_urgent);
         }

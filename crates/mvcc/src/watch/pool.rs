@@ -39,11 +39,11 @@ pub(super) struct MemoryPool {
     pub(super) unacknowledged_bytes: usize,
     /// The events that reservations refer to, by their address. They count once, however many
     /// streams wait for them.
-    slices: BTreeMap<usize, Slice>,
+    slices: BTreeMap<usize, SharedEvents>,
 }
 
 #[derive(Debug)]
-struct Slice {
+struct SharedEvents {
     events: Arc<Vec<Event>>,
     reservations: usize,
 }
@@ -78,7 +78,7 @@ impl MemoryPool {
         self.bytes
     }
 
-    fn free(&self) -> usize {
+    fn free_bytes(&self) -> usize {
         self.bytes_max.saturating_sub(self.bytes)
     }
 
@@ -92,12 +92,13 @@ impl MemoryPool {
         if self.is_under_pressure(options) { bytes.div_ceil(PRESSURE_DIVISOR) } else { bytes }
     }
 
-    /// How many of the `desired` bytes of events may be read from the store for the next responses.
-    pub(super) fn read_budget(&self, desired: usize, options: &Options) -> usize {
+    /// How many of the `desired_bytes` bytes of events may be read from the store for the next
+    /// responses.
+    pub(super) fn read_budget(&self, desired_bytes: usize, options: &Options) -> usize {
         if !self.is_under_pressure(options) {
-            return desired;
+            return desired_bytes;
         }
-        desired.min(self.free().max(options.response_bytes_max / PRESSURE_DIVISOR))
+        desired_bytes.min(self.free_bytes().max(options.response_bytes_max / PRESSURE_DIVISOR))
     }
 
     /// Whether a stream with these reservations and this many watchers could still borrow if it had
@@ -109,7 +110,7 @@ impl MemoryPool {
         factor: usize,
     ) -> bool {
         let watcher_weight = watchers.saturating_mul(RESPONSE_WEIGHT_MAX);
-        reservations.bytes.saturating_mul(factor) < self.free().saturating_mul(SHARE_FACTOR)
+        reservations.bytes.saturating_mul(factor) < self.free_bytes().saturating_mul(SHARE_FACTOR)
             && reservations.weight.saturating_mul(factor)
                 < STREAM_WEIGHT_MAX.saturating_add(watcher_weight)
     }
@@ -127,7 +128,7 @@ impl MemoryPool {
             slice = Arc::as_ptr(events).addr();
             let new = || {
                 bytes += memory_of(events);
-                Slice { events: Arc::clone(events), reservations: 0 }
+                SharedEvents { events: Arc::clone(events), reservations: 0 }
             };
             self.slices.entry(slice).or_insert_with(new).reservations += 1;
         }

@@ -25,12 +25,12 @@ const WAIT_MIN: Duration = Duration::from_millis(5);
 pub(super) struct Progress {
     /// Streams with pending progress requests. Each event looks at all of them, so a stream with an
     /// unsynced watcher is excluded until [`Hub::retry_progress`].
-    requesting: BTreeSet<StreamKey>,
+    requesting_streams: BTreeSet<StreamKey>,
     /// When the next progress notifications are due, for each stream whose watchers get some.
     deadlines: BTreeSet<(Duration, StreamKey)>,
     /// Streams that were created since the last tick, or have got their first watcher with progress
     /// notifications.
-    unscheduled: BTreeSet<StreamKey>,
+    unscheduled_streams: BTreeSet<StreamKey>,
     streams_added: u64,
 }
 
@@ -39,20 +39,20 @@ impl Progress {
     /// not all streams get their notifications at once.
     pub(super) fn next_interval(&self, options: &Options) -> Duration {
         let interval = options.progress_notify_interval.max(INTERVAL_MIN);
-        let tenth = u64::try_from((interval / 10).as_nanos()).unwrap_or(u64::MAX).max(1);
-        let jitter = FxBuildHasher.hash_one((options.seed, self.streams_added)) % tenth;
+        let jitter_max_nanos = u64::try_from((interval / 10).as_nanos()).unwrap_or(u64::MAX).max(1);
+        let jitter = FxBuildHasher.hash_one((options.seed, self.streams_added)) % jitter_max_nanos;
         interval.saturating_add(Duration::from_nanos(jitter))
     }
 
     pub(super) fn add_stream(&mut self, stream: StreamKey) {
-        self.unscheduled.insert(stream);
+        self.unscheduled_streams.insert(stream);
         self.streams_added += 1;
     }
 
     /// Removes a stream that has no watchers left.
     pub(super) fn remove_stream(&mut self, stream: StreamKey) {
-        self.requesting.remove(&stream);
-        self.unscheduled.remove(&stream);
+        self.requesting_streams.remove(&stream);
+        self.unscheduled_streams.remove(&stream);
     }
 }
 
@@ -60,7 +60,7 @@ impl Hub {
     /// Sends the progress notifications that are due. [`Hub::sync`] does this, too.
     pub fn tick(&mut self, now: Duration, out: &mut Vec<Response>) {
         self.tiers.expire_delays(now);
-        while let Some(stream) = self.progress.unscheduled.pop_first() {
+        while let Some(stream) = self.progress.unscheduled_streams.pop_first() {
             self.set_deadline(stream, self.streams[stream].next_deadline(now));
         }
         while let Some(&(deadline, stream)) = self.progress.deadlines.first()
@@ -76,7 +76,7 @@ impl Hub {
 
     fn set_deadline(&mut self, stream: StreamKey, deadline: Duration) {
         self.streams[stream].progress_deadline = Some(deadline);
-        if !self.streams[stream].notified.is_empty() {
+        if !self.streams[stream].progress_watchers.is_empty() {
             self.progress.deadlines.insert((deadline, stream));
         }
     }
@@ -84,20 +84,20 @@ impl Hub {
     /// Lets a new watcher get progress notifications.
     pub(super) fn start_notifications(&mut self, key: WatcherKey) {
         let Watcher { stream, watch_id, .. } = self.watchers[key];
-        let notified = &mut self.streams[stream].notified;
-        if notified.is_empty() {
-            self.progress.unscheduled.insert(stream);
+        let progress_watchers = &mut self.streams[stream].progress_watchers;
+        if progress_watchers.is_empty() {
+            self.progress.unscheduled_streams.insert(stream);
         }
-        notified.insert(watch_id, key);
+        progress_watchers.insert(watch_id, key);
     }
 
     /// Ends the progress notifications of a watcher, if it gets any.
     pub(super) fn stop_notifications(&mut self, key: WatcherKey) {
         let watcher = &self.watchers[key];
         let stream = &mut self.streams[watcher.stream];
-        stream.notified.remove(&watcher.watch_id);
+        stream.progress_watchers.remove(&watcher.watch_id);
         if let Some(deadline) = stream.progress_deadline
-            && stream.notified.is_empty()
+            && stream.progress_watchers.is_empty()
         {
             self.progress.deadlines.remove(&(deadline, watcher.stream));
         }
@@ -112,7 +112,7 @@ impl Hub {
         }
         // Users and roles may have changed since the caller checked, and no watcher catches up
         // until the hub has the update.
-        if !self.progress.unscheduled.is_empty() || self.needs_users() {
+        if !self.progress.unscheduled_streams.is_empty() || self.needs_users() {
             return WAIT_MIN;
         }
         let next_notification = self.progress.deadlines.first().map(|(due, _)| *due);
@@ -122,7 +122,8 @@ impl Hub {
 
     /// Sends the notifications of a stream that are due at a tick.
     fn send_notifications(&mut self, stream: StreamKey, out: &mut Vec<Response>) {
-        let watchers: Vec<WatcherKey> = self.streams[stream].notified.values().copied().collect();
+        let watchers: Vec<WatcherKey> =
+            self.streams[stream].progress_watchers.values().copied().collect();
         for watcher in watchers {
             let watcher = &mut self.watchers[watcher];
             if std::mem::take(&mut watcher.has_had_events) {
@@ -140,7 +141,7 @@ impl Hub {
         let Some(stream) = self.stream_keys.get(&stream).copied() else {
             return;
         };
-        let current = self.reader.current_revision();
+        let current_rev = self.reader.current_revision();
         let state = &mut self.streams[stream];
         // DIFF(etcd): etcd drops a request while a watcher of the stream is behind, and the client
         // waits until it retries. Here, such requests share one response, which follows when all
@@ -150,8 +151,8 @@ impl Hub {
         }
         // If the hub's revision is older than the store's, the response waits until the hub has
         // caught up, too.
-        state.progress_revision = state.progress_revision.max(current);
-        self.progress.requesting.insert(stream);
+        state.progress_revision = state.progress_revision.max(current_rev);
+        self.progress.requesting_streams.insert(stream);
         self.respond_to_progress(out);
     }
 
@@ -161,7 +162,7 @@ impl Hub {
     pub(super) fn retry_progress(&mut self, key: StreamKey) {
         let stream = &self.streams[key];
         if stream.progress_requests > 0 && stream.is_synced() {
-            self.progress.requesting.insert(key);
+            self.progress.requesting_streams.insert(key);
         }
     }
 
@@ -178,10 +179,10 @@ impl Hub {
 
     /// Responds to the progress requests of all streams that are up to date.
     pub(super) fn respond_to_progress(&mut self, out: &mut Vec<Response>) {
-        if self.progress.requesting.is_empty() {
+        if self.progress.requesting_streams.is_empty() {
             return;
         }
-        for stream in std::mem::take(&mut self.progress.requesting) {
+        for stream in std::mem::take(&mut self.progress.requesting_streams) {
             #[cfg(test)]
             {
                 self.steps.streams += 1;
@@ -203,7 +204,7 @@ impl Hub {
         // The watchers are inspected only if one was created with a revision that is still to come.
         let starts_later = state.start_revision_max > revision
             && self.active_watchers(stream).any(|watcher| watcher.start_revision > revision);
-        if state.compacted == state.watchers.len() || starts_later {
+        if state.compacted_count == state.watchers.len() || starts_later {
             return true;
         }
         let mut is_up_to_date = state.is_synced()

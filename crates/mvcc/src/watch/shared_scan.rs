@@ -16,8 +16,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::group::Group;
-use super::pass::{Pass, ScanResult, WATCHERS_MAX};
+use super::group::WatcherGroup;
+use super::pass::{ScanResult, SyncPass, WATCHERS_MAX};
 use super::watcher::{SyncState, WatcherKey};
 use super::{Hub, Response};
 use crate::Error;
@@ -47,7 +47,7 @@ struct LagTier {
     /// The scan that is in progress, if it has watchers, and the next one.
     scans: [SharedScan; 2],
     /// The index of the current scan in `scans`.
-    current: u8,
+    current_slot: u8,
     /// The records without an event that the latest scan has read.
     unmatched_records: usize,
     delay_until: Option<Duration>,
@@ -60,9 +60,9 @@ struct LagTier {
 struct SharedScan {
     /// The watchers by their `min_revision`, which is only brought up to date when they leave.
     watchers: BTreeSet<(i64, WatcherKey)>,
-    group: Group,
+    group: WatcherGroup,
     /// How many of them do not allow fragments.
-    unfragmented: usize,
+    unfragmented_watchers: usize,
     /// None of them lacks a revision below this one.
     position: i64,
     /// Watchers leave the scan once it reaches this revision, so that a high write rate cannot
@@ -87,15 +87,15 @@ impl SharedScan {
 
 impl LagTier {
     fn current(&self) -> &SharedScan {
-        &self.scans[usize::from(self.current)]
+        &self.scans[usize::from(self.current_slot)]
     }
 
     fn current_mut(&mut self) -> &mut SharedScan {
-        &mut self.scans[usize::from(self.current)]
+        &mut self.scans[usize::from(self.current_slot)]
     }
 
     fn has_next(&self) -> bool {
-        !self.scans[usize::from(1 - self.current)].watchers.is_empty()
+        !self.scans[usize::from(1 - self.current_slot)].watchers.is_empty()
     }
 
     fn is_ready(&self) -> bool {
@@ -106,7 +106,7 @@ impl LagTier {
     /// Begins the next scan unless one is in progress.
     fn start_next_scan(&mut self, end: i64) {
         if self.current().watchers.is_empty() {
-            self.current = 1 - self.current;
+            self.current_slot = 1 - self.current_slot;
             self.current_mut().end = end;
             self.unmatched_records = 0;
             self.is_urgent = false;
@@ -119,7 +119,8 @@ impl LagTier {
         self.unmatched_records += unmatched_records;
         let records = u32::try_from(self.unmatched_records).unwrap_or(u32::MAX);
         let delay = (DELAY_PER_RECORD * records).min(DELAY_MAX);
-        self.delay_until = (self.unmatched_records >= DELAY_RECORDS_MIN).then_some(now + delay);
+        self.delay_until =
+            if self.unmatched_records >= DELAY_RECORDS_MIN { Some(now + delay) } else { None };
     }
 }
 
@@ -166,11 +167,11 @@ impl Hub {
         let tier = &mut self.tiers.tiers[tier_index];
         let can_join_current =
             (tier.current().position..tier.current().end).contains(&watcher.min_revision);
-        let slot = if can_join_current { tier.current } else { 1 - tier.current };
+        let slot = if can_join_current { tier.current_slot } else { 1 - tier.current_slot };
         tier.is_urgent |= !can_join_current && !is_new;
         let scan = &mut tier.scans[usize::from(slot)];
         scan.watchers.insert((watcher.min_revision, key));
-        scan.unfragmented += usize::from(!watcher.fragment);
+        scan.unfragmented_watchers += usize::from(!watcher.fragment);
         let position = scan.group.add(&watcher.keys, key);
         watcher.state = SyncState::Scanning(ScanKey { tier: tier_index as u8, slot }, position);
         self.tiers.watchers += 1;
@@ -182,7 +183,7 @@ impl Hub {
         let scan =
             &mut self.tiers.tiers[usize::from(scan_key.tier)].scans[usize::from(scan_key.slot)];
         scan.watchers.remove(&(watcher.min_revision, key));
-        scan.unfragmented -= usize::from(!watcher.fragment);
+        scan.unfragmented_watchers -= usize::from(!watcher.fragment);
         watcher.min_revision = watcher.min_revision.max(scan.position);
         if let Some(moved) = scan.group.remove(&watcher.keys, position) {
             self.watchers[moved].state = SyncState::Scanning(scan_key, position);
@@ -198,14 +199,19 @@ impl Hub {
         &mut self,
         tier: usize,
         now: Duration,
-        compact: i64,
+        compact_rev: i64,
         out: &mut Vec<Response>,
     ) -> Result<(), Error> {
         self.tiers.tiers[tier].start_next_scan(self.revision + 1);
         let scan = self.tiers.tiers[tier].current();
-        let (first, slowest) = scan.first().expect("a lane that is ready has watchers");
-        let scanned = Pass::new(self, compact, &scan.group, scan.unfragmented == 0).walk(first);
-        let Some(result) = self.check_scan_result(scanned, slowest, out)? else { return Ok(()) };
+        let (first_revision, slowest_watcher) =
+            scan.first().expect("a lane that is ready has watchers");
+        let scan_result =
+            SyncPass::new(self, compact_rev, &scan.group, scan.unfragmented_watchers == 0)
+                .walk(first_revision);
+        let Some(result) = self.check_scan_result(scan_result, slowest_watcher, out)? else {
+            return Ok(());
+        };
         let ScanResult { end, records, events, watcher_events, overflow_watchers } = result;
         self.tiers.tiers[tier].advance(end, records - events.len(), now);
         self.deliver(&events, watcher_events, end, out);
@@ -217,8 +223,9 @@ impl Hub {
         }
         let scan = self.tiers.tiers[tier].current();
         if scan.position >= scan.end {
-            let finished: Vec<_> = scan.watchers.iter().take(WATCHERS_MAX).copied().collect();
-            for (_, watcher) in finished {
+            let finished_watchers: Vec<_> =
+                scan.watchers.iter().take(WATCHERS_MAX).copied().collect();
+            for (_, watcher) in finished_watchers {
                 self.detach(watcher);
                 self.sync_or_join_scan(watcher);
             }

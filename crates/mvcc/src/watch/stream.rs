@@ -17,19 +17,19 @@ pub(super) struct Stream {
     /// The watchers by their `watch_id`.
     pub(super) watchers: BTreeMap<i64, WatcherKey>,
     /// Those of them that get progress notifications.
-    pub(super) notified: BTreeMap<i64, WatcherKey>,
+    pub(super) progress_watchers: BTreeMap<i64, WatcherKey>,
     /// How many of them are synced, and how many a compaction has canceled.
     pub(super) synced: usize,
-    pub(super) compacted: usize,
+    pub(super) compacted_count: usize,
     /// The highest `start_revision` and `min_revision` with which a watcher was created.
     pub(super) start_revision_max: i64,
     pub(super) min_revision_max: i64,
     next_watch_id: i64,
     unacknowledged: Unacknowledged,
     /// The stalled watchers, ordered by the first revision that they lack.
-    pub(super) stalled: BTreeSet<(i64, WatcherKey)>,
-    /// The position in `stalled` of the last watcher that has resumed.
-    pub(super) resumed: (i64, WatcherKey),
+    pub(super) stalled_watchers: BTreeSet<(i64, WatcherKey)>,
+    /// The position in `stalled_watchers` of the last watcher that has resumed.
+    pub(super) last_resumed_watcher: (i64, WatcherKey),
     /// The number of pending progress requests.
     pub(super) progress_requests: u32,
     /// The lowest revision that satisfies the pending progress requests.
@@ -48,7 +48,7 @@ struct Unacknowledged {
     /// Invariant: the sum of the sizes in bytes.
     bytes: usize,
     /// The number of the oldest one; responses are numbered from 0.
-    first: u64,
+    first_sequence: u64,
     reservations: Reservations,
 }
 
@@ -64,15 +64,15 @@ impl Stream {
         Self {
             id,
             watchers: BTreeMap::new(),
-            notified: BTreeMap::new(),
+            progress_watchers: BTreeMap::new(),
             synced: 0,
-            compacted: 0,
+            compacted_count: 0,
             start_revision_max: 0,
             min_revision_max: 0,
             next_watch_id: 0,
             unacknowledged: Unacknowledged::default(),
-            stalled: BTreeSet::new(),
-            resumed: (0, 0),
+            stalled_watchers: BTreeSet::new(),
+            last_resumed_watcher: (0, 0),
             progress_requests: 0,
             progress_revision: 0,
             progress_interval,
@@ -88,7 +88,7 @@ impl Stream {
 
     /// Whether all watchers are synced, except those that a compaction has canceled.
     pub(super) fn is_synced(&self) -> bool {
-        self.synced + self.compacted == self.watchers.len()
+        self.synced + self.compacted_count == self.watchers.len()
     }
 
     /// Chooses an ID for a new watcher.
@@ -148,9 +148,10 @@ impl Stream {
         // pool.
         let uses_pool = matches!(response.kind, Kind::Events { .. } | Kind::Progress)
             && !self.has_window(options, pool);
-        let Unacknowledged { sizes, bytes, first, reservations } = &mut self.unacknowledged;
+        let Unacknowledged { sizes, bytes, first_sequence, reservations } =
+            &mut self.unacknowledged;
         if uses_pool {
-            pool.reserve(reservations, *first + sizes.len() as u64, response);
+            pool.reserve(reservations, *first_sequence + sizes.len() as u64, response);
         }
         let size = response.bytes();
         sizes.push_back(ResponseSize { events, bytes: size });
@@ -161,17 +162,18 @@ impl Stream {
 
     /// Removes the oldest `responses` responses. Returns the number of their events.
     pub(super) fn acknowledge(&mut self, responses: u32, pool: &mut MemoryPool) -> usize {
-        let Unacknowledged { sizes, bytes, first, reservations } = &mut self.unacknowledged;
+        let Unacknowledged { sizes, bytes, first_sequence, reservations } =
+            &mut self.unacknowledged;
         let count = sizes.len().min(responses as usize);
-        let mut all_events = 0;
+        let mut event_count = 0;
         for ResponseSize { events, bytes: size } in sizes.drain(..count) {
-            all_events += events;
+            event_count += events;
             *bytes -= size;
             pool.unacknowledged_bytes -= size;
         }
         super::shrink(sizes);
-        *first += count as u64;
-        pool.release(reservations, *first);
-        all_events
+        *first_sequence += count as u64;
+        pool.release(reservations, *first_sequence);
+        event_count
     }
 }

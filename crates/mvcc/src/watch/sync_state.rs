@@ -11,7 +11,7 @@ use crate::Reader;
 
 /// The number of stalled watchers of a stream that resume at a time. If all did, most of them would
 /// only stall again.
-const RESUMED_MAX: usize = 128;
+const RESUMED_WATCHERS_MAX: usize = 128;
 
 impl Hub {
     /// Handles a gap up to the store's current revision, or up to a deletion in progress, whose
@@ -60,8 +60,9 @@ impl Hub {
     /// Whether there are watchers that are behind and could catch up now.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let is_due =
-            !self.queue.is_empty() || !self.resuming.is_empty() || self.tiers.is_any_ready();
+        let is_due = !self.unsynced_queue.is_empty()
+            || !self.resuming_streams.is_empty()
+            || self.tiers.is_any_ready();
         is_due && !self.reader.is_retired() && !self.needs_users()
     }
 
@@ -89,12 +90,12 @@ impl Hub {
                 }
             }
             SyncState::Scanning(scan, position) => self.leave_scan(key, scan, position),
-            SyncState::Queued => drop(self.queue.remove(&entry)),
+            SyncState::Queued => drop(self.unsynced_queue.remove(&entry)),
             SyncState::Stalled => {
-                self.streams[watcher.stream].stalled.remove(&entry);
-                self.stalled -= 1;
+                self.streams[watcher.stream].stalled_watchers.remove(&entry);
+                self.stalled_watchers -= 1;
             }
-            SyncState::Compacted => self.streams[watcher.stream].compacted -= 1,
+            SyncState::Compacted => self.streams[watcher.stream].compacted_count -= 1,
         }
     }
 
@@ -111,24 +112,24 @@ impl Hub {
     pub(super) fn enqueue(&mut self, key: WatcherKey) {
         let watcher = &mut self.watchers[key];
         watcher.state = SyncState::Queued;
-        self.queue.insert((watcher.min_revision, key));
+        self.unsynced_queue.insert((watcher.min_revision, key));
     }
 
     /// Stalls a watcher whose stream is full, until the stream has drained.
     pub(super) fn stall(&mut self, key: WatcherKey) {
         let watcher = &mut self.watchers[key];
         watcher.state = SyncState::Stalled;
-        self.streams[watcher.stream].stalled.insert((watcher.min_revision, key));
-        self.resuming.remove(&watcher.stream);
-        self.stalled += 1;
+        self.streams[watcher.stream].stalled_watchers.insert((watcher.min_revision, key));
+        self.resuming_streams.remove(&watcher.stream);
+        self.stalled_watchers += 1;
     }
 
     /// Lets more stalled watchers of one stream resume. The streams that have drained are served
     /// round-robin.
     pub(super) fn resume_next_stream(&mut self) {
-        let next = self.resuming.range(self.last_resumed + 1..).next();
-        if let Some(&stream) = next.or(self.resuming.first()) {
-            self.last_resumed = stream;
+        let next = self.resuming_streams.range(self.last_resumed_stream + 1..).next();
+        if let Some(&stream) = next.or(self.resuming_streams.first()) {
+            self.last_resumed_stream = stream;
             self.resume(stream);
         }
     }
@@ -137,14 +138,16 @@ impl Hub {
     /// moved last.
     pub(super) fn resume(&mut self, key: StreamKey) {
         let stream = &mut self.streams[key];
-        let later = stream.stalled.range((Bound::Excluded(stream.resumed), Bound::Unbounded));
-        let earlier = stream.stalled.range(..=stream.resumed);
-        let entries: Vec<_> = later.chain(earlier).take(RESUMED_MAX).copied().collect();
-        if entries.len() == stream.stalled.len() {
-            self.resuming.remove(&key);
+        let later = stream
+            .stalled_watchers
+            .range((Bound::Excluded(stream.last_resumed_watcher), Bound::Unbounded));
+        let earlier = stream.stalled_watchers.range(..=stream.last_resumed_watcher);
+        let entries: Vec<_> = later.chain(earlier).take(RESUMED_WATCHERS_MAX).copied().collect();
+        if entries.len() == stream.stalled_watchers.len() {
+            self.resuming_streams.remove(&key);
         }
         for entry @ (_, watcher) in entries {
-            self.streams[key].resumed = entry;
+            self.streams[key].last_resumed_watcher = entry;
             self.detach(watcher);
             self.enqueue(watcher);
         }
@@ -161,7 +164,7 @@ impl Hub {
         watcher.state = SyncState::Compacted;
         let stream = watcher.stream;
         let watch_id = watcher.watch_id;
-        self.streams[stream].compacted += 1;
+        self.streams[stream].compacted_count += 1;
         self.stop_notifications(key);
         self.retry_progress(stream);
         self.respond(stream, watch_id, 0, Kind::Compacted { compact_revision }, out);

@@ -7,7 +7,7 @@ use crate::harness::Member;
 
 const KEYS: usize = 10_000;
 /// The number of records that are read between two checks of the flag.
-const AT_ONCE: usize = 256;
+const RECORDS_PER_CHECK: usize = 256;
 
 fn member() -> Member {
     let mut member = Member::open(MemDisk::new());
@@ -20,7 +20,7 @@ fn member() -> Member {
 }
 
 /// Ranges over all keys, which take different paths through the code.
-fn ways() -> impl Iterator<Item = RangeArgs<'static>> {
+fn range_variants() -> impl Iterator<Item = RangeArgs<'static>> {
     let targets = [SortTarget::Key, SortTarget::Version, SortTarget::Value];
     let orders = [SortOrder::None, SortOrder::Descend];
     targets.into_iter().flat_map(move |sort_target| {
@@ -40,14 +40,14 @@ fn ways() -> impl Iterator<Item = RangeArgs<'static>> {
 #[test]
 fn an_uncancelled_range_matches_a_plain_range() {
     let member = member();
-    for args in ways() {
+    for args in range_variants() {
         let mut records = Vec::new();
-        let until = AtomicBool::new(false);
+        let cancel_flag = AtomicBool::new(false);
         let sink = |record: backend::Row<'_>| records.push(record.to_vec());
         let result = member
             .store
             .reader()
-            .range_until(&args, || until.load(Ordering::Relaxed), sink)
+            .range_until(&args, || cancel_flag.load(Ordering::Relaxed), sink)
             .expect("well");
         assert_eq!(
             (result.expect("wanted"), records),
@@ -60,20 +60,20 @@ fn an_uncancelled_range_matches_a_plain_range() {
 #[test]
 fn a_cancelled_range_stops_reading() {
     let member = member();
-    for args in ways() {
-        for after in [0, 1, AT_ONCE, AT_ONCE + 1] {
-            let until = AtomicBool::new(after == 0);
+    for args in range_variants() {
+        for after in [0, 1, RECORDS_PER_CHECK, RECORDS_PER_CHECK + 1] {
+            let cancel_flag = AtomicBool::new(after == 0);
             let mut records = 0;
             let result = member.store.reader().range_until(
                 &args,
-                || until.load(Ordering::Relaxed),
+                || cancel_flag.load(Ordering::Relaxed),
                 |_| {
                     records += 1;
-                    until.store(records >= after, Ordering::Relaxed);
+                    cancel_flag.store(records >= after, Ordering::Relaxed);
                 },
             );
             assert_eq!(result.expect("well"), None, "{args:?}");
-            let max_records = after.next_multiple_of(AT_ONCE);
+            let max_records = after.next_multiple_of(RECORDS_PER_CHECK);
             assert!(records <= max_records, "{records} of {args:?} after {after}");
         }
     }
@@ -83,12 +83,12 @@ fn a_cancelled_range_stops_reading() {
 fn a_cancelled_range_stops_counting_keys() {
     let member = member();
     let args = RangeArgs { key: b"k", range_end: b"l", count_only: true, ..RangeArgs::default() };
-    for (is_over, expected) in [(true, None), (false, i64::try_from(KEYS).ok())] {
-        let until = AtomicBool::new(is_over);
+    for (is_cancelled, expected) in [(true, None), (false, i64::try_from(KEYS).ok())] {
+        let cancel_flag = AtomicBool::new(is_cancelled);
         let result = member
             .store
             .reader()
-            .range_until(&args, || until.load(Ordering::Relaxed), |_| ())
+            .range_until(&args, || cancel_flag.load(Ordering::Relaxed), |_| ())
             .expect("well");
         assert_eq!(result.map(|result| result.count), expected);
     }

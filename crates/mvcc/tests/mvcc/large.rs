@@ -11,7 +11,7 @@ use crate::harness::Member;
 /// Makes the pages of a mapped record unreadable, except for those at its ends. Reading one then
 /// kills the test.
 #[expect(unsafe_code, reason = "only the processor can tell which pages of a map are read")]
-fn forbid_inside(record: &[u8]) {
+fn protect_interior_pages(record: &[u8]) {
     let page = rustix::param::page_size();
     let inside = &record[64..record.len() - 16];
     let inside = &inside[inside.as_ptr().align_offset(page)..];
@@ -44,7 +44,7 @@ fn a_restart_reads_no_page_inside_a_long_value() {
     let file = committer.view();
     let mut records = file.cursor(Bucket::Key.name()).expect("a page").expect("a bucket");
     while let Some(record) = records.next().expect("a row") {
-        forbid_inside(record.value);
+        protect_interior_pages(record.value);
     }
 
     let (_, leases) = Store::restore(&mut backend).expect("a store");
@@ -94,9 +94,9 @@ fn a_large_index_is_freed_before_its_successor_is_built_and_gives_no_wrong_resul
 #[test]
 fn a_compaction_commits_few_large_records_at_a_time() {
     const VALUE_BYTES: usize = 256 << 10;
-    const KEPT: usize = 48;
+    const RETAINED_KEYS: usize = 48;
     let mut member = Member::open(MemDisk::new());
-    for number in 0..KEPT {
+    for number in 0..RETAINED_KEYS {
         for key in [format!("kept{number}"), "replaced".to_owned()] {
             let mut txn = member.store.begin(&mut member.backend, false);
             txn.put(key.as_bytes(), &vec![7; VALUE_BYTES], 0, false).expect("a put");
@@ -118,12 +118,12 @@ fn a_compaction_commits_few_large_records_at_a_time() {
         let records = member.backend.pending();
         assert!(records <= REWRITTEN_BYTES_MAX / VALUE_BYTES + 1, "{records} rows in one commit");
         removed += records;
-        let done = member.committer.commit(batch).expect("a commit");
-        member.backend.handle_committed(done);
+        let committed = member.committer.commit(batch).expect("a commit");
+        member.backend.handle_committed(committed);
         committing = member.backend.freeze();
     }
     // The last value of `replaced` stays, and one record marks the compaction as finished.
-    assert_eq!(removed, KEPT);
+    assert_eq!(removed, RETAINED_KEYS);
 }
 
 #[test]

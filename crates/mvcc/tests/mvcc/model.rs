@@ -8,7 +8,7 @@ use api::wire::Encode;
 use mvcc::{RangeArgs, Rev, SortOrder, SortTarget};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Row {
+pub(crate) struct Record {
     pub(crate) rev: Rev,
     pub(crate) tombstone: bool,
     pub(crate) key: Vec<u8>,
@@ -21,12 +21,12 @@ pub(crate) struct Row {
 #[derive(Clone, Debug)]
 pub(crate) struct Model {
     /// All records ever written; none are removed.
-    pub(crate) rows: Vec<Row>,
-    pub(crate) current: i64,
-    pub(crate) compact: i64,
+    pub(crate) records: Vec<Record>,
+    pub(crate) current_rev: i64,
+    pub(crate) compact_rev: i64,
 }
 
-impl Row {
+impl Record {
     pub(crate) fn kv(&self) -> KeyValueRef<'_> {
         if self.tombstone {
             return KeyValueRef::tombstone(&self.key);
@@ -60,26 +60,26 @@ pub(crate) fn contains(key: &[u8], range_end: &[u8], candidate: &[u8]) -> bool {
 
 impl Model {
     pub(crate) fn new() -> Self {
-        Self { rows: Vec::new(), current: 1, compact: -1 }
+        Self { records: Vec::new(), current_rev: 1, compact_rev: -1 }
     }
 
     /// The newest record of each key up to `at`, including tombstones.
-    pub(crate) fn newest(&self, at: i64) -> BTreeMap<&[u8], &Row> {
-        let records = self.rows.iter().filter(|record| record.rev.main <= at);
+    pub(crate) fn newest(&self, at: i64) -> BTreeMap<&[u8], &Record> {
+        let records = self.records.iter().filter(|record| record.rev.main <= at);
         records.map(|record| (record.key.as_slice(), record)).collect()
     }
 
     /// The keys that exist at `at`.
-    pub(crate) fn living(&self, at: i64) -> BTreeMap<&[u8], &Row> {
+    pub(crate) fn live_keys(&self, at: i64) -> BTreeMap<&[u8], &Record> {
         let mut newest = self.newest(at);
         newest.retain(|_, record| !record.tombstone);
         newest
     }
 
     pub(crate) fn put(&mut self, rev: Rev, key: &[u8], value: &[u8], lease: i64) {
-        let living = self.living(i64::MAX);
-        let before = living.get(key).copied();
-        let record = Row {
+        let live_keys = self.live_keys(i64::MAX);
+        let before = live_keys.get(key).copied();
+        let record = Record {
             rev,
             tombstone: false,
             key: key.to_vec(),
@@ -88,18 +88,18 @@ impl Model {
             version: before.map_or(1, |before| before.version + 1),
             lease,
         };
-        self.rows.push(record);
+        self.records.push(record);
     }
 
     /// Returns the records that were deleted.
-    pub(crate) fn delete(&mut self, mut rev: Rev, key: &[u8], range_end: &[u8]) -> Vec<Row> {
-        let living = self.living(i64::MAX);
-        let living = living.values().filter(|record| contains(key, range_end, &record.key));
-        let removed: Vec<Row> = living.copied().cloned().collect();
+    pub(crate) fn delete(&mut self, mut rev: Rev, key: &[u8], range_end: &[u8]) -> Vec<Record> {
+        let live_keys = self.live_keys(i64::MAX);
+        let live_keys = live_keys.values().filter(|record| contains(key, range_end, &record.key));
+        let removed: Vec<Record> = live_keys.copied().cloned().collect();
         for record in &removed {
             let value = Vec::new();
             let lease = 0;
-            self.rows.push(Row { rev, tombstone: true, value, lease, ..record.clone() });
+            self.records.push(Record { rev, tombstone: true, value, lease, ..record.clone() });
             rev.sub += 1;
         }
         removed
@@ -108,13 +108,13 @@ impl Model {
     /// The count, whether there are more records, and the records; `None` if the revision cannot be
     /// read.
     pub(crate) fn range(&self, args: &RangeArgs<'_>) -> Option<(i64, bool, Vec<Vec<u8>>)> {
-        let at = if args.revision > 0 { args.revision } else { self.current };
-        if at > self.current || at < self.compact {
+        let at = if args.revision > 0 { args.revision } else { self.current_rev };
+        if at > self.current_rev || at < self.compact_rev {
             return None;
         }
-        let living = self.living(at);
-        let inside = |record: &&Row| contains(args.key, args.range_end, &record.key);
-        let mut records: Vec<&Row> = living.into_values().filter(inside).collect();
+        let live_keys = self.live_keys(at);
+        let inside = |record: &&Record| contains(args.key, args.range_end, &record.key);
+        let mut records: Vec<&Record> = live_keys.into_values().filter(inside).collect();
         let count = records.len() as i64;
         if args.count_only {
             return Some((count, false, Vec::new()));
@@ -136,7 +136,7 @@ impl Model {
         records.retain(|record| min_mod == 0 || record.rev.main >= min_mod);
         records.retain(|record| max_create == 0 || record.created <= max_create);
         records.retain(|record| min_create == 0 || record.created >= min_create);
-        let compare = |a: &&Row, b: &&Row| match args.sort_target {
+        let compare = |a: &&Record, b: &&Record| match args.sort_target {
             SortTarget::Key => a.key.cmp(&b.key),
             SortTarget::Version => a.version.cmp(&b.version),
             SortTarget::Create => a.created.cmp(&b.created),
@@ -150,7 +150,7 @@ impl Model {
         }
         let more = records.len() > limit;
         records.truncate(limit);
-        let show = |record: &Row| {
+        let show = |record: &Record| {
             let mut kv = record.kv();
             if args.keys_only {
                 kv.value = b"";
@@ -162,7 +162,7 @@ impl Model {
     }
 
     /// The revisions up to `at` that a compaction to `at` keeps.
-    pub(crate) fn kept(&self, at: i64) -> BTreeSet<Rev> {
+    pub(crate) fn retained_revisions(&self, at: i64) -> BTreeSet<Rev> {
         let newest = self.newest(at).into_values();
         newest
             .filter(|record| !record.tombstone || record.rev.main == at)
@@ -174,9 +174,9 @@ impl Model {
     /// covers the records that remain after the compaction.
     pub(crate) fn hash(&self, at: i64, compact: i64, keep: &BTreeSet<Rev>) -> u32 {
         let mut bytes = b"key".to_vec();
-        let there = self.kept(compact);
-        let keep = if keep.is_empty() { &there } else { keep };
-        for record in self.rows.iter().filter(|record| record.rev.main <= at) {
+        let retained_at_compact = self.retained_revisions(compact);
+        let keep = if keep.is_empty() { &retained_at_compact } else { keep };
+        for record in self.records.iter().filter(|record| record.rev.main <= at) {
             let main = record.rev.main;
             let compacted = main <= compact && !keep.contains(&record.rev);
             if compacted || (main == compact && record.tombstone) {

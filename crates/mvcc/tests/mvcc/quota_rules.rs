@@ -8,7 +8,7 @@ use proptest::prelude::{ProptestConfig, any, prop_assert, prop_assert_eq, propte
 use proptest::sample::{Index, select};
 
 /// Inputs, and the rules that they mean in their canonical form, in the order of the prefixes.
-const MEANINGS: &[(&str, &[&str])] = &[
+const VALID_INPUTS: &[(&str, &[&str])] = &[
     ("", &[]),
     (" , \n", &[]),
     ("* keys=1", &["* keys=1"]),
@@ -47,13 +47,13 @@ const MEANINGS: &[(&str, &[&str])] = &[
     ("/c/#a/ keys=1", &[r"/c/\x23a/ keys=1"]),
 ];
 
-/// Prefixes that look a little like mistakes, and are not.
+/// Prefixes that look a little like typos, and are not.
 const PREFIXES: &str = "user: app:user: /app:user: app:/a/ s3://b/ /a:b/ /ip/::1 env=prod/ /env=prod/* tenant=* \
     /keys=1/ /YQ== {user}:a /a[0]/ /a$b/ /a%20b/ /a/_ /a/. /a-* ./a/ _/ @a/ prefix/ keys \
     :app /a/:8080/ /a/:b:c/ /a/%2F/ /a/%C3%A9/";
 
 /// Causes, and the inputs that are rejected for them.
-const REFUSALS: &[(&str, &[&str])] = &[
+const REJECTIONS: &[(&str, &[&str])] = &[
     (
         "comma in a number",
         &[
@@ -221,19 +221,19 @@ fn checksum(rules: &[impl AsRef<str>]) -> u32 {
     crc32c::crc32c(text.as_bytes())
 }
 
-fn meaning(text: &str) -> Result<u32, RulesError> {
+fn parsed_checksum(text: &str) -> Result<u32, RulesError> {
     read(text).map(|rules| rules.checksum())
 }
 
 #[test]
-fn each_spelling_means_what_was_typed() {
-    for (text, rules) in MEANINGS {
-        assert_eq!(meaning(text), Ok(checksum(rules)), "{text:?}");
+fn each_valid_input_parses_to_its_canonical_rules() {
+    for (text, rules) in VALID_INPUTS {
+        assert_eq!(parsed_checksum(text), Ok(checksum(rules)), "{text:?}");
         assert!(Rules::warnings(text).is_empty(), "{text:?}");
     }
     for prefix in PREFIXES.split_whitespace() {
         let rule = format!("{prefix} keys=1");
-        assert_eq!(meaning(&rule), Ok(checksum(&[&rule])), "{rule}");
+        assert_eq!(parsed_checksum(&rule), Ok(checksum(&[&rule])), "{rule}");
         assert!(Rules::warnings(&rule).is_empty(), "{rule}");
     }
     // An application that embeds a member gives each rule on its own, so a comma separates nothing
@@ -244,7 +244,7 @@ fn each_spelling_means_what_was_typed() {
 
 #[test]
 fn each_rejection_names_the_cause_and_shows_a_rule() {
-    for (cause, texts) in REFUSALS {
+    for (cause, texts) in REJECTIONS {
         for text in *texts {
             let error = read(text).expect_err(text).to_string();
             assert!(error.contains(cause) && error.contains("write rules like"), "{error}");
@@ -288,7 +288,7 @@ fn the_escape_that_a_warning_advises_silences_it_and_keeps_the_meaning() {
         assert!(Rules::warnings(&advised).is_empty(), "{advised}");
         let canonical = format!("{} bytes=1", show_prefix(prefix.as_bytes()));
         for rule in [typed, advised] {
-            assert_eq!(meaning(&rule), Ok(checksum(&[&canonical])), "{rule}");
+            assert_eq!(parsed_checksum(&rule), Ok(checksum(&[&canonical])), "{rule}");
         }
     }
 }
@@ -323,7 +323,7 @@ const LIMIT_FORMS: &[&str] =
     &["keys=N", "bytes=N", "keys=N bytes=NkB", "bytes=NMB keys=N report-only", "written=N/1m"];
 const SEPARATORS: &[&str] = &[",", ", ", " ,\n", "\n", "\r\n", "\n# a note\n", ",#/old/ keys=1,"];
 
-/// What slips in around a prefix, between the thousands of a number, or anywhere.
+/// The typos that are inserted around a prefix, between the thousands of a number, or anywhere.
 const WRAPPERS: &[(&str, &str)] =
     &[("“", "”"), ("`", "`"), ("'", "'"), ("[", "]"), ("prefix=", ""), ("- ", ""), ("", ";")];
 const GROUP_MARKS: &[&str] = &[",", ", ", ".", " ", "'", "_", "\u{a0}", "\u{202f}"];
@@ -337,7 +337,7 @@ proptest! {
 
     #[test]
     fn a_list_parses_to_its_rules_and_any_typo_is_reported(
-        drawn in vec(
+        rule_parts in vec(
             (select(PREFIX_FORMS), "[a-z0-9]{0,4}", select(LIMIT_FORMS), 1000..1_000_000_u32),
             1..5,
         ),
@@ -346,29 +346,29 @@ proptest! {
         group_mark in select(GROUP_MARKS),
         invisible in select(INVISIBLE),
         victim in any::<Index>(),
-        place in any::<Index>(),
+        position in any::<Index>(),
     ) {
         // Each name begins with another digit, so no two prefixes overlap.
-        let prefix = |at: usize| drawn[at].0.replace('N', &format!("{at}{}", drawn[at].1));
+        let prefix = |at: usize| rule_parts[at].0.replace('N', &format!("{at}{}", rule_parts[at].1));
         let limits = |at: usize, mark: &str| {
-            let number = drawn[at].3;
-            drawn[at].2.replace('N', &format!("{}{mark}{:03}", number / 1000, number % 1000))
+            let number = rule_parts[at].3;
+            rule_parts[at].2.replace('N', &format!("{}{mark}{:03}", number / 1000, number % 1000))
         };
         let rule = |at: usize| format!("{} {}", prefix(at), limits(at, ""));
-        let mut rules: Vec<String> = (0..drawn.len()).map(rule).collect();
-        let meant = Rules::parse(&rules).expect("valid rules");
-        prop_assert_eq!(read(&rules.join(separator)), Ok(meant));
+        let mut rules: Vec<String> = (0..rule_parts.len()).map(rule).collect();
+        let expected = Rules::parse(&rules).expect("valid rules");
+        prop_assert_eq!(read(&rules.join(separator)), Ok(expected));
 
         let at = victim.index(rules.len());
         let mut characters: Vec<char> = rules[at].chars().collect();
-        let place = place.index(characters.len() + 1);
-        characters.insert(place, invisible);
-        for slip in [
+        let position = position.index(characters.len() + 1);
+        characters.insert(position, invisible);
+        for mistyped_rule in [
             format!("{}{}{} {}", wrapper.0, prefix(at), wrapper.1, limits(at, "")),
             format!("{} {}", prefix(at), limits(at, group_mark)),
             String::from_iter(characters),
         ] {
-            rules[at] = slip;
+            rules[at] = mistyped_rule;
             let text = rules.join(separator);
             prop_assert!(read(&text).is_err() || !Rules::warnings(&text).is_empty(), "{:?}", text);
         }
@@ -379,8 +379,8 @@ proptest! {
         bytes in vec(any::<u8>(), 1..12),
         typed in "[a/:=;$.{}<>é’-]{1,8}",
     ) {
-        let plain = |prefix: &[u8]| checksum(&[format!("{} keys=1", show_prefix(prefix))]);
-        prop_assert_eq!(meaning(&format!("{} keys=1", escape(&bytes))), Ok(plain(&bytes)));
-        prop_assert_eq!(meaning(&format!("{typed} keys=1")), Ok(plain(typed.as_bytes())));
+        let canonical_checksum = |prefix: &[u8]| checksum(&[format!("{} keys=1", show_prefix(prefix))]);
+        prop_assert_eq!(parsed_checksum(&format!("{} keys=1", escape(&bytes))), Ok(canonical_checksum(&bytes)));
+        prop_assert_eq!(parsed_checksum(&format!("{typed} keys=1")), Ok(canonical_checksum(typed.as_bytes())));
     }
 }

@@ -214,27 +214,29 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
     // WAL has all.
     for (committed, saved) in [(3, 3), (3, 1), (1, 3), (1, 2), (2, 1)] {
         let mut before = with_rules(text);
-        let mut record = Vec::new();
+        let mut checkpoint = Vec::new();
         for number in 1..=3 {
             put(&mut before, "t/a/1", 100);
             if number == committed {
                 before.commit();
             }
             if number == saved {
-                record = before.store.save_written(START, 100 * MINUTE).expect("a record");
+                checkpoint = before.store.save_written(START, 100 * MINUTE).expect("a record");
             }
         }
-        for (pause, is_corrupted, expected) in [(10, false, 300), (16, false, 0), (10, true, 0)] {
+        for (downtime, is_corrupted, expected) in [(10, false, 300), (16, false, 0), (10, true, 0)]
+        {
             let mut member = before.restart();
             set_rules(&mut member, text);
-            let record = &record[usize::from(is_corrupted)..];
-            let is_intact = member.store.resume_written(record, START, (100 + pause) * MINUTE);
+            let checkpoint = &checkpoint[usize::from(is_corrupted)..];
+            let is_intact =
+                member.store.resume_written(checkpoint, START, (100 + downtime) * MINUTE);
             assert_eq!(is_intact, !is_corrupted);
             (committed..3).for_each(|_| put(&mut member, "t/a/1", 100));
             member.store.count_writes(true);
             for (minutes, expected) in [(5, expected), (6, 0)] {
                 member.store.tick_quotas(minutes * MINUTE);
-                assert_eq!(written(&member), expected, "{committed} {saved} {pause} {minutes}");
+                assert_eq!(written(&member), expected, "{committed} {saved} {downtime} {minutes}");
             }
         }
     }
@@ -244,9 +246,9 @@ fn written_bytes_count_once_after_a_restart_whatever_the_file_has() {
 fn a_store_from_a_snapshot_inherits_the_written_bytes() {
     let mut old = with_rules("t/* written=1000/1h");
     put(&mut old, "t/a/1", 1000);
-    let record = old.store.save_written(START, START).expect("a record");
+    let checkpoint = old.store.save_written(START, START).expect("a record");
     let mut member = with_rules("t/* written=1000/1h");
-    member.store.inherit_written(&record, START);
+    member.store.inherit_written(&checkpoint, START);
     assert_eq!(admits(&member, ["t/a/2", "t/b/2"]), [false, true]);
 }
 
@@ -306,20 +308,20 @@ proptest! {
         prefixes in btree_set("[ab]?(aaaaaaaaa)?[ab\0]{1,3}", 1..12),
         keys in vec("[ab]?(aaaaaaaaa)?[ab\0]{1,4}", 30),
     ) {
-        let is_inner = |it: &String| prefixes.iter().any(|outer| it != outer && it.starts_with(outer));
-        let outer: Vec<_> = prefixes.iter().filter(|it| !is_inner(it)).collect();
+        let is_inner = |candidate: &String| prefixes.iter().any(|outer| candidate != outer && candidate.starts_with(outer));
+        let outer: Vec<_> = prefixes.iter().filter(|candidate| !is_inner(candidate)).collect();
         let rule = |prefix: &&String| format!("{} keys=99\n", show_prefix(prefix.as_bytes()));
         let mut member = with_rules(&outer.iter().map(rule).collect::<String>());
         keys.iter().for_each(|key| put(&mut member, key, 20));
         for prefix in outer {
-            let own: BTreeSet<_> = keys.iter().filter(|key| key.starts_with(prefix)).collect();
-            prop_assert_eq!(used(&member)[&show_prefix(prefix.as_bytes())].0, own.len() as u64);
+            let matching_keys: BTreeSet<_> = keys.iter().filter(|key| key.starts_with(prefix)).collect();
+            prop_assert_eq!(used(&member)[&show_prefix(prefix.as_bytes())].0, matching_keys.len() as u64);
         }
     }
 }
 
 #[test]
-fn mistakes_in_rules_are_reported() {
+fn errors_in_rules_are_reported() {
     for (one, other) in [
         ("/a", "/a"),
         ("/t1", "/t10"),
@@ -358,12 +360,16 @@ fn mistakes_in_rules_are_reported() {
 fn a_prefix_scan_ranks_the_growing_prefix_before_the_largest() {
     let mut member = with_rules("");
     (0..300).for_each(|number| put(&mut member, &format!("/r/old/{number}"), 1000));
-    let mut census = Census::new(member.store.revision(), 50_000);
+    let mut scan = Census::new(member.store.revision(), 50_000);
     (0..100).for_each(|number| put(&mut member, &format!("/r/events/{number}/e"), 1000));
     put(&mut member, "/r/old/1", 1000);
     put(&mut member, "small", 10);
-    let found = (0..100).find_map(|_| census.step(&member.store).expect("a step")).expect("an end");
-    let found: Vec<_> =
-        found.iter().map(|item| (&item.prefix[..], item.keys, item.new_bytes > 0)).collect();
-    assert_eq!(found, [(&b"/r/events/"[..], 100, true), (b"", 1, true), (b"/r/old/", 300, false)]);
+    let prefix_sizes =
+        (0..100).find_map(|_| scan.step(&member.store).expect("a step")).expect("an end");
+    let prefix_sizes: Vec<_> =
+        prefix_sizes.iter().map(|item| (&item.prefix[..], item.keys, item.new_bytes > 0)).collect();
+    assert_eq!(
+        prefix_sizes,
+        [(&b"/r/events/"[..], 100, true), (b"", 1, true), (b"/r/old/", 300, false)]
+    );
 }

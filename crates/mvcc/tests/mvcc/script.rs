@@ -35,7 +35,7 @@ fn scripts() {
 
 /// Runs a script; returns it with the actual output of its commands.
 fn run(script: &str) -> String {
-    let mut world = World::new();
+    let mut runner = ScriptRunner::new();
     let mut after = String::new();
     for block in script.trim_end().split("\n\n") {
         let commands = block.split_once("\n----").map_or(block, |(commands, _)| commands);
@@ -45,7 +45,7 @@ fn run(script: &str) -> String {
         let mut lines = VecDeque::from(lines);
         let quiet = lines.is_empty();
         while let Some(line) = lines.pop_front() {
-            world.run(line, &mut lines, &mut output);
+            runner.run(line, &mut lines, &mut output);
         }
         if !quiet {
             let _ = writeln!(after, "----\n{}", if output.is_empty() { "ok\n" } else { &output });
@@ -57,28 +57,28 @@ fn run(script: &str) -> String {
     after + "\n"
 }
 
-struct World {
+struct ScriptRunner {
     member: Member,
     hub: Hub,
     /// While batches are held back: those that the hub has not received.
-    held: Option<Vec<EventBatch>>,
+    delayed_batches: Option<Vec<EventBatch>>,
     out: Vec<Response>,
     now: Duration,
 }
 
-/// The words of a command: positional ones, `name=value` pairs and flags.
-struct Words<'a> {
-    plain: Vec<&'a str>,
+/// The tokens of a command: positional ones, `name=value` pairs and flags.
+struct CommandArgs<'a> {
+    tokens: Vec<&'a str>,
 }
 
-impl<'a> Words<'a> {
+impl<'a> CommandArgs<'a> {
     fn new(line: &'a str) -> Self {
-        Self { plain: line.split_whitespace().collect() }
+        Self { tokens: line.split_whitespace().collect() }
     }
 
     fn get(&self, name: &str) -> Option<&'a str> {
-        let values = self.plain.iter().filter_map(|word| word.split_once('='));
-        values.filter(|(word, _)| *word == name).map(|(_, value)| value).next()
+        let values = self.tokens.iter().filter_map(|token| token.split_once('='));
+        values.filter(|(token, _)| *token == name).map(|(_, value)| value).next()
     }
 
     fn number(&self, name: &str) -> i64 {
@@ -86,45 +86,45 @@ impl<'a> Words<'a> {
     }
 
     fn flag(&self, name: &str) -> bool {
-        self.plain.contains(&name)
+        self.tokens.contains(&name)
     }
 
     fn key(&self, position: usize) -> Vec<u8> {
-        let word = self.plain.get(position).filter(|word| !word.contains('='));
-        let word = word.filter(|word| !["prev", "keys-only", "count-only"].contains(word));
-        word.map_or_else(Vec::new, |word| {
-            if *word == "''" { Vec::new() } else { word.replace("\\0", "\0").into_bytes() }
+        let token = self.tokens.get(position).filter(|token| !token.contains('='));
+        let token = token.filter(|token| !["prev", "keys-only", "count-only"].contains(token));
+        token.map_or_else(Vec::new, |token| {
+            if *token == "''" { Vec::new() } else { token.replace("\\0", "\0").into_bytes() }
         })
     }
 }
 
-impl World {
+impl ScriptRunner {
     fn new() -> Self {
         let member = Member::open(MemDisk::new());
         let hub = Hub::new(hub_options(), member.store.reader());
-        Self { member, hub, held: None, out: Vec::new(), now: Duration::ZERO }
+        Self { member, hub, delayed_batches: None, out: Vec::new(), now: Duration::ZERO }
     }
 
     fn run(&mut self, line: &str, rest: &mut VecDeque<&str>, output: &mut String) {
-        let words = Words::new(line);
-        match words.plain[0] {
+        let command_args = CommandArgs::new(line);
+        match command_args.tokens[0] {
             "put" | "delete" => self.txn([line].into(), output),
             "txn" => self.txn(std::mem::take(rest).into(), output),
-            "range" => self.range(&words, output),
-            "chunks" => self.chunks(&words, output),
+            "range" => self.range(&command_args, output),
+            "chunks" => self.chunks(&command_args, output),
             "compact" => {
                 let member = &mut self.member;
-                let revision = words.plain[1].parse().expect("a revision");
+                let revision = command_args.tokens[1].parse().expect("a revision");
                 if let Err(error) = member.store.compact(&mut member.backend, revision) {
                     let _ = writeln!(output, "{error}");
                 }
             }
-            "step" | "finish" => self.compaction(&words, output),
+            "step" | "finish" => self.compaction(&command_args, output),
             "commit" => self.member.commit(),
             "restart" => self.restart(output),
-            "rows" => self.rows(output),
+            "rows" => self.print_records(output),
             "hash" => {
-                let revision = words.plain[1].parse().expect("a revision");
+                let revision = command_args.tokens[1].parse().expect("a revision");
                 let _ = match self.member.store.reader().hash_kv(revision) {
                     Ok((hash, current)) => writeln!(output, "{hash:?} current {current}"),
                     Err(error) => writeln!(output, "{error}"),
@@ -136,9 +136,9 @@ impl World {
                 let compact = store.compact_revision();
                 let _ = writeln!(output, "current {current} compact {compact}");
             }
-            _ => self.watch(&words, output),
+            _ => self.watch(&command_args, output),
         }
-        self.say_responses(output);
+        self.print_responses(output);
     }
 
     fn txn(&mut self, lines: Vec<&str>, output: &mut String) {
@@ -146,32 +146,33 @@ impl World {
         let member = &mut self.member;
         let mut txn = member.store.begin(&mut member.backend, want_prev);
         for line in lines {
-            operation(&mut txn, &Words::new(line), output);
+            operation(&mut txn, &CommandArgs::new(line), output);
         }
         if let Some(batch) = txn.finish() {
             let _ = writeln!(output, "revision {}", batch.revision);
-            match &mut self.held {
-                Some(held) => held.push(batch),
+            match &mut self.delayed_batches {
+                Some(delayed_batches) => delayed_batches.push(batch),
                 None => self.hub.notify(&batch, &mut self.out),
             }
         }
     }
 
-    fn range(&mut self, words: &Words<'_>, output: &mut String) {
-        let key = words.key(1);
-        let end = words.key(2);
+    fn range(&mut self, command_args: &CommandArgs<'_>, output: &mut String) {
+        let key = command_args.key(1);
+        let end = command_args.key(2);
         let mut records = String::new();
-        let result = self.member.store.reader().range(&range_args(words, &key, &end), |record| {
-            let _ = writeln!(records, "  {}", format_record(&record));
-        });
-        say_range(result, &records, output);
+        let result =
+            self.member.store.reader().range(&range_args(command_args, &key, &end), |record| {
+                let _ = writeln!(records, "  {}", format_record(&record));
+            });
+        print_range(result, &records, output);
     }
 
-    fn chunks(&mut self, words: &Words<'_>, output: &mut String) {
-        let mut key = words.key(1);
-        let end = words.key(2);
+    fn chunks(&mut self, command_args: &CommandArgs<'_>, output: &mut String) {
+        let mut key = command_args.key(1);
+        let end = command_args.key(2);
         let reader = self.member.store.reader();
-        let mut args = range_args(words, b"", &end);
+        let mut args = range_args(command_args, b"", &end);
         loop {
             let from = std::mem::take(&mut key);
             let chunk = reader.range_chunk(&RangeArgs { key: &from, ..args }, |record| {
@@ -187,10 +188,10 @@ impl World {
         }
     }
 
-    fn compaction(&mut self, words: &Words<'_>, output: &mut String) {
+    fn compaction(&mut self, command_args: &CommandArgs<'_>, output: &mut String) {
         let member = &mut self.member;
-        if words.plain[0] == "step" {
-            let limit = usize::try_from(words.number("limit")).expect("a size");
+        if command_args.tokens[0] == "step" {
+            let limit = usize::try_from(command_args.number("limit")).expect("a size");
             let step = member.store.compaction_step(&mut member.backend, limit);
             let _ = writeln!(output, "{:?}", step.expect("the backend is well"));
             return;
@@ -211,7 +212,7 @@ impl World {
         self.member = member;
     }
 
-    fn rows(&mut self, output: &mut String) {
+    fn print_records(&mut self, output: &mut String) {
         let reader = self.member.backend.reader();
         let scanned = reader.scan(Bucket::Key, b"", b"", 0, |key, value| {
             let (rev, tombstone) = Rev::from_key(key).expect("a revision");
@@ -222,39 +223,39 @@ impl World {
         scanned.expect("the backend is well");
     }
 
-    fn watch(&mut self, words: &Words<'_>, output: &mut String) {
-        let stream = words.number("s").cast_unsigned();
-        let watch_id = words.number("id");
-        let command = match words.plain[0] {
+    fn watch(&mut self, command_args: &CommandArgs<'_>, output: &mut String) {
+        let stream = command_args.number("s").cast_unsigned();
+        let watch_id = command_args.number("id");
+        let command = match command_args.tokens[0] {
             "watch" => Command::Create(Create {
                 stream,
                 watch_id,
-                key: words.key(1).into(),
-                range_end: words.key(2).into(),
-                start_revision: words.number("rev"),
-                progress_notify: words.get("notify").is_some(),
-                no_put: words.get("noput").is_some(),
-                no_delete: words.get("nodelete").is_some(),
-                prev_kv: words.get("prev").is_some(),
-                fragment: words.get("fragment").is_some(),
+                key: command_args.key(1).into(),
+                range_end: command_args.key(2).into(),
+                start_revision: command_args.number("rev"),
+                progress_notify: command_args.get("notify").is_some(),
+                no_put: command_args.get("noput").is_some(),
+                no_delete: command_args.get("nodelete").is_some(),
+                prev_kv: command_args.get("prev").is_some(),
+                fragment: command_args.get("fragment").is_some(),
                 user: None,
             }),
             "cancel" => Command::Cancel { stream, watch_id },
             "progress" => Command::Progress { stream },
             "close" => Command::Close { stream },
             "ack" => {
-                let responses = u32::try_from(words.number("n")).expect("a number");
+                let responses = u32::try_from(command_args.number("n")).expect("a number");
                 Command::Ack { stream, responses }
             }
-            "hold" => return self.held = Some(Vec::new()),
+            "hold" => return self.delayed_batches = Some(Vec::new()),
             "release" => {
-                for batch in self.held.take().unwrap_or_default() {
+                for batch in self.delayed_batches.take().unwrap_or_default() {
                     self.hub.notify(&batch, &mut self.out);
                 }
                 return;
             }
             "lose" => {
-                self.held = None;
+                self.delayed_batches = None;
                 let revision = self.member.store.revision();
                 return self.hub.handle_gap(revision);
             }
@@ -265,7 +266,7 @@ impl World {
                 return;
             }
             "tick" => {
-                self.now += Duration::from_millis(words.number("ms").cast_unsigned());
+                self.now += Duration::from_millis(command_args.number("ms").cast_unsigned());
                 return self.hub.tick(self.now, &mut self.out);
             }
             "stats" => {
@@ -277,7 +278,7 @@ impl World {
         self.hub.command(command, &mut self.out);
     }
 
-    fn say_responses(&mut self, output: &mut String) {
+    fn print_responses(&mut self, output: &mut String) {
         for Response { stream, watch_id, revision, kind, .. } in self.out.drain(..) {
             let _ = write!(output, "stream {stream} watch {watch_id} header {revision}: ");
             let _ = match kind {
@@ -303,12 +304,13 @@ impl World {
     }
 }
 
-fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, output: &mut String) {
-    let first = words.key(1);
-    let second = words.key(2);
-    match words.plain[0] {
+fn operation(txn: &mut WriteTxn<'_>, command_args: &CommandArgs<'_>, output: &mut String) {
+    let first = command_args.key(1);
+    let second = command_args.key(2);
+    match command_args.tokens[0] {
         "put" => {
-            let put = txn.put(&first, &second, words.number("lease"), words.flag("prev"));
+            let put =
+                txn.put(&first, &second, command_args.number("lease"), command_args.flag("prev"));
             let put = put.expect("the backend is well");
             if put.prev_lease != 0 {
                 let _ = writeln!(output, "had lease {}", put.prev_lease);
@@ -318,7 +320,7 @@ fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, output: &mut String) {
             }
         }
         "delete" => {
-            let deleted = txn.delete_range(&first, &second, words.flag("prev"));
+            let deleted = txn.delete_range(&first, &second, command_args.flag("prev"));
             let deleted = deleted.expect("the backend is well");
             let _ = writeln!(output, "deleted {}", deleted.count);
             for (key, lease) in &deleted.leased {
@@ -335,16 +337,16 @@ fn operation(txn: &mut WriteTxn<'_>, words: &Words<'_>, output: &mut String) {
         }
         "range" => {
             let mut records = String::new();
-            let result = txn.range(&range_args(words, &first, &second), |record| {
+            let result = txn.range(&range_args(command_args, &first, &second), |record| {
                 let _ = writeln!(records, "  {}", format_record(&record));
             });
-            say_range(result, &records, output);
+            print_range(result, &records, output);
         }
         unknown => panic!("no operation {unknown}"),
     }
 }
 
-fn say_range(result: Result<mvcc::RangeResult, mvcc::Error>, records: &str, output: &mut String) {
+fn print_range(result: Result<mvcc::RangeResult, mvcc::Error>, records: &str, output: &mut String) {
     let _ = match result {
         Ok(result) => {
             let more = if result.more { ", more" } else { "" };
@@ -357,30 +359,34 @@ fn say_range(result: Result<mvcc::RangeResult, mvcc::Error>, records: &str, outp
     };
 }
 
-fn range_args<'a>(words: &Words<'_>, key: &'a [u8], range_end: &'a [u8]) -> RangeArgs<'a> {
+fn range_args<'a>(
+    command_args: &CommandArgs<'_>,
+    key: &'a [u8],
+    range_end: &'a [u8],
+) -> RangeArgs<'a> {
     RangeArgs {
         key,
         range_end,
-        limit: words.number("limit"),
-        revision: words.number("rev"),
-        sort_order: match words.get("order") {
+        limit: command_args.number("limit"),
+        revision: command_args.number("rev"),
+        sort_order: match command_args.get("order") {
             Some("ascend") => SortOrder::Ascend,
             Some("descend") => SortOrder::Descend,
             _ => SortOrder::None,
         },
-        sort_target: match words.get("by") {
+        sort_target: match command_args.get("by") {
             Some("version") => SortTarget::Version,
             Some("create") => SortTarget::Create,
             Some("mod") => SortTarget::Mod,
             Some("value") => SortTarget::Value,
             _ => SortTarget::Key,
         },
-        keys_only: words.flag("keys-only"),
-        count_only: words.flag("count-only"),
-        min_mod_revision: words.number("min-mod"),
-        max_mod_revision: words.number("max-mod"),
-        min_create_revision: words.number("min-create"),
-        max_create_revision: words.number("max-create"),
+        keys_only: command_args.flag("keys-only"),
+        count_only: command_args.flag("count-only"),
+        min_mod_revision: command_args.number("min-mod"),
+        max_mod_revision: command_args.number("max-mod"),
+        min_create_revision: command_args.number("min-create"),
+        max_create_revision: command_args.number("max-create"),
     }
 }
 

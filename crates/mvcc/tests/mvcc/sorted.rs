@@ -6,7 +6,7 @@ use mvcc::{EventKind, RangeArgs, Rev, SortOrder, SortTarget, WriteTxn};
 use platform::MemDisk;
 
 use crate::harness::Member;
-use crate::model::{Model, Row};
+use crate::model::{Model, Record};
 
 const KEYS: usize = 1200;
 
@@ -26,10 +26,10 @@ fn write(member: &mut Member, model: &mut Model, change: impl FnOnce(&mut WriteT
     let mut txn = member.store.begin(&mut member.backend, false);
     change(&mut txn);
     let batch = txn.finish().expect("changes");
-    model.current = batch.revision;
+    model.current_rev = batch.revision;
     for (sub, event) in (0..).zip(batch.events.iter()) {
         let kv = KeyValueRef::decode(&event.kv).expect("a message");
-        model.rows.push(Row {
+        model.records.push(Record {
             rev: Rev { main: batch.revision, sub },
             tombstone: event.kind == EventKind::Delete,
             key: kv.key.to_vec(),
@@ -55,7 +55,7 @@ fn long_ranges_match_the_model_in_all_orders() {
             member.commit();
         }
     }
-    let before_deletions = model.current;
+    let before_deletions = model.current_rev;
     for (from, to) in [(0, 150), (500, 800), (1050, KEYS)] {
         write(&mut member, &mut model, |txn| {
             txn.delete_range(&key(from), &key(to), false).expect("a deletion");

@@ -38,7 +38,7 @@ struct Query {
     range_end: Vec<u8>,
     limit: i64,
     /// How many revisions below the current one to read; `None` for revision 0.
-    back: Option<i64>,
+    revisions_back: Option<i64>,
     order: SortOrder,
     target: SortTarget,
     flags: (bool, bool),
@@ -78,16 +78,18 @@ fn query() -> impl Strategy<Value = Query> {
         (orders, targets, (any::<bool>(), proptest::bool::weighted(0.1))),
         [bound(), bound(), bound(), bound()],
     )
-        .prop_map(|((key, range_end, limit, back), (order, target, flags), bounds)| Query {
-            key,
-            range_end,
-            limit,
-            back,
-            order,
-            target,
-            flags,
-            bounds,
-        })
+        .prop_map(
+            |((key, range_end, limit, revisions_back), (order, target, flags), bounds)| Query {
+                key,
+                range_end,
+                limit,
+                revisions_back,
+                order,
+                target,
+                flags,
+                bounds,
+            },
+        )
 }
 
 fn step() -> impl Strategy<Value = Step> {
@@ -103,7 +105,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// The store and the model, driven by the same steps.
-struct Pair {
+struct StoreWithModel {
     member: Member,
     model: Model,
     /// The model at the last commit.
@@ -115,7 +117,7 @@ struct Pair {
     hashes: Vec<KvHash>,
 }
 
-impl Pair {
+impl StoreWithModel {
     fn new() -> Self {
         Self {
             member: Member::open(MemDisk::new()),
@@ -130,7 +132,7 @@ impl Pair {
     fn run(&mut self, step: &Step) {
         match step {
             Step::Txn(ops) => self.txn(ops),
-            Step::Compact(back) => self.compact(self.model.current - back),
+            Step::Compact(revisions_back) => self.compact(self.model.current_rev - revisions_back),
             Step::CompactionSteps(limit, steps) => self.compaction_steps(*limit, *steps),
             Step::Commit => {
                 self.member.commit();
@@ -145,25 +147,25 @@ impl Pair {
                 self.check_leases();
             }
             Step::Range(query) => self.range(query),
-            Step::Hash(back) => self.hash(self.model.current - back),
+            Step::Hash(revisions_back) => self.hash(self.model.current_rev - revisions_back),
         }
-        assert_eq!(self.member.store.revision(), self.model.current);
-        assert_eq!(self.member.store.compact_revision(), self.model.compact);
+        assert_eq!(self.member.store.revision(), self.model.current_rev);
+        assert_eq!(self.member.store.compact_revision(), self.model.compact_rev);
     }
 
     fn txn(&mut self, ops: &[Op]) {
         let store = &mut self.member.store;
         let model = &mut self.model;
         let mut txn = store.begin(&mut self.member.backend, true);
-        let main = model.current + 1;
-        let before = model.rows.len();
+        let main = model.current_rev + 1;
+        let before = model.records.len();
         for op in ops {
-            let rev = Rev { main, sub: (model.rows.len() - before) as i64 };
+            let rev = Rev { main, sub: (model.records.len() - before) as i64 };
             match op {
                 Op::Put(key, value, lease) => {
                     let put = txn.put(key, value, *lease, true).expect("well");
-                    let living = model.living(i64::MAX);
-                    let prev = living.get(key.as_slice()).copied().cloned();
+                    let live_keys = model.live_keys(i64::MAX);
+                    let prev = live_keys.get(key.as_slice()).copied().cloned();
                     let expected = prev.as_ref().map(|record| record.kv().encode_to_vec());
                     assert_eq!(put.prev_kv.map(|record| record.to_vec()), expected);
                     assert_eq!(put.prev_lease, prev.map_or(0, |record| record.lease));
@@ -190,7 +192,7 @@ impl Pair {
             assert_eq!(batch.revision, main);
             batch.events.to_vec()
         });
-        let changes = &model.rows[before..];
+        let changes = &model.records[before..];
         assert_eq!(events.len(), changes.len());
         for (event, record) in events.iter().zip(changes) {
             let kv = match record.tombstone {
@@ -201,21 +203,21 @@ impl Pair {
             assert_eq!(event.key(), record.key);
         }
         if !changes.is_empty() {
-            model.current = main;
+            model.current_rev = main;
         }
     }
 
     fn compact(&mut self, revision: i64) {
         let compacted = self.member.store.compact(&mut self.member.backend, revision);
         match compacted {
-            Err(Error::Compacted) => assert!(revision <= self.model.compact),
-            Err(Error::Future) => assert!(revision > self.model.current),
+            Err(Error::Compacted) => assert!(revision <= self.model.compact_rev),
+            Err(Error::Future) => assert!(revision > self.model.current_rev),
             Err(error) => panic!("{error}"),
             Ok(()) => {
                 // It replaces one that waits behind the first.
                 self.compactions.truncate(1);
                 self.compactions.push(revision);
-                self.model.compact = revision;
+                self.model.compact_rev = revision;
             }
         }
     }
@@ -231,21 +233,21 @@ impl Pair {
 
     fn finished(&mut self, revision: i64, hash: Option<KvHash>) {
         assert_eq!(self.compactions.remove(0), revision);
-        let kept = self.model.kept(revision);
+        let retained_revisions = self.model.retained_revisions(revision);
         if let Some(hash) = hash {
-            let expected = self.model.hash(revision, hash.compact_revision, &kept);
+            let expected = self.model.hash(revision, hash.compact_revision, &retained_revisions);
             assert_eq!(hash.hash, expected);
             self.hashes.push(hash);
             let surplus = self.hashes.len().saturating_sub(10);
             self.hashes.drain(..surplus);
         }
         if self.compactions.is_empty() {
-            self.check_records(revision, &kept);
+            self.check_records(revision, &retained_revisions);
         }
     }
 
     /// Checks the records in the backend after a compaction.
-    fn check_records(&self, revision: i64, kept: &std::collections::BTreeSet<Rev>) {
+    fn check_records(&self, revision: i64, retained_revisions: &std::collections::BTreeSet<Rev>) {
         let mut records = Vec::new();
         let reader = self.member.backend.reader();
         let scanned = reader.scan(Bucket::Key, b"", b"", 0, |key, value| {
@@ -253,8 +255,8 @@ impl Pair {
             ControlFlow::Continue(())
         });
         scanned.expect("well");
-        let stays = |rev: &Rev| rev.main > revision || kept.contains(rev);
-        let expected = self.model.rows.iter().filter(|record| stays(&record.rev));
+        let stays = |rev: &Rev| rev.main > revision || retained_revisions.contains(rev);
+        let expected = self.model.records.iter().filter(|record| stays(&record.rev));
         let expected: Vec<_> = expected
             .map(|record| (record.record_key(), format_record(&record.kv().encode_to_vec())))
             .collect();
@@ -262,8 +264,8 @@ impl Pair {
     }
 
     fn check_leases(&self) {
-        let living = self.model.living(self.model.current);
-        let leased = living.values().filter(|record| record.lease != 0);
+        let live_keys = self.model.live_keys(self.model.current_rev);
+        let leased = live_keys.values().filter(|record| record.lease != 0);
         let expected: Vec<_> =
             leased.map(|record| (record.key.clone().into(), record.lease)).collect();
         assert_eq!(self.member.leases, expected);
@@ -274,7 +276,9 @@ impl Pair {
             key: &query.key,
             range_end: &query.range_end,
             limit: query.limit,
-            revision: query.back.map_or(0, |back| self.model.current - back),
+            revision: query
+                .revisions_back
+                .map_or(0, |revisions_back| self.model.current_rev - revisions_back),
             sort_order: query.order,
             sort_target: query.target,
             keys_only: query.flags.0,
@@ -287,12 +291,12 @@ impl Pair {
         let expected = self.model.range(&args);
         match self.member.range(&args) {
             Ok((result, records)) => {
-                assert_eq!(result.revision, self.model.current);
+                assert_eq!(result.revision, self.model.current_rev);
                 assert_eq!(Some((result.count, result.more, records)), expected, "{args:?}");
             }
             Err(error) => {
                 assert!(expected.is_none(), "{args:?}: {error}");
-                assert_eq!(matches!(error, Error::Future), args.revision > self.model.current);
+                assert_eq!(matches!(error, Error::Future), args.revision > self.model.current_rev);
             }
         }
         self.chunks(&args);
@@ -331,10 +335,10 @@ impl Pair {
 
     /// The model is the one that [`Self::finished`] checks the compactions against.
     fn check_hash_of_compaction(&self) {
-        let Model { current, compact, .. } = self.model;
+        let Model { current_rev: current, compact_rev: compact, .. } = self.model;
         let actual = self.member.store.reader().hash_of_compaction_without_keys().expect("a hash");
-        let expected = self.model.hash(current, compact, &self.model.kept(current));
-        let has_keys = !self.model.living(current).is_empty();
+        let expected = self.model.hash(current, compact, &self.model.retained_revisions(current));
+        let has_keys = !self.model.live_keys(current).is_empty();
         assert_eq!(actual.map(|result| result.hash), (!has_keys).then_some(expected));
     }
 
@@ -347,16 +351,16 @@ impl Pair {
             return;
         }
         match actual {
-            Err(Error::Compacted) => assert!(revision > 0 && revision < self.model.compact),
-            Err(Error::Future) => assert!(revision > self.model.current),
+            Err(Error::Compacted) => assert!(revision > 0 && revision < self.model.compact_rev),
+            Err(Error::Future) => assert!(revision > self.model.current_rev),
             Err(error) => panic!("{error}"),
             Ok((hash, current)) => {
-                assert_eq!(current, self.model.current);
+                assert_eq!(current, self.model.current_rev);
                 let at = if revision == 0 { current } else { revision };
-                let living = self.model.living(at);
-                let keep = living.values().map(|record| record.rev).collect();
-                if !living.is_empty() || self.compactions.is_empty() {
-                    assert_eq!(hash.hash, self.model.hash(at, self.model.compact, &keep));
+                let live_keys = self.model.live_keys(at);
+                let keep = live_keys.values().map(|record| record.rev).collect();
+                if !live_keys.is_empty() || self.compactions.is_empty() {
+                    assert_eq!(hash.hash, self.model.hash(at, self.model.compact_rev, &keep));
                 }
             }
         }
@@ -367,12 +371,12 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(128))]
     #[test]
     fn the_store_matches_the_model(steps in vec(step(), 1..120)) {
-        let mut pair = Pair::new();
+        let mut fixture = StoreWithModel::new();
         for step in &steps {
-            pair.run(step);
+            fixture.run(step);
         }
-        pair.compaction_steps(3, 100_000.min(200 + pair.model.rows.len() * 10));
-        pair.run(&Step::Commit);
-        pair.run(&Step::Crash);
+        fixture.compaction_steps(3, 100_000.min(200 + fixture.model.records.len() * 10));
+        fixture.run(&Step::Commit);
+        fixture.run(&Step::Crash);
     }
 }

@@ -16,7 +16,7 @@ use proptest::prelude::*;
 use proptest::test_runner::TestRunner;
 
 use crate::harness::{Member, show_event};
-use crate::model::{Model, Row, contains};
+use crate::model::{Model, Record, contains};
 use crate::store::{key, range_end};
 
 const STREAMS: u64 = 3;
@@ -49,18 +49,18 @@ struct Watch {
     key: Vec<u8>,
     range_end: Vec<u8>,
     /// How many revisions below the current one it starts; `None` for start revision 0.
-    back: Option<i64>,
+    revisions_back: Option<i64>,
     flags: [bool; 4],
 }
 
 fn step() -> impl Strategy<Value = Step> {
     let stream = || 1..=STREAMS;
     let watch = (stream(), key(), range_end(), proptest::option::of(-3i64..25), any::<[bool; 4]>())
-        .prop_map(|(stream, key, range_end, back, flags)| Watch {
+        .prop_map(|(stream, key, range_end, revisions_back, flags)| Watch {
             stream,
             key,
             range_end,
-            back,
+            revisions_back,
             // Make filters rare.
             flags: [flags[0], flags[1] && flags[2], flags[3] && flags[2], flags[1]],
         });
@@ -84,7 +84,7 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 /// A watcher, and what it has received.
-struct Received {
+struct WatcherState {
     watch: Watch,
     start: i64,
     /// The last revision received.
@@ -93,12 +93,12 @@ struct Received {
     compacted: bool,
 }
 
-struct World {
+struct Fixture {
     member: Member,
     model: Model,
     hub: Hub,
-    waiting: VecDeque<EventBatch>,
-    watchers: BTreeMap<(u64, i64), Received>,
+    pending_batches: VecDeque<EventBatch>,
+    watchers: BTreeMap<(u64, i64), WatcherState>,
     options: Options,
     /// The number of events and bytes of each unacknowledged response, by stream.
     outstanding: BTreeMap<u64, VecDeque<(usize, usize)>>,
@@ -106,13 +106,13 @@ struct World {
     created: BTreeMap<u64, usize>,
     /// The streams that must still get a response to a progress request, with the revision at their
     /// last request.
-    asked: BTreeMap<u64, i64>,
+    progress_requests: BTreeMap<u64, i64>,
     out: Vec<Response>,
     now: Duration,
     events_received: usize,
 }
 
-impl World {
+impl Fixture {
     fn new(options: Options) -> Self {
         let member = Member::open(MemDisk::new());
         let hub = Hub::new(options.clone(), member.store.reader());
@@ -120,12 +120,12 @@ impl World {
             member,
             model: Model::new(),
             hub,
-            waiting: VecDeque::new(),
+            pending_batches: VecDeque::new(),
             watchers: BTreeMap::new(),
             options,
             outstanding: BTreeMap::new(),
             created: BTreeMap::new(),
-            asked: BTreeMap::new(),
+            progress_requests: BTreeMap::new(),
             out: Vec::new(),
             now: Duration::ZERO,
             events_received: 0,
@@ -138,26 +138,26 @@ impl World {
             Step::Delete(key, end) => self.delete(key, end),
             Step::Notify(batches) => {
                 for _ in 0..*batches {
-                    if let Some(batch) = self.waiting.pop_front() {
+                    if let Some(batch) = self.pending_batches.pop_front() {
                         self.hub.notify(&batch, &mut self.out);
                     }
                 }
             }
             Step::Lose => {
-                self.waiting.clear();
-                self.hub.handle_gap(self.model.current);
+                self.pending_batches.clear();
+                self.hub.handle_gap(self.model.current_rev);
             }
             Step::Restored => self.hub.handle_restore(self.member.store.reader()),
             Step::Create(watch) => self.create(watch),
             Step::Cancel(stream, nth) => self.cancel(*stream, *nth),
             Step::Close(stream) => {
                 self.hub.command(Command::Close { stream: *stream }, &mut self.out);
-                self.watchers.retain(|(of, _), _| of != stream);
+                self.watchers.retain(|(owner_stream, _), _| owner_stream != stream);
                 self.outstanding.remove(stream);
                 self.created.remove(stream);
             }
             Step::Progress(stream) => {
-                self.asked.insert(*stream, self.model.current);
+                self.progress_requests.insert(*stream, self.model.current_rev);
                 self.hub.command(Command::Progress { stream: *stream }, &mut self.out);
             }
             Step::Ack(stream, responses) => self.ack(*stream, *responses),
@@ -166,10 +166,10 @@ impl World {
                 self.now += Duration::from_millis(70);
                 self.hub.tick(self.now, &mut self.out);
             }
-            Step::Compact(back) => {
-                let revision = self.model.current - back;
+            Step::Compact(revisions_back) => {
+                let revision = self.model.current_rev - revisions_back;
                 if self.member.store.compact(&mut self.member.backend, revision).is_ok() {
-                    self.model.compact = revision;
+                    self.model.compact_rev = revision;
                 }
             }
             Step::CompactionSteps(steps) => {
@@ -179,11 +179,11 @@ impl World {
             }
             Step::Commit => self.member.commit(),
         }
-        self.hear();
+        self.check_responses();
     }
 
     fn put(&mut self, keys: &[Vec<u8>]) {
-        let main = self.model.current + 1;
+        let main = self.model.current_rev + 1;
         let want_prev = self.hub.want_prev().get();
         let mut txn = self.member.store.begin(&mut self.member.backend, want_prev);
         let mut sub = 0;
@@ -197,23 +197,25 @@ impl World {
             self.model.put(Rev { main, sub }, key, &value, 0);
             sub += 1;
         }
-        self.model.current = main;
-        self.waiting.extend(txn.finish());
+        self.model.current_rev = main;
+        self.pending_batches.extend(txn.finish());
     }
 
     fn delete(&mut self, key: &[u8], range_end: &[u8]) {
-        let main = self.model.current + 1;
+        let main = self.model.current_rev + 1;
         let want_prev = self.hub.want_prev().get();
         let mut txn = self.member.store.begin(&mut self.member.backend, want_prev);
         txn.delete_range(key, range_end, false).expect("well");
         if !self.model.delete(Rev { main, sub: 0 }, key, range_end).is_empty() {
-            self.model.current = main;
+            self.model.current_rev = main;
         }
-        self.waiting.extend(txn.finish());
+        self.pending_batches.extend(txn.finish());
     }
 
     fn create(&mut self, watch: &Watch) {
-        let start = watch.back.map_or(0, |back| (self.model.current - back).max(0));
+        let start = watch
+            .revisions_back
+            .map_or(0, |revisions_back| (self.model.current_rev - revisions_back).max(0));
         let [prev_kv, no_put, no_delete, progress_notify] = watch.flags;
         let create = Create {
             stream: watch.stream,
@@ -233,11 +235,11 @@ impl World {
         let [created] = &self.out[before..] else {
             panic!("one answer to a create");
         };
-        assert_eq!(created.revision, self.model.current);
+        assert_eq!(created.revision, self.model.current_rev);
         match created.kind {
             Kind::Created => {
-                let start = if start == 0 { self.model.current + 1 } else { start };
-                let received = Received {
+                let start = if start == 0 { self.model.current_rev + 1 } else { start };
+                let received = WatcherState {
                     watch: watch.clone(),
                     start,
                     revision: start - 1,
@@ -255,7 +257,7 @@ impl World {
     }
 
     fn cancel(&mut self, stream: u64, nth: usize) {
-        let ids = self.watchers.keys().filter(|(of, _)| *of == stream);
+        let ids = self.watchers.keys().filter(|(owner_stream, _)| *owner_stream == stream);
         let Some((_, watch_id)) = ids.copied().nth(nth) else {
             return;
         };
@@ -273,21 +275,25 @@ impl World {
     }
 
     /// Checks and consumes the responses of the hub.
-    fn hear(&mut self) {
-        self.hear_all();
+    fn check_responses(&mut self) {
+        self.consume_responses();
         // A request may be dropped if its stream has no watcher, or one that starts later.
-        self.asked.retain(|stream, revision| {
-            let all =
-                self.watchers.iter().filter(|((of, _), entry)| of == stream && !entry.compacted);
+        self.progress_requests.retain(|stream, revision| {
+            let all = self
+                .watchers
+                .iter()
+                .filter(|((owner_stream, _), entry)| owner_stream == stream && !entry.compacted);
             let starts =
-                all.map(|(_, entry)| if entry.watch.back.is_some() { entry.start } else { 0 });
+                all.map(
+                    |(_, entry)| if entry.watch.revisions_back.is_some() { entry.start } else { 0 },
+                );
             starts.max().is_some_and(|start| start <= *revision)
         });
         let pending = self.outstanding.values().flatten().map(|(events, _)| events).sum::<usize>();
         assert_eq!(self.hub.stats().pending_events, pending);
     }
 
-    fn hear_all(&mut self) {
+    fn consume_responses(&mut self) {
         for response in std::mem::take(&mut self.out) {
             let outstanding = self.outstanding.entry(response.stream).or_default();
             let before = outstanding.len();
@@ -323,14 +329,14 @@ impl World {
                     assert!(before < max, "a slow stream gets no more");
                     let bytes_max = self.options.outstanding_bytes_max;
                     assert!(bytes_before < bytes_max, "a slow stream gets no more bytes");
-                    assert!(response.revision <= self.model.current);
+                    assert!(response.revision <= self.model.current_rev);
                 }
             }
-            self.hear_one(&response);
+            self.check_response(&response);
         }
     }
 
-    fn hear_one(&mut self, response: &Response) {
+    fn check_response(&mut self, response: &Response) {
         let id = (response.stream, response.watch_id);
         match &response.kind {
             Kind::Events { events, prev_kv, .. } => {
@@ -351,9 +357,12 @@ impl World {
                 self.events_received += events.len();
             }
             Kind::Progress if response.watch_id == -1 => {
-                let requested = self.asked.remove(&response.stream);
+                let requested = self.progress_requests.remove(&response.stream);
                 assert!(requested.is_none_or(|revision| revision <= response.revision));
-                let all = self.watchers.iter().filter(|((of, _), _)| *of == response.stream);
+                let all = self
+                    .watchers
+                    .iter()
+                    .filter(|((owner_stream, _), _)| *owner_stream == response.stream);
                 for (_, received) in all.filter(|(_, received)| !received.compacted) {
                     assert!(received.start <= response.revision + 1);
                     check_complete(&self.model, received, response.revision);
@@ -365,11 +374,11 @@ impl World {
                 check_complete(&self.model, received, response.revision);
             }
             Kind::Compacted { compact_revision } => {
-                assert_eq!(*compact_revision, self.model.compact);
+                assert_eq!(*compact_revision, self.model.compact_rev);
                 let received = self.watchers.get_mut(&id).expect("it was created");
                 assert!(!received.compacted);
                 received.compacted = true;
-                let all = own_events(&self.model, received, i64::MAX);
+                let all = expected_events(&self.model, received, i64::MAX);
                 assert!(all.starts_with(&received.events), "what it heard has no gap");
             }
             _ => unreachable!("others were looked at before"),
@@ -377,8 +386,8 @@ impl World {
     }
 
     /// Delivers everything that is still waiting.
-    fn settle(&mut self) {
-        self.run(&Step::Notify(self.waiting.len()));
+    fn drain_all(&mut self) {
+        self.run(&Step::Notify(self.pending_batches.len()));
         for _ in 0..10_000 {
             for stream in 1..=STREAMS {
                 self.run(&Step::Ack(stream, 100));
@@ -392,19 +401,23 @@ impl World {
         for stream in 1..=STREAMS {
             self.run(&Step::Ack(stream, u32::MAX));
         }
-        assert!(self.asked.is_empty(), "progress requests without an answer: {:?}", self.asked);
+        assert!(
+            self.progress_requests.is_empty(),
+            "progress requests without an answer: {:?}",
+            self.progress_requests
+        );
         assert!(self.outstanding.values().flatten().count() > 0 || self.hub.borrowed_bytes() == 0);
         for received in self.watchers.values().filter(|received| !received.compacted) {
-            check_complete(&self.model, received, self.model.current);
+            check_complete(&self.model, received, self.model.current_rev);
         }
     }
 }
 
 /// The events up to `until` that a watcher should receive.
-fn own_events(model: &Model, received: &Received, until: i64) -> Vec<String> {
+fn expected_events(model: &Model, received: &WatcherState, until: i64) -> Vec<String> {
     let [_, no_put, no_delete, _] = received.watch.flags;
     let watch = &received.watch;
-    let matching = model.rows.iter().filter(|record| {
+    let matching = model.records.iter().filter(|record| {
         let dropped = if record.tombstone { no_delete } else { no_put };
         let revisions = received.start..=until;
         revisions.contains(&record.rev.main)
@@ -414,7 +427,7 @@ fn own_events(model: &Model, received: &Received, until: i64) -> Vec<String> {
     matching.map(|record| show_event(&event(record), false)).collect()
 }
 
-fn event(record: &Row) -> Event {
+fn event(record: &Record) -> Event {
     let (kind, kv) = match record.tombstone {
         true => (EventKind::Delete, KeyValueRef::deleted(&record.key, record.rev.main)),
         false => (EventKind::Put, record.kv()),
@@ -422,26 +435,26 @@ fn event(record: &Row) -> Event {
     Event { kind, kv: kv.encode_to_vec().into(), prev_kv: None }
 }
 
-fn check_complete(model: &Model, received: &Received, until: i64) {
-    let expected = own_events(model, received, until);
+fn check_complete(model: &Model, received: &WatcherState, until: i64) {
+    let expected = expected_events(model, received, until);
     let below = received.events.len().min(expected.len());
     assert_eq!(received.events[..below], expected, "{:?} until {until}", received.watch);
     // The hub may already have sent later events.
-    let all = own_events(model, received, i64::MAX);
+    let all = expected_events(model, received, i64::MAX);
     assert!(all.starts_with(&received.events));
 }
 
 fn check_prev(model: &Model, event: &Event, expected: bool, revision: i64) {
-    let living = model.living(revision - 1);
-    let before = living.get(event.key()).map(|record| record.kv().encode_to_vec());
+    let live_keys = model.live_keys(revision - 1);
+    let before = live_keys.get(event.key()).map(|record| record.kv().encode_to_vec());
     match &event.prev_kv {
         Some(prev) => assert_eq!(Some(prev.to_vec()), before),
-        None => assert!(!expected || before.is_none() || revision - 1 < model.compact),
+        None => assert!(!expected || before.is_none() || revision - 1 < model.compact_rev),
     }
 }
 
 /// Runs random steps with a hub that has these limits on unacknowledged responses.
-fn each_watcher_hears_of_its_events(
+fn check_each_watcher_receives_its_events(
     outstanding_max: usize,
     outstanding_per_watcher: usize,
     outstanding_bytes_max: usize,
@@ -450,7 +463,7 @@ fn each_watcher_hears_of_its_events(
     let events_received = Cell::new(0);
     let mut runner = TestRunner::new(ProptestConfig::with_cases(200));
     let checked = runner.run(&vec(step(), 1..200), |steps| {
-        let mut world = World::new(Options {
+        let mut fixture = Fixture::new(Options {
             progress_notify_interval: Duration::from_millis(100),
             seed: 3,
             outstanding_max,
@@ -461,10 +474,10 @@ fn each_watcher_hears_of_its_events(
             response_bytes_max: 200,
         });
         for step in &steps {
-            world.run(step);
+            fixture.run(step);
         }
-        world.settle();
-        events_received.set(events_received.get() + world.events_received);
+        fixture.drain_all();
+        events_received.set(events_received.get() + fixture.events_received);
         Ok(())
     });
     if let Err(error) = checked {
@@ -476,20 +489,20 @@ fn each_watcher_hears_of_its_events(
 
 #[test]
 fn with_few_responses_in_flight() {
-    each_watcher_hears_of_its_events(6, 0, 1 << 20, 0);
+    check_each_watcher_receives_its_events(6, 0, 1 << 20, 0);
 }
 
 #[test]
 fn with_few_responses_for_each_watcher_in_flight() {
-    each_watcher_hears_of_its_events(1, 2, 1 << 20, 0);
+    check_each_watcher_receives_its_events(1, 2, 1 << 20, 0);
 }
 
 #[test]
 fn with_few_bytes_in_flight() {
-    each_watcher_hears_of_its_events(1000, 0, 60, 0);
+    check_each_watcher_receives_its_events(1000, 0, 60, 0);
 }
 
 #[test]
 fn with_a_small_memory_pool() {
-    each_watcher_hears_of_its_events(2, 0, 60, 4000);
+    check_each_watcher_receives_its_events(2, 0, 60, 4000);
 }

@@ -15,14 +15,14 @@ use crate::harness::Member;
 
 const MIB: usize = 1 << 20;
 
-struct World {
+struct Fixture {
     member: Member,
     users: auth::Store,
     hub: Hub,
     out: Vec<Response>,
 }
 
-impl World {
+impl Fixture {
     fn new(reserve_bytes: usize) -> Self {
         Self::with_options(Options { reserve_bytes, ..Options::default() })
     }
@@ -76,7 +76,7 @@ impl World {
         response.expect("a request").expect("a change");
     }
 
-    fn pass_users(&mut self) {
+    fn update_hub_users(&mut self) {
         self.hub.set_users(self.users.reader(), &mut self.out);
     }
 
@@ -96,23 +96,23 @@ impl World {
     }
 
     fn with_users() -> Self {
-        let mut world = Self::new(0);
+        let mut fixture = Self::new(0);
         for name in ["root", "ann", "bob"] {
-            world.add_user(name);
+            fixture.add_user(name);
         }
-        world.change_users(OpRef::AuthEnable(&[]));
-        world.pass_users();
-        world
+        fixture.change_users(OpRef::AuthEnable(&[]));
+        fixture.update_hub_users();
+        fixture
     }
 }
 
-fn of_prefix(stream: u64, prefix: &str) -> Create {
+fn prefix_watch(stream: u64, prefix: &str) -> Create {
     let key = prefix.to_owned().into();
     Create { stream, key, range_end: format!("{prefix}~").into(), ..Create::default() }
 }
 
-fn of_user(stream: u64, user: &str) -> Create {
-    Create { user: Some(user.into()), ..of_prefix(stream, "a") }
+fn user_watch(stream: u64, user: &str) -> Create {
+    Create { user: Some(user.into()), ..prefix_watch(stream, "a") }
 }
 
 fn revisions(response: &Response) -> Vec<i64> {
@@ -134,39 +134,39 @@ fn responses_are_split_between_revisions_and_report_their_last_revision() {
     let small: &[usize] = &[100_000];
     let history = [small, &[10], &[300_000; 3], small, small, &[450_000], small, &[10, 10]];
     for (prev_kv, is_live) in [(false, false), (true, false), (false, true), (true, true)] {
-        let mut world = World::new(0);
-        let create = Create { prev_kv, start_revision: 2, ..of_prefix(1, "k") };
+        let mut fixture = Fixture::new(0);
+        let create = Create { prev_kv, start_revision: 2, ..prefix_watch(1, "k") };
         if is_live {
-            world.watch(create.clone());
+            fixture.watch(create.clone());
         }
         let mut expected = Vec::new();
         for sizes in history.repeat(3) {
-            world.put("k", sizes);
-            expected.extend(sizes.iter().map(|_| world.member.store.revision()));
+            fixture.put("k", sizes);
+            expected.extend(sizes.iter().map(|_| fixture.member.store.revision()));
         }
         if !is_live {
-            world.watch(create);
+            fixture.watch(create);
         }
-        let responses = world.read_all();
+        let responses = fixture.read_all();
         assert_eq!(revisions_of(&responses, 1), expected);
-        let mut reached = 1;
+        let mut last_revision = 1;
         for response in &responses[1..] {
             let revisions = revisions(response);
-            assert!(revisions[0] > reached, "a revision is in one response");
-            reached = response.revision;
-            assert_eq!(revisions.last(), Some(&reached));
+            assert!(revisions[0] > last_revision, "a revision is in one response");
+            last_revision = response.revision;
+            assert_eq!(revisions.last(), Some(&last_revision));
             let is_small = response.bytes() <= Options::default().response_bytes_max;
-            assert!(is_small || revisions[0] == reached, "{revisions:?}");
+            assert!(is_small || revisions[0] == last_revision, "{revisions:?}");
         }
     }
 }
 
 #[test]
 fn a_response_split_after_many_small_revisions_reports_its_last_revision() {
-    let mut world = World::new(0);
-    (0..2500).for_each(|_| world.put("k", &[1]));
-    world.watch(Create { start_revision: 1, ..of_prefix(1, "k") });
-    let responses = world.read_all();
+    let mut fixture = Fixture::new(0);
+    (0..2500).for_each(|_| fixture.put("k", &[1]));
+    fixture.watch(Create { start_revision: 1, ..prefix_watch(1, "k") });
+    let responses = fixture.read_all();
     assert_eq!(revisions_of(&responses, 1), Vec::from_iter(2..=2501));
     assert!(responses.len() > 2, "the history is cut");
     for response in &responses[1..] {
@@ -178,38 +178,38 @@ fn a_response_split_after_many_small_revisions_reports_its_last_revision() {
 #[test]
 fn a_paused_watcher_survives_the_compaction_that_it_survives_in_etcd() {
     for is_live in [true, false] {
-        let mut world = World::new(512 * MIB);
-        let create = Create { start_revision: 2, ..of_prefix(1, "k") };
+        let mut fixture = Fixture::new(512 * MIB);
+        let create = Create { start_revision: 2, ..prefix_watch(1, "k") };
         if is_live {
-            world.watch(create.clone());
+            fixture.watch(create.clone());
         }
-        (0..4000).for_each(|_| world.put("k", &[1000]));
-        (0..130).for_each(|_| world.put("k", &[100_000]));
+        (0..4000).for_each(|_| fixture.put("k", &[1000]));
+        (0..130).for_each(|_| fixture.put("k", &[100_000]));
         if !is_live {
-            world.watch(create);
+            fixture.watch(create);
         }
-        while world.hub.has_work() {
-            world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
+        while fixture.hub.has_work() {
+            fixture.hub.sync(Duration::ZERO, &mut fixture.out).expect("a sound store");
         }
-        world.compact();
-        assert_eq!(revisions_of(&world.read_all(), 1), (2..=4131).collect::<Vec<_>>());
+        fixture.compact();
+        assert_eq!(revisions_of(&fixture.read_all(), 1), (2..=4131).collect::<Vec<_>>());
     }
 }
 
 #[test]
 fn paused_streams_share_their_events_and_fall_behind_when_the_memory_pool_is_used_up() {
     const STREAMS: u64 = 1000;
-    let mut world = World::new(8 * MIB);
-    (0..STREAMS).for_each(|stream| world.watch(of_prefix(stream, "k")));
-    (0..10).for_each(|_| world.put("k", &[300_000]));
-    assert_eq!(world.hub.stats().slow_watchers, 0);
-    (0..30).for_each(|_| world.put("k", &[300_000]));
-    assert_eq!(world.hub.stats().slow_watchers as u64, STREAMS);
-    assert!(world.hub.borrowed_bytes() < 8 * MIB + 400_000);
+    let mut fixture = Fixture::new(8 * MIB);
+    (0..STREAMS).for_each(|stream| fixture.watch(prefix_watch(stream, "k")));
+    (0..10).for_each(|_| fixture.put("k", &[300_000]));
+    assert_eq!(fixture.hub.stats().slow_watchers, 0);
+    (0..30).for_each(|_| fixture.put("k", &[300_000]));
+    assert_eq!(fixture.hub.stats().slow_watchers as u64, STREAMS);
+    assert!(fixture.hub.borrowed_bytes() < 8 * MIB + 400_000);
     for stream in 1..STREAMS {
-        world.hub.command(Command::Close { stream }, &mut world.out);
+        fixture.hub.command(Command::Close { stream }, &mut fixture.out);
     }
-    assert_eq!(revisions_of(&world.read_all(), 0), (2..=41).collect::<Vec<_>>());
+    assert_eq!(revisions_of(&fixture.read_all(), 0), (2..=41).collect::<Vec<_>>());
 }
 
 #[test]
@@ -218,18 +218,18 @@ fn paused_streams_with_events_of_their_own_hold_little_each_and_miss_nothing() {
     const REVISIONS: i64 = 400;
     for fragment in [false, true] {
         let options = Options { crowded_bytes: MIB, reserve_bytes: MIB, ..Options::default() };
-        let mut world = World::with_options(options);
-        (0..REVISIONS).for_each(|_| world.put("k", &[4000]));
+        let mut fixture = Fixture::with_options(options);
+        (0..REVISIONS).for_each(|_| fixture.put("k", &[4000]));
         // Each catches up alone, so it gets its own copy of the events.
         for stream in 0..STREAMS {
-            world.watch(Create { start_revision: 2, fragment, ..of_prefix(stream, "k") });
-            while world.hub.has_work() {
-                world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
+            fixture.watch(Create { start_revision: 2, fragment, ..prefix_watch(stream, "k") });
+            while fixture.hub.has_work() {
+                fixture.hub.sync(Duration::ZERO, &mut fixture.out).expect("a sound store");
             }
         }
-        let buffered_bytes: usize = world.out.iter().map(Response::bytes).sum();
+        let buffered_bytes: usize = fixture.out.iter().map(Response::bytes).sum();
         assert!(buffered_bytes < 4 * MIB + STREAMS as usize * (48 << 10), "{buffered_bytes}");
-        let responses = world.read_all();
+        let responses = fixture.read_all();
         for stream in 0..STREAMS {
             assert!(revisions_of(&responses, stream).into_iter().eq(2..=REVISIONS + 1));
         }
@@ -238,13 +238,13 @@ fn paused_streams_with_events_of_their_own_hold_little_each_and_miss_nothing() {
 
 #[test]
 fn a_stream_that_never_reads_leaves_some_of_the_memory_pool_to_others() {
-    let mut world = World::new(8 * MIB);
-    world.watch(of_prefix(1, "a"));
-    world.watch(of_prefix(2, "b"));
-    (0..100).for_each(|_| world.put("a", &[100_000]));
-    (0..20).for_each(|_| world.put("b", &[100_000]));
-    world.compact();
-    let responses = world.read_all();
+    let mut fixture = Fixture::new(8 * MIB);
+    fixture.watch(prefix_watch(1, "a"));
+    fixture.watch(prefix_watch(2, "b"));
+    (0..100).for_each(|_| fixture.put("a", &[100_000]));
+    (0..20).for_each(|_| fixture.put("b", &[100_000]));
+    fixture.compact();
+    let responses = fixture.read_all();
     assert_eq!(revisions_of(&responses, 2), (102..=121).collect::<Vec<_>>());
     let last = responses.iter().rfind(|response| response.stream == 1).expect("a response");
     assert!(matches!(last.kind, Kind::Compacted { .. }));
@@ -255,7 +255,8 @@ fn a_watcher_is_cancelled_however_its_user_loses_the_permission() {
     let name = || "ann".to_owned();
     let user = pb::AuthUserDeleteRequest { name: name() }.encode_to_vec();
     let role = pb::AuthRoleDeleteRequest { role: name() }.encode_to_vec();
-    let of_user_role = pb::AuthUserRevokeRoleRequest { name: name(), role: name() }.encode_to_vec();
+    let role_revocation =
+        pb::AuthUserRevokeRoleRequest { name: name(), role: name() }.encode_to_vec();
     let permission = pb::AuthRoleRevokePermissionRequest {
         role: name(),
         key: "a".into(),
@@ -265,40 +266,40 @@ fn a_watcher_is_cancelled_however_its_user_loses_the_permission() {
     for change in [
         OpRef::AuthUserDelete(&user),
         OpRef::AuthRoleDelete(&role),
-        OpRef::AuthUserRevokeRole(&of_user_role),
+        OpRef::AuthUserRevokeRole(&role_revocation),
         OpRef::AuthRoleRevokePermission(&permission),
     ] {
-        let mut world = World::with_users();
-        world.watch(of_user(1, "ann"));
-        world.watch(of_user(2, "bob"));
-        world.watch(of_prefix(3, "a"));
-        world.put("a", &[1]);
-        world.change_users(change);
-        world.pass_users();
-        world.put("a", &[1]);
+        let mut fixture = Fixture::with_users();
+        fixture.watch(user_watch(1, "ann"));
+        fixture.watch(user_watch(2, "bob"));
+        fixture.watch(prefix_watch(3, "a"));
+        fixture.put("a", &[1]);
+        fixture.change_users(change);
+        fixture.update_hub_users();
+        fixture.put("a", &[1]);
         // The RPC layer has checked this request before the change.
-        world.watch(Create { start_revision: 2, ..of_user(4, "ann") });
-        let responses = world.read_all();
-        let seen = [1, 2, 3, 4].map(|stream| revisions_of(&responses, stream));
-        assert_eq!(seen, [vec![2], vec![2, 3], vec![2, 3], vec![]]);
+        fixture.watch(Create { start_revision: 2, ..user_watch(4, "ann") });
+        let responses = fixture.read_all();
+        let received = [1, 2, 3, 4].map(|stream| revisions_of(&responses, stream));
+        assert_eq!(received, [vec![2], vec![2, 3], vec![2, 3], vec![]]);
         let denied = [1, 2, 3, 4].map(|stream| is_denied(&responses, stream));
         assert_eq!(denied, [true, false, false, true]);
-        assert_eq!(world.hub.stats().watchers, 2);
+        assert_eq!(fixture.hub.stats().watchers, 2);
     }
 }
 
 #[test]
 fn no_watcher_catches_up_before_the_hub_knows_a_change_of_users() {
-    let mut world = World::with_users();
+    let mut fixture = Fixture::with_users();
     let user = pb::AuthUserDeleteRequest { name: "ann".into() };
-    world.change_users(OpRef::AuthUserDelete(&user.encode_to_vec()));
-    world.put("a", &[1]);
-    world.watch(Create { start_revision: 2, ..of_user(1, "ann") });
-    world.watch(Create { start_revision: 2, ..of_user(2, "bob") });
-    world.hub.sync(Duration::ZERO, &mut world.out).expect("a sound store");
-    assert!(world.hub.needs_users());
-    world.pass_users();
-    let responses = world.read_all();
+    fixture.change_users(OpRef::AuthUserDelete(&user.encode_to_vec()));
+    fixture.put("a", &[1]);
+    fixture.watch(Create { start_revision: 2, ..user_watch(1, "ann") });
+    fixture.watch(Create { start_revision: 2, ..user_watch(2, "bob") });
+    fixture.hub.sync(Duration::ZERO, &mut fixture.out).expect("a sound store");
+    assert!(fixture.hub.needs_users());
+    fixture.update_hub_users();
+    let responses = fixture.read_all();
     assert!(revisions_of(&responses, 1).is_empty() && is_denied(&responses, 1));
     assert_eq!(revisions_of(&responses, 2), [2]);
 }
@@ -307,34 +308,35 @@ fn no_watcher_catches_up_before_the_hub_knows_a_change_of_users() {
 fn the_hub_wakes_only_for_progress_notifications() {
     const HOUR: Duration = Duration::from_secs(3600);
     let progress_notify_interval = Duration::from_secs(10);
-    let mut world = World::with_options(Options { progress_notify_interval, ..Options::default() });
-    let idle_time = |world: &mut World, now| {
-        world.hub.sync(now, &mut world.out).expect("a sound store");
-        world.hub.idle_time(now)
+    let mut fixture =
+        Fixture::with_options(Options { progress_notify_interval, ..Options::default() });
+    let idle_time = |fixture: &mut Fixture, now| {
+        fixture.hub.sync(now, &mut fixture.out).expect("a sound store");
+        fixture.hub.idle_time(now)
     };
-    assert_eq!(idle_time(&mut world, Duration::ZERO), HOUR);
-    world.watch(of_prefix(1, "k"));
-    world.watch(Create { progress_notify: true, ..of_prefix(1, "k") });
-    let interval = idle_time(&mut world, HOUR);
+    assert_eq!(idle_time(&mut fixture, Duration::ZERO), HOUR);
+    fixture.watch(prefix_watch(1, "k"));
+    fixture.watch(Create { progress_notify: true, ..prefix_watch(1, "k") });
+    let interval = idle_time(&mut fixture, HOUR);
     assert!((10_000..11_000).contains(&interval.as_millis()), "{interval:?}");
-    world.out.clear();
-    assert_eq!(idle_time(&mut world, HOUR + interval), interval);
-    assert!(matches!(world.out[..], [Response { watch_id: 1, kind: Kind::Progress, .. }]));
+    fixture.out.clear();
+    assert_eq!(idle_time(&mut fixture, HOUR + interval), interval);
+    assert!(matches!(fixture.out[..], [Response { watch_id: 1, kind: Kind::Progress, .. }]));
 
-    world.hub.command(Command::Cancel { stream: 1, watch_id: 1 }, &mut world.out);
-    assert_eq!(idle_time(&mut world, HOUR + interval), HOUR);
+    fixture.hub.command(Command::Cancel { stream: 1, watch_id: 1 }, &mut fixture.out);
+    assert_eq!(idle_time(&mut fixture, HOUR + interval), HOUR);
 
     // The intervals of the stream have gone on in the meantime.
-    world.watch(Create { progress_notify: true, ..of_prefix(1, "k") });
+    fixture.watch(Create { progress_notify: true, ..prefix_watch(1, "k") });
     let second = Duration::from_secs(1);
-    assert_eq!(idle_time(&mut world, HOUR + 50 * interval + second), interval - second);
-    world.hub.command(Command::Close { stream: 1 }, &mut world.out);
-    assert_eq!(idle_time(&mut world, HOUR + 50 * interval + second), HOUR);
+    assert_eq!(idle_time(&mut fixture, HOUR + 50 * interval + second), interval - second);
+    fixture.hub.command(Command::Close { stream: 1 }, &mut fixture.out);
+    assert_eq!(idle_time(&mut fixture, HOUR + 50 * interval + second), HOUR);
 }
 
 #[test]
 fn the_hub_does_not_sleep_while_it_lacks_a_change_of_users() {
-    let mut world = World::with_users();
-    world.add_user("eve");
-    assert!(world.hub.idle_time(Duration::ZERO) < Duration::from_millis(100));
+    let mut fixture = Fixture::with_users();
+    fixture.add_user("eve");
+    assert!(fixture.hub.idle_time(Duration::ZERO) < Duration::from_millis(100));
 }

@@ -72,7 +72,10 @@ fn line_warning(line: &str, is_only_line: bool) -> Option<String> {
     }
     let comment = comment_of(line)?;
     let has_rule = entries(line).any(|entry| comment_of(entry).is_none());
-    has_rule.then(|| format!("the comment {:?} {RULE_AFTER_COMMENT}", excerpt(comment)))
+    if !has_rule {
+        return None;
+    }
+    Some(format!("the comment {:?} {RULE_AFTER_COMMENT}", excerpt(comment)))
 }
 
 fn has_limit_value(text: &str) -> bool {
@@ -99,5 +102,5 @@ fn split_number(previous: &str, after: &str) -> Option<String> {
     let is_repeated =
         tokens.any(|token| token.split_once('=').is_some_and(|(other, _)| other == name));
     let is_split = name == "written" || first == "000" || (is_number && !is_repeated);
-    is_split.then(|| format!("{last},{first}"))
+    if is_split { Some(format!("{last},{first}")) } else { None }
 }

@@ -117,31 +117,31 @@ fn at_start(token: &str) -> Option<Typo> {
         || token.starts_with([';', '^'])
         || token.starts_with(BULLETS)
         || matches!(token.as_bytes(), [b'[', .., b']'] | [b'(', .., b')']);
-    is_stray.then_some((first, reason))
+    if is_stray { Some((first, reason)) } else { None }
 }
 
 /// Finds `/a/:`, `/a/=1GB`, and the patterns `/a/.*` and `/a/%`. Keys like `user:` and `/app:user:`
 /// pass.
 fn at_end(token: &str) -> Option<Typo> {
-    let separator = "stands between the prefix and its limits; put only a space there";
-    let pattern = "belongs to a pattern, but a prefix covers all keys that begin with it; remove the pattern, or end the prefix with /* for each child";
+    let separator_reason = "stands between the prefix and its limits; put only a space there";
+    let pattern_reason = "belongs to a pattern, but a prefix covers all keys that begin with it; remove the pattern, or end the prefix with /* for each child";
     if token.ends_with(';') {
-        return Some((';', separator));
+        return Some((';', separator_reason));
     }
     let (parents, tail) = token.rsplit_once('/')?;
     if tail.starts_with('=') {
-        return Some(('=', separator));
+        return Some(('=', separator_reason));
     }
     if tail.ends_with(':') && !parents.contains(':') && tail.matches(':').count() == 1 {
-        return Some((':', separator));
+        return Some((':', separator_reason));
     }
     if !tail.chars().all(|c| c.is_ascii_punctuation()) {
         return None;
     }
     tail.chars().find_map(|c| match c {
-        ':' | '=' | '>' | '|' => Some((c, separator)),
-        '#' | '$' | '%' | '+' | '?' => Some((c, pattern)),
-        '.' if tail.len() > 1 => Some((c, pattern)),
+        ':' | '=' | '>' | '|' => Some((c, separator_reason)),
+        '#' | '$' | '%' | '+' | '?' => Some((c, pattern_reason)),
+        '.' if tail.len() > 1 => Some((c, pattern_reason)),
         _ => None,
     })
 }
@@ -151,5 +151,5 @@ fn empty_segment(token: &str) -> Option<Typo> {
     let reason =
         "follows another slash, as if a variable between them were empty; write the missing name";
     let has_empty_segment = token.match_indices("//").any(|(pos, _)| !token[..pos].ends_with(':'));
-    has_empty_segment.then_some(('/', reason))
+    if has_empty_segment { Some(('/', reason)) } else { None }
 }

@@ -12,28 +12,28 @@ use prost::Message as _;
 use super::{put, with_rules};
 use crate::harness::Member;
 
-const ALONE: Sharing = Sharing { members: 1, request_bytes_max: 1000 };
+const SINGLE_MEMBER: Sharing = Sharing { members: 1, request_bytes_max: 1000 };
 
-fn empty(key: &str) -> PutRequestRef<'_> {
+fn empty_put(key: &str) -> PutRequestRef<'_> {
     PutRequestRef { key: key.as_bytes(), ..PutRequestRef::default() }
 }
 
-fn copy(key: &str) -> PutRequestRef<'_> {
-    PutRequestRef { ignore_value: true, ..empty(key) }
+fn ignore_value_put(key: &str) -> PutRequestRef<'_> {
+    PutRequestRef { ignore_value: true, ..empty_put(key) }
 }
 
 fn check_admission(member: &Member, puts: &[PutRequestRef<'_>]) -> Result<Verdict, Error> {
-    member.store.reader().admit(puts, None, ALONE, |_| Ok(()))
+    member.store.reader().admit(puts, None, SINGLE_MEMBER, |_| Ok(()))
 }
 
 #[track_caller]
-fn goes(outcome: Result<Verdict, Error>) -> Claim {
+fn expect_admitted(outcome: Result<Verdict, Error>) -> Claim {
     let Ok(Verdict::Go(Some(reservation))) = outcome else { panic!("{outcome:?}") };
     reservation
 }
 
 #[track_caller]
-fn waits(outcome: Result<Verdict, Error>) -> Place {
+fn expect_queued(outcome: Result<Verdict, Error>) -> Place {
     let Ok(Verdict::Wait(position)) = outcome else { panic!("{outcome:?}") };
     position
 }
@@ -42,42 +42,47 @@ fn waits(outcome: Result<Verdict, Error>) -> Place {
 fn writes_wait_in_order_for_those_that_may_fill_their_prefix() {
     let mut member = with_rules("t/* keys=1");
     let reader = member.store.reader();
-    let first = goes(check_admission(&member, &[empty("t/a/1")]));
-    let second = waits(check_admission(&member, &[empty("t/a/2")]));
-    let third = waits(check_admission(&member, &[empty("t/a/3")]));
-    goes(check_admission(&member, &[empty("t/b/1")]));
+    let first = expect_admitted(check_admission(&member, &[empty_put("t/a/1")]));
+    let second = expect_queued(check_admission(&member, &[empty_put("t/a/2")]));
+    let third = expect_queued(check_admission(&member, &[empty_put("t/a/3")]));
+    expect_admitted(check_admission(&member, &[empty_put("t/b/1")]));
     assert!(!second.is_due());
 
     // The first write has had no effect.
     drop(first);
     assert!(second.is_due() && !third.is_due());
-    waits(check_admission(&member, &[empty("t/a/4")]));
-    let second = goes(reader.admit(&[empty("t/a/2")], Some(second), ALONE, |_| Ok(())));
+    expect_queued(check_admission(&member, &[empty_put("t/a/4")]));
+    let second =
+        expect_admitted(
+            reader.admit(&[empty_put("t/a/2")], Some(second), SINGLE_MEMBER, |_| Ok(())),
+        );
     put(&mut member, "t/a/2", 5);
     drop(second);
     assert!(third.is_due());
-    let outcome = reader.admit(&[empty("t/a/3")], Some(third), ALONE, |_| Ok(()));
+    let outcome = reader.admit(&[empty_put("t/a/3")], Some(third), SINGLE_MEMBER, |_| Ok(()));
     assert_eq!(outcome.err(), Some(Error::NoSpace));
-    let _updates: Vec<_> =
-        (0..100).map(|_| goes(check_admission(&member, &[empty("t/a/2")]))).collect();
+    let _updates: Vec<_> = (0..100)
+        .map(|_| expect_admitted(check_admission(&member, &[empty_put("t/a/2")])))
+        .collect();
 }
 
 #[test]
 fn only_a_write_without_space_blocks_those_of_other_threads() {
     let member = with_rules("a/ keys=9");
     let reservations: Vec<_> =
-        (0..9).map(|_| goes(check_admission(&member, &[empty("a/1")]))).collect();
+        (0..9).map(|_| expect_admitted(check_admission(&member, &[empty_put("a/1")]))).collect();
     let mut positions: Vec<_> =
-        (0..9).map(|_| waits(check_admission(&member, &[empty("a/1")]))).collect();
+        (0..9).map(|_| expect_queued(check_admission(&member, &[empty_put("a/1")]))).collect();
     drop(reservations);
-    let again =
-        |position| member.store.reader().admit(&[empty("a/1")], Some(position), ALONE, |_| Ok(()));
+    let recheck = |position| {
+        member.store.reader().admit(&[empty_put("a/1")], Some(position), SINGLE_MEMBER, |_| Ok(()))
+    };
     assert!(!positions[1..].iter().any(Place::is_due));
-    goes(again(positions.remove(0)));
+    expect_admitted(recheck(positions.remove(0)));
     for moves in 1..9 {
         let last = positions.pop().expect("a place");
         assert_eq!((last.is_due(), last.moves()), (true, moves));
-        goes(again(last));
+        expect_admitted(recheck(last));
     }
 }
 
@@ -99,25 +104,29 @@ fn an_update_that_does_not_grow_is_admitted_while_another_is_applied() {
 #[test]
 fn each_member_reserves_only_its_share() {
     let reader = with_rules("a/ keys=30").store.reader();
-    let three = Sharing { members: 3, ..ALONE };
-    let create = || reader.admit(&[empty("a/1")], None, three, |_| Ok(()));
-    let _reservations: Vec<_> = (0..10).map(|_| goes(create())).collect();
-    waits(create());
+    let three = Sharing { members: 3, ..SINGLE_MEMBER };
+    let create = || reader.admit(&[empty_put("a/1")], None, three, |_| Ok(()));
+    let _reservations: Vec<_> = (0..10).map(|_| expect_admitted(create())).collect();
+    expect_queued(create());
 }
 
 #[test]
 fn a_value_that_is_stored_again_reserves_what_it_may_have_become() {
     let mut member = with_rules("a/ written=2000/1h");
     put(&mut member, "a/1", 10);
-    let reservations: Vec<_> =
-        (0..3).map(|_| goes(check_admission(&member, &[copy("a/1")]))).collect();
-    waits(check_admission(&member, &[copy("a/1")]));
+    let reservations: Vec<_> = (0..3)
+        .map(|_| expect_admitted(check_admission(&member, &[ignore_value_put("a/1")])))
+        .collect();
+    expect_queued(check_admission(&member, &[ignore_value_put("a/1")]));
     drop(reservations);
     for key in ["a/2", "a/3"] {
         put(&mut member, key, 900);
     }
-    goes(check_admission(&member, &[copy("a/1"), copy("a/2")]));
-    assert_eq!(check_admission(&member, &[copy("a/2"), copy("a/3")]).err(), Some(Error::NoSpace));
+    expect_admitted(check_admission(&member, &[ignore_value_put("a/1"), ignore_value_put("a/2")]));
+    assert_eq!(
+        check_admission(&member, &[ignore_value_put("a/2"), ignore_value_put("a/3")]).err(),
+        Some(Error::NoSpace)
+    );
 }
 
 #[test]
@@ -133,11 +142,13 @@ fn a_thousand_small_values_are_stored_again_in_one_round_trip_if_they_are_pinned
         assert!(reader.pin_value(key.as_bytes()).is_none(), "a single put needs no pin");
         let send = |_| {
             let value = reader.pin_value(key.as_bytes());
-            let put = value.as_ref().map_or(copy(key), |value| value.resolve(copy(key)));
+            let put = value
+                .as_ref()
+                .map_or(ignore_value_put(key), |value| value.resolve(ignore_value_put(key)));
             reader.admit(&[put], None, sharing, |_| Ok(()))
         };
-        let verdicts: Vec<_> = (0..1000).map(send).collect();
-        let sent = verdicts.iter().filter(|outcome| matches!(outcome, Ok(Verdict::Go(_))));
+        let results: Vec<_> = (0..1000).map(send).collect();
+        let sent = results.iter().filter(|outcome| matches!(outcome, Ok(Verdict::Go(_))));
         assert_eq!(sent.count(), expected, "{key}");
     }
 }
@@ -147,11 +158,11 @@ fn an_in_doubt_reservation_lasts_until_a_later_probe_is_applied() {
     let member = with_rules("a/ keys=1");
     let mut in_doubt = Doubts::default();
     in_doubt.on_probe(1);
-    in_doubt.add(goes(check_admission(&member, &[empty("a/1")])));
+    in_doubt.add(expect_admitted(check_admission(&member, &[empty_put("a/1")])));
     in_doubt.on_probe(2);
     in_doubt.on_probe(3);
     in_doubt.on_applied(1);
-    let position = waits(check_admission(&member, &[empty("a/2")]));
+    let position = expect_queued(check_admission(&member, &[empty_put("a/2")]));
     in_doubt.on_applied(3);
     assert!(position.is_due() && in_doubt.is_empty());
 }
@@ -160,10 +171,11 @@ fn an_in_doubt_reservation_lasts_until_a_later_probe_is_applied() {
 fn a_user_without_permission_reserves_nothing() {
     let mut member = with_rules("a/ keys=1");
     let reader = member.store.reader();
-    let stranger = || reader.admit(&[empty("a/2")], None, ALONE, |_| Err(Error::PermissionDenied));
-    assert!(matches!(stranger(), Ok(Verdict::Go(None))));
+    let admit_unauthorized =
+        || reader.admit(&[empty_put("a/2")], None, SINGLE_MEMBER, |_| Err(Error::PermissionDenied));
+    assert!(matches!(admit_unauthorized(), Ok(Verdict::Go(None))));
     put(&mut member, "a/1", 3);
-    assert_eq!(stranger().err(), Some(Error::PermissionDenied));
+    assert_eq!(admit_unauthorized().err(), Some(Error::PermissionDenied));
 }
 
 #[test]

@@ -39,29 +39,29 @@ fn ops(requests: impl IntoIterator<Item = Request>) -> Vec<pb::RequestOp> {
     requests.into_iter().map(|request| pb::RequestOp { request: Some(request) }).collect()
 }
 
-fn only(request: Request) -> pb::TxnRequest {
+fn single_op_txn(request: Request) -> pb::TxnRequest {
     pb::TxnRequest { success: ops([request]), ..Default::default() }
 }
 
 /// Draws the operations of one request, with different keys.
-struct Author<'a> {
+struct RequestGenerator<'a> {
     rng: &'a mut Rng,
     keys: u64,
     next_key: u64,
-    puts_left: u64,
-    bytes_left: u64,
+    remaining_puts: u64,
+    remaining_bytes: u64,
     /// How many of four puts have `ignore_value`.
     copies: u64,
 }
 
-impl Author<'_> {
+impl RequestGenerator<'_> {
     fn put(&mut self) -> Request {
-        self.puts_left -= 1;
+        self.remaining_puts -= 1;
         self.next_key += 1;
         let ignore_value = self.rng.below(4) < self.copies;
-        let max_bytes = if ignore_value { 0 } else { self.rng.pick(&[10, self.bytes_left]) };
-        let bytes = self.rng.below(max_bytes.min(self.bytes_left) + 1);
-        self.bytes_left -= bytes;
+        let max_bytes = if ignore_value { 0 } else { self.rng.pick(&[10, self.remaining_bytes]) };
+        let bytes = self.rng.below(max_bytes.min(self.remaining_bytes) + 1);
+        self.remaining_bytes -= bytes;
         Request::RequestPut(pb::PutRequest {
             key: format!("{TENANT}{}", self.next_key % self.keys).into(),
             value: vec![0; bytes as usize].into(),
@@ -76,7 +76,7 @@ impl Author<'_> {
         for _ in 0..self.rng.below(4) {
             if depth > 0 && self.rng.below(3) == 0 {
                 requests.push(Request::RequestTxn(self.txn(depth - 1)));
-            } else if self.puts_left > 0 {
+            } else if self.remaining_puts > 0 {
                 requests.push(self.put());
             }
         }
@@ -90,13 +90,13 @@ impl Author<'_> {
 }
 
 /// The operations that run, if each comparison has a random result.
-fn executed<'a>(txn: &'a pb::TxnRequest, rng: &mut Rng, found: &mut Vec<&'a Request>) {
+fn executed<'a>(txn: &'a pb::TxnRequest, rng: &mut Rng, requests: &mut Vec<&'a Request>) {
     let branch =
         if txn.failure.is_empty() || rng.below(2) == 0 { &txn.success } else { &txn.failure };
     for request in branch.iter().filter_map(|op| op.request.as_ref()) {
         match request {
-            Request::RequestTxn(nested) => executed(nested, rng, found),
-            other => found.push(other),
+            Request::RequestTxn(nested) => executed(nested, rng, requests),
+            other => requests.push(other),
         }
     }
 }
@@ -112,39 +112,39 @@ struct Entry {
 }
 
 /// A member with its RPC layer.
-struct Site {
+struct Node {
     member: Member,
     applied: usize,
     /// The checkpoint of written bytes that a crash would leave.
-    record: Option<Vec<u8>>,
-    held: BTreeMap<Arc<[u8]>, VecDeque<(Place, pb::TxnRequest)>>,
+    checkpoint: Option<Vec<u8>>,
+    queued_writes: BTreeMap<Arc<[u8]>, VecDeque<(Place, pb::TxnRequest)>>,
     proposed: VecDeque<(u64, pb::TxnRequest)>,
-    claims: BTreeMap<u64, Claim>,
-    doubts: Doubts,
+    reservations: BTreeMap<u64, Claim>,
+    in_doubt: Doubts,
 }
 
-impl Site {
+impl Node {
     fn new(member: Member, applied: usize) -> Self {
         Self {
             member,
             applied,
-            record: None,
-            held: BTreeMap::new(),
+            checkpoint: None,
+            queued_writes: BTreeMap::new(),
             proposed: VecDeque::new(),
-            claims: BTreeMap::new(),
-            doubts: Doubts::default(),
+            reservations: BTreeMap::new(),
+            in_doubt: Doubts::default(),
         }
     }
 }
 
-struct World {
+struct Cluster {
     seed: u64,
     rng: Rng,
     rules: Rules,
     /// The limits of bytes, keys and written bytes.
     limits: [Option<u64>; 3],
     keys: u64,
-    sites: Vec<Site>,
+    nodes: Vec<Node>,
     log: Vec<Entry>,
     last_id: u64,
     /// The time in seconds, which are the steps of the period.
@@ -155,10 +155,10 @@ struct World {
     /// The most bytes that one transaction with several copies has stored through each member.
     copied: BTreeMap<usize, u64>,
     neighbour_writes: u64,
-    refusals: u64,
+    rejections: u64,
 }
 
-impl World {
+impl Cluster {
     fn new(seed: u64) -> Self {
         let mut rng = Rng(seed);
         let sizes = [None, Some(5000), Some(100_000)];
@@ -166,27 +166,27 @@ impl World {
         if limits == [None; 3] {
             limits[2] = Some(20_000);
         }
-        let words = [
+        let tokens = [
             limits[0].map(|limit| format!(" bytes={limit}")),
             limits[1].map(|limit| format!(" keys={limit}")),
             limits[2].map(|limit| format!(" written={limit}/{PERIOD_STEPS}s")),
         ];
-        let rules = rules(&format!("t/*{}", words.into_iter().flatten().collect::<String>()));
-        let site = |_| {
-            let mut site = Site::new(Member::open(MemDisk::new()), 0);
-            start(&mut site.member, &rules, Duration::ZERO);
-            site.member.store.count_writes(true);
-            site.record = site.member.store.save_written(Duration::ZERO, Duration::ZERO);
-            site
+        let rules = rules(&format!("t/*{}", tokens.into_iter().flatten().collect::<String>()));
+        let node = |_| {
+            let mut node = Node::new(Member::open(MemDisk::new()), 0);
+            start(&mut node.member, &rules, Duration::ZERO);
+            node.member.store.count_writes(true);
+            node.checkpoint = node.member.store.save_written(Duration::ZERO, Duration::ZERO);
+            node
         };
-        let sites = (0..[1, 3, 1, 5][seed as usize % 4]).map(site).collect();
+        let nodes = (0..[1, 3, 1, 5][seed as usize % 4]).map(node).collect();
         Self {
             seed,
             keys: rng.pick(&[PUTS_MAX, 200]),
             rng,
             rules,
             limits,
-            sites,
+            nodes,
             log: Vec::new(),
             last_id: 0,
             now: 0,
@@ -194,95 +194,97 @@ impl World {
             written: BTreeMap::new(),
             copied: BTreeMap::new(),
             neighbour_writes: 0,
-            refusals: 0,
+            rejections: 0,
         }
     }
 
-    fn send_burst(&mut self, at: usize, count: u64) {
+    fn send_burst(&mut self, node_index: usize, count: u64) {
         let copies = self.rng.pick(&[0, 0, 1, 4]);
         let depth = self.rng.pick(&[None, None, Some(0), Some(2)]);
         for _ in 0..count {
-            let mut author = Author {
+            let mut generator = RequestGenerator {
                 next_key: self.rng.below(self.keys),
                 rng: &mut self.rng,
                 keys: self.keys,
-                puts_left: PUTS_MAX,
+                remaining_puts: PUTS_MAX,
                 // The keys take the rest.
-                bytes_left: REQUEST_BYTES - 8 * PUTS_MAX,
+                remaining_bytes: REQUEST_BYTES - 8 * PUTS_MAX,
                 copies,
             };
             let request = match depth {
-                Some(depth) => author.txn(depth),
-                None => only(author.put()),
+                Some(depth) => generator.txn(depth),
+                None => single_op_txn(generator.put()),
             };
-            self.check_admission(at, request, None);
+            self.check_admission(node_index, request, None);
         }
     }
 
-    fn send_deletion(&mut self, at: usize) {
+    fn send_deletion(&mut self, node_index: usize) {
         let key = format!("{TENANT}{}", self.rng.pick(&["", "1", "2"])).into();
         let delete = pb::DeleteRangeRequest { key, ..Default::default() };
-        self.check_admission(at, only(Request::RequestDeleteRange(delete)), None);
+        self.check_admission(node_index, single_op_txn(Request::RequestDeleteRange(delete)), None);
     }
 
     /// The neighbour has the same limits, and stays below the lowest of them.
-    fn send_for_neighbour(&mut self, at: usize) {
+    fn send_for_neighbour(&mut self, node_index: usize) {
         for _ in 0..(400 - self.neighbour_writes).min(20) {
             self.neighbour_writes += 1;
             let key = format!("{NEIGHBOUR}{}", self.rng.below(2)).into();
             let ignore_value = self.rng.below(4) == 0;
             let put = pb::PutRequest { key, ignore_value, ..Default::default() };
-            self.check_admission(at, only(Request::RequestPut(put)), None);
+            self.check_admission(node_index, single_op_txn(Request::RequestPut(put)), None);
         }
     }
 
     fn check_admission(
         &mut self,
-        at: usize,
+        node_index: usize,
         request: pb::TxnRequest,
         queue_position: Option<Place>,
     ) {
         let sharing =
-            Sharing { members: self.sites.len() as u64, request_bytes_max: REQUEST_BYTES };
-        let site = &mut self.sites[at];
+            Sharing { members: self.nodes.len() as u64, request_bytes_max: REQUEST_BYTES };
+        let node = &mut self.nodes[node_index];
         let puts = puts(&request);
         let is_neighbour = puts.iter().any(|put| put.key.starts_with(NEIGHBOUR.as_bytes()));
-        let outcome = site.member.store.reader().admit(&puts, queue_position, sharing, |_| Ok(()));
+        let outcome = node.member.store.reader().admit(&puts, queue_position, sharing, |_| Ok(()));
         match outcome {
             Ok(Verdict::Go(reservation)) => {
                 self.last_id += 1;
-                site.claims.extend(reservation.map(|reservation| (self.last_id, reservation)));
+                node.reservations
+                    .extend(reservation.map(|reservation| (self.last_id, reservation)));
                 // The queue of admission is fair among connections, so a write can overtake others.
-                let position = self.rng.below(site.proposed.len() as u64 + 1) as usize;
-                site.proposed.insert(position, (self.last_id, request));
+                let position = self.rng.below(node.proposed.len() as u64 + 1) as usize;
+                node.proposed.insert(position, (self.last_id, request));
             }
             Ok(Verdict::Wait(queue_position)) => {
-                let queue = site.held.entry(Arc::clone(queue_position.prefix())).or_default();
+                let queue =
+                    node.queued_writes.entry(Arc::clone(queue_position.prefix())).or_default();
                 let position =
                     queue.partition_point(|(other, _)| other.number() < queue_position.number());
                 queue.insert(position, (queue_position, request));
             }
             Err(error) => {
                 assert!(!is_neighbour, "seed {}: the neighbour gets {error}", self.seed);
-                self.refusals += 1;
+                self.rejections += 1;
             }
         }
     }
 
-    fn resume(&mut self, at: usize) {
+    fn resume(&mut self, node_index: usize) {
         loop {
-            let mut queues = self.sites[at].held.values_mut();
+            let mut queues = self.nodes[node_index].queued_writes.values_mut();
             let due =
                 queues.find(|queue| queue.front().is_some_and(|(position, _)| position.is_due()));
             let Some((position, request)) = due.and_then(VecDeque::pop_front) else { return };
-            self.check_admission(at, request, Some(position));
+            self.check_admission(node_index, request, Some(position));
         }
     }
 
-    fn commit(&mut self, at: usize, count: usize) {
+    fn commit(&mut self, node_index: usize, count: usize) {
         for _ in 0..count {
-            let Some((id, request)) = self.sites[at].proposed.pop_front() else { return };
-            let changes = self.execute(at, &request).unwrap_or_default();
+            let Some((id, request)) = self.nodes[node_index].proposed.pop_front() else { return };
+            let changes = self.execute(node_index, &request).unwrap_or_default();
             for (key, size) in &changes {
                 match size {
                     Some(size) => {
@@ -300,7 +302,11 @@ impl World {
     }
 
     /// The changes of a request; `None` if it needs a key that does not exist.
-    fn execute(&mut self, at: usize, txn: &pb::TxnRequest) -> Option<Vec<(String, Option<u64>)>> {
+    fn execute(
+        &mut self,
+        node_index: usize,
+        txn: &pb::TxnRequest,
+    ) -> Option<Vec<(String, Option<u64>)>> {
         let mut requests = Vec::new();
         executed(txn, &mut self.rng, &mut requests);
         let mut changes = Vec::new();
@@ -323,7 +329,7 @@ impl World {
             }
         }
         if copies.len() > 1 {
-            let max_bytes = self.copied.entry(at).or_default();
+            let max_bytes = self.copied.entry(node_index).or_default();
             *max_bytes = copies.iter().sum::<u64>().max(*max_bytes);
         }
         Some(changes)
@@ -337,7 +343,7 @@ impl World {
 
     /// The formulas are those of the manual.
     fn check_bounds(&self) {
-        let members = self.sites.len() as u64;
+        let members = self.nodes.len() as u64;
         let bytes_max = |limit: u64| match members {
             1 => limit * 11 / 10 + 3 * REQUEST_BYTES,
             _ => limit * 22 / 10 + (2 * members + 2) * REQUEST_BYTES,
@@ -346,119 +352,124 @@ impl World {
             1 => limit + PUTS_MAX,
             _ => 2 * limit + members * (UPDATES_MIN + PUTS_MAX),
         };
-        let on_top: u64 = if members == 1 { 0 } else { self.copied.values().sum() };
+        let copy_allowance: u64 = if members == 1 { 0 } else { self.copied.values().sum() };
         let first = (self.now + 1).saturating_sub(u64::from(PERIOD_STEPS) - 1);
         let written: u64 = self.written.range(first..).map(|(_, bytes)| bytes).sum();
         let (bytes, keys) = self.usage();
         for (name, used, bound) in [
             ("bytes", bytes, self.limits[0].map(bytes_max)),
             ("keys", keys, self.limits[1].map(keys_max)),
-            ("written", written, self.limits[2].map(|limit| bytes_max(limit) + on_top)),
+            ("written", written, self.limits[2].map(|limit| bytes_max(limit) + copy_allowance)),
         ] {
             let is_within = bound.is_none_or(|bound| used <= bound);
             assert!(is_within, "seed {}: {name} is {used}, beyond {bound:?}", self.seed);
         }
     }
 
-    fn apply(&mut self, at: usize, count: usize) {
-        let site = &mut self.sites[at];
-        for Entry { id, changes } in self.log[site.applied..].iter().take(count) {
+    fn apply(&mut self, node_index: usize, count: usize) {
+        let node = &mut self.nodes[node_index];
+        for Entry { id, changes } in self.log[node.applied..].iter().take(count) {
             for (key, size) in changes {
                 match size {
-                    Some(size) => put(&mut site.member, key, *size as usize),
-                    None => delete(&mut site.member, key),
+                    Some(size) => put(&mut node.member, key, *size as usize),
+                    None => delete(&mut node.member, key),
                 }
             }
-            site.claims.remove(id);
-            site.doubts.on_applied(*id);
-            site.applied += 1;
+            node.reservations.remove(id);
+            node.in_doubt.on_applied(*id);
+            node.applied += 1;
         }
     }
 
     /// Times out the pending requests. Their writes stay in flight.
-    fn time_out(&mut self, at: usize) {
-        let site = &mut self.sites[at];
-        std::mem::take(&mut site.claims)
+    fn time_out(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        std::mem::take(&mut node.reservations)
             .into_values()
-            .for_each(|reservation| site.doubts.add(reservation));
-        self.probe(at);
+            .for_each(|reservation| node.in_doubt.add(reservation));
+        self.probe(node_index);
     }
 
-    fn probe(&mut self, at: usize) {
-        let site = &mut self.sites[at];
-        if !site.doubts.is_empty() {
+    fn probe(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        if !node.in_doubt.is_empty() {
             self.last_id += 1;
-            site.doubts.on_probe(self.last_id);
-            site.proposed.push_back((self.last_id, pb::TxnRequest::default()));
+            node.in_doubt.on_probe(self.last_id);
+            node.proposed.push_back((self.last_id, pb::TxnRequest::default()));
         }
     }
 
-    fn lose(&mut self, at: usize) {
-        let site = &mut self.sites[at];
-        for (id, _) in site.proposed.drain(..) {
-            site.claims.remove(&id);
+    fn drop_proposals(&mut self, node_index: usize) {
+        let node = &mut self.nodes[node_index];
+        for (id, _) in node.proposed.drain(..) {
+            node.reservations.remove(&id);
         }
     }
 
-    fn pass_a_second(&mut self) {
+    fn advance_one_second(&mut self) {
         self.now += 1;
         let now = Duration::from_secs(self.now);
-        for site in &mut self.sites {
-            site.member.store.tick_quotas(now);
-            site.record = site.member.store.save_written(now, now);
+        for node in &mut self.nodes {
+            node.member.store.tick_quotas(now);
+            node.checkpoint = node.member.store.save_written(now, now);
         }
     }
 
     /// A member serves again when it has applied its publish request, which follows all its earlier
     /// proposals.
-    fn restart(&mut self, at: usize) {
-        self.commit(at, usize::MAX);
+    fn restart(&mut self, node_index: usize) {
+        self.commit(node_index, usize::MAX);
         let now = Duration::from_secs(self.now);
-        let old = &mut self.sites[at];
+        let old = &mut self.nodes[node_index];
         old.member.commit();
-        let mut site = Site::new(old.member.restart(), old.applied);
-        site.record = old.record.take();
-        start(&mut site.member, &self.rules, now);
-        if let Some(record) = &site.record {
-            site.member.store.resume_written(record, now, now);
+        let mut node = Node::new(old.member.restart(), old.applied);
+        node.checkpoint = old.checkpoint.take();
+        start(&mut node.member, &self.rules, now);
+        if let Some(checkpoint) = &node.checkpoint {
+            node.member.store.resume_written(checkpoint, now, now);
         }
-        self.sites[at] = site;
-        self.apply(at, usize::MAX);
-        self.sites[at].member.store.count_writes(true);
+        self.nodes[node_index] = node;
+        self.apply(node_index, usize::MAX);
+        self.nodes[node_index].member.store.count_writes(true);
     }
 
     fn step(&mut self) {
-        let at = self.rng.below(self.sites.len() as u64) as usize;
+        let node_index = self.rng.below(self.nodes.len() as u64) as usize;
         let count = self.rng.pick(&[1, 5, usize::MAX]);
         match self.rng.below(40) {
             0..=9 => {
                 let count = self.rng.pick(&[1, 1, 5, 40]);
-                self.send_burst(at, count);
+                self.send_burst(node_index, count);
             }
-            10..=11 => self.send_deletion(at),
-            12..=13 => self.send_for_neighbour(at),
-            14..=22 => self.commit(at, count),
-            23..=31 => self.apply(at, count),
-            32..=33 => self.time_out(at),
-            34 => self.lose(at),
-            35 if self.rng.below(3) == 0 => self.restart(at),
-            _ => (0..self.rng.pick(&[1, 1, 9])).for_each(|_| self.pass_a_second()),
+            10..=11 => self.send_deletion(node_index),
+            12..=13 => self.send_for_neighbour(node_index),
+            14..=22 => self.commit(node_index, count),
+            23..=31 => self.apply(node_index, count),
+            32..=33 => self.time_out(node_index),
+            34 => self.drop_proposals(node_index),
+            35 if self.rng.below(3) == 0 => self.restart(node_index),
+            _ => (0..self.rng.pick(&[1, 1, 9])).for_each(|_| self.advance_one_second()),
         }
-        self.resume(at);
+        self.resume(node_index);
     }
 
     /// Ends the faults. Each round must let a write through, so none waits for ever.
     fn drain(&mut self) {
-        let outstanding = |world: &Self| -> usize {
-            world.sites.iter().flat_map(|site| site.held.values()).map(VecDeque::len).sum()
+        let outstanding = |cluster: &Self| -> usize {
+            cluster
+                .nodes
+                .iter()
+                .flat_map(|node| node.queued_writes.values())
+                .map(VecDeque::len)
+                .sum()
         };
         while outstanding(self) > 0 {
             let before = outstanding(self);
-            for at in 0..self.sites.len() {
-                self.probe(at);
-                self.commit(at, usize::MAX);
-                self.apply(at, usize::MAX);
-                self.resume(at);
+            for node_index in 0..self.nodes.len() {
+                self.probe(node_index);
+                self.commit(node_index, usize::MAX);
+                self.apply(node_index, usize::MAX);
+                self.resume(node_index);
             }
             assert!(
                 outstanding(self) < before,
@@ -466,21 +477,21 @@ impl World {
                 self.seed
             );
         }
-        (0..self.sites.len()).for_each(|at| self.commit(at, usize::MAX));
+        (0..self.nodes.len()).for_each(|node_index| self.commit(node_index, usize::MAX));
     }
 }
 
 #[test]
 fn a_tenant_stays_within_the_stated_bounds_and_its_neighbour_gets_no_error() {
-    let mut refusals = 0;
+    let mut rejections = 0;
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        (0..100).for_each(|_| world.step());
-        let members = world.sites.len();
-        (0..members).for_each(|at| world.send_burst(at, 1000 / members as u64));
-        (0..100).for_each(|_| world.step());
-        world.drain();
-        refusals += world.refusals;
+        let mut cluster = Cluster::new(seed);
+        (0..100).for_each(|_| cluster.step());
+        let members = cluster.nodes.len();
+        (0..members).for_each(|node_index| cluster.send_burst(node_index, 1000 / members as u64));
+        (0..100).for_each(|_| cluster.step());
+        cluster.drain();
+        rejections += cluster.rejections;
     }
-    assert!(refusals > 0, "no tenant has reached a limit");
+    assert!(rejections > 0, "no tenant has reached a limit");
 }
