@@ -22,7 +22,7 @@ const RECORD_HEADER_MAX: u64 = 32;
 /// How many bytes after the end of the WAL are searched for records that prove a gap.
 const GAP_SEARCH_BYTES_MAX: u64 = 1 << 20;
 /// How many consecutive records are examined in that search.
-const CHAIN_MAX: usize = 64;
+const CHAINED_RECORDS_MAX: usize = 64;
 
 /// A segment to read.
 #[derive(Debug)]
@@ -46,8 +46,8 @@ pub(crate) enum Next<'a> {
 #[derive(Debug)]
 pub(crate) struct Decoder<'a, F> {
     dir: &'a Path,
-    sources: Vec<SegmentSource<'a, F>>,
-    /// Position of the current segment in `sources`.
+    segments: Vec<SegmentSource<'a, F>>,
+    /// Position of the current segment in `segments`.
     segment_index: usize,
     /// Where the next frame begins in the current segment.
     offset: u64,
@@ -66,7 +66,7 @@ pub(crate) struct Decoder<'a, F> {
 
 /// A record whose data is in the window.
 struct WindowRecord {
-    number: i64,
+    type_number: i64,
     crc: u32,
     data: Range<usize>,
 }
@@ -87,10 +87,10 @@ struct TornRecord {
 }
 
 impl<'a, F: File> Decoder<'a, F> {
-    pub(crate) fn new(dir: &'a Path, sources: Vec<SegmentSource<'a, F>>) -> Self {
+    pub(crate) fn new(dir: &'a Path, segments: Vec<SegmentSource<'a, F>>) -> Self {
         Self {
             dir,
-            sources,
+            segments,
             segment_index: 0,
             offset: 0,
             record_offset: 0,
@@ -123,7 +123,7 @@ impl<'a, F: File> Decoder<'a, F> {
 
     /// Returns an error about the record that was read last.
     pub(crate) fn error(&self, reason: Reason) -> Error {
-        let file = self.sources.get(self.segment_index).map(|source| source.name.to_string());
+        let file = self.segments.get(self.segment_index).map(|source| source.name.to_string());
         Error::Corrupt { file: file.unwrap_or_default(), offset: self.record_offset, reason }
     }
 
@@ -137,7 +137,7 @@ impl<'a, F: File> Decoder<'a, F> {
                     self.check_no_synced_records_follow(record)?;
                     return Ok(Next::Torn);
                 }
-                FrameResult::End if self.segment_index + 1 < self.sources.len() => {
+                FrameResult::End if self.segment_index + 1 < self.segments.len() => {
                     self.segment_index += 1;
                     self.offset = 0;
                     self.window.clear();
@@ -151,9 +151,9 @@ impl<'a, F: File> Decoder<'a, F> {
                     return Ok(Next::End);
                 }
             };
-            let number = record.number;
-            let kind = RecordType::from_wire(number)
-                .ok_or_else(|| self.error(Reason::UnknownType(number)))?;
+            let type_number = record.type_number;
+            let kind = RecordType::from_wire(type_number)
+                .ok_or_else(|| self.error(Reason::UnknownType(type_number)))?;
             let is_valid_position = match kind {
                 RecordType::Crc => true,
                 RecordType::Metadata => self.record_offset > 0,
@@ -177,7 +177,7 @@ impl<'a, F: File> Decoder<'a, F> {
 
     /// Reads the frame at `offset`, checks its checksum and moves `offset` past it.
     fn read_frame(&mut self) -> Result<FrameResult, Error> {
-        let Some(source) = self.sources.get(self.segment_index) else {
+        let Some(source) = self.segments.get(self.segment_index) else {
             return Ok(FrameResult::End);
         };
         let remaining = source.len.saturating_sub(self.offset);
@@ -200,21 +200,21 @@ impl<'a, F: File> Decoder<'a, F> {
         }
         let frame = Frame::decode(length);
         let remaining = remaining - FRAME_BYTES;
-        if frame.body() > remaining {
+        if frame.body_len() > remaining {
             let header = remaining.min(RECORD_HEADER_MAX);
             let start = self.fill(self.offset + FRAME_BYTES, header)?;
-            let reason = Reason::TooLong { declared: frame.record, left: remaining };
+            let reason = Reason::TooLong { declared: frame.record_len, left: remaining };
             return self.classify_invalid_record(frame, &(start..start + header as usize), reason);
         }
 
         // The record fits into the file, so its length fits into memory.
-        let start = self.fill(self.offset + FRAME_BYTES, frame.body())?;
-        let range = start..start + frame.record as usize;
+        let start = self.fill(self.offset + FRAME_BYTES, frame.body_len())?;
+        let range = start..start + frame.record_len as usize;
         let Ok(record) = RawRecord::decode(self.window.get(range.clone()).unwrap_or_default())
         else {
             return self.classify_invalid_record(frame, &range, Reason::Malformed("walpb.Record"));
         };
-        if record.number != RecordType::Crc as i64 {
+        if record.type_number != RecordType::Crc as i64 {
             let computed = crc32c::crc32c_append(self.crc, record.data);
             if computed != record.crc {
                 let reason = Reason::Crc { expected: record.crc, computed };
@@ -231,15 +231,15 @@ impl<'a, F: File> Decoder<'a, F> {
                 start..start + len
             }
         };
-        let record = WindowRecord { number: record.number, crc: record.crc, data };
-        self.offset += FRAME_BYTES + frame.body();
+        let record = WindowRecord { type_number: record.type_number, crc: record.crc, data };
+        self.offset += FRAME_BYTES + frame.body_len();
         Ok(FrameResult::Record(record))
     }
 
     /// Fails if other bytes follow a length of zero in the same sector: sectors are written whole,
     /// so the rest of the sector in which the WAL ends must be zero.
     fn expect_zero_sector(&mut self) -> Result<(), Error> {
-        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
+        let len = self.segments.get(self.segment_index).map_or(0, |source| source.len);
         let end = self.offset.next_multiple_of(SECTOR_BYTES).min(len);
         let start = self.fill(self.offset, end - self.offset)?;
         let rest = self.window.get(start..start + (end - self.offset) as usize);
@@ -259,19 +259,19 @@ impl<'a, F: File> Decoder<'a, F> {
         &mut self,
         torn_record: Option<TornRecord>,
     ) -> Result<(), Error> {
-        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
+        let len = self.segments.get(self.segment_index).map_or(0, |source| source.len);
         let end = len.min(self.offset.saturating_add(GAP_SEARCH_BYTES_MAX));
         // The contents of the broken record are skipped if its end is known: a client's value can
         // contain bytes that look like records.
-        let first = torn_record.map(|record| record.kind);
+        let torn_kind = torn_record.map(|record| record.kind);
         let mut offset = torn_record.map_or(self.offset + FRAME_BYTES, |record| record.end);
         while offset + FRAME_BYTES <= end {
             let start = self.fill(offset, end - offset)?;
             let rest = self.window.get(start..start + (end - offset) as usize).unwrap_or_default();
-            let Some(zeros) = rest.iter().position(|&byte| byte != 0) else { break };
-            offset += zeros as u64 / FRAME_BYTES * FRAME_BYTES;
+            let Some(leading_zeros) = rest.iter().position(|&byte| byte != 0) else { break };
+            offset += leading_zeros as u64 / FRAME_BYTES * FRAME_BYTES;
             let chain = self.chain_at(offset)?;
-            if chain.len() > 1 && is_sync_proven(first.into_iter().chain(chain)) {
+            if chain.len() > 1 && is_sync_proven(torn_kind.into_iter().chain(chain)) {
                 return Err(self.error(Reason::Hole { next: offset }));
             }
             offset += FRAME_BYTES;
@@ -283,27 +283,27 @@ impl<'a, F: File> Decoder<'a, F> {
     /// from the one before.
     fn chain_at(&mut self, mut offset: u64) -> Result<Vec<RecordType>, Error> {
         let mut types = Vec::new();
-        let mut previous = None;
-        while types.len() < CHAIN_MAX {
+        let mut previous_crc = None;
+        while types.len() < CHAINED_RECORDS_MAX {
             let Some(kind) = self.type_at(offset)? else { break };
-            let frame = self.frame_at(offset)?.unwrap_or(Frame { record: 0, padding: 0 });
-            let start = self.fill(offset + FRAME_BYTES, frame.record)?;
-            let record = self.window.get(start..start + frame.record as usize);
+            let frame = self.frame_at(offset)?.unwrap_or(Frame { record_len: 0, padding: 0 });
+            let start = self.fill(offset + FRAME_BYTES, frame.record_len)?;
+            let record = self.window.get(start..start + frame.record_len as usize);
             let Ok(record) = RawRecord::decode(record.unwrap_or_default()) else { break };
-            let follows = |crc| crc32c::crc32c_append(crc, record.data) == record.crc;
-            if !previous.is_none_or(follows) {
+            let continues_chain = |crc| crc32c::crc32c_append(crc, record.data) == record.crc;
+            if !previous_crc.is_none_or(continues_chain) {
                 break;
             }
-            previous = Some(record.crc);
+            previous_crc = Some(record.crc);
             types.push(kind);
-            offset += FRAME_BYTES + frame.body();
+            offset += FRAME_BYTES + frame.body_len();
         }
         Ok(types)
     }
 
     /// Returns the frame at `offset`; `None` if it is empty or does not fit into the segment.
     fn frame_at(&mut self, offset: u64) -> Result<Option<Frame>, Error> {
-        let len = self.sources.get(self.segment_index).map_or(0, |source| source.len);
+        let len = self.segments.get(self.segment_index).map_or(0, |source| source.len);
         let Some(remaining) =
             len.checked_sub(offset).and_then(|remaining| remaining.checked_sub(FRAME_BYTES))
         else {
@@ -312,17 +312,17 @@ impl<'a, F: File> Decoder<'a, F> {
         let start = self.fill(offset, FRAME_BYTES)?;
         let length = self.window.get(start..).and_then(|bytes| bytes.first_chunk::<8>());
         let frame = length.map(|length| Frame::decode(*length));
-        Ok(frame.filter(|frame| frame.record > 0 && frame.body() <= remaining))
+        Ok(frame.filter(|frame| frame.record_len > 0 && frame.body_len() <= remaining))
     }
 
     /// Returns the type of the record at `offset`; `None` unless the length in its frame agrees
     /// with its fields.
     fn type_at(&mut self, offset: u64) -> Result<Option<RecordType>, Error> {
         let Some(frame) = self.frame_at(offset)? else { return Ok(None) };
-        let len = frame.record.min(RECORD_HEADER_MAX);
+        let len = frame.record_len.min(RECORD_HEADER_MAX);
         let start = self.fill(offset + FRAME_BYTES, len)?;
         let header = self.window.get(start..start + len as usize).unwrap_or_default();
-        Ok(type_of(header, frame.record))
+        Ok(type_of(header, frame.record_len))
     }
 
     /// Decides what a broken record means: the end of the WAL if a crash can explain it, otherwise
@@ -336,32 +336,32 @@ impl<'a, F: File> Decoder<'a, F> {
         reason: Reason,
     ) -> Result<FrameResult, Error> {
         let record = self.window.get(range.clone()).unwrap_or_default();
-        let is_short = matches!(reason, Reason::TooLong { .. });
+        let is_truncated = matches!(reason, Reason::TooLong { .. });
         if known_bug!("torn-record-blocks-startup") {
             return Err(self.error(reason));
         }
-        if known_bug!("zeroed-tail-blocks-startup") && !is_short {
+        if known_bug!("zeroed-tail-blocks-startup") && !is_truncated {
             return Err(self.error(reason));
         }
-        if !self.may_be_torn() || !is_torn(self.offset, frame.record, record, is_short) {
+        if !self.may_be_torn() || !is_torn(self.offset, frame.record_len, record, is_truncated) {
             return Err(self.error(reason));
         }
-        let kind = type_of(record, frame.record);
+        let kind = type_of(record, frame.record_len);
         Ok(FrameResult::Torn(
-            kind.map(|kind| TornRecord { kind, end: self.offset + FRAME_BYTES + frame.body() }),
+            kind.map(|kind| TornRecord { kind, end: self.offset + FRAME_BYTES + frame.body_len() }),
         ))
     }
 
     /// Whether a crash can have broken a record here: only in the last segment, and only after its
     /// header, which is fsynced before the segment is renamed into place.
     fn may_be_torn(&self) -> bool {
-        self.segment_index + 1 == self.sources.len() && self.is_header_read
+        self.segment_index + 1 == self.segments.len() && self.is_header_read
     }
 
     /// Makes sure that the window holds the `len` bytes at `offset` of the current segment, and
     /// returns their position in the window. All of them must lie within the segment.
     fn fill(&mut self, offset: u64, len: u64) -> Result<usize, Error> {
-        let source = self.sources.get(self.segment_index).expect("a segment is being read");
+        let source = self.segments.get(self.segment_index).expect("a segment is being read");
         assert!(offset + len <= source.len, "a read beyond the end of the segment");
         let window = self.window_offset..self.window_offset + self.window.len() as u64;
         if offset < window.start || offset + len > window.end {
@@ -378,19 +378,20 @@ impl<'a, F: File> Decoder<'a, F> {
 }
 
 /// Whether a crash can explain a record that cannot be read. `record` holds at least its first
-/// bytes; `is_short` means that the file ends before the record does.
+/// bytes; `is_truncated` means that the file ends before the record does.
 ///
 /// A write that was not fsynced may be missing from the file, or some of its sectors may still be
 /// zero. But a length is never torn, and it can be checked: the length in the frame must agree with
 /// the fields of the record. If they disagree, bits have changed, which no crash explains.
 /// DIFF(etcd): etcd does not compare the lengths, and truncates the WAL at a record whose length
 /// has changed.
-fn is_torn(frame_offset: u64, declared: u64, record: &[u8], is_short: bool) -> bool {
-    let zeros = zero_sector(frame_offset + FRAME_BYTES, record);
-    let readable = zeros.unwrap_or(record.len());
-    let header = record.get(..readable).unwrap_or_default();
-    let is_possible = length_from_fields(header).is_none_or(|length| length == declared);
-    (is_short || zeros.is_some()) && is_possible
+fn is_torn(frame_offset: u64, declared_len: u64, record: &[u8], is_truncated: bool) -> bool {
+    let zero_sector_start = zero_sector(frame_offset + FRAME_BYTES, record);
+    let readable_len = zero_sector_start.unwrap_or(record.len());
+    let header = record.get(..readable_len).unwrap_or_default();
+    let is_length_consistent =
+        length_from_fields(header).is_none_or(|length| length == declared_len);
+    (is_truncated || zero_sector_start.is_some()) && is_length_consistent
 }
 
 /// Whether consecutive records prove that the first of them had been fsynced: another record
@@ -424,9 +425,9 @@ fn zero_sector(offset: u64, record: &[u8]) -> Option<usize> {
 }
 
 /// Returns the type of the record that begins with `header`, if the length that follows from its
-/// fields is `declared`.
-pub(crate) fn type_of(header: &[u8], declared: u64) -> Option<RecordType> {
-    if length_from_fields(header) != Some(declared) {
+/// fields is `declared_len`.
+pub(crate) fn type_of(header: &[u8], declared_len: u64) -> Option<RecordType> {
+    if length_from_fields(header) != Some(declared_len) {
         return None;
     }
     RecordType::from_wire(i64::from(*header.get(1)?))
@@ -447,9 +448,9 @@ fn length_from_fields(header: &[u8]) -> Option<u64> {
         }
         Some(fields.varint().map_err(|_| ()))
     };
-    let Ok(number) = read(1 << 3)? else { return Some(0) };
+    let Ok(type_number) = read(1 << 3)? else { return Some(0) };
     let Ok(_) = read(2 << 3)? else { return Some(0) };
-    if number == RecordType::Crc as u64 {
+    if type_number == RecordType::Crc as u64 {
         return Some((header.len() - fields.rest.len()) as u64);
     }
     let Ok(data) = read(3 << 3 | 2)? else { return Some(0) };

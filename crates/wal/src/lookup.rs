@@ -31,7 +31,7 @@ pub struct Lookup {
     pub bookmark: Option<Bookmark>,
 }
 
-/// The position in a WAL after the record of an entry.
+/// A read cursor: the position in a WAL after the record of an entry.
 #[derive(Clone, Copy, Debug)]
 pub struct Bookmark {
     index: u64,
@@ -40,7 +40,7 @@ pub struct Bookmark {
     crc: u32,
 }
 
-/// What a [`Lookup`] has found.
+/// The result of a [`Lookup`]: a range of entries.
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Excerpt {
@@ -65,7 +65,10 @@ impl Lookup {
     pub fn read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
         // The writer truncates a segment when it is full, so a read that has begun before that can
         // fail once.
-        self.try_read(disk, dir).or_else(|_| self.try_read(disk, dir))
+        if let Ok(excerpt) = self.try_read(disk, dir) {
+            return Ok(excerpt);
+        }
+        self.try_read(disk, dir)
     }
 
     fn try_read<D: Disk>(&self, disk: &D, dir: &Path) -> Result<Excerpt, Error> {
@@ -73,21 +76,21 @@ impl Lookup {
         let bookmark = self.bookmark.filter(|bookmark| bookmark.index < self.first.index);
         let start =
             bookmark.and_then(|position| names.iter().position(|name| *name == position.segment));
-        let mut result = Excerpt::default();
+        let mut excerpt = Excerpt::default();
         for &name in names.iter().skip(start.unwrap_or(0)) {
-            match self.search(disk, dir, name, bookmark, &mut result) {
+            match self.search(disk, dir, name, bookmark, &mut excerpt) {
                 Ok(false) => {}
                 // Beyond its entries, the lookup can hit a record that is being written.
-                Err(error) if !self.is_full(&result) => return Err(error),
+                Err(error) if !self.is_full(&excerpt) => return Err(error),
                 _ => break,
             }
         }
-        Ok(result)
+        Ok(excerpt)
     }
 
-    fn is_full(&self, result: &Excerpt) -> bool {
-        let last = result.entries.last();
-        last.is_some_and(|last| last.index >= self.last_index || result.bytes >= self.bytes_max)
+    fn is_full(&self, excerpt: &Excerpt) -> bool {
+        let last = excerpt.entries.last();
+        last.is_some_and(|last| last.index >= self.last_index || excerpt.bytes >= self.bytes_max)
     }
 
     /// Adds the wanted entries of one segment. Returns whether the excerpt is complete and
@@ -98,7 +101,7 @@ impl Lookup {
         dir: &Path,
         segment: SegmentName,
         bookmark: Option<Bookmark>,
-        result: &mut Excerpt,
+        excerpt: &mut Excerpt,
     ) -> Result<bool, Error> {
         let path = dir.join(segment.to_string());
         let file = disk.open(&path, Open::Read).context("open", &path)?;
@@ -111,10 +114,10 @@ impl Lookup {
             decoder.resume(bookmark.offset, bookmark.crc);
         }
         while let Next::Record(kind, data) = decoder.next()? {
-            let next = self.first.index.saturating_add(result.entries.len() as u64);
+            let next_index = self.first.index.saturating_add(excerpt.entries.len() as u64);
             if kind == RecordType::State
-                && self.is_full(result)
-                && HardState::decode_slice(data).is_ok_and(|state| state.commit >= next - 1)
+                && self.is_full(excerpt)
+                && HardState::decode_slice(data).is_ok_and(|state| state.commit >= next_index - 1)
             {
                 return Ok(true);
             }
@@ -124,18 +127,18 @@ impl Lookup {
             let entry = Entry::decode(Bytes::copy_from_slice(data))
                 .map_err(|_| decoder.error(Reason::Malformed("raftpb.Entry")))?;
             let index = entry.index;
-            let is_match = (self.first.index..next).contains(&index)
-                || (index == next && !self.is_full(result));
+            let is_match = (self.first.index..next_index).contains(&index)
+                || (index == next_index && !self.is_full(excerpt));
             if entry.term != self.first.term || !is_match {
                 continue;
             }
-            let replaced = result.entries.drain((index - self.first.index) as usize..);
-            result.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
-            result.bytes += memory_of(&entry);
-            result.entries.push(entry);
+            let replaced = excerpt.entries.drain((index - self.first.index) as usize..);
+            excerpt.bytes -= replaced.map(|entry| memory_of(&entry)).sum::<usize>();
+            excerpt.bytes += memory_of(&entry);
+            excerpt.entries.push(entry);
             let offset = decoder.offset();
             let crc = decoder.crc();
-            result.bookmark = Some(Bookmark { index, segment, offset, crc });
+            excerpt.bookmark = Some(Bookmark { index, segment, offset, crc });
         }
         Ok(false)
     }

@@ -58,10 +58,11 @@ pub(crate) fn segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentName>
 /// segments before a gap were meant to be removed.
 // DIFF(etcd): etcd reads across the gap, finds that checksums do not chain, and does not start.
 pub(crate) fn newest_segments<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SegmentName>, Error> {
-    let mut all = segments(disk, dir)?;
+    let mut all_segments = segments(disk, dir)?;
     let follows = |(a, b): (&SegmentName, &SegmentName)| a.seq.checked_add(1) == Some(b.seq);
-    let start = all.iter().zip(all.iter().skip(1)).rposition(|pair| !follows(pair));
-    Ok(all.split_off(start.map_or(0, |before| before + 1)))
+    let start =
+        all_segments.iter().zip(all_segments.iter().skip(1)).rposition(|pair| !follows(pair));
+    Ok(all_segments.split_off(start.map_or(0, |before| before + 1)))
 }
 
 /// Returns the segments that hold the entries after `index`, beginning with the last segment that
@@ -71,10 +72,12 @@ pub(crate) fn segments_from<D: Disk>(
     dir: &Path,
     index: u64,
 ) -> Result<Vec<SegmentName>, Error> {
-    let mut all = segments(disk, dir)?;
-    let start =
-        all.iter().rposition(|segment| segment.index <= index).ok_or(Error::NoSegment { index })?;
-    let selected = all.split_off(start);
+    let mut all_segments = segments(disk, dir)?;
+    let start = all_segments
+        .iter()
+        .rposition(|segment| segment.index <= index)
+        .ok_or(Error::NoSegment { index })?;
+    let selected = all_segments.split_off(start);
     let is_continuous = selected
         .iter()
         .zip(selected.iter().skip(1))

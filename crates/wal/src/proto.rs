@@ -62,9 +62,9 @@ impl<'a> Fields<'a> {
 
     fn take(&mut self, len: u64) -> Result<&'a [u8], Malformed> {
         let len = usize::try_from(len).map_err(|_| Malformed)?;
-        let (header, rest) = self.rest.split_at_checked(len).ok_or(Malformed)?;
+        let (bytes, rest) = self.rest.split_at_checked(len).ok_or(Malformed)?;
         self.rest = rest;
-        Ok(header)
+        Ok(bytes)
     }
 }
 

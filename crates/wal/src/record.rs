@@ -45,7 +45,7 @@ impl RecordType {
 /// A decoded `walpb.Record`, whose type may be unknown.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RawRecord<'a> {
-    pub(crate) number: i64,
+    pub(crate) type_number: i64,
     pub(crate) crc: u32,
     pub(crate) data: &'a [u8],
 }
@@ -56,7 +56,7 @@ impl<'a> RawRecord<'a> {
         let mut fields = Fields::new(bytes);
         while let Some((number, value)) = fields.next()? {
             match (number, value) {
-                (1, Value::Varint(number)) => record.number = number.cast_signed(),
+                (1, Value::Varint(number)) => record.type_number = number.cast_signed(),
                 (2, Value::Varint(crc)) => record.crc = crc as u32,
                 (3, Value::Bytes(data)) => record.data = data,
                 _ => {}
@@ -69,7 +69,7 @@ impl<'a> RawRecord<'a> {
 /// Length of a record and of its padding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame {
-    pub(crate) record: u64,
+    pub(crate) record_len: u64,
     pub(crate) padding: u64,
 }
 
@@ -78,7 +78,7 @@ impl Frame {
         let field = u64::from_le_bytes(length);
         let flags = field >> PADDING_SHIFT;
         let padding = if flags & PADDING_FLAG == 0 { 0 } else { flags & PADDING_MASK };
-        Self { record: field & LENGTH_MASK, padding }
+        Self { record_len: field & LENGTH_MASK, padding }
     }
 
     fn encode(record: usize) -> (u64, usize) {
@@ -89,8 +89,8 @@ impl Frame {
 
     /// The number of bytes after the length field. The sum cannot overflow, as both parts are below
     /// 2^57.
-    pub(crate) fn body(self) -> u64 {
-        self.record + self.padding
+    pub(crate) fn body_len(self) -> u64 {
+        self.record_len + self.padding
     }
 }
 

@@ -49,10 +49,10 @@ pub(crate) struct Replayer {
 }
 
 impl Replayer {
-    /// Reads everything after `from`.
+    /// Reads everything after `start_snapshot`.
     pub(crate) fn read<F: platform::File>(
         decoder: &mut Decoder<'_, F>,
-        from: &SnapshotRecord,
+        start_snapshot: &SnapshotRecord,
     ) -> Result<Self, Error> {
         let mut replayer = Self::default();
         loop {
@@ -64,7 +64,7 @@ impl Replayer {
                     break;
                 }
             };
-            replayer.record(kind, data, from).map_err(|reason| decoder.error(reason))?;
+            replayer.record(kind, data, start_snapshot).map_err(|reason| decoder.error(reason))?;
         }
         if !replayer.is_snapshot_found {
             return Err(Error::SnapshotNotFound);
@@ -76,10 +76,10 @@ impl Replayer {
         &mut self,
         kind: RecordType,
         data: &[u8],
-        from: &SnapshotRecord,
+        start_snapshot: &SnapshotRecord,
     ) -> Result<(), Reason> {
         match kind {
-            RecordType::Entry => self.entry(data, from.index)?,
+            RecordType::Entry => self.entry(data, start_snapshot.index)?,
             RecordType::State => {
                 let state = state(data)?;
                 if state.term < self.replay.hard_state.term {
@@ -98,11 +98,11 @@ impl Replayer {
             },
             RecordType::Snapshot => {
                 let snapshot = snapshot(data)?;
-                if snapshot.index == from.index {
-                    if snapshot.term != from.term {
+                if snapshot.index == start_snapshot.index {
+                    if snapshot.term != start_snapshot.term {
                         return Err(Reason::SnapshotMismatch);
                     }
-                    self.handle_start_snapshot(from.term);
+                    self.handle_start_snapshot(start_snapshot.term);
                 }
                 // The next segment is named after the last index, which may be that of a snapshot.
                 self.last_index = self.last_index.max(snapshot.index);
@@ -128,27 +128,29 @@ impl Replayer {
     /// entries from its index on, unless the record of the snapshot has already been read.
     // DIFF(etcd): in etcd, entries after the snapshot's index come back although an entry before it
     // had replaced them.
-    fn entry_before_snapshot(&mut self, entry: &Entry, from: u64) {
+    fn entry_before_snapshot(&mut self, entry: &Entry, snapshot_index: u64) {
         if !self.is_snapshot_found {
             self.replay.entries.clear();
-            self.term_at_snapshot = (entry.index == from).then_some(entry.term);
+            self.term_at_snapshot =
+                if entry.index == snapshot_index { Some(entry.term) } else { None };
         }
     }
 
-    fn entry(&mut self, data: &[u8], from: u64) -> Result<(), Reason> {
+    fn entry(&mut self, data: &[u8], snapshot_index: u64) -> Result<(), Reason> {
         let entry = Entry::decode_slice(data).map_err(|_| Reason::Malformed(ENTRY))?;
         // A hard state that is misread as an entry has the ID of a member, the vote, as its term.
         if !(1..=TERM_MAX).contains(&entry.term) {
             return Err(Reason::Impossible(ENTRY));
         }
         self.last_index = entry.index;
-        let Some(position) = entry.index.checked_sub(from).and_then(|n| n.checked_sub(1)) else {
-            self.entry_before_snapshot(&entry, from);
+        let Some(position) = entry.index.checked_sub(snapshot_index).and_then(|n| n.checked_sub(1))
+        else {
+            self.entry_before_snapshot(&entry, snapshot_index);
             return Ok(());
         };
         let entries = &mut self.replay.entries;
         if position > entries.len() as u64 {
-            let expected = from.saturating_add(entries.len() as u64).saturating_add(1);
+            let expected = snapshot_index.saturating_add(entries.len() as u64).saturating_add(1);
             return Err(Reason::Gap { index: entry.index, expected });
         }
         // The entry replaces those that another leader had written from this index on.
@@ -210,11 +212,11 @@ fn sources<F>(files: &[(SegmentName, F, u64)]) -> Vec<SegmentSource<'_, F>> {
 pub fn open_for_read<D: Disk>(
     disk: &D,
     dir: &Path,
-    from: &SnapshotRecord,
+    start_snapshot: &SnapshotRecord,
 ) -> Result<Replay, Error> {
-    let files = open_files(disk, dir, &names::segments_from(disk, dir, from.index)?)?;
+    let files = open_files(disk, dir, &names::segments_from(disk, dir, start_snapshot.index)?)?;
     let mut decoder = Decoder::new(dir, sources(&files));
-    Ok(Replayer::read(&mut decoder, from)?.replay)
+    Ok(Replayer::read(&mut decoder, start_snapshot)?.replay)
 }
 
 /// Like [`open_for_read`], but reads the entries after any index, whether it has a snapshot or not.
@@ -228,17 +230,19 @@ pub fn read_until_damage<D: Disk>(
     after: u64,
 ) -> Result<(Replay, Option<Error>), Error> {
     // The first wanted entry may be the one that gives the oldest segment its name.
-    let names = names::segments_from(disk, dir, after)
-        .or_else(|_| names::segments_from(disk, dir, after.saturating_add(1)))?;
+    let names = match names::segments_from(disk, dir, after) {
+        Ok(names) => names,
+        Err(_) => names::segments_from(disk, dir, after.saturating_add(1))?,
+    };
     let files = open_files(disk, dir, &names)?;
     let mut decoder = Decoder::new(dir, sources(&files));
-    let from = SnapshotRecord { index: after, ..SnapshotRecord::default() };
+    let start_snapshot = SnapshotRecord { index: after, ..SnapshotRecord::default() };
     let mut replayer = Replayer::default();
     let corruption = loop {
         match decoder.next() {
             Ok(Next::Record(RecordType::Snapshot, _)) => {}
             Ok(Next::Record(kind, data)) => {
-                if let Err(reason) = replayer.record(kind, data, &from) {
+                if let Err(reason) = replayer.record(kind, data, &start_snapshot) {
                     break Some(decoder.error(reason));
                 }
             }

@@ -57,21 +57,21 @@ impl<'a> Scanner<'a> {
         let (length, rest) = rest.split_first_chunk().ok_or(Reason::Torn)?;
         let frame = Frame::decode(*length);
         let remaining = rest.len() as u64;
-        if frame.body() > remaining {
-            return Err(Reason::TooLong { declared: frame.record, left: remaining });
+        if frame.body_len() > remaining {
+            return Err(Reason::TooLong { declared: frame.record_len, left: remaining });
         }
-        if frame.record == 0 || !frame.body().is_multiple_of(FRAME_BYTES) {
+        if frame.record_len == 0 || !frame.body_len().is_multiple_of(FRAME_BYTES) {
             return Err(Reason::Malformed("record length"));
         }
-        let record = rest.get(..frame.record as usize).unwrap_or_default();
-        Ok((record, offset + (FRAME_BYTES + frame.body()) as usize))
+        let record = rest.get(..frame.record_len as usize).unwrap_or_default();
+        Ok((record, offset + (FRAME_BYTES + frame.body_len()) as usize))
     }
 
     fn read(&mut self) -> Result<Record<'a>, Reason> {
         let (bytes, next) = self.frame_at(self.offset)?;
-        let RawRecord { number, crc, data } =
+        let RawRecord { type_number, crc, data } =
             RawRecord::decode(bytes).map_err(|_| Reason::Malformed("walpb.Record"))?;
-        let kind = RecordType::from_wire(number).ok_or(Reason::UnknownType(number))?;
+        let kind = RecordType::from_wire(type_number).ok_or(Reason::UnknownType(type_number))?;
         self.offset = next;
         Ok(Record { kind, crc, data })
     }
@@ -80,7 +80,10 @@ impl<'a> Scanner<'a> {
     /// later ones.
     fn crc_mismatch(&mut self, record: Record<'_>) -> Option<Reason> {
         let computed = crc32c::crc32c_append(self.crc.replace(record.crc)?, record.data);
-        (computed != record.crc).then_some(Reason::Crc { expected: record.crc, computed })
+        if computed == record.crc {
+            return None;
+        }
+        Some(Reason::Crc { expected: record.crc, computed })
     }
 
     /// Goes to the next frame whose length agrees with the fields of its record.

@@ -35,7 +35,7 @@ pub struct Snapshotter<D: Disk> {
 pub struct DbFile<D: Disk> {
     disk: D,
     dir: PathBuf,
-    tmp: PathBuf,
+    temp_path: PathBuf,
     file: D::File,
     len: u64,
     index: u64,
@@ -196,15 +196,23 @@ impl<D: Disk> Snapshotter<D> {
         Err(io::Error::new(io::ErrorKind::StorageFull, message)).context("write", &self.dir)
     }
 
-    /// Begins to receive the database of the snapshot at `index`. `unique` distinguishes transfers
-    /// that run at the same time.
+    /// Begins to receive the database of the snapshot at `index`. `transfer_id` distinguishes
+    /// transfers that run at the same time.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn receive_db(&self, index: u64, unique: u64) -> Result<DbFile<D>, Error> {
-        let tmp = self.dir.join(format!("tmp{unique}"));
-        let file = self.disk.open(&tmp, Open::Truncate(DB_MODE)).context("create", &tmp)?;
-        Ok(DbFile { disk: self.disk.clone(), dir: self.dir.clone(), tmp, file, len: 0, index })
+    pub fn receive_db(&self, index: u64, transfer_id: u64) -> Result<DbFile<D>, Error> {
+        let temp_path = self.dir.join(format!("tmp{transfer_id}"));
+        let file =
+            self.disk.open(&temp_path, Open::Truncate(DB_MODE)).context("create", &temp_path)?;
+        Ok(DbFile {
+            disk: self.disk.clone(),
+            dir: self.dir.clone(),
+            temp_path,
+            file,
+            len: 0,
+            index,
+        })
     }
 }
 
@@ -214,11 +222,11 @@ impl<D: Disk> DbFile<D> {
     /// # Errors
     /// If the disk fails; the caller then has to call [`abort`](Self::abort).
     pub fn write(&mut self, chunk: &[u8]) -> Result<(), Error> {
-        self.file.write_all_at(chunk, self.len).context("write", &self.tmp)?;
+        self.file.write_all_at(chunk, self.len).context("write", &self.temp_path)?;
         let step = self.len / SYNC_BYTES;
         self.len += chunk.len() as u64;
         if self.len / SYNC_BYTES > step {
-            self.file.sync_data().context("sync", &self.tmp)?;
+            self.file.sync_data().context("sync", &self.temp_path)?;
         }
         Ok(())
     }
@@ -231,18 +239,18 @@ impl<D: Disk> DbFile<D> {
     pub fn finish(self) -> Result<(PathBuf, u64), Error> {
         let result = self.publish();
         if result.is_err() {
-            let _ = self.disk.remove(&self.tmp);
+            let _ = self.disk.remove(&self.temp_path);
         }
         result
     }
 
     fn publish(&self) -> Result<(PathBuf, u64), Error> {
-        self.file.sync_all().context("sync", &self.tmp)?;
+        self.file.sync_all().context("sync", &self.temp_path)?;
         let path = self.dir.join(db_name(self.index));
         if self.disk.exists(&path).context("stat", &path)? {
-            self.disk.remove(&self.tmp).context("remove", &self.tmp)?;
+            self.disk.remove(&self.temp_path).context("remove", &self.temp_path)?;
         } else {
-            self.disk.rename(&self.tmp, &path).context("rename", &self.tmp)?;
+            self.disk.rename(&self.temp_path, &path).context("rename", &self.temp_path)?;
             self.disk.sync_dir(&self.dir).context("sync", &self.dir)?;
         }
         Ok((path, self.len))
@@ -251,7 +259,7 @@ impl<D: Disk> DbFile<D> {
     /// Removes the unfinished file.
     pub fn abort(self) {
         // If this fails, the next startup removes the file with the other orphans.
-        let _ = self.disk.remove(&self.tmp);
+        let _ = self.disk.remove(&self.temp_path);
     }
 }
 
@@ -308,7 +316,7 @@ pub fn read<D: Disk>(disk: &D, path: &Path) -> Result<Snapshot, Error> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Snapshot, Reason> {
-    let (crc, data) = envelope(bytes).map_err(|_| Reason::Malformed("snappb.Snapshot"))?;
+    let (crc, data) = decode_envelope(bytes).map_err(|_| Reason::Malformed("snappb.Snapshot"))?;
     if data.is_empty() || crc == 0 {
         return Err(Reason::Empty);
     }
@@ -319,7 +327,7 @@ fn decode(bytes: &[u8]) -> Result<Snapshot, Reason> {
     Snapshot::decode(Bytes::copy_from_slice(data)).map_err(|_| Reason::Malformed("raftpb.Snapshot"))
 }
 
-fn envelope(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
+fn decode_envelope(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
     let mut crc = 0;
     let mut data = &[][..];
     let mut fields = Fields::new(bytes);

@@ -71,13 +71,13 @@ pub struct Wal<D: Disk> {
     /// End of the bytes written to the last segment.
     offset: u64,
     /// The bytes that are preallocated for the last segment.
-    preallocated: u64,
+    preallocated_bytes: u64,
     /// The bytes to preallocate for the next segment, from [`Wal::defer_next`] until
     /// [`Wal::prepare_next`].
     deferred_bytes: Option<u64>,
     /// The records that are encoded but not yet written.
     encoder: Encoder,
-    prepared: Option<Prepared<D::File>>,
+    prepared_segment: Option<PreparedSegment<D::File>>,
     /// How many files were prepared. Their names alternate, as the previous file may not have been
     /// renamed yet.
     prepared_count: u64,
@@ -93,10 +93,10 @@ struct Segment<F> {
 
 /// A file that will be the next segment.
 #[derive(Debug)]
-struct Prepared<F> {
+struct PreparedSegment<F> {
     path: PathBuf,
     file: F,
-    preallocated: u64,
+    preallocated_bytes: u64,
 }
 
 impl<D: Disk> Wal<D> {
@@ -150,10 +150,10 @@ impl<D: Disk> Wal<D> {
             pending_release: None,
             segments: vec![Segment { name, file }],
             offset: header.len() as u64,
-            preallocated: options.segment_bytes,
+            preallocated_bytes: options.segment_bytes,
             deferred_bytes: None,
             encoder,
-            prepared: None,
+            prepared_segment: None,
             prepared_count: 0,
             bytes_written: header.len() as u64,
             is_poisoned: false,
@@ -169,32 +169,32 @@ impl<D: Disk> Wal<D> {
     pub fn open(
         disk: D,
         dir: &Path,
-        from: &SnapshotRecord,
+        start_snapshot: &SnapshotRecord,
         options: Options,
     ) -> Result<(Self, Replay), Error> {
         let mut segments = Vec::new();
-        let mut lens = Vec::new();
-        for name in names::segments_from(&disk, dir, from.index)? {
+        let mut segment_lens = Vec::new();
+        for name in names::segments_from(&disk, dir, start_snapshot.index)? {
             let path = dir.join(name.to_string());
             let file = disk.open(&path, Open::ReadWrite).context("open", &path)?;
             if !file.try_lock().context("lock", &path)? {
                 return Err(Error::Locked(path));
             }
-            lens.push(file.len().context("stat", &path)?);
+            segment_lens.push(file.len().context("stat", &path)?);
             segments.push(Segment { name, file });
         }
-        let sources = segments.iter().zip(&lens);
+        let sources = segments.iter().zip(&segment_lens);
         let sources =
             sources.map(|(s, &len)| SegmentSource { name: s.name, file: &s.file, len }).collect();
         let mut decoder = Decoder::new(dir, sources);
-        let mut replayer = Replayer::read(&mut decoder, from)?;
+        let mut replayer = Replayer::read(&mut decoder, start_snapshot)?;
         let offset = decoder.offset();
         let crc = decoder.crc();
 
         let tail = segments.last().expect("a log has a segment");
         let path = dir.join(tail.name.to_string());
-        let len = lens.last().copied().unwrap_or(0);
-        let mut preallocated = offset;
+        let len = segment_lens.last().copied().unwrap_or(0);
+        let mut preallocated_bytes = offset;
         if replayer.is_torn {
             save_broken_copy(&disk, &path, &tail.file, len)?;
             tail.file.set_len(offset).context("truncate", &path)?;
@@ -206,7 +206,7 @@ impl<D: Disk> Wal<D> {
             tail.file.set_len(offset).context("truncate", &path)?;
             // Another process may have used the space meanwhile. Preallocation is optional.
             match tail.file.preallocate(len) {
-                Ok(()) => preallocated = len,
+                Ok(()) => preallocated_bytes = len,
                 Err(error) if platform::is_disk_full(&error) => {}
                 Err(error) => return Err(error).context("preallocate", &path),
             }
@@ -222,15 +222,15 @@ impl<D: Disk> Wal<D> {
             metadata: replayer.metadata.unwrap_or_default(),
             state: replayer.replay.hard_state,
             last_index: replayer.last_index,
-            snapshot_index: from.index,
+            snapshot_index: start_snapshot.index,
             uncommitted_snapshot: None,
             pending_release: None,
             segments,
             offset,
-            preallocated,
+            preallocated_bytes,
             deferred_bytes: None,
             encoder: Encoder { crc, buf: Vec::new() },
-            prepared: None,
+            prepared_segment: None,
             prepared_count: 0,
             bytes_written: 0,
             is_poisoned: false,
@@ -318,8 +318,8 @@ impl<D: Disk> Wal<D> {
     pub fn prepare_next(&mut self) -> Result<(), Error> {
         self.deferred_bytes = None;
         self.poison_on_error(|wal| {
-            if wal.prepared.is_none() {
-                wal.prepared = Some(wal.allocate()?);
+            if wal.prepared_segment.is_none() {
+                wal.prepared_segment = Some(wal.allocate()?);
             }
             Ok(())
         })
@@ -338,7 +338,7 @@ impl<D: Disk> Wal<D> {
             return Ok(());
         }
         self.poison_on_error(|wal| {
-            wal.prepared = None;
+            wal.prepared_segment = None;
             // A crash may have left a file of either name.
             for path in PREPARED_NAMES.map(|name| wal.dir.join(name)) {
                 if wal.disk.exists(&path).context("stat", &path)? {
@@ -358,8 +358,8 @@ impl<D: Disk> Wal<D> {
             self.pending_release = Some(index);
             return;
         }
-        let newer = self.segments.iter().position(|segment| segment.name.index >= index);
-        let mut first_retained = newer.unwrap_or(self.segments.len()).saturating_sub(1);
+        let first_newer = self.segments.iter().position(|segment| segment.name.index >= index);
+        let mut first_retained = first_newer.unwrap_or(self.segments.len()).saturating_sub(1);
         if known_bug!("needed-wal-segment-purged") {
             first_retained = self.segments.len() - 1;
         }
@@ -372,8 +372,8 @@ impl<D: Disk> Wal<D> {
     /// If the disk fails.
     pub fn close(mut self) -> Result<(), Error> {
         self.sync()?;
-        if let Some(prepared) = self.prepared.take() {
-            self.disk.remove(&prepared.path).context("remove", &prepared.path)?;
+        if let Some(prepared_segment) = self.prepared_segment.take() {
+            self.disk.remove(&prepared_segment.path).context("remove", &prepared_segment.path)?;
         }
         Ok(())
     }
@@ -410,7 +410,7 @@ impl<D: Disk> Wal<D> {
     fn tail_bytes_max(&self) -> u64 {
         let segment_bytes = self.options.segment_bytes;
         if self.deferred_bytes.is_some() {
-            self.preallocated.clamp(segment_bytes / SHORT_SEGMENT_DIVISOR, segment_bytes)
+            self.preallocated_bytes.clamp(segment_bytes / SHORT_SEGMENT_DIVISOR, segment_bytes)
         } else {
             segment_bytes
         }
@@ -484,8 +484,9 @@ impl<D: Disk> Wal<D> {
         self.tail().file.set_len(end).map_err(|err| self.io_error("truncate", err))?;
         self.sync_data()?;
 
-        let Prepared { path, file, preallocated } = match self.prepared.take() {
-            Some(prepared) => prepared,
+        let PreparedSegment { path, file, preallocated_bytes } = match self.prepared_segment.take()
+        {
+            Some(prepared_segment) => prepared_segment,
             None => self.allocate()?,
         };
         let name = SegmentName {
@@ -500,7 +501,7 @@ impl<D: Disk> Wal<D> {
         self.encode(state, entries);
         self.segments.push(Segment { name, file });
         self.offset = 0;
-        self.preallocated = preallocated;
+        self.preallocated_bytes = preallocated_bytes;
         self.flush()?;
         self.sync_data()?;
         self.disk.rename(&path, &self.tail_path()).context("rename", &path)?;
@@ -510,17 +511,17 @@ impl<D: Disk> Wal<D> {
         self.disk.sync_dir(&self.dir).context("sync", &self.dir)
     }
 
-    fn allocate(&mut self) -> Result<Prepared<D::File>, Error> {
+    fn allocate(&mut self) -> Result<PreparedSegment<D::File>, Error> {
         let path = self.dir.join(prepared_name(self.prepared_count));
         self.prepared_count += 1;
         let bytes = self.deferred_bytes.unwrap_or(self.options.segment_bytes);
-        let (file, preallocated) = match new_file(&self.disk, &path, bytes) {
+        let (file, preallocated_bytes) = match new_file(&self.disk, &path, bytes) {
             Err(err) if self.deferred_bytes.is_some() && err.is_disk_full() => {
                 (new_file(&self.disk, &path, 0)?, 0)
             }
             other => (other?, bytes),
         };
-        Ok(Prepared { path, file, preallocated })
+        Ok(PreparedSegment { path, file, preallocated_bytes })
     }
 }
 
@@ -570,14 +571,14 @@ fn new_file<D: Disk>(disk: &D, path: &Path, bytes: u64) -> Result<D::File, Error
 
 /// Copies a segment to `<name>.broken` before its tail is truncated.
 fn save_broken_copy<D: Disk>(disk: &D, path: &Path, file: &D::File, len: u64) -> Result<(), Error> {
-    let mut broken = path.as_os_str().to_owned();
-    broken.push(".broken");
-    let broken = PathBuf::from(broken);
-    match copy_file(disk, path, file, len, &broken) {
+    let mut broken_path = path.as_os_str().to_owned();
+    broken_path.push(".broken");
+    let broken_path = PathBuf::from(broken_path);
+    match copy_file(disk, path, file, len, &broken_path) {
         // The torn write was never acknowledged, so its copy must not keep the member from
         // starting.
         Err(err) if err.is_disk_full() => {
-            let _ = disk.remove(&broken);
+            let _ = disk.remove(&broken_path);
             Ok(())
         }
         result => result,
@@ -624,8 +625,8 @@ pub fn purge<D: Disk>(disk: &D, dir: &Path, keep: usize) -> Result<Vec<String>, 
         }
         removed.push(name);
     }
-    let copies = names.into_iter().filter(|name| name.ends_with(".wal.broken"));
-    for name in copies.rev().skip(keep.max(1)) {
+    let broken_copies = names.into_iter().filter(|name| name.ends_with(".wal.broken"));
+    for name in broken_copies.rev().skip(keep.max(1)) {
         let path = dir.join(&name);
         disk.remove(&path).context("remove", &path)?;
         removed.push(name);

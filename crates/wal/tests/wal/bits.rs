@@ -25,9 +25,10 @@ enum Step {
 /// snapshot, and a term in which it has not voted. Each kind of record is the last one of some
 /// prefix of these steps.
 fn history() -> Vec<Step> {
-    let founder = |index| Entry { entry_type: EntryType::ConfChange, ..entry(1, index, "founder") };
+    let bootstrap_entry =
+        |index| Entry { entry_type: EntryType::ConfChange, ..entry(1, index, "founder") };
     vec![
-        Step::Save(state(1, ID, 3), (1..=3).map(founder).collect()),
+        Step::Save(state(1, ID, 3), (1..=3).map(bootstrap_entry).collect()),
         Step::Save(state(2, ID, 3), vec![entry(2, 4, "")]),
         Step::Save(HardState::default(), vec![entry(2, 5, vec![5; 100])]),
         Step::Save(state(2, ID, 5), Vec::new()),
@@ -55,8 +56,8 @@ fn written(steps: &[Step]) -> Vec<(PathBuf, Vec<u8>)> {
 }
 
 /// Returns the positions of the records' frames and headers, without the data.
-fn heads(segment: &[u8]) -> Vec<Range<usize>> {
-    let mut heads = Vec::new();
+fn header_ranges(segment: &[u8]) -> Vec<Range<usize>> {
+    let mut header_ranges = Vec::new();
     let mut at = 0;
     while let Some(length) = segment.get(at..).and_then(|rest| rest.first_chunk::<8>()) {
         let field = u64::from_le_bytes(*length);
@@ -65,19 +66,19 @@ fn heads(segment: &[u8]) -> Vec<Range<usize>> {
             break;
         }
         // Type, checksum, tag and length of the data.
-        heads.push(at..at + 8 + record.min(11));
+        header_ranges.push(at..at + 8 + record.min(11));
         at = (at + 8 + record).next_multiple_of(8);
     }
-    heads
+    header_ranges
 }
 
 /// Returns everything that startup reads from a WAL, and checks that the WAL can then be continued.
 fn read(disk: &MemDisk, from: &SnapshotRecord) -> Result<(Replay, Vec<SnapshotRecord>), String> {
     let snapshots = wal::valid_snapshots(disk, dir()).map_err(|err| err.to_string())?;
-    let seen = wal::open_for_read(disk, dir(), from).map_err(|err| err.to_string())?;
+    let read_only_replay = wal::open_for_read(disk, dir(), from).map_err(|err| err.to_string())?;
     let opened = Wal::open(disk.clone(), dir(), from, options(SEGMENT_BYTES));
     let (mut wal, replay) = opened.map_err(|err| err.to_string())?;
-    assert_eq!(text(&seen), text(&replay));
+    assert_eq!(text(&read_only_replay), text(&replay));
     let index = replay.entries.last().map_or(from.index, |last| last.index) + 1;
     // The second entry begins a new segment.
     for index in [index, index + 1] {
@@ -94,8 +95,8 @@ fn read(disk: &MemDisk, from: &SnapshotRecord) -> Result<(Replay, Vec<SnapshotRe
 #[test]
 fn a_changed_bit_in_a_header_is_detected_or_has_no_effect() {
     let steps = history();
-    let mut silent = Vec::new();
-    let mut looked = 0;
+    let mut undetected = Vec::new();
+    let mut checked_count = 0;
     for len in 1..=steps.len() {
         let files = written(&steps[..len]);
         let mut starts = vec![SnapshotRecord::default()];
@@ -106,27 +107,32 @@ fn a_changed_bit_in_a_header_is_detected_or_has_no_effect() {
         for from in starts {
             let intact = read(&disk_with(&files), &from).expect("nothing is wrong");
             for segment in 0..files.len() {
-                for at in heads(&files[segment].1).into_iter().flatten() {
+                for at in header_ranges(&files[segment].1).into_iter().flatten() {
                     for bit in 0..8 {
                         let mut corrupted = files.clone();
                         corrupted[segment].1[at] ^= 1 << bit;
-                        looked += 1;
-                        if let Ok(found) = read(&disk_with(&corrupted), &from)
-                            && found != intact
+                        checked_count += 1;
+                        if let Ok(replayed) = read(&disk_with(&corrupted), &from)
+                            && replayed != intact
                         {
-                            let was = text(&intact.0);
-                            let is = text(&found.0);
+                            let expected = text(&intact.0);
+                            let actual = text(&replayed.0);
                             let location =
                                 format!("{len} steps, from {}, {segment}:{at}.{bit}", from.index);
-                            silent.push(format!("{location}: {was}\n  as {is}"));
+                            undetected.push(format!("{location}: {expected}\n  as {actual}"));
                         }
                     }
                 }
             }
         }
     }
-    assert!(looked > 10_000, "{looked}");
-    assert!(silent.is_empty(), "{} of {looked}:\n{}", silent.len(), silent.join("\n"));
+    assert!(checked_count > 10_000, "{checked_count}");
+    assert!(
+        undetected.is_empty(),
+        "{} of {checked_count}:\n{}",
+        undetected.len(),
+        undetected.join("\n")
+    );
 }
 
 /// The types of the first two records are changed, which leaves a segment without its header.
@@ -135,7 +141,7 @@ fn a_segment_begins_with_its_header() {
     let files = written(&history()[..1]);
     for (number, byte) in [(0, 5), (1, 3), (1, 5)] {
         let mut corrupted = files.clone();
-        let head = heads(&corrupted[0].1)[number].clone();
+        let head = header_ranges(&corrupted[0].1)[number].clone();
         // The type follows the frame's length and the tag of the field.
         corrupted[0].1[head.start + 9] = byte;
         let err = open(&disk_with(&corrupted), SEGMENT_BYTES).expect_err("refused").to_string();

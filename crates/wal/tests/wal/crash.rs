@@ -68,20 +68,24 @@ fn entries(saves: &[Save]) -> Vec<Entry> {
 
 /// Checks that the WAL holds all entries of `synced`, followed by none, some or all of those of
 /// `rest`, in order.
-fn check(found: &[Entry], synced: &[Save], rest: &[Save]) -> Result<(), String> {
-    let must = entries(synced);
-    let may = entries(&[synced, rest].concat());
-    if found.len() < must.len() {
-        return Err(format!("lost: {} of {} synced entries", must.len() - found.len(), must.len()));
+fn check(replayed: &[Entry], synced: &[Save], rest: &[Save]) -> Result<(), String> {
+    let required_entries = entries(synced);
+    let possible_entries = entries(&[synced, rest].concat());
+    if replayed.len() < required_entries.len() {
+        return Err(format!(
+            "lost: {} of {} synced entries",
+            required_entries.len() - replayed.len(),
+            required_entries.len()
+        ));
     }
-    if may.get(..found.len()) != Some(found) {
+    if possible_entries.get(..replayed.len()) != Some(replayed) {
         return Err("entries that were never saved".to_owned());
     }
     Ok(())
 }
 
 /// Checks that an opened WAL can be appended to and read again.
-fn check_goes_on(disk: &MemDisk, options: Options) -> Result<(), String> {
+fn check_appendable(disk: &MemDisk, options: Options) -> Result<(), String> {
     let from = wal::SnapshotRecord::default();
     let open = || Wal::open(disk.clone(), dir(), &from, options).map_err(|err| err.to_string());
     let (mut wal, replay) = open()?;
@@ -130,7 +134,7 @@ fn power_fails_at_every_operation() {
                 .unwrap_or_else(|err| panic!("operation {after}, {acked} saved: {err}"));
             check(&replay.entries, &saves[..acked], &saves[acked..])
                 .unwrap_or_else(|err| panic!("operation {after}, {acked} saved: {err}"));
-            check_goes_on(&disk, options(4096)).unwrap_or_else(|err| panic!("{after}: {err}"));
+            check_appendable(&disk, options(4096)).unwrap_or_else(|err| panic!("{after}: {err}"));
         }
     }
 }
@@ -199,17 +203,22 @@ fn the_file_is_truncated_at_every_byte() {
     let (before, after) = before_and_after(&synced, &last);
     let synced_end = end_of(&before[0].1).next_multiple_of(8);
     let mut repaired = 0;
-    for cut in synced_end..=end_of(&after) {
-        let (disk, result) = reopen(&before, after[..cut].to_vec());
-        let replay = result.unwrap_or_else(|err| panic!("cut at {cut}: {err}"));
+    for truncated_len in synced_end..=end_of(&after) {
+        let (disk, result) = reopen(&before, after[..truncated_len].to_vec());
+        let replay = result.unwrap_or_else(|err| panic!("cut at {truncated_len}: {err}"));
         check(&replay.entries, &synced, std::slice::from_ref(&last))
-            .unwrap_or_else(|err| panic!("cut at {cut}: {err}"));
+            .unwrap_or_else(|err| panic!("cut at {truncated_len}: {err}"));
         if replay.is_repaired {
             repaired += 1;
             let broken = before[0].0.with_extension("wal.broken");
-            assert_eq!(read_file(&disk, &broken), after[..cut], "the file is kept as it was");
+            assert_eq!(
+                read_file(&disk, &broken),
+                after[..truncated_len],
+                "the file is kept as it was"
+            );
         }
-        check_goes_on(&disk, options(64 << 10)).unwrap_or_else(|err| panic!("cut at {cut}: {err}"));
+        check_appendable(&disk, options(64 << 10))
+            .unwrap_or_else(|err| panic!("cut at {truncated_len}: {err}"));
     }
     assert!(repaired > 500, "{repaired}");
 }
@@ -234,9 +243,9 @@ fn a_truncated_header_is_rejected() {
     drop(create(&disk, 64 << 10));
     let before = files(&disk);
     let head = end_of(&before[0].1).next_multiple_of(8);
-    for cut in 0..head {
-        let (_, result) = reopen(&before, before[0].1[..cut].to_vec());
-        assert!(result.is_err(), "cut at {cut}");
+    for truncated_len in 0..head {
+        let (_, result) = reopen(&before, before[0].1[..truncated_len].to_vec());
+        assert!(result.is_err(), "cut at {truncated_len}");
     }
 }
 
@@ -249,11 +258,14 @@ fn corruption_of_an_older_segment() {
     drop(wal);
     let files = files(&disk);
     assert_eq!(files.len(), 2);
-    for cut in (0..files[0].1.len()).step_by(7) {
+    for truncated_len in (0..files[0].1.len()).step_by(7) {
         let mut corrupted = files.clone();
-        corrupted[0].1.truncate(cut);
+        corrupted[0].1.truncate(truncated_len);
         let err = open(&disk_with(&corrupted), 4096).expect_err("refused").to_string();
-        assert!(err.contains(".wal' at position: ") || err.starts_with("wal: "), "{cut}: {err}");
+        assert!(
+            err.contains(".wal' at position: ") || err.starts_with("wal: "),
+            "{truncated_len}: {err}"
+        );
     }
 }
 
@@ -274,7 +286,7 @@ proptest! {
         let (disk, result) = reopen(&before, torn);
         let replay = result.map_err(|err| proptest::test_runner::TestCaseError::fail(err.to_string()))?;
         prop_assert_eq!(check(&replay.entries, synced, std::slice::from_ref(last)), Ok(()));
-        prop_assert_eq!(check_goes_on(&disk, options(64 << 10)), Ok(()));
+        prop_assert_eq!(check_appendable(&disk, options(64 << 10)), Ok(()));
     }
 
     /// A flipped bit anywhere in the WAL is either detected or has no effect.
@@ -287,13 +299,13 @@ proptest! {
         }
         drop(wal);
         let before = files(&disk);
-        let mut damaged = before[0].1.clone();
-        let at = at.index(end_of(&damaged));
-        damaged[at] ^= 1_u8 << bit;
-        let (_, result) = reopen(&before, damaged);
+        let mut corrupted = before[0].1.clone();
+        let at = at.index(end_of(&corrupted));
+        corrupted[at] ^= 1_u8 << bit;
+        let (_, result) = reopen(&before, corrupted);
         if let Ok(replay) = result {
-            let is_whole = replay.entries == entries(&saves);
-            prop_assert!(is_whole && !replay.is_repaired, "lost in silence: bit {} of {}", bit, at);
+            let is_complete = replay.entries == entries(&saves);
+            prop_assert!(is_complete && !replay.is_repaired, "lost in silence: bit {} of {}", bit, at);
         }
     }
 
@@ -311,15 +323,15 @@ proptest! {
         wal.save(&state(3, 100, 1), &[], true).expect("saved");
         drop(wal);
         let before = files(&disk);
-        let mut damaged = before[0].1.clone();
+        let mut corrupted = before[0].1.clone();
         // The three records after the saves take less than two sectors and stay intact.
-        let sectors = end_of(&damaged).saturating_sub(2 * SECTOR) / SECTOR;
+        let sectors = end_of(&corrupted).saturating_sub(2 * SECTOR) / SECTOR;
         if sectors == 0 {
             return Ok(());
         }
         let sector = at.index(sectors);
-        damaged[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
-        let (_, result) = reopen(&before, damaged);
+        corrupted[sector * SECTOR..(sector + 1) * SECTOR].fill(0);
+        let (_, result) = reopen(&before, corrupted);
         prop_assert!(result.is_err(), "sector {} of {} was not missed", sector, sectors);
     }
 
@@ -385,9 +397,9 @@ fn a_wal_within_a_value() {
     let last = Save { state: state(1, 1, 0), entries: vec![entry(1, 1, value.repeat(5))] };
     let (before, after) = before_and_after(&[], &last);
     let start = end_of(&before[0].1).next_multiple_of(8);
-    for cut in start + 64..end_of(&after) {
-        let (_, result) = reopen(&before, after[..cut].to_vec());
-        let replay = result.unwrap_or_else(|err| panic!("cut at {cut}: {err}"));
+    for truncated_len in start + 64..end_of(&after) {
+        let (_, result) = reopen(&before, after[..truncated_len].to_vec());
+        let replay = result.unwrap_or_else(|err| panic!("cut at {truncated_len}: {err}"));
         assert!(replay.is_repaired || replay.entries.len() == 1);
     }
 }
@@ -401,8 +413,10 @@ fn truncated_records_do_not_reappear_after_new_writes() {
     wal.save(&state(1, 1, 1), &[entry(1, 2, vec![7; 900])], true).expect("saved");
     drop(wal);
     // That write was never fsynced, and only its last sector has reached the disk.
-    let moments = disk.recorded();
-    let written = moments.iter().find(|moment| moment.unsynced().iter().any(|one| one.sectors > 1));
+    let crash_points = disk.recorded();
+    let written = crash_points
+        .iter()
+        .find(|crash_point| crash_point.unsynced().iter().any(|one| one.sectors > 1));
     let written = written.expect("a write of some sectors");
     let last = written.unsynced().last().copied().expect("the write");
     let disk = written.crashed(|at, sector| at == last.operation && sector + 1 == last.sectors);
@@ -413,8 +427,8 @@ fn truncated_records_do_not_reappear_after_new_writes() {
     disk.record();
     wal.save(&state(2, 1, 1), &[entry(2, 2, vec![8; 850])], true).expect("saved");
     drop(wal);
-    for moment in disk.recorded() {
-        let disk = moment.crashed(|at, _| at > opened);
+    for crash_point in disk.recorded() {
+        let disk = crash_point.crashed(|at, _| at > opened);
         open(&disk, 8192).expect("only what was written since is on disk");
     }
 }

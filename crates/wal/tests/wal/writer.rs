@@ -54,7 +54,7 @@ fn a_later_entry_replaces_those_from_its_index_on() {
 #[test]
 fn replaced_entries_do_not_reappear_after_a_snapshot() {
     let old: Vec<Entry> = (1..=9).map(|index| entry(1, index, "")).collect();
-    let reopened = |rest: &[(u64, u64)], taken: (u64, u64), more: &[(u64, u64)]| {
+    let reopened = |rest: &[(u64, u64)], snapshot_id: (u64, u64), more: &[(u64, u64)]| {
         let disk = disk();
         let mut wal = create(&disk, 1 << 20);
         let entries = |list: &[(u64, u64)]| -> Vec<Entry> {
@@ -62,9 +62,9 @@ fn replaced_entries_do_not_reappear_after_a_snapshot() {
         };
         wal.save(&state(1, 1, 1), &old, true).expect("saved");
         wal.save(&state(2, 1, 1), &entries(rest), true).expect("saved");
-        let snapshot = snapshot(taken.0, taken.1);
+        let snapshot = snapshot(snapshot_id.0, snapshot_id.1);
         wal.save_snapshot(&snapshot).expect("saved");
-        wal.save(&state(2, 1, taken.1), &entries(more), true).expect("saved");
+        wal.save(&state(2, 1, snapshot_id.1), &entries(more), true).expect("saved");
         drop(wal);
         text(&open_at(&disk, &snapshot).expect("opened").1)
     };
@@ -190,19 +190,20 @@ fn only_one_process_can_open_the_wal() {
 /// to the user.
 #[test]
 fn a_directory_that_exists_keeps_its_files() {
-    for folder in [dir(), Path::new("relative")] {
+    for wal_dir in [dir(), Path::new("relative")] {
         let disk = disk();
-        disk.create_dir_all(&folder.join("lost+found"), 0o700).expect("no fault");
+        disk.create_dir_all(&wal_dir.join("lost+found"), 0o700).expect("no fault");
         for name in ["notes.txt", "0.tmp"] {
-            write_file(&disk, &folder.join(name), b"text");
+            write_file(&disk, &wal_dir.join(name), b"text");
         }
-        let mut wal = Wal::create(disk.clone(), folder, &METADATA, options(4096)).expect("created");
+        let mut wal =
+            Wal::create(disk.clone(), wal_dir, &METADATA, options(4096)).expect("created");
         wal.save(&state(1, 1, 0), &[entry(1, 1, "a")], true).expect("saved");
         drop(wal);
-        let names = disk.list(folder).expect("no fault");
+        let names = disk.list(wal_dir).expect("no fault");
         assert_eq!(names, ["0000000000000000-0000000000000000.wal", "lost+found", "notes.txt"]);
         let from = SnapshotRecord::default();
-        let (_, replay) = Wal::open(disk, folder, &from, options(4096)).expect("opened");
+        let (_, replay) = Wal::open(disk, wal_dir, &from, options(4096)).expect("opened");
         assert_eq!((replay.metadata, replay.entries.len()), (METADATA, 1));
     }
 }
