@@ -1,7 +1,7 @@
 //! The copies behind [`Map::slice`](crate::Map::slice).
 //!
 //! That method is safe and returns a borrow, so the bytes must not change when the file is written.
-//! It therefore lends copies, which the map keeps until it is dropped.
+//! It therefore returns copies, which the map keeps until it is dropped.
 
 use std::collections::BTreeMap;
 use std::fmt;

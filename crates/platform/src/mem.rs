@@ -9,15 +9,15 @@ use std::sync::Arc;
 
 use self::content::Content;
 pub use self::content::MemMap;
+pub use self::crash_point::{Moment, Unsynced};
 pub use self::file::MemFile;
-pub use self::moment::{Moment, Unsynced};
 pub use self::power_failure::{Losses, Survival};
 use crate::{Disk, Open};
 use parking_lot::Mutex;
 
 mod content;
+mod crash_point;
 mod file;
-mod moment;
 mod power_failure;
 
 /// A file system in memory. Clones share it.
@@ -50,18 +50,18 @@ pub enum Operation {
 
 /// A whole path, compared by its bytes. Comparing paths part by part takes several times as long,
 /// and a simulated member spends much of its time on names.
-type Name = OsString;
+type PathKey = OsString;
 
 #[derive(Debug, Default)]
 struct State {
-    names: BTreeMap<Name, Node>,
-    durable_names: BTreeMap<Name, Node>,
+    names: BTreeMap<PathKey, Node>,
+    durable_names: BTreeMap<PathKey, Node>,
     /// Changes of directory entries since the last fsync of their directory, oldest first: the
     /// number of the operation, the name, and its new node, which is `None` if the name was
     /// removed. The changes of one operation survive together or not at all.
-    name_changes: Vec<(u64, Name, Option<Node>)>,
+    name_changes: Vec<(u64, PathKey, Option<Node>)>,
     fault: Option<Fault>,
-    failing: Option<(Operation, io::ErrorKind)>,
+    failing_operation: Option<(Operation, io::ErrorKind)>,
     /// The part of a failing write that is still done, in percent, rounded down to the end of a
     /// page.
     short_write_percent: u64,
@@ -74,7 +74,7 @@ struct State {
     /// Counts operations that change the disk: write, set_len, preallocate, fsync, rename, remove.
     operations: u64,
     /// The state of the disk before each of these operations, if that is recorded.
-    moments: Option<Vec<Moment>>,
+    crash_points: Option<Vec<Moment>>,
     /// The losses in the power failure that this disk comes from.
     losses: Losses,
 }
@@ -99,7 +99,7 @@ impl MemDisk {
 
     /// Makes all operations of a kind fail from now on; `None` ends the failures.
     pub fn set_failing(&self, failing: Option<(Operation, io::ErrorKind)>) {
-        self.state.lock().failing = failing;
+        self.state.lock().failing_operation = failing;
     }
 
     /// How many operations have failed, because of a simulated failure or a full disk.
@@ -148,7 +148,7 @@ impl MemDisk {
     #[must_use]
     pub fn files(&self, dir: &Path) -> Vec<(PathBuf, u64)> {
         let state = self.state.lock();
-        let files = state.below(dir).filter_map(|(name, node)| match node {
+        let files = state.subtree(dir).filter_map(|(name, node)| match node {
             Node::Dir => None,
             Node::File(content) => Some((name.into(), content.lock().bytes().len() as u64)),
         });
@@ -168,7 +168,7 @@ impl MemDisk {
             return false;
         };
         content.write(&[byte ^ mask], pos);
-        let durable = Arc::make_mut(&mut content.durable);
+        let durable = Arc::make_mut(&mut content.durable_bytes);
         if let Some(byte) = durable.get_mut(pos) {
             *byte ^= mask;
         }
@@ -176,7 +176,7 @@ impl MemDisk {
     }
 
     /// Creates a disk with these names, all of which are durable.
-    fn with_durable_names(names: BTreeMap<Name, Node>) -> Self {
+    fn with_durable_names(names: BTreeMap<PathKey, Node>) -> Self {
         let durable_names = names.clone();
         Self { state: Arc::new(Mutex::new(State { durable_names, names, ..State::default() })) }
     }
@@ -213,7 +213,7 @@ impl State {
         error.into()
     }
 
-    fn set_name(&mut self, name: Name, node: Option<Node>) -> Option<Node> {
+    fn set_name(&mut self, name: PathKey, node: Option<Node>) -> Option<Node> {
         self.name_changes.push((self.operations, name.clone(), node.clone()));
         match node {
             Some(node) => self.names.insert(name, node),
@@ -226,22 +226,22 @@ impl State {
     }
 
     /// Returns the node with this path and all nodes below it, in the order of their names.
-    fn below(&self, path: &Path) -> impl Iterator<Item = (&Name, &Node)> {
+    fn subtree(&self, path: &Path) -> impl Iterator<Item = (&PathKey, &Node)> {
         let mut prefix = path.as_os_str().to_owned();
         let root = self.names.get_key_value(path.as_os_str());
         if !prefix.is_empty() && !prefix.as_encoded_bytes().ends_with(b"/") {
             prefix.push("/");
         }
         let from: (Bound<&OsStr>, _) = (Bound::Excluded(&prefix), Bound::Unbounded);
-        let rest = self.names.range::<OsStr, _>(from);
-        let rest = rest.take_while(move |(name, _)| {
+        let descendants = self.names.range::<OsStr, _>(from);
+        let descendants = descendants.take_while(move |(name, _)| {
             name.as_encoded_bytes().starts_with(prefix.as_encoded_bytes())
         });
-        root.into_iter().chain(rest)
+        root.into_iter().chain(descendants)
     }
 
     fn check_not_failing(&mut self, operation: Operation) -> io::Result<()> {
-        match self.failing {
+        match self.failing_operation {
             Some((failing, error)) if failing == operation => Err(self.failure(error)),
             _ => Ok(()),
         }
@@ -266,9 +266,9 @@ impl State {
 impl Disk for MemDisk {
     type File = MemFile;
 
-    fn open(&self, path: &Path, how: Open) -> io::Result<MemFile> {
+    fn open(&self, path: &Path, mode: Open) -> io::Result<MemFile> {
         let mut state = self.state.lock();
-        let content = match (state.node(path), how) {
+        let content = match (state.node(path), mode) {
             (Some(Node::Dir), _) => return Err(io::ErrorKind::IsADirectory.into()),
             (Some(Node::File(content)), _) => Arc::clone(content),
             (None, Open::Read | Open::ReadWrite) => return Err(io::ErrorKind::NotFound.into()),
@@ -279,7 +279,7 @@ impl Disk for MemDisk {
                 content
             }
         };
-        if matches!(how, Open::Truncate(_)) && !content.lock().bytes().is_empty() {
+        if matches!(mode, Open::Truncate(_)) && !content.lock().bytes().is_empty() {
             state.start_mutation(Operation::Write)?;
             content.lock().change_len(0, state.operations);
         }
@@ -290,14 +290,18 @@ impl Disk for MemDisk {
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.start_mutation(Operation::Name)?;
-        let moved: Vec<Name> = state.below(from).map(|(name, _)| name.clone()).collect();
-        if moved.is_empty() {
+        let moved_paths: Vec<PathKey> = state.subtree(from).map(|(name, _)| name.clone()).collect();
+        if moved_paths.is_empty() {
             return Err(io::ErrorKind::NotFound.into());
         }
-        for name in moved {
+        for name in moved_paths {
             let node = state.set_name(name.clone(), None).expect("listed above");
-            let rest = Path::new(&name).strip_prefix(from).expect("below it");
-            let target = if rest.as_os_str().is_empty() { to.to_owned() } else { to.join(rest) };
+            let relative_path = Path::new(&name).strip_prefix(from).expect("below it");
+            let target = if relative_path.as_os_str().is_empty() {
+                to.to_owned()
+            } else {
+                to.join(relative_path)
+            };
             state.set_name(target.into(), Some(node));
         }
         Ok(())
@@ -318,7 +322,7 @@ impl Disk for MemDisk {
     fn remove_dir_all(&self, path: &Path) -> io::Result<()> {
         let mut state = self.state.lock();
         state.start_mutation(Operation::Name)?;
-        let removed: Vec<Name> = state.below(path).map(|(name, _)| name.clone()).collect();
+        let removed: Vec<PathKey> = state.subtree(path).map(|(name, _)| name.clone()).collect();
         for name in removed {
             state.set_name(name, None);
         }
@@ -342,7 +346,7 @@ impl Disk for MemDisk {
             return Err(io::ErrorKind::NotFound.into());
         }
         let dir_len = path.as_os_str().len();
-        let names = state.below(path).filter_map(|(name, _)| name.to_str()?.get(dir_len..));
+        let names = state.subtree(path).filter_map(|(name, _)| name.to_str()?.get(dir_len..));
         let names = names.map(|name| name.strip_prefix('/').unwrap_or(name));
         Ok(names
             .filter(|name| !name.is_empty() && !name.contains('/'))

@@ -139,12 +139,18 @@ impl OsFile {
 
     /// Writes buffered appends.
     fn flush_appends(&self) -> io::Result<()> {
-        self.appender().as_mut().map_or(Ok(()), |appender| appender.flush(&self.file))
+        match self.appender().as_mut() {
+            Some(appender) => appender.flush(&self.file),
+            None => Ok(()),
+        }
     }
 
     /// Like [`OsFile::flush_appends`], before a change that would invalidate the appender's state.
     fn end_appends(&self) -> io::Result<()> {
-        self.appender().take().map_or(Ok(()), |mut appender| appender.flush(&self.file))
+        match self.appender().take() {
+            Some(mut appender) => appender.flush(&self.file),
+            None => Ok(()),
+        }
     }
 }
 

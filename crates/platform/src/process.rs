@@ -44,14 +44,14 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
 
         use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
         let parent = getpid();
-        let arm = move || {
+        let set_death_signal = move || {
             set_parent_process_death_signal(Some(Signal::KILL))?;
             // The parent may have exited before that call.
             if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
         };
-        // SAFETY: between fork and exec, `arm` only makes two system calls. It neither allocates
-        // nor takes a lock.
-        unsafe { command.pre_exec(arm) };
+        // SAFETY: between fork and exec, `set_death_signal` only makes two system calls. It neither
+        // allocates nor takes a lock.
+        unsafe { command.pre_exec(set_death_signal) };
     }
     command
 }
@@ -77,12 +77,16 @@ impl ProcessStart {
         if !crate::is_linux() {
             return Err(io::ErrorKind::Unsupported.into());
         }
-        let list = |name| -> io::Result<Vec<String>> {
+        let read_strings = |name| -> io::Result<Vec<String>> {
             let bytes = fs::read(format!("/proc/{process}/{name}"))?;
             Ok(String::from_utf8_lossy(&bytes).split_terminator('\0').map(Into::into).collect())
         };
         let directory = format!("/proc/{process}/cwd").into();
-        Ok(Self { arguments: list("cmdline")?, variables: list("environ")?, directory })
+        Ok(Self {
+            arguments: read_strings("cmdline")?,
+            variables: read_strings("environ")?,
+            directory,
+        })
     }
 }
 
@@ -100,10 +104,10 @@ pub fn process_scope() -> Option<String> {
     if !crate::is_linux() {
         return None;
     }
-    let boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
-    let ids = fs::read_link("/proc/self/ns/pid").ok()?;
-    let times = fs::read_link("/proc/self/ns/time").unwrap_or_default();
-    Some(format!("{} {} {}", boot.trim(), ids.display(), times.display()))
+    let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
+    let pid_namespace = fs::read_link("/proc/self/ns/pid").ok()?;
+    let time_namespace = fs::read_link("/proc/self/ns/time").unwrap_or_default();
+    Some(format!("{} {} {}", boot_id.trim(), pid_namespace.display(), time_namespace.display()))
 }
 
 /// Whether a process in [`process_scope`] is neither stopped nor dead, and when it was started, in
@@ -158,9 +162,9 @@ pub fn adopt_orphans() {
 /// replaced.
 #[must_use]
 pub fn own_binary() -> PathBuf {
-    let running = PathBuf::from("/proc/self/exe");
-    if crate::is_linux() && running.exists() {
-        return running;
+    let self_exe = PathBuf::from("/proc/self/exe");
+    if crate::is_linux() && self_exe.exists() {
+        return self_exe;
     }
     // A chroot may lack /proc.
     std::env::current_exe()

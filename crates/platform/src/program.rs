@@ -18,20 +18,20 @@ use rustix::io::{FdFlags, fcntl_setfd};
 
 /// The environment variable with the PID and the socket descriptors. The PID distinguishes it from
 /// a copied or inherited value.
-const HANDOVER: &str = "QUORATE_HANDOVER";
+const HANDOVER_VARIABLE: &str = "QUORATE_HANDOVER";
 /// On Linux this path leads to the running binary, even after its file has been removed.
 const SELF_EXE: &str = "/proc/self/exe";
 
 /// The name of a process as `ps` and `pkill` know it, padded with zeros.
-type Name = [u8; 16];
+type ProcessName = [u8; 16];
 
 /// The binary that this process runs.
 #[derive(Debug)]
 pub struct Program {
     path: PathBuf,
     /// The device and the inode that the path had at startup.
-    id: Option<(u64, u64)>,
-    name: Name,
+    id: Option<FileId>,
+    name: ProcessName,
 }
 
 impl Program {
@@ -66,7 +66,7 @@ impl Program {
         let mut arguments = env::args_os();
         let mut command = Command::new(path);
         command.arg0(arguments.next().unwrap_or_default()).args(arguments);
-        command.env(variable, value).env(HANDOVER, handover_fields.join(" "));
+        command.env(variable, value).env(HANDOVER_VARIABLE, handover_fields.join(" "));
         // Until it has its handlers, the new process image would die of harmless signals, or lose
         // SIGTERM as PID 1 of a container.
         mask_signals(libc::SIG_BLOCK);
@@ -80,7 +80,7 @@ impl Program {
     /// If the bytes cannot be read.
     pub fn take_handover() -> io::Result<Option<Vec<u8>>> {
         static IS_TAKEN: AtomicBool = AtomicBool::new(false);
-        take_once(&env::var(HANDOVER).unwrap_or_default(), &IS_TAKEN)
+        take_once(&env::var(HANDOVER_VARIABLE).unwrap_or_default(), &IS_TAKEN)
     }
 
     /// Unblocks all signals on this thread, including those that became pending during the re-exec.
@@ -100,15 +100,22 @@ fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>
     }
     let mut payload = Vec::new();
     for descriptor in descriptors.split(' ') {
-        inherited(descriptor.parse().map_err(io::Error::other)?)?.read_to_end(&mut payload)?;
+        inherited_socket(descriptor.parse().map_err(io::Error::other)?)?
+            .read_to_end(&mut payload)?;
     }
     let (name, bytes) = payload.split_first_chunk().ok_or(ErrorKind::UnexpectedEof)?;
     set_name(name);
     Ok(Some(bytes.to_vec()))
 }
 
-fn file_id(path: &Path) -> Option<(u64, u64)> {
-    fs::metadata(path).ok().map(|file| (file.dev(), file.ino()))
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FileId {
+    device: u64,
+    inode: u64,
+}
+
+fn file_id(path: &Path) -> Option<FileId> {
+    fs::metadata(path).ok().map(|file| FileId { device: file.dev(), inode: file.ino() })
 }
 
 /// Writes the bytes into as many sockets as they need. These stay open across exec.
@@ -125,7 +132,7 @@ fn fill_sockets(mut bytes: &[u8]) -> io::Result<Vec<UnixStream>> {
     Ok(readers)
 }
 
-fn inherited(descriptor: RawFd) -> io::Result<UnixStream> {
+fn inherited_socket(descriptor: RawFd) -> io::Result<UnixStream> {
     // SAFETY: the call only reads the flags of the descriptor, and fails if that is not open.
     if descriptor <= libc::STDERR_FILENO || unsafe { libc::fcntl(descriptor, libc::F_GETFD) } != 0 {
         return Err(io::Error::other(format!("descriptor {descriptor} was not inherited")));
@@ -136,17 +143,17 @@ fn inherited(descriptor: RawFd) -> io::Result<UnixStream> {
 }
 
 fn mask_signals(how: libc::c_int) {
-    let mut all = MaybeUninit::uninit();
+    let mut all_signals = MaybeUninit::uninit();
     // SAFETY: the first call initialises the set, and the second only reads it.
     unsafe {
-        libc::sigfillset(all.as_mut_ptr());
-        libc::pthread_sigmask(how, all.as_ptr(), ptr::null_mut());
+        libc::sigfillset(all_signals.as_mut_ptr());
+        libc::pthread_sigmask(how, all_signals.as_ptr(), ptr::null_mut());
     }
 }
 
 #[cfg(target_os = "linux")]
-fn name() -> Name {
-    let mut name = Name::default();
+fn name() -> ProcessName {
+    let mut name = ProcessName::default();
     // SAFETY: the call writes at most 16 bytes.
     unsafe { libc::prctl(libc::PR_GET_NAME, name.as_mut_ptr()) };
     name
@@ -155,7 +162,7 @@ fn name() -> Name {
 /// Linux names a process after the path that was executed, which may be `exe` or the target of a
 /// link.
 #[cfg(target_os = "linux")]
-fn set_name(name: &Name) {
+fn set_name(name: &ProcessName) {
     if name[0] != 0 {
         // SAFETY: the call reads at most 16 bytes.
         unsafe { libc::prctl(libc::PR_SET_NAME, name.as_ptr()) };
@@ -163,12 +170,12 @@ fn set_name(name: &Name) {
 }
 
 #[cfg(not(target_os = "linux"))]
-fn name() -> Name {
-    Name::default()
+fn name() -> ProcessName {
+    ProcessName::default()
 }
 
 #[cfg(not(target_os = "linux"))]
-fn set_name(_name: &Name) {}
+fn set_name(_name: &ProcessName) {}
 
 #[cfg(test)]
 mod tests {
@@ -181,7 +188,7 @@ mod tests {
         let bytes: Vec<u8> = (0..3_000_000_u32).map(|number| (number % 251) as u8).collect();
         let mut found = Vec::new();
         for socket in fill_sockets(&bytes).expect("sockets") {
-            let mut socket = inherited(socket.into_raw_fd()).expect("it would be inherited");
+            let mut socket = inherited_socket(socket.into_raw_fd()).expect("it would be inherited");
             socket.read_to_end(&mut found).expect("its writer is closed");
         }
         assert!(found == bytes);
@@ -189,7 +196,7 @@ mod tests {
 
     #[test]
     fn a_second_call_leaves_the_named_descriptors_alone() {
-        let message = [&Name::default()[..], b"secret"].concat();
+        let message = [&ProcessName::default()[..], b"secret"].concat();
         let socket = || fill_sockets(&message).expect("sockets").remove(0);
         let is_taken = AtomicBool::new(false);
         let take = |descriptor: RawFd| {
@@ -209,7 +216,7 @@ mod tests {
     fn a_descriptor_that_has_an_owner_is_not_taken() {
         let (owned, _other) = UnixStream::pair().expect("sockets");
         for descriptor in [-1, 0, owned.as_raw_fd()] {
-            inherited(descriptor).expect_err("a refusal");
+            inherited_socket(descriptor).expect_err("a refusal");
         }
     }
 }

@@ -48,8 +48,10 @@ impl Resources {
     /// # Errors
     /// A message for the operator.
     pub fn check_variable() -> Result<(), String> {
-        let text = std::env::var_os(MEMORY_VARIABLE).filter(|text| !text.is_empty());
-        text.map_or(Ok(()), |text| parse_memory_limit(&text.to_string_lossy()).map(drop))
+        match std::env::var_os(MEMORY_VARIABLE) {
+            Some(text) if !text.is_empty() => parse_memory_limit(&text.to_string_lossy()).map(drop),
+            _ => Ok(()),
+        }
     }
 
     fn combine(

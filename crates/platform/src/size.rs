@@ -12,7 +12,10 @@ pub fn parse_size(text: &str) -> Option<u64> {
     let (number, unit) = text.split_at(text.find(|c: char| !c.is_ascii_digit() && c != '.')?);
     let unit = unit.trim_start();
     let unit = unit.strip_suffix('b').unwrap_or(unit);
-    let (base, prefix) = unit.strip_suffix('i').map_or((1000_u128, unit), |prefix| (1024, prefix));
+    let (base, prefix) = match unit.strip_suffix('i') {
+        Some(prefix) => (1024_u128, prefix),
+        None => (1000, unit),
+    };
     let power = match unit {
         "" => 0,
         _ => (1..).zip(PREFIXES).find(|(_, candidate)| *candidate == prefix)?.0,

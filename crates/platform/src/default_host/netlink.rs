@@ -1,4 +1,4 @@
-//! Asks Linux for the address of the default route.
+//! Queries Linux for the address of the default route.
 #![expect(clippy::host_endian_bytes, reason = "netlink has the byte order of the machine")]
 
 use std::io;

@@ -18,15 +18,15 @@ pub(super) const SECTOR_BYTES: u64 = 512;
 pub(super) struct Content {
     /// The bytes until the file is mapped for the first time. Shared with copies of the disk until
     /// one of them is written.
-    heap: Arc<Vec<u8>>,
+    heap_bytes: Arc<Vec<u8>>,
     /// The bytes after the file has been mapped, and their length.
     region: Option<(Arc<Region>, usize)>,
-    pub(super) durable: Arc<Vec<u8>>,
+    pub(super) durable_bytes: Arc<Vec<u8>>,
     /// The changes since the last fsync, oldest first, with the numbers of their operations.
-    pub(super) changes: Vec<(u64, Change)>,
+    pub(super) unsynced_changes: Vec<(u64, Change)>,
     pub(super) locked: bool,
     /// How many open files have released the lock with [`File::unlock`] and are still being read.
-    pub(super) readers: usize,
+    pub(super) unlocked_readers: usize,
 }
 
 /// A change of a file's content.
@@ -41,7 +41,7 @@ pub(super) enum Change {
 pub(super) struct Region {
     memory: MmapRaw,
     /// Held while the memory is written, and while a map copies from it.
-    access: Mutex<()>,
+    access_lock: Mutex<()>,
 }
 
 /// A map of a [`MemFile`](crate::MemFile).
@@ -55,11 +55,11 @@ pub struct MemMap {
 impl Region {
     fn reserve() -> io::Result<Self> {
         let memory = MmapOptions::new().len(MAP_BYTES_MAX).no_reserve_swap().map_anon()?;
-        Ok(Self { memory: memory.into(), access: Mutex::new(()) })
+        Ok(Self { memory: memory.into(), access_lock: Mutex::new(()) })
     }
 
     fn lock(&self) -> MutexGuard<'_, ()> {
-        self.access.lock().unwrap_or_else(PoisonError::into_inner)
+        self.access_lock.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -88,12 +88,12 @@ impl Map for MemMap {
 impl Content {
     /// Creates the content of a file that has these bytes, all of them durable.
     pub(super) fn synced(bytes: Arc<Vec<u8>>) -> Self {
-        Self { heap: Arc::clone(&bytes), durable: bytes, ..Self::default() }
+        Self { heap_bytes: Arc::clone(&bytes), durable_bytes: bytes, ..Self::default() }
     }
 
     pub(super) fn bytes(&self) -> &[u8] {
         match &self.region {
-            None => &self.heap,
+            None => &self.heap_bytes,
             // SAFETY: the first `len` bytes of the region are the file; the lock of this content is
             // held, so they are not written at the same time.
             Some((region, len)) => unsafe {
@@ -104,33 +104,35 @@ impl Content {
 
     fn set_len(&mut self, len: usize) {
         match &mut self.region {
-            None => Arc::make_mut(&mut self.heap).resize(len, 0),
-            Some((region, old)) => {
+            None => Arc::make_mut(&mut self.heap_bytes).resize(len, 0),
+            Some((region, current_len)) => {
                 assert!(len <= MAP_BYTES_MAX, "mapped file in memory too large");
-                if len < *old {
+                if len < *current_len {
                     let _access = region.lock();
                     // SAFETY: inside the region; by the contract of `Map::slice_unchecked`, no
                     // bytes past the new end are borrowed.
-                    unsafe { region.memory.as_mut_ptr().add(len).write_bytes(0, *old - len) };
+                    unsafe {
+                        region.memory.as_mut_ptr().add(len).write_bytes(0, *current_len - len)
+                    };
                 }
-                *old = len;
+                *current_len = len;
             }
         }
     }
 
     /// Changes the length, and records the change.
     pub(super) fn change_len(&mut self, len: usize, operation: u64) {
-        self.changes.push((operation, Change::SetLen(len)));
+        self.unsynced_changes.push((operation, Change::SetLen(len)));
         self.set_len(len);
     }
 
     /// Makes all changes durable.
     pub(super) fn sync(&mut self) {
-        if self.changes.is_empty() {
+        if self.unsynced_changes.is_empty() {
             return;
         }
-        let durable = Arc::make_mut(&mut self.durable);
-        for (_, change) in self.changes.drain(..) {
+        let durable = Arc::make_mut(&mut self.durable_bytes);
+        for (_, change) in self.unsynced_changes.drain(..) {
             change.apply_to(durable, |_| true);
         }
     }
@@ -141,7 +143,7 @@ impl Content {
             self.set_len(end);
         }
         match &self.region {
-            None => Arc::make_mut(&mut self.heap)[offset..end].copy_from_slice(buf),
+            None => Arc::make_mut(&mut self.heap_bytes)[offset..end].copy_from_slice(buf),
             Some((region, _)) => {
                 let _access = region.lock();
                 // SAFETY: inside the file's part of the region (grown above); by the contract of
@@ -159,7 +161,7 @@ impl Content {
             return Ok(Arc::clone(region));
         }
         let region = Arc::new(Region::reserve()?);
-        let heap = std::mem::take(&mut self.heap);
+        let heap = std::mem::take(&mut self.heap_bytes);
         self.region = Some((Arc::clone(&region), 0));
         self.write(&heap, 0);
         Ok(region)

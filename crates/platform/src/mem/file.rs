@@ -68,7 +68,9 @@ impl File for MemFile {
         };
         if result.is_ok() || !written.is_empty() {
             let mut content = self.content.lock();
-            content.changes.push((disk.operations, Change::Write(offset as usize, written.into())));
+            content
+                .unsynced_changes
+                .push((disk.operations, Change::Write(offset as usize, written.into())));
             content.write(written, offset as usize);
         }
         result
@@ -110,7 +112,7 @@ impl File for MemFile {
             return Ok(false);
         }
         content.locked = true;
-        content.readers -= usize::from(*lock_state == Lock::ReleasedToReaders);
+        content.unlocked_readers -= usize::from(*lock_state == Lock::ReleasedToReaders);
         *lock_state = Lock::Held;
         Ok(true)
     }
@@ -120,7 +122,7 @@ impl File for MemFile {
         if *lock_state == Lock::Held {
             let mut content = self.content.lock();
             content.locked = false;
-            content.readers += 1;
+            content.unlocked_readers += 1;
             *lock_state = Lock::ReleasedToReaders;
         }
         Ok(())
@@ -128,7 +130,7 @@ impl File for MemFile {
 
     fn is_read_elsewhere(&self) -> io::Result<bool> {
         let local_readers = usize::from(*self.lock.lock() == Lock::ReleasedToReaders);
-        Ok(self.content.lock().readers > local_readers)
+        Ok(self.content.lock().unlocked_readers > local_readers)
     }
 
     fn map(&self, len: u64) -> io::Result<MemMap> {
@@ -144,7 +146,7 @@ impl Drop for MemFile {
         match *self.lock.lock() {
             Lock::None => {}
             Lock::Held => self.content.lock().locked = false,
-            Lock::ReleasedToReaders => self.content.lock().readers -= 1,
+            Lock::ReleasedToReaders => self.content.lock().unlocked_readers -= 1,
         }
     }
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::content::Content;
-use super::{MemDisk, Name, Node};
+use super::{MemDisk, Node, PathKey};
 
 /// Which of the unsynced changes survive a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -35,42 +35,43 @@ pub struct Losses {
 struct LossCounter {
     losses: Losses,
     /// The first operation that is lost, at least in part.
-    first_lost: Option<u64>,
+    first_lost_operation: Option<u64>,
     surviving_operations: Vec<u64>,
 }
 
 impl LossCounter {
     /// Counts changes of names that are lost.
-    fn count_names(&mut self, lost_changes: &[(u64, Name, Option<Node>)]) {
-        let mut last = None;
+    fn count_names(&mut self, lost_changes: &[(u64, PathKey, Option<Node>)]) {
+        let mut last_operation = None;
         for (operation, ..) in lost_changes {
             // A renamed directory is one change of many names.
-            self.losses.names += u64::from(last != Some(*operation));
-            last = Some(*operation);
+            self.losses.names += u64::from(last_operation != Some(*operation));
+            last_operation = Some(*operation);
         }
     }
 
     /// Counts a change of which this many sectors are kept and lost.
-    fn count_change(&mut self, operation: u64, kept_sectors: u64, lost_sectors: u64) {
-        match (kept_sectors, lost_sectors) {
+    fn count_change(&mut self, operation: u64, surviving_sectors: u64, lost_sectors: u64) {
+        match (surviving_sectors, lost_sectors) {
             (0, 0) => {}
             (0, _) => self.losses.changes += 1,
             (_, 0) => {}
             _ => self.losses.torn += 1,
         }
         if lost_sectors > 0 {
-            self.first_lost = Some(self.first_lost.map_or(operation, |first| first.min(operation)));
+            self.first_lost_operation =
+                Some(self.first_lost_operation.map_or(operation, |first| first.min(operation)));
         }
-        if kept_sectors > 0 {
+        if surviving_sectors > 0 {
             self.surviving_operations.push(operation);
         }
     }
 
     fn finish(self) -> Losses {
-        let Self { losses, first_lost, surviving_operations } = self;
+        let Self { losses, first_lost_operation, surviving_operations } = self;
         let reordered = surviving_operations
             .iter()
-            .filter(|operation| first_lost.is_some_and(|lost| **operation > lost));
+            .filter(|operation| first_lost_operation.is_some_and(|lost| **operation > lost));
         Losses { reordered: reordered.count() as u64, ..losses }
     }
 }
@@ -93,9 +94,11 @@ impl MemDisk {
             Survival::All => state.name_changes.len(),
             Survival::Some => {
                 let cutoff = draw(state.name_changes.len() as u64 + 1) as usize;
-                let first_lost = state.name_changes.get(cutoff).map(|(operation, ..)| *operation);
-                let survives =
-                    |(operation, ..): &&(u64, Name, Option<Node>)| Some(*operation) != first_lost;
+                let first_lost_operation =
+                    state.name_changes.get(cutoff).map(|(operation, ..)| *operation);
+                let survives = |(operation, ..): &&(u64, PathKey, Option<Node>)| {
+                    Some(*operation) != first_lost_operation
+                };
                 state.name_changes.iter().take(cutoff).take_while(survives).count()
             }
         };
@@ -156,8 +159,8 @@ impl Content {
         draw: &mut impl FnMut(u64) -> u64,
         losses: &mut LossCounter,
     ) -> Vec<u8> {
-        let mut bytes = Vec::clone(&self.durable);
-        for (operation, change) in &self.changes {
+        let mut bytes = Vec::clone(&self.durable_bytes);
+        for (operation, change) in &self.unsynced_changes {
             let outcome = match survival {
                 Survival::Nothing => WriteOutcome::Lost,
                 Survival::All => WriteOutcome::Complete,
@@ -167,17 +170,17 @@ impl Content {
                     _ => WriteOutcome::Complete,
                 },
             };
-            let mut kept_sectors = 0;
+            let mut surviving_sectors = 0;
             let mut lost_sectors = u64::from(outcome == WriteOutcome::Lost);
             if outcome != WriteOutcome::Lost {
                 change.apply_to(&mut bytes, |_| {
                     let has_survived = outcome == WriteOutcome::Complete || draw(2) == 0;
-                    kept_sectors += u64::from(has_survived);
+                    surviving_sectors += u64::from(has_survived);
                     lost_sectors += u64::from(!has_survived);
                     has_survived
                 });
             }
-            losses.count_change(*operation, kept_sectors, lost_sectors);
+            losses.count_change(*operation, surviving_sectors, lost_sectors);
         }
         bytes
     }

@@ -22,7 +22,7 @@ const DIRECT_BYTES_MAX: usize = 64 << 10;
 /// more zeros than they save.
 pub(super) struct Appender {
     /// The same file, opened with `O_DIRECT`. `None` if the kernel rejected that.
-    direct: Option<File>,
+    direct_file: Option<File>,
     file_len: u64,
     /// The offset of the block at which [`blocks`] begins.
     start: u64,
@@ -31,10 +31,10 @@ pub(super) struct Appender {
     /// The length of the next write in bytes; 0 if nothing is buffered.
     pending_len: usize,
     /// The bytes of the last appends, back to the last one that was longer than a block.
-    short_bytes: usize,
+    short_append_bytes: usize,
     /// The offset up to which zeros were written ahead.
     zeroed_end: u64,
-    memory: Vec<u8>,
+    buffer: Vec<u8>,
 }
 
 impl std::fmt::Debug for Appender {
@@ -49,21 +49,21 @@ impl Appender {
         let file_len = file.metadata()?.len();
         let len = (offset % ALIGNMENT as u64) as usize;
         let use_direct_io = offset < file_len && supports_direct_writes(file);
-        let direct = if use_direct_io { reopen(file, true).ok() } else { None };
+        let direct_file = if use_direct_io { reopen(file, true).ok() } else { None };
         let start = offset - len as u64;
         let mut appender = Self {
-            direct,
+            direct_file,
             file_len,
             start,
             len,
             pending_len: 0,
-            short_bytes: 0,
+            short_append_bytes: 0,
             zeroed_end: 0,
-            memory: Vec::new(),
+            buffer: Vec::new(),
         };
-        if appender.direct.is_some() {
-            appender.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
-            file.read_exact_at(&mut blocks(&mut appender.memory)[..len], start)?;
+        if appender.direct_file.is_some() {
+            appender.buffer = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
+            file.read_exact_at(&mut blocks(&mut appender.buffer)[..len], start)?;
         }
         Ok(appender)
     }
@@ -79,11 +79,12 @@ impl Appender {
         let end = self.end() + bytes.len() as u64;
         // The zeros must not make the file longer.
         if end.next_multiple_of(ALIGNMENT as u64) > self.file_len {
-            self.direct = None;
+            self.direct_file = None;
         }
         let is_short = bytes.len() <= ALIGNMENT;
-        self.short_bytes = if is_short { self.short_bytes.saturating_add(bytes.len()) } else { 0 };
-        if self.direct.is_none() {
+        self.short_append_bytes =
+            if is_short { self.short_append_bytes.saturating_add(bytes.len()) } else { 0 };
+        if self.direct_file.is_none() {
             file.write_all_at(bytes, self.end())?;
             self.start = end;
             self.len = 0;
@@ -98,7 +99,7 @@ impl Appender {
             // The cache would read the first block from the disk, unless it gets all of it.
             let (first, rest) = bytes.split_at(ALIGNMENT - self.len);
             self.push(first);
-            file.write_all_at(&blocks(&mut self.memory)[..ALIGNMENT], self.start)?;
+            file.write_all_at(&blocks(&mut self.buffer)[..ALIGNMENT], self.start)?;
             self.advance();
             file.write_all_at(rest, self.start)?;
             let (full_blocks, last) = rest.split_at(rest.len() - rest.len() % ALIGNMENT);
@@ -112,7 +113,7 @@ impl Appender {
     /// little is wasted if long ones follow.
     fn zero_fill_ahead(&mut self) {
         let capacity = (self.file_len - self.start).min(DIRECT_BYTES_MAX as u64) as usize;
-        let padded_len = self.pending_len.saturating_add(self.short_bytes).min(capacity);
+        let padded_len = self.pending_len.saturating_add(self.short_append_bytes).min(capacity);
         self.pending_len = padded_len - padded_len % ALIGNMENT;
         self.zeroed_end = self.start + self.pending_len as u64;
     }
@@ -122,10 +123,10 @@ impl Appender {
         if self.pending_len == 0 {
             return Ok(());
         }
-        let bytes = &blocks(&mut self.memory)[..self.pending_len];
-        match self.direct.as_ref().unwrap_or(file).write_all_at(bytes, self.start) {
+        let bytes = &blocks(&mut self.buffer)[..self.pending_len];
+        match self.direct_file.as_ref().unwrap_or(file).write_all_at(bytes, self.start) {
             Err(error) if is_direct_io_rejected(&error) => {
-                self.direct = None;
+                self.direct_file = None;
                 file.write_all_at(bytes, self.start)?;
             }
             other => other?,
@@ -136,27 +137,27 @@ impl Appender {
     }
 
     fn push(&mut self, bytes: &[u8]) {
-        blocks(&mut self.memory)[self.len..][..bytes.len()].copy_from_slice(bytes);
+        blocks(&mut self.buffer)[self.len..][..bytes.len()].copy_from_slice(bytes);
         self.len += bytes.len();
     }
 
     /// Forgets the blocks that are full.
     fn advance(&mut self) {
-        let blocks = blocks(&mut self.memory);
-        let rest = self.len % ALIGNMENT;
-        if self.len > rest {
-            blocks.copy_within(self.len - rest..self.len, 0);
-            blocks[rest..self.len].fill(0);
-            self.start = self.end() - rest as u64;
-            self.len = rest;
+        let blocks = blocks(&mut self.buffer);
+        let partial_len = self.len % ALIGNMENT;
+        if self.len > partial_len {
+            blocks.copy_within(self.len - partial_len..self.len, 0);
+            blocks[partial_len..self.len].fill(0);
+            self.start = self.end() - partial_len as u64;
+            self.len = partial_len;
         }
     }
 }
 
-/// The aligned part of `memory`.
-fn blocks(memory: &mut [u8]) -> &mut [u8] {
-    let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
-    &mut memory[start..]
+/// The aligned part of `buffer`.
+fn blocks(buffer: &mut [u8]) -> &mut [u8] {
+    let start = buffer.as_ptr().addr().wrapping_neg() % ALIGNMENT;
+    &mut buffer[start..]
 }
 
 /// Whether the file is on ext4 or XFS, which keep readers that use the cache up to date with direct
@@ -188,8 +189,8 @@ mod tests {
         file.write_all_at(&found, 0).expect("marks");
         let mut appender = Appender::new(&file, 0).expect("an appender");
         // The test must not depend on the kind of file system.
-        appender.direct = Some(file.try_clone().expect("a descriptor"));
-        appender.memory = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
+        appender.direct_file = Some(file.try_clone().expect("a descriptor"));
+        appender.buffer = vec![0; DIRECT_BYTES_MAX + 2 * ALIGNMENT];
         let mut ends = Vec::new();
         for length in lengths {
             appender.append(&file, &vec![1; *length]).expect("an append");
@@ -238,6 +239,6 @@ mod tests {
         }
         let mut found = [9; 8];
         file.read_exact_at(&mut found, 0).expect("a read");
-        assert_eq!((&found, appender.direct.is_none()), (b"\0onetwo\0", true));
+        assert_eq!((&found, appender.direct_file.is_none()), (b"\0onetwo\0", true));
     }
 }

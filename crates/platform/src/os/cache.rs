@@ -19,8 +19,9 @@ pub(super) fn fits(bytes: u64) -> bool {
     if may_be_killed_for_mincore() {
         return true;
     }
-    let host = available_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
-    [host, crate::Resources::read().memory_bytes]
+    let host_available_bytes =
+        available_bytes(&std::fs::read_to_string("/proc/meminfo").unwrap_or_default());
+    [host_available_bytes, crate::Resources::read().memory_bytes]
         .into_iter()
         .flatten()
         .all(|limit| bytes <= limit / 2)
@@ -62,19 +63,21 @@ fn available_bytes(text: &str) -> Option<u64> {
 /// See [`Map::uncached`](crate::Map::uncached). The range must lie inside the map. If the call is
 /// rejected, or the process may not write the file, everything counts as cached.
 pub(super) fn uncached(map: &MmapRaw, range: Range<usize>) -> Vec<Range<u64>> {
-    let page = page_size();
+    let page_bytes = page_size();
     let mut ranges = Vec::<Range<u64>>::new();
-    let start = range.start - range.start % page;
-    let mut residency = vec![0_u8; (range.end - start).div_ceil(page)];
+    let start = range.start - range.start % page_bytes;
+    let mut residency = vec![0_u8; (range.end - start).div_ceil(page_bytes)];
     let address = map.as_mut_ptr().wrapping_add(start).cast();
     // SAFETY: the call only writes one byte for each page of the range, and `residency` has as
     // many.
     if unsafe { libc::mincore(address, range.end - start, residency.as_mut_ptr()) } != 0 {
         return ranges;
     }
-    for (offset, _) in (start..).step_by(page).zip(residency).filter(|(_, state)| state & 1 == 0) {
+    for (offset, _) in
+        (start..).step_by(page_bytes).zip(residency).filter(|(_, state)| state & 1 == 0)
+    {
         let from = offset.max(range.start) as u64;
-        let to = (offset + page).min(range.end) as u64;
+        let to = (offset + page_bytes).min(range.end) as u64;
         match ranges.last_mut() {
             Some(last) if last.end == from => last.end = to,
             _ => ranges.push(from..to),

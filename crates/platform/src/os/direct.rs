@@ -26,13 +26,13 @@ pub(super) fn read(file: &File, buf: &mut [u8], offset: u64) -> io::Result<Optio
     })
 }
 
-/// Does the work of [`read`]. `direct` returns an outer error if it cannot open the file, and an
-/// inner one if it cannot read it.
+/// Does the work of [`read`]. `read_direct` returns an outer error if it cannot open the file, and
+/// an inner one if it cannot read it.
 fn read_with(
     file: &File,
     buf: &mut [u8],
     offset: u64,
-    direct: impl FnOnce(&mut [u8]) -> io::Result<io::Result<()>>,
+    read_direct: impl FnOnce(&mut [u8]) -> io::Result<io::Result<()>>,
 ) -> io::Result<Option<CachedRead>> {
     // Btrfs reads its cache into memory that was never touched, and the allocator need not touch
     // memory to give zeros.
@@ -40,7 +40,7 @@ fn read_with(
     let start = memory.as_ptr().addr().wrapping_neg() % ALIGNMENT;
     let aligned = &mut memory[start..start + buf.len()];
     let sectors_before = sectors_read();
-    match direct(aligned) {
+    match read_direct(aligned) {
         Ok(Ok(())) => buf.copy_from_slice(aligned),
         Ok(Err(err)) if !is_direct_io_rejected(&err) => return Err(err),
         Ok(Err(err)) | Err(err) => {
@@ -53,7 +53,7 @@ fn read_with(
     if sectors_read() == sectors_before && buf.iter().any(|byte| *byte != 0) {
         return Ok(Some(CachedRead::Ignored));
     }
-    Ok((!has_device(file)).then_some(CachedRead::Indirect))
+    Ok(if has_device(file) { None } else { Some(CachedRead::Indirect) })
 }
 
 /// Whether a failed read was rejected, as opposed to a disk failure: it is not aligned, not

@@ -80,10 +80,8 @@ impl Mount {
     fn path_of<'a>(&self, group: &'a Path) -> Option<&'a Path> {
         let relative_path = group.strip_prefix(&self.group).ok()?;
         // A group outside the process's cgroup namespace begins with `..`.
-        relative_path
-            .components()
-            .all(|part| matches!(part, Component::Normal(_)))
-            .then_some(relative_path)
+        let is_inside = relative_path.components().all(|part| matches!(part, Component::Normal(_)));
+        if is_inside { Some(relative_path) } else { None }
     }
 }
 

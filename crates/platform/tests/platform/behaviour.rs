@@ -87,7 +87,7 @@ static FILE_LOCKS: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 #[test]
 fn os_disk_behaves() {
-    let _alone = FILE_LOCKS.lock();
+    let _guard = FILE_LOCKS.lock();
     check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
 }
 
@@ -149,7 +149,7 @@ fn os_disk_keeps_the_bytes_of_a_map_whatever_hints_it_gets() {
 #[test]
 #[cfg(debug_assertions)]
 fn the_portable_disk_behaves() {
-    let _alone = FILE_LOCKS.lock();
+    let _guard = FILE_LOCKS.lock();
     let mut tests = std::process::Command::new(std::env::current_exe().expect("this program"));
     let output = tests.env("QUORATE_PORTABLE", "1").arg("os_disk_").output().expect("it starts");
     let report = String::from_utf8_lossy(&output.stdout);
@@ -188,9 +188,9 @@ fn a_disk_in_a_layer_behaves() {
 
 /// Lifts the disk's limit at the third failure of a call.
 #[derive(Clone, Debug)]
-struct Patient(MemDisk);
+struct RetryingLayer(MemDisk);
 
-impl Layer for Patient {
+impl Layer for RetryingLayer {
     fn repeats(&self, _: &Path, _: Call<'_>, error: &io::Error, failures: u32) -> bool {
         assert!(platform::is_disk_full(error), "{error}");
         self.0.set_capacity((failures < 2).then_some(0));
@@ -201,7 +201,7 @@ impl Layer for Patient {
 #[test]
 fn a_layer_can_retry_a_write_but_no_sync() {
     let disk = MemDisk::new();
-    let layered = Layered::new(disk.clone(), Patient(disk.clone()));
+    let layered = Layered::new(disk.clone(), RetryingLayer(disk.clone()));
     let file = layered.open(Path::new("f"), Open::Create(0o600)).expect("a file");
     let calls: [&dyn Fn() -> io::Result<()>; 4] = [
         &|| file.write_all_at(b"a", 0),
@@ -344,11 +344,11 @@ fn a_recorded_disk_reproduces_any_crash_state() {
     file.sync_data().expect("sync");
     disk.rename(&dir.join("file"), &dir.join("moved")).expect("rename");
 
-    let moments = disk.recorded();
-    let operations: Vec<u64> = moments.iter().map(Moment::operations).collect();
+    let crash_points = disk.recorded();
+    let operations: Vec<u64> = crash_points.iter().map(Moment::operations).collect();
     assert_eq!(operations, [1, 2, 3, 4, 5, 6]);
-    assert!(moments[2].unsynced().is_empty());
-    let written = &moments[3];
+    assert!(crash_points[2].unsynced().is_empty());
+    let written = &crash_points[3];
     let unsynced = [Unsynced { operation: 4, is_name: false, sectors: 3 }];
     assert_eq!(written.unsynced(), unsynced);
 
@@ -363,9 +363,9 @@ fn a_recorded_disk_reproduces_any_crash_state() {
     assert_eq!((torn.len(), torn[511], torn[512], torn[1023]), (1024, 0, 1, 1));
     let complete = written.crashed(|operation, _| operation == 4);
     assert_eq!(bytes(&complete, "file")[256..], [1; 1024]);
-    assert_eq!(moments[4].unsynced(), []);
-    assert_eq!(moments[5].crashed(|_, _| false).list(dir).expect("list"), ["file"]);
-    let moved = moments[5].crashed(|_, _| true);
+    assert_eq!(crash_points[4].unsynced(), []);
+    assert_eq!(crash_points[5].crashed(|_, _| false).list(dir).expect("list"), ["file"]);
+    let moved = crash_points[5].crashed(|_, _| true);
     assert_eq!(moved.list(dir).expect("list"), ["moved"]);
     assert_ne!(moved.fingerprint(), complete.fingerprint());
     assert_eq!(bytes(&moved, "moved"), bytes(&disk, "moved"));

@@ -15,14 +15,14 @@ const LEN: u64 = 16 * MIB;
 
 /// An unlinked, fsynced file. `None` where no cache can be told apart from the disk, as on a file
 /// system in memory.
-fn write(name: &str, mut behind: WriteBehind) -> Option<OsFile> {
+fn write(name: &str, mut write_behind: WriteBehind) -> Option<OsFile> {
     let path =
         Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{}", std::process::id()));
     let mut file = std::fs::File::create_new(&path).expect("a file");
     OsDisk.remove(&path).expect("a name");
     for piece in 0..LEN / 1024 {
         file.write_all(&[piece as u8; 1024]).expect("a write");
-        behind.appended(&file, 1024).expect("a write");
+        write_behind.appended(&file, 1024).expect("a write");
     }
     file.sync_all().expect("a sync");
     let kind = rustix::fs::fstatfs(&file).expect("a file system").f_type;
@@ -34,8 +34,8 @@ fn write(name: &str, mut behind: WriteBehind) -> Option<OsFile> {
     Some(file.into())
 }
 
-fn covers(ranges: &[Range<u64>], wanted: Range<u64>) -> bool {
-    ranges.iter().any(|range| range.start <= wanted.start && wanted.end <= range.end)
+fn covers(ranges: &[Range<u64>], expected: Range<u64>) -> bool {
+    ranges.iter().any(|range| range.start <= expected.start && expected.end <= range.end)
 }
 
 #[test]
@@ -107,9 +107,9 @@ fn appends_leave_the_bytes_and_the_length_that_writes_leave() {
         expected[end..end + len].copy_from_slice(&bytes);
         end += len;
         // This reader keeps the old bytes in the cache.
-        let mut found = vec![9; reader.len().expect("a length") as usize];
-        reader.read_exact_at(&mut found, 0).expect("a read");
-        assert!(found == expected, "after {len} bytes in turn {iteration}");
+        let mut actual = vec![9; reader.len().expect("a length") as usize];
+        reader.read_exact_at(&mut actual, 0).expect("a read");
+        assert!(actual == expected, "after {len} bytes in turn {iteration}");
     }
 }
 

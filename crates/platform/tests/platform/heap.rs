@@ -5,8 +5,8 @@ use std::hint::black_box;
 
 fn anonymous_mib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").expect("a status");
-    let mut words = status.split_whitespace().skip_while(|word| *word != "RssAnon:");
-    words.nth(1).expect("a size").parse::<u64>().expect("a number") >> 10
+    let mut tokens = status.split_whitespace().skip_while(|token| *token != "RssAnon:");
+    tokens.nth(1).expect("a size").parse::<u64>().expect("a number") >> 10
 }
 
 /// By itself, glibc returns nothing that lies below a buffer in use.

@@ -7,15 +7,15 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::content::{Change, Content, SECTOR_BYTES};
-use super::{MemDisk, Name, Node, State};
+use super::{MemDisk, Node, PathKey, State};
 
-/// The state of a disk between two operations. It shares the files' contents with the disk, so that
-/// it costs little to keep one for each operation.
+/// A crash point: the state of a disk between two operations. It shares the files' contents with
+/// the disk, so that it costs little to keep one for each operation.
 #[derive(Clone, Debug)]
 pub struct Moment {
     operations: u64,
-    durable_names: BTreeMap<Name, NodeRef>,
-    name_changes: Vec<(u64, Name, Option<NodeRef>)>,
+    durable_names: BTreeMap<PathKey, NodeRef>,
+    name_changes: Vec<(u64, PathKey, Option<NodeRef>)>,
     files: Vec<FileState>,
 }
 
@@ -29,8 +29,8 @@ enum NodeRef {
 
 #[derive(Clone, Debug)]
 struct FileState {
-    durable: Arc<Vec<u8>>,
-    changes: Vec<(u64, Change)>,
+    durable_bytes: Arc<Vec<u8>>,
+    unsynced_changes: Vec<(u64, Change)>,
 }
 
 /// An operation whose effect a power failure may undo.
@@ -47,7 +47,7 @@ pub struct Unsynced {
 impl MemDisk {
     /// Starts to record the state of the disk before each operation that changes it.
     pub fn record(&self) {
-        self.state.lock().moments = Some(Vec::new());
+        self.state.lock().crash_points = Some(Vec::new());
     }
 
     /// Ends [`MemDisk::record`], and returns the recorded states and the current one.
@@ -55,7 +55,7 @@ impl MemDisk {
     pub fn recorded(&self) -> Vec<Moment> {
         let mut state = self.state.lock();
         state.record();
-        state.moments.take().unwrap_or_default()
+        state.crash_points.take().unwrap_or_default()
     }
 
     /// Returns a hash of all names and contents. Collisions are very unlikely.
@@ -88,9 +88,9 @@ impl MemDisk {
 
 impl State {
     pub(super) fn record(&mut self) {
-        if let Some(mut moments) = self.moments.take() {
-            moments.push(Moment::of(self));
-            self.moments = Some(moments);
+        if let Some(mut crash_points) = self.crash_points.take() {
+            crash_points.push(Moment::of(self));
+            self.crash_points = Some(crash_points);
         }
     }
 }
@@ -132,7 +132,7 @@ impl Moment {
     pub fn unsynced(&self) -> Vec<Unsynced> {
         let names = self.name_changes.iter();
         let names = names.map(|(operation, ..)| (*operation, Unsynced::name(*operation)));
-        let contents = self.files.iter().flat_map(|file| &file.changes);
+        let contents = self.files.iter().flat_map(|file| &file.unsynced_changes);
         let contents = contents.map(|(operation, change)| {
             let sectors = change.sectors();
             (*operation, Unsynced { operation: *operation, is_name: false, sectors })
@@ -146,15 +146,15 @@ impl Moment {
     #[must_use]
     pub fn crashed(&self, mut survives: impl FnMut(u64, u64) -> bool) -> MemDisk {
         let mut names = self.durable_names.clone();
-        let mut last = None;
+        let mut last_outcome = None;
         for (operation, path, node_ref) in &self.name_changes {
-            let has_survived = match last {
+            let has_survived = match last_outcome {
                 Some((last_operation, has_survived)) if last_operation == *operation => {
                     has_survived
                 }
                 _ => survives(*operation, 0),
             };
-            last = Some((*operation, has_survived));
+            last_outcome = Some((*operation, has_survived));
             match node_ref {
                 _ if !has_survived => {}
                 Some(node_ref) => drop(names.insert(path.clone(), *node_ref)),
@@ -162,8 +162,8 @@ impl Moment {
             }
         }
         // A name is lost if its directory is lost.
-        let dirs: Vec<Name> = names.keys().cloned().collect();
-        for path in dirs {
+        let paths: Vec<PathKey> = names.keys().cloned().collect();
+        for path in paths {
             let has_parent = Path::new(&path).parent().is_none_or(|parent| {
                 let parent = parent.as_os_str();
                 parent.is_empty() || matches!(names.get(parent), Some(NodeRef::Dir))
@@ -178,7 +178,7 @@ impl Moment {
             NodeRef::Dir => Node::Dir,
             NodeRef::File(position) => files[position].clone(),
         };
-        let names: BTreeMap<Name, Node> =
+        let names: BTreeMap<PathKey, Node> =
             names.into_iter().map(|(path, node_ref)| (path, node(node_ref))).collect();
         MemDisk::with_durable_names(names)
     }
@@ -186,18 +186,21 @@ impl Moment {
 
 impl FileState {
     fn of(content: &Content) -> Self {
-        Self { durable: Arc::clone(&content.durable), changes: content.changes.clone() }
+        Self {
+            durable_bytes: Arc::clone(&content.durable_bytes),
+            unsynced_changes: content.unsynced_changes.clone(),
+        }
     }
 
     fn crashed(&self, survives: &mut impl FnMut(u64, u64) -> bool) -> Arc<Vec<u8>> {
-        let mut content = Arc::clone(&self.durable);
-        for (operation, change) in &self.changes {
-            let first = change.first_sector();
+        let mut content = Arc::clone(&self.durable_bytes);
+        for (operation, change) in &self.unsynced_changes {
+            let first_sector = change.first_sector();
             let surviving_sectors: Vec<bool> =
                 (0..change.sectors()).map(|sector| survives(*operation, sector)).collect();
             if surviving_sectors.contains(&true) {
                 change.apply_to(Arc::make_mut(&mut content), |sector| {
-                    surviving_sectors[(sector - first) as usize]
+                    surviving_sectors[(sector - first_sector) as usize]
                 });
             }
         }
