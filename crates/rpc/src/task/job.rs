@@ -214,8 +214,8 @@ mod tests {
     }
 
     /// Waits for the next result. Returns the call's stream ID, and whether the work succeeded.
-    async fn outcome(worked: &mut mpsc::UnboundedReceiver<TaskMessage>) -> (u32, bool) {
-        match worked.recv().await.expect("an outcome") {
+    async fn outcome(results: &mut mpsc::UnboundedReceiver<TaskMessage>) -> (u32, bool) {
+        match results.recv().await.expect("an outcome") {
             TaskMessage::WorkerResult(WorkerResult { call, result, .. }) => {
                 (call.key.stream.0, result.is_ok())
             }
@@ -224,14 +224,14 @@ mod tests {
     }
 
     /// Starts work that signals when it has started, and ends when it is told to.
-    fn long(
+    fn start_blocking_job(
         to_reactor: &mpsc::UnboundedSender<TaskMessage>,
     ) -> (CancelFlag, oneshot::Receiver<()>, oneshot::Sender<()>) {
-        let (begin, has_started) = oneshot::channel();
+        let (started_tx, has_started) = oneshot::channel();
         let (end, may_end) = oneshot::channel();
         let flag = start(to_reactor, 1, move |_, budget| {
             assert!(!budget.is_exhausted());
-            begin.send(()).expect("the test waits");
+            started_tx.send(()).expect("the test waits");
             may_end.blocking_recv().expect("the test goes on");
             if budget.is_exhausted() { Err(cancelled()) } else { Ok(()) }
         });
@@ -241,13 +241,13 @@ mod tests {
     #[test]
     fn work_learns_that_its_call_is_over() {
         run(async {
-            let (to_reactor, mut worked) = mpsc::unbounded_channel();
+            let (to_reactor, mut results) = mpsc::unbounded_channel();
             for is_cancelled in [false, true] {
-                let (flag, has_started, end) = long(&to_reactor);
+                let (flag, has_started, end) = start_blocking_job(&to_reactor);
                 has_started.await.expect("begun");
                 let retained = (!is_cancelled).then_some(flag);
                 end.send(()).expect("it waits");
-                assert_eq!(outcome(&mut worked).await, (1, !is_cancelled));
+                assert_eq!(outcome(&mut results).await, (1, !is_cancelled));
                 drop(retained);
             }
         });
@@ -256,7 +256,7 @@ mod tests {
     #[test]
     fn a_speculative_read_is_limited_by_its_whole_message() {
         run(async {
-            let (to_reactor, mut worked) = mpsc::unbounded_channel();
+            let (to_reactor, mut results) = mpsc::unbounded_channel();
             // The second key-value pair is within the limit, but not with its tag, its length and
             // the header.
             for (spare, is_large) in [(100, false), (0, true)] {
@@ -276,7 +276,7 @@ mod tests {
                     },
                 );
                 job.start_speculative();
-                let message = worked.recv().await.expect("an outcome");
+                let message = results.recv().await.expect("an outcome");
                 assert_eq!(matches!(message, TaskMessage::LargeRange { .. }), is_large);
             }
         });
@@ -285,14 +285,14 @@ mod tests {
     #[test]
     fn work_does_not_start_after_its_call_has_ended() {
         run(async {
-            let (to_reactor, mut worked) = mpsc::unbounded_channel();
-            let (_first, has_started, end) = long(&to_reactor);
+            let (to_reactor, mut results) = mpsc::unbounded_channel();
+            let (_first, has_started, end) = start_blocking_job(&to_reactor);
             has_started.await.expect("begun");
             drop(start(&to_reactor, 3, |_, _| panic!("nobody wants it")));
             let _last = start(&to_reactor, 5, |_, _| Ok(()));
             end.send(()).expect("it waits");
             for expected in [(1, true), (3, false), (5, true)] {
-                assert_eq!(outcome(&mut worked).await, expected);
+                assert_eq!(outcome(&mut results).await, expected);
             }
         });
     }

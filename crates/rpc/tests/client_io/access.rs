@@ -137,15 +137,20 @@ async fn send_request(client: &Client, method: &Method, token: Option<&str>) -> 
     headers.extend(token.map(|token| ("token", token)));
     let mut call = client.open(method.path, &headers).await;
     call.send_bytes(frame_of(&request(method.path)), method.kind == Kind::Unary);
-    let said = match call.next_bytes().await {
+    let error_text = match call.next_bytes().await {
         Ok(message) if method.path == WATCH => {
             pb::WatchResponse::decode(message).expect("a response").cancel_reason
         }
         Ok(_) => String::new(),
         Err(end) => end.message,
     };
-    let known = [("user name is empty", "E"), ("permission denied", "D"), ("auth token", &said)];
-    known.iter().find(|(text, _)| said.contains(text)).map_or(".", |(_, sign)| sign).to_owned()
+    let known =
+        [("user name is empty", "E"), ("permission denied", "D"), ("auth token", &error_text)];
+    known
+        .iter()
+        .find(|(text, _)| error_text.contains(text))
+        .map_or(".", |(_, sign)| sign)
+        .to_owned()
 }
 
 /// A message as a gRPC frame.

@@ -21,7 +21,7 @@ fn put(bytes: usize) -> pb::PutRequest {
 
 /// Limits that make a test independent of timing: no write times out, and the memory limit keeps
 /// the window from growing.
-fn patient() -> Limits {
+fn no_timeout_limits() -> Limits {
     let disk_timeout = Duration::from_secs(600);
     Limits { disk_timeout, proposal_bytes_max: 8 << 20, ..Limits::default() }
 }
@@ -60,22 +60,22 @@ async fn revisions(calls: Vec<Call>) -> Vec<i64> {
     let mut revisions = Vec::new();
     for call in calls {
         revisions
-            .push(call.answer().await.ok::<pb::PutResponse>().header.expect("a header").revision);
+            .push(call.result().await.ok::<pb::PutResponse>().header.expect("a header").revision);
     }
     revisions
 }
 
 #[tokio::test]
 async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     let heavy = Client::connect(member.address).await;
-    let modest = Client::connect(member.address).await;
-    member.machine.pause();
+    let light = Client::connect(member.address).await;
+    member.mock.pause();
     let large = send(&member, &heavy, PUT, &put(MEGABYTE), 6).await;
     assert_eq!(in_flight(&member), 2);
-    let small = send(&member, &modest, PUT, &put(1), 1).await;
+    let small = send(&member, &light, PUT, &put(1), 1).await;
     assert_eq!(in_flight(&member), 3);
-    member.machine.resume();
+    member.mock.resume();
     let small = revisions(small).await[0];
     let mut large = revisions(large).await;
     large.sort_unstable();
@@ -84,20 +84,20 @@ async fn a_small_write_overtakes_the_large_ones_of_another_connection() {
 
 #[tokio::test]
 async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     let heavy = Client::connect(member.address).await;
-    let modest = Client::connect(member.address).await;
+    let light = Client::connect(member.address).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
     let large = send(&member, &heavy, PUT, &put(MEGABYTE), 1).await;
-    assert_eq!(modest.call(PUT, &put(10_000)).await.code, 0);
-    assert_eq!(member.machine.asked().0, 1);
+    assert_eq!(light.call(PUT, &put(10_000)).await.code, 0);
+    assert_eq!(member.mock.request_counts().0, 1);
     member.state.set_unwritten_bytes(0);
     assert_eq!(revisions(large).await.len(), 1);
 }
 
 #[tokio::test]
 async fn writes_with_ranges_are_charged_for_their_time() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     let client = Client::connect(member.address).await;
     fill(&client).await;
     // Both stay open, since a client that reconnects may inherit what its closed connection was
@@ -110,19 +110,19 @@ async fn writes_with_ranges_are_charged_for_their_time() {
         let request = Some(pb::request_op::Request::RequestPut(put(1)));
         let success = vec![pb::RequestOp { request }];
         let txn = pb::TxnRequest { compare: vec![compare], success, ..Default::default() };
-        for (took, expected) in
+        for (apply_time, expected) in
             [(None, unknown), (Some(Duration::ZERO), 20), (Some(Duration::from_secs(1)), 2)]
         {
-            member.machine.set_apply_time(took.unwrap_or_default());
-            if took.is_some() {
+            member.mock.set_apply_time(apply_time.unwrap_or_default());
+            if apply_time.is_some() {
                 assert_eq!(client.call(TXN, &txn).await.code, 0);
             }
-            member.machine.pause();
+            member.mock.pause();
             let calls = send(&member, client, TXN, &txn, 20).await;
-            assert_eq!(in_flight(&member), expected, "{key}, {took:?}");
-            member.machine.resume();
+            assert_eq!(in_flight(&member), expected, "{key}, {apply_time:?}");
+            member.mock.resume();
             for call in calls {
-                assert_eq!(call.answer().await.code, 0);
+                assert_eq!(call.result().await.code, 0);
             }
         }
     }
@@ -130,9 +130,9 @@ async fn writes_with_ranges_are_charged_for_their_time() {
 
 #[tokio::test]
 async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     fill(&Client::connect(member.address).await).await;
-    member.machine.pause();
+    member.mock.pause();
     for (key, range_end, expected) in [("a", "b", 20), ("k", "l", 20 + 8)] {
         let client = Client::connect(member.address).await;
         let delete =
@@ -140,32 +140,33 @@ async fn only_the_deletion_of_many_keys_is_assumed_to_take_time() {
         send(&member, &client, "/etcdserverpb.KV/DeleteRange", &delete, 20).await;
         assert_eq!(in_flight(&member), expected, "{key}");
     }
-    member.machine.resume();
+    member.mock.resume();
 }
 
 #[tokio::test]
 async fn the_window_grows_while_consensus_does_not_respond() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 256 << 20, ..patient() });
+    let member =
+        Member::with_limits(Limits { proposal_bytes_max: 256 << 20, ..no_timeout_limits() });
     let client = Client::connect(member.address).await;
-    member.machine.pause();
+    member.mock.pause();
     let calls = send(&member, &client, PUT, &put(MEGABYTE), 10).await;
     while in_flight(&member) < 10 {
         tokio::task::yield_now().await;
     }
-    member.machine.resume();
+    member.mock.resume();
     revisions(calls).await;
 }
 
 #[tokio::test]
 async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     let client = Client::connect(member.address).await;
-    member.machine.set_idle(true);
+    member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
     let delayed = send(&member, &client, PUT, &put(1), 1).await;
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     assert_eq!(in_flight(&member), 0);
-    assert_eq!(member.machine.asked().0, 0);
+    assert_eq!(member.mock.request_counts().0, 0);
     member.state.committed.store(5000, Ordering::Relaxed);
     assert_eq!(revisions(delayed).await.len(), 1);
     // Only an applied entry ends this backlog.
@@ -177,52 +178,54 @@ async fn a_backlog_delays_writes_but_neither_reads_nor_health_checks() {
 async fn a_write_that_waits_too_long_in_the_queue_is_rejected_and_has_no_effect() {
     let disk_timeout = Duration::from_millis(100);
     let election_timeout = Duration::ZERO;
-    let member = Member::with_limits(Limits { disk_timeout, election_timeout, ..patient() });
+    let member =
+        Member::with_limits(Limits { disk_timeout, election_timeout, ..no_timeout_limits() });
     let client = Client::connect(member.address).await;
-    member.machine.set_idle(true);
+    member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
     assert_eq!(client.call(PUT, &put(1)).await.error(), BUSY);
     assert_eq!(client.call(REVOKE, &()).await.error(), BUSY);
     member.state.committed.store(0, Ordering::Relaxed);
     let read = pb::RangeRequest { serializable: true, ..get() };
     assert_eq!(client.call(RANGE, &read).await.ok::<pb::RangeResponse>().count, 0);
-    assert_eq!(member.machine.asked().0, 0);
+    assert_eq!(member.mock.request_counts().0, 0);
 }
 
 #[tokio::test]
 async fn a_revocation_with_priority_passes_the_queue() {
-    let member = Member::with_limits(Limits { priority_request: true, ..patient() });
+    let member = Member::with_limits(Limits { priority_request: true, ..no_timeout_limits() });
     let client = Client::connect(member.address).await;
-    member.machine.set_idle(true);
+    member.mock.set_idle(true);
     member.state.committed.store(6000, Ordering::Relaxed);
     assert_eq!(client.call(REVOKE, &()).await.error(), "5 etcdserver: requested lease not found");
 }
 
 #[tokio::test]
 async fn a_write_whose_client_gives_up_leaves_the_queue() {
-    let member = Member::with_limits(patient());
+    let member = Member::with_limits(no_timeout_limits());
     let client = Client::connect(member.address).await;
     member.state.set_unwritten_bytes(100 * MEGABYTE);
     send(&member, &client, PUT, &put(MEGABYTE), 3).await.into_iter().for_each(Call::reset);
     settle(&member).await;
     member.state.set_unwritten_bytes(0);
     assert_eq!(client.call(PUT, &put(MEGABYTE)).await.code, 0);
-    assert_eq!(member.machine.asked().0, 1);
+    assert_eq!(member.mock.request_counts().0, 1);
 }
 
 #[tokio::test]
 async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 9 * MEGABYTE, ..patient() });
+    let member =
+        Member::with_limits(Limits { proposal_bytes_max: 9 * MEGABYTE, ..no_timeout_limits() });
     let heavy = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
-    member.machine.pause();
+    member.mock.pause();
     let flood = send(&member, &heavy, PUT, &put(MEGABYTE), 12).await;
     let single = send(&member, &other, PUT, &put(MEGABYTE), 1).await;
-    member.machine.resume();
+    member.mock.resume();
     assert_eq!(revisions(single).await.len(), 1);
     let mut rejected = 0;
     for call in flood {
-        let response = call.answer().await;
+        let response = call.result().await;
         rejected += usize::from(response.code != 0 && response.error() == BUSY);
     }
     assert_eq!(rejected, 6);
@@ -230,7 +233,7 @@ async fn one_connection_cannot_take_all_the_memory_for_waiting_writes() {
 
 #[tokio::test]
 async fn the_bytes_of_waiting_writes_are_limited_without_a_leader() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..patient() });
+    let member = Member::with_limits(Limits { proposal_bytes_max: 25_000, ..no_timeout_limits() });
     let client = Client::connect(member.address).await;
     let leader = member.state.leader.swap(0, Ordering::Relaxed);
     let waiting = send(&member, &client, PUT, &put(10_000), 2).await;
@@ -242,12 +245,12 @@ async fn the_bytes_of_waiting_writes_are_limited_without_a_leader() {
 
 #[tokio::test]
 async fn the_bytes_of_waiting_reads_are_limited_with_a_reserve_for_small_ones() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..patient() });
+    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..no_timeout_limits() });
     let client = Client::connect(member.address).await;
     let large = pb::RangeRequest { key: vec![b'k'; 12_000].into(), ..Default::default() };
     let request = Some(pb::request_op::Request::RequestRange(large.clone()));
     let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
-    member.machine.pause();
+    member.mock.pause();
     let mut waiting = send(&member, &client, RANGE, &large, 1).await;
     waiting.extend(send(&member, &client, TXN, &txn, 1).await);
     assert_eq!(client.call(RANGE, &large).await.error(), BUSY);
@@ -259,16 +262,16 @@ async fn the_bytes_of_waiting_reads_are_limited_with_a_reserve_for_small_ones() 
     for _ in 0..20 {
         flood.extend(send(&member, &client, RANGE, &small, 1).await);
     }
-    assert_eq!(flood.pop().expect("a call").answer().await.error(), BUSY);
-    member.machine.resume();
+    assert_eq!(flood.pop().expect("a call").result().await.error(), BUSY);
+    member.mock.resume();
     for call in waiting {
-        assert_eq!(call.answer().await.code, 0);
+        assert_eq!(call.result().await.code, 0);
     }
     assert_eq!(client.call(RANGE, &large).await.code, 0);
 }
 
 #[tokio::test]
-async fn a_long_transaction_that_only_reads_has_the_rows_of_its_range() {
+async fn a_long_read_only_transaction_returns_the_kvs_of_its_range() {
     let (_member, client) = Member::start_with_client().await;
     fill(&client).await;
     let expected = client.call(RANGE, &get_all()).await.ok::<pb::RangeResponse>();

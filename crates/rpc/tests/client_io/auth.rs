@@ -10,7 +10,7 @@ use prost::Message;
 use rpc::{Limits, LoginOptions};
 use tokio::task::JoinSet;
 
-use crate::client::{Answer, Client, PUT, RANGE, frame};
+use crate::client::{CallResult, Client, PUT, RANGE, frame};
 use crate::endpoints::response_to;
 use crate::member::Member;
 
@@ -27,7 +27,7 @@ pub(crate) fn put(key: &str) -> pb::PutRequest {
     pb::PutRequest { key: key.to_owned().into(), value: "v".into(), ..Default::default() }
 }
 
-async fn make(client: &Client) {
+async fn create_users(client: &Client) {
     let call = async |path: &str, message: &dyn Encoded| {
         let path = format!("/etcdserverpb.Auth/{path}");
         let response = client.call_with(&path, &[], message.frame()).await;
@@ -59,12 +59,12 @@ impl<M: Message> Encoded for M {
     }
 }
 
-async fn try_authenticate(client: &Client, name: &str, password: &str) -> Answer {
+async fn try_authenticate(client: &Client, name: &str, password: &str) -> CallResult {
     let request = pb::AuthenticateRequest { name: name.to_owned(), password: password.to_owned() };
     client.call("/etcdserverpb.Auth/Authenticate", &request).await
 }
 
-async fn login(client: &Client, name: &str) -> String {
+async fn authenticate(client: &Client, name: &str) -> String {
     try_authenticate(client, name, name).await.ok::<pb::AuthenticateResponse>().token
 }
 
@@ -78,11 +78,11 @@ impl Users {
     /// Adds the users, enables authentication, and logs them in.
     pub(crate) async fn enabled(member: &Member) -> Self {
         let client = Client::connect(member.address).await;
-        make(&client).await;
+        create_users(&client).await;
         let [root, alice, bob] = [
-            login(&client, "root").await,
-            login(&client, "alice").await,
-            login(&client, "bob").await,
+            authenticate(&client, "root").await,
+            authenticate(&client, "alice").await,
+            authenticate(&client, "bob").await,
         ];
         Self { client, root, alice, bob }
     }
@@ -152,7 +152,7 @@ async fn a_learner_authenticates_users_and_lets_only_root_defragment_it() {
     member.state.is_learner.store(true, Ordering::Relaxed);
     let path = "/etcdserverpb.Maintenance/Defragment";
     for (name, expected) in [("root", "0 "), ("bob", "7 etcdserver: permission denied")] {
-        let token = login(&users.client, name).await;
+        let token = authenticate(&users.client, name).await;
         let request = frame(&pb::DefragmentRequest {});
         let response = users.client.call_with(path, &[("token", &token)], request).await;
         assert_eq!(response.error(), expected);
@@ -197,12 +197,12 @@ async fn a_grant_replaces_the_permission_for_its_range() {
     assert_eq!(may_read_and_write().await, [true, true]);
 
     users.root(GRANT, &grant(Type::Read, "n")).await;
-    assert_eq!(member.machine.batches().last(), Some(&2), "reading is not interrupted");
+    assert_eq!(member.mock.batches().last(), Some(&2), "reading is not interrupted");
     assert_eq!(may_read_and_write().await, [true, false]);
 
     // The revocation is lost, and takes effect after the grant.
     users.root(GRANT, &grant(Type::Readwrite, "n")).await;
-    member.machine.lose(1);
+    member.mock.lose(1);
     users.root(GRANT, &grant(Type::Read, "n")).await;
     assert_eq!(may_read_and_write().await, [true, false]);
     assert_eq!(get(&users.client, &users.bob, "m").await, "0 ");
@@ -233,7 +233,7 @@ async fn signed_tokens_carry_the_auth_revision_of_their_issue() {
     users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
     let old = "3 etcdserver: revision of auth store is old";
     assert_eq!(get(&users.client, &users.bob, "k").await, old);
-    let token = login(&users.client, "bob").await;
+    let token = authenticate(&users.client, "bob").await;
     assert_eq!(get(&users.client, &token, "k").await, "0 ");
 }
 
@@ -256,7 +256,7 @@ async fn concurrent_authentications_block_no_other_request() {
             for _ in 0..8 {
                 let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
                 call.send_bytes(request.clone(), true);
-                calls.spawn(async move { call.answer().await.error() });
+                calls.spawn(async move { call.result().await.error() });
             }
             assert_eq!(get(&client, &users.bob, "k").await, "0 ");
         }
@@ -265,7 +265,7 @@ async fn concurrent_authentications_block_no_other_request() {
     // Clients are served round-robin, so another client is served long before the calls that wait
     // here.
     assert_eq!(get(&users.client, &users.bob, "k").await, "0 ");
-    let token = login(&users.client, "bob").await;
+    let token = authenticate(&users.client, "bob").await;
     assert_eq!(get(&users.client, &token, "k").await, "0 ");
 }
 
@@ -276,7 +276,7 @@ async fn a_burst_of_authentications_on_one_connection_is_served() {
     let mut attempts = JoinSet::new();
     for _ in 0..2000 {
         let client = users.client.clone();
-        attempts.spawn(async move { login(&client, "bob").await });
+        attempts.spawn(async move { authenticate(&client, "bob").await });
     }
     assert!(attempts.join_all().await.iter().all(|token| !token.is_empty()));
 }

@@ -30,18 +30,18 @@ pub(crate) struct Client {
 
 /// The outcome of a unary call.
 #[derive(Debug)]
-pub(crate) struct Answer {
+pub(crate) struct CallResult {
     pub(crate) http_status: u16,
     pub(crate) content_type: String,
     pub(crate) encoding: String,
     /// The body of a response that is not gRPC.
-    pub(crate) words: String,
+    pub(crate) text_body: String,
     pub(crate) messages: Vec<Bytes>,
     pub(crate) code: i32,
     pub(crate) message: String,
 }
 
-impl Answer {
+impl CallResult {
     /// The response of a call that has succeeded.
     pub(crate) fn ok<M: Message + Default>(&self) -> M {
         assert_eq!((self.code, self.message.as_str()), (0, ""));
@@ -70,7 +70,7 @@ impl Client {
         Call(self.connection.open(path, headers).await.expect("the connection is open"))
     }
 
-    pub(crate) async fn call(&self, path: &str, message: &impl Message) -> Answer {
+    pub(crate) async fn call(&self, path: &str, message: &impl Message) -> CallResult {
         self.call_with(path, &[], frame(message)).await
     }
 
@@ -79,10 +79,10 @@ impl Client {
         path: &str,
         headers: &[(&str, &str)],
         body: Bytes,
-    ) -> Answer {
+    ) -> CallResult {
         let mut call = self.open(path, headers).await;
         call.send_bytes(body, true);
-        call.answer().await
+        call.result().await
     }
 }
 
@@ -175,16 +175,16 @@ impl Call {
     }
 
     /// Reads all messages and the end of the call.
-    pub(crate) async fn answer(mut self) -> Answer {
+    pub(crate) async fn result(mut self) -> CallResult {
         let head = self.0.response().await.expect("an answer");
         let http_status = head.status().as_u16();
         let has_ended = head.headers().contains_key("grpc-status");
         let [content_type, encoding] = ["content-type", "grpc-encoding"].map(|name| {
             head.headers().get(name).map_or("", |v| v.to_str().unwrap_or("")).to_owned()
         });
-        let mut words = String::new();
+        let mut text_body = String::new();
         if has_ended {
-            words += std::str::from_utf8(&self.0.body().await.expect("data")).expect("UTF-8");
+            text_body += std::str::from_utf8(&self.0.body().await.expect("data")).expect("UTF-8");
         }
         let mut messages = Vec::new();
         let End { code, message } = loop {
@@ -193,7 +193,7 @@ impl Call {
                 Err(end) => break end,
             }
         };
-        Answer { http_status, content_type, encoding, words, messages, code, message }
+        CallResult { http_status, content_type, encoding, text_body, messages, code, message }
     }
 }
 

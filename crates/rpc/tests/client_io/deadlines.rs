@@ -10,14 +10,14 @@ use crate::client::{Client, End, PUT, RANGE, TXN, WATCH, frame, get, metrics};
 use crate::endpoints::get_endpoint;
 use crate::member::Member;
 
-const LATE: &str = "4 context deadline exceeded";
+const DEADLINE_EXCEEDED: &str = "4 context deadline exceeded";
 const TIMED_OUT: &str = "14 etcdserver: request timed out";
-pub(crate) const SOON: [(&str, &str); 1] = [("grpc-timeout", "50m")];
+pub(crate) const SHORT_TIMEOUT: [(&str, &str); 1] = [("grpc-timeout", "50m")];
 
 /// The number of ranges that were not read to their end.
 const FAILED: &str = "etcd_server_range_duration_seconds_count{success=\"false\"}";
 /// More key-value pairs than are read on the reactor's own thread.
-const ROWS: usize = 12_000;
+const KEY_COUNT: usize = 12_000;
 
 /// A range of all keys from `k` to `l`.
 pub(crate) fn get_all() -> pb::RangeRequest {
@@ -25,7 +25,7 @@ pub(crate) fn get_all() -> pb::RangeRequest {
 }
 
 pub(crate) async fn fill(client: &Client) {
-    let keys: Vec<usize> = (0..ROWS).collect();
+    let keys: Vec<usize> = (0..KEY_COUNT).collect();
     for keys in keys.chunks(100) {
         let put = |key: &usize| {
             let key = format!("k{key:05}").into();
@@ -40,8 +40,8 @@ pub(crate) async fn fill(client: &Client) {
 
 /// The sum of all metrics whose names begin with `name`.
 pub(crate) fn sum(member: &Member, name: &str) -> f64 {
-    let (_, _, http_response) = get_endpoint(member, "GET", "/metrics");
-    let metrics = metrics(&http_response);
+    let (_, _, scrape) = get_endpoint(member, "GET", "/metrics");
+    let metrics = metrics(&scrape);
     metrics.iter().filter(|(key, _)| key.starts_with(name)).map(|(_, value)| value).sum()
 }
 
@@ -66,25 +66,26 @@ async fn a_late_result_from_consensus_is_not_returned() {
         }],
         ..Default::default()
     };
-    member.machine.pause();
+    member.mock.pause();
     let (range, stream, read_only, written) = tokio::join!(
-        client.call_with(RANGE, &SOON, frame(&get())),
-        client.call_with("/etcdserverpb.KV/RangeStream", &SOON, frame(&get())),
-        client.call_with(TXN, &SOON, frame(&txn)),
-        client.call_with(PUT, &SOON, frame(&put)),
+        client.call_with(RANGE, &SHORT_TIMEOUT, frame(&get())),
+        client.call_with("/etcdserverpb.KV/RangeStream", &SHORT_TIMEOUT, frame(&get())),
+        client.call_with(TXN, &SHORT_TIMEOUT, frame(&txn)),
+        client.call_with(PUT, &SHORT_TIMEOUT, frame(&put)),
     );
     assert_eq!(written.error(), TIMED_OUT);
     for response in [range, stream, read_only] {
-        assert_eq!(response.error(), LATE);
+        assert_eq!(response.error(), DEADLINE_EXCEEDED);
     }
-    member.machine.resume();
+    member.mock.resume();
     settle(&member).await;
     // The put was committed all the same, and other calls on the same connection are answered.
     let found: pb::RangeResponse = client.call(RANGE, &get()).await.ok();
-    assert_eq!((found.count, member.machine.asked().0), (1, 1));
+    assert_eq!((found.count, member.mock.request_counts().0), (1, 1));
 }
 
-/// clientv3 would retry these calls after [`LATE`], if its own timer has not fired yet.
+/// clientv3 would retry these calls after [`DEADLINE_EXCEEDED`], if its own timer has not fired
+/// yet.
 #[tokio::test]
 async fn a_proposed_write_does_not_end_with_a_context_error() {
     let limits =
@@ -99,7 +100,7 @@ async fn a_proposed_write_does_not_end_with_a_context_error() {
     let txn = frame(&pb::TxnRequest { success, ..Default::default() });
     let leader = Some(LeaderKey { key: "k".into(), lease: 1, ..Default::default() });
     let of_leader = frame(&ResignRequest { leader });
-    member.machine.pause();
+    member.mock.pause();
     let mut calls = Vec::new();
     for (rpc, request) in [
         (Rpc::KvPut, &named),
@@ -116,14 +117,14 @@ async fn a_proposed_write_does_not_end_with_a_context_error() {
         (Rpc::ElectionProclaim, &of_leader),
         (Rpc::ElectionResign, &of_leader),
     ] {
-        let mut call = client.open(rpc.method().path, &SOON).await;
+        let mut call = client.open(rpc.method().path, &SHORT_TIMEOUT).await;
         call.send_bytes(request.clone(), true);
         calls.push((rpc, call));
     }
     for (rpc, call) in calls {
-        assert_eq!(call.answer().await.error(), TIMED_OUT, "{rpc:?}");
+        assert_eq!(call.result().await.error(), TIMED_OUT, "{rpc:?}");
     }
-    member.machine.resume();
+    member.mock.resume();
 }
 
 #[tokio::test]
@@ -132,7 +133,7 @@ async fn a_stream_ends_at_its_deadline() {
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     for path in [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive", "/grpc.health.v1.Health/Watch"] {
-        let mut call = client.open(path, &SOON).await;
+        let mut call = client.open(path, &SHORT_TIMEOUT).await;
         if path == WATCH {
             call.send(&create);
             let created: pb::WatchResponse = call.next().await.expect("a response");
@@ -147,7 +148,7 @@ async fn a_stream_ends_at_its_deadline() {
         assert_eq!(end, Err(End { code: 4, message }), "{path}");
     }
     settle(&member).await;
-    while member.machine.watch_streams() > 0 {
+    while member.mock.watch_streams() > 0 {
         tokio::task::yield_now().await;
     }
 }
@@ -164,14 +165,19 @@ async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
         let mut calls = tokio::task::JoinSet::new();
         for _ in 0..AT_ONCE {
             let client = client.clone();
-            calls.spawn(async move { client.call_with(RANGE, &SOON, frame(&get_all())).await });
+            calls.spawn(
+                async move { client.call_with(RANGE, &SHORT_TIMEOUT, frame(&get_all())).await },
+            );
         }
         for response in calls.join_all().await {
             match response.code {
-                0 => assert_eq!(response.ok::<pb::RangeResponse>().kvs.len(), ROWS),
+                0 => assert_eq!(response.ok::<pb::RangeResponse>().kvs.len(), KEY_COUNT),
                 _ => {
                     late += 1;
-                    assert_eq!((response.error().as_str(), response.messages.len()), (LATE, 0));
+                    assert_eq!(
+                        (response.error().as_str(), response.messages.len()),
+                        (DEADLINE_EXCEEDED, 0)
+                    );
                 }
             }
         }
@@ -183,7 +189,7 @@ async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
     }
     assert!(sum(&member, FAILED) <= f64::from(late));
     let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
-    assert_eq!(complete.kvs.len(), ROWS);
+    assert_eq!(complete.kvs.len(), KEY_COUNT);
 }
 
 #[tokio::test]
@@ -208,5 +214,5 @@ async fn a_large_range_that_is_cancelled_is_read_no_further() {
         settle(&member).await;
     }
     let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
-    assert_eq!(complete.kvs.len(), ROWS);
+    assert_eq!(complete.kvs.len(), KEY_COUNT);
 }

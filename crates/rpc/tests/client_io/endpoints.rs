@@ -46,8 +46,8 @@ fn version_and_unknown_paths() {
         r#"200 {"etcdserver":"3.7.5","etcdcluster":"not_decided","storage":"3.5.0"}"#
     );
     assert_eq!(body(&member, "/nope"), "404 404 page not found\n");
-    let sent_on = "307 <a href=\"/version\">Temporary Redirect</a>.\n\n";
-    assert_eq!(body(&member, "//version"), sent_on);
+    let redirect = "307 <a href=\"/version\">Temporary Redirect</a>.\n\n";
+    assert_eq!(body(&member, "//version"), redirect);
     let (status, headers, text) = get_endpoint(&member, "POST", "/x/../version?a=b");
     assert!(status.starts_with("307") && headers.contains("location: /version?a=b"), "{headers}");
     assert!(!headers.contains("content-type: ") && text.is_empty(), "{headers} {text}");
@@ -153,7 +153,7 @@ fn health() {
     let member = Member::start();
     assert_eq!(body(&member, "/health"), r#"200 {"health":"true","reason":""}"#);
     assert_eq!(body(&member, "/health?serializable=true"), r#"200 {"health":"true","reason":""}"#);
-    member.machine.reject(Some(api::Error::Timeout));
+    member.mock.reject(Some(api::Error::Timeout));
     assert_eq!(
         body(&member, "/health"),
         "503 {\"health\":\"false\",\"reason\":\"RANGE ERROR:etcdserver: request timed out\"}\n"

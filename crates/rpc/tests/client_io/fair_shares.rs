@@ -27,7 +27,7 @@ async fn put(client: &Client, bytes: usize) {
 }
 
 /// A call whose message was sent only in part.
-async fn half_a_call(client: &Client, bytes: usize) -> Call {
+async fn partial_call(client: &Client, bytes: usize) -> Call {
     let mut call = client.open(PUT, &[]).await;
     call.send_bytes(Bytes::from_static(b"\0\0\x1f\xff\xff"), false);
     call.send_bytes(vec![b'x'; bytes].into(), false);
@@ -38,18 +38,18 @@ async fn half_a_call(client: &Client, bytes: usize) -> Call {
 fn a_client_that_sends_no_request_is_disconnected() {
     let handshake_timeout = Duration::from_millis(1500);
     let member = Member::with_limits(Limits { handshake_timeout, ..limits() });
-    let words: [&[u8]; 5] = [
+    let prefixes: [&[u8]; 5] = [
         b"",
         b"P",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n",
         b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\x06\x04\0\0\0\0\0\0",
         b"GET /version HTTP/1.1",
     ];
-    let sockets: Vec<TcpStream> = words
+    let sockets: Vec<TcpStream> = prefixes
         .iter()
-        .map(|words| {
+        .map(|prefix| {
             let mut socket = member.connect();
-            socket.write_all(words).expect("open");
+            socket.write_all(prefix).expect("open");
             socket
         })
         .collect();
@@ -57,7 +57,7 @@ fn a_client_that_sends_no_request_is_disconnected() {
         let mut text = Vec::new();
         let _ = socket.read_to_end(&mut text);
     }
-    // The place of a connection is free only after its socket has closed.
+    // The slot of a connection is free only after its socket has closed.
     while member.connections() > 0 {
         std::thread::yield_now();
     }
@@ -71,22 +71,22 @@ fn trickling_bytes_does_not_extend_the_timeout() {
         header_timeout: timeout,
         ..limits()
     });
-    let words: [&[u8]; 2] =
+    let prefixes: [&[u8]; 2] =
         [b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n", b"GET /version HTTP/1.1\r\nHost: "];
-    for begin in words {
+    for prefix in prefixes {
         let mut socket = member.connect();
-        socket.write_all(&begin[..begin.len() - 1]).expect("open");
+        socket.write_all(&prefix[..prefix.len() - 1]).expect("open");
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
         // Each of these bytes arrives in time.
         for _ in 0.. {
-            let _ = socket.write_all(&begin[begin.len() - 1..]);
+            let _ = socket.write_all(&prefix[prefix.len() - 1..]);
             match socket.read(&mut [0; 1024]) {
                 Ok(0) => break,
                 Err(err) if err.kind() == std::io::ErrorKind::WouldBlock => {}
                 Ok(_) => {}
                 Err(_) => break,
             }
-            if begin[0] == b'P' {
+            if prefix[0] == b'P' {
                 // Any bytes after the preface would be garbage.
                 let _ = socket.read_to_end(&mut Vec::new());
             }
@@ -100,13 +100,13 @@ async fn incomplete_requests_are_evicted_for_others() {
     let member = Member::with_limits(Limits { incomplete_bytes_max: MAX, ..limits() });
     let hostile = Client::connect(member.address).await;
     let honest = Client::connect(member.address).await;
-    let mut remaining = Vec::new();
+    let mut open_calls = Vec::new();
     for _ in 0..8 {
-        remaining.push(half_a_call(&hostile, 900 << 10).await);
+        open_calls.push(partial_call(&hostile, 900 << 10).await);
     }
     // Four of the eight requests fit into the limit, so the oldest ones are ended.
-    for call in remaining.drain(..4) {
-        assert_eq!(call.answer().await.error(), "8 too many incomplete requests");
+    for call in open_calls.drain(..4) {
+        assert_eq!(call.result().await.error(), "8 too many incomplete requests");
     }
     // The incomplete requests are older than any request of the honest client, so they are ended
     // first.
@@ -121,22 +121,22 @@ async fn with_too_many_calls_each_connection_has_its_share() {
     let member = Member::with_limits(Limits { calls_max: 100, ..limits() });
     let hostile = Client::connect(member.address).await;
     let honest = Client::connect(member.address).await;
-    let mut remaining = Vec::new();
+    let mut open_calls = Vec::new();
     for _ in 0..100 {
-        remaining.push(half_a_call(&hostile, 1).await);
+        open_calls.push(partial_call(&hostile, 1).await);
     }
     // The 101st call is rejected for the connection that already has 100, but not for others.
-    let rejected = half_a_call(&hostile, 1).await.ended().await;
+    let rejected = partial_call(&hostile, 1).await.ended().await;
     assert_eq!(rejected, Some(h2::Reason::REFUSED_STREAM));
     let mut of_honest = Vec::new();
     for _ in 0..50 {
-        of_honest.push(half_a_call(&honest, 1).await);
+        of_honest.push(partial_call(&honest, 1).await);
     }
-    assert_eq!(half_a_call(&honest, 1).await.ended().await, Some(h2::Reason::REFUSED_STREAM));
+    assert_eq!(partial_call(&honest, 1).await.ended().await, Some(h2::Reason::REFUSED_STREAM));
     // The client may send headers before earlier resets.
     of_honest.pop().expect("fifty").reset();
     while is_rejected(&honest).await {}
-    remaining.into_iter().for_each(Call::reset);
+    open_calls.into_iter().for_each(Call::reset);
     while is_rejected(&hostile).await {}
     assert_eq!(hostile.call(RANGE, &get()).await.code, 0);
 }
@@ -144,19 +144,19 @@ async fn with_too_many_calls_each_connection_has_its_share() {
 #[tokio::test]
 async fn the_oldest_incomplete_requests_of_all_reactors_are_ended() {
     let mut member = Member::with_limits(Limits { incomplete_bytes_max: 4 << 20, ..limits() });
-    let mut remaining = Vec::new();
+    let mut open_calls = Vec::new();
     for _ in 0..3 {
         let client = member.connect_to_new_reactor().await;
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
         for _ in 0..2 {
-            remaining.push(half_a_call(&client, 900 << 10).await);
+            open_calls.push(partial_call(&client, 900 << 10).await);
         }
         // When this is answered, the reactor has begun to receive the other calls.
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
     }
     // No reactor exceeds the limit by itself, and the first one has no further input.
-    for call in remaining.drain(..2) {
-        assert_eq!(call.answer().await.error(), "8 too many incomplete requests");
+    for call in open_calls.drain(..2) {
+        assert_eq!(call.result().await.error(), "8 too many incomplete requests");
     }
 }
 
@@ -165,17 +165,17 @@ async fn the_calls_of_all_reactors_count_against_one_limit() {
     let mut member = Member::with_limits(Limits { calls_max: 100, ..limits() });
     let first = member.connect_to_new_reactor().await;
     let second = member.connect_to_new_reactor().await;
-    let mut remaining = Vec::new();
+    let mut open_calls = Vec::new();
     for _ in 0..90 {
-        remaining.push(half_a_call(&first, 1).await);
+        open_calls.push(partial_call(&first, 1).await);
     }
     assert!(!is_rejected(&first).await, "a connection may use more than the share of its reactor");
     for _ in 0..20 {
-        remaining.push(half_a_call(&second, 1).await);
+        open_calls.push(partial_call(&second, 1).await);
     }
     while !is_rejected(&first).await {}
     assert!(!is_rejected(&second).await, "it has less than its share");
-    remaining.drain(90..).for_each(Call::reset);
+    open_calls.drain(90..).for_each(Call::reset);
     while is_rejected(&first).await {}
 }
 
@@ -188,7 +188,7 @@ async fn the_memory_of_waiting_changes_is_limited() {
         value: vec![0; bytes].into(),
         ..Default::default()
     };
-    member.machine.pause();
+    member.mock.pause();
     let mut calls = Vec::new();
     for bytes in [10_000, 10_000, 10, 10_000] {
         let mut call = client.open(PUT, &[]).await;
@@ -196,11 +196,11 @@ async fn the_memory_of_waiting_changes_is_limited() {
         calls.push(call);
         assert_eq!(client.call(RANGE, &get()).await.code, 0);
     }
-    let rejected = calls.pop().expect("four").answer().await;
+    let rejected = calls.pop().expect("four").result().await;
     assert_eq!(rejected.error(), "2 etcdserver: too many requests");
-    member.machine.resume();
+    member.mock.resume();
     for call in calls {
-        assert_eq!(call.answer().await.code, 0);
+        assert_eq!(call.result().await.code, 0);
     }
     assert_eq!(client.call(PUT, &put(20_000)).await.code, 0);
 }
@@ -222,10 +222,10 @@ async fn unread_responses_are_evicted_for_others() {
     let honest = Client::connect(member.address).await;
     put(&honest, 1 << 20).await;
     // This client has small windows and reads nothing.
-    let mut deaf = member.connect();
-    deaf.write_all(PREFACE).expect("open");
+    let mut non_reading = member.connect();
+    non_reading.write_all(PREFACE).expect("open");
     for stream in (1..200).step_by(2) {
-        deaf.write_all(&raw_call(stream, RANGE, &get())).expect("open");
+        non_reading.write_all(&raw_call(stream, RANGE, &get())).expect("open");
     }
     for _ in 0..20 {
         let response: pb::RangeResponse = honest.call(RANGE, &get()).await.ok();
@@ -234,42 +234,42 @@ async fn unread_responses_are_evicted_for_others() {
     // The unread responses exceed the limit, so its connection is closed and the memory is free
     // again.
     let mut text = Vec::new();
-    let _ = deaf.read_to_end(&mut text);
+    let _ = non_reading.read_to_end(&mut text);
     assert!(text.len() < 1 << 20);
     assert_eq!(honest.call(RANGE, &get()).await.code, 0);
 }
 
 #[tokio::test]
 async fn a_client_that_does_not_read_keeps_no_pages_of_the_file() {
-    const ROWS: i64 = 16;
+    const KEY_COUNT: i64 = 16;
     let member = Member::with_limits(limits());
     let client = Client::connect(member.address).await;
-    for row in 0..ROWS {
+    for row in 0..KEY_COUNT {
         let value = vec![b'x'; 1 << 20].into();
         let put = pb::PutRequest { key: format!("k{row}").into(), value, ..Default::default() };
         assert_eq!(client.call(PUT, &put).await.code, 0);
     }
     // The compaction waits until the key-value pairs are in the file.
-    compact(&client, 1 + ROWS).await;
+    compact(&client, 1 + KEY_COUNT).await;
     let all = pb::RangeRequest { range_end: "l".into(), ..get() };
-    let mut deaf = member.connect();
-    deaf.write_all(PREFACE).expect("open");
-    deaf.write_all(&raw_call(1, RANGE, &all)).expect("open");
+    let mut non_reading = member.connect();
+    non_reading.write_all(PREFACE).expect("open");
+    non_reading.write_all(&raw_call(1, RANGE, &all)).expect("open");
     // The client has received as much of its response as its window permits. When another call is
     // answered, that iteration is over.
-    deaf.read_exact(&mut [0; 40_000]).expect("the beginning");
+    non_reading.read_exact(&mut [0; 40_000]).expect("the beginning");
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     let delete =
         pb::DeleteRangeRequest { key: "k".into(), range_end: "l".into(), ..Default::default() };
     assert_eq!(client.call("/etcdserverpb.KV/DeleteRange", &delete).await.code, 0);
-    compact(&client, 2 + ROWS).await;
+    compact(&client, 2 + KEY_COUNT).await;
     for more in 1..4 {
         put(&client, 1).await;
-        compact(&client, 2 + ROWS + more).await;
+        compact(&client, 2 + KEY_COUNT + more).await;
     }
     let status: pb::StatusResponse =
         client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest {}).await.ok();
-    assert!(status.db_size > ROWS << 20, "{status:?}");
+    assert!(status.db_size > KEY_COUNT << 20, "{status:?}");
     assert!(status.db_size_in_use < 1 << 20, "{} bytes in use", status.db_size_in_use);
 }
 
@@ -302,7 +302,7 @@ async fn long_lists_are_read_only_as_fast_as_their_client_takes_them() {
         assert_eq!(writer.call(RANGE, &list).await.code, 0);
     }
     put(&writer, 1).await;
-    let replies: tokio::task::JoinSet<_> = calls.into_iter().map(Call::answer).collect();
+    let replies: tokio::task::JoinSet<_> = calls.into_iter().map(Call::result).collect();
     let responses: Vec<pb::RangeResponse> =
         replies.join_all().await.iter().map(|item| item.ok()).collect();
     assert!(responses.iter().all(|response| response.kvs.len() == 200));

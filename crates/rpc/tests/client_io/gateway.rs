@@ -112,9 +112,9 @@ fn a_watch_ends_with_its_client() {
     let event = watch.next().expect("a line");
     assert!(event.contains(r#""events":[{"kv":{"key":"Zm9v","create_revision":"2""#), "{event}");
     drop(watch);
-    assert_eq!(member.machine.watch_streams(), 1);
+    assert_eq!(member.mock.watch_streams(), 1);
     drop(socket);
-    while member.machine.watch_streams() > 0 {
+    while member.mock.watch_streams() > 0 {
         std::thread::yield_now();
     }
 }

@@ -98,7 +98,7 @@ async fn neither_alarms_nor_a_lost_leader_are_reported() {
         assert_eq!(check_health(&client).await, Serving);
         // Streams are checked once a second, so when a call with a deadline ends, that check has
         // taken place.
-        let late = client.open(WATCH, &[("grpc-timeout", "1m")]).await.answer().await;
+        let late = client.open(WATCH, &[("grpc-timeout", "1m")]).await.result().await;
         assert_eq!(late.code, 4);
         member.start_shutdown();
         let end = reported.next::<pb::HealthCheckResponse>().await.expect_err("the end");

@@ -94,16 +94,16 @@ async fn idle_connections_cost_nobody_anything() {
 #[tokio::test]
 async fn streams_that_are_opened_and_left() {
     let (_member, client) = Member::start_with_client().await;
-    let mut remaining = Vec::new();
+    let mut open_calls = Vec::new();
     for n in 0..2000 {
         let mut call = client.open(RANGE, &[]).await;
         // Sends half of a frame's prefix, or half of a message.
         let half: &'static [u8] = if n % 2 == 0 { b"\0\0" } else { b"\0\0\0\0\x09abc" };
         call.send_bytes(Bytes::from_static(half), false);
-        remaining.push(call);
+        open_calls.push(call);
     }
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
-    for call in remaining {
+    for call in open_calls {
         call.reset();
     }
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
@@ -149,7 +149,7 @@ async fn a_client_that_does_not_read_gets_its_responses_later() {
     assert_serves(&member).await;
     // All responses are read at the same time, because unread data on one stream uses up the
     // connection's window.
-    let responses: Vec<_> = calls.into_iter().map(|call| tokio::spawn(call.answer())).collect();
+    let responses: Vec<_> = calls.into_iter().map(|call| tokio::spawn(call.result())).collect();
     for reply in responses {
         let response: pb::RangeResponse = reply.await.expect("no panic").ok();
         assert_eq!(response.kvs[0].value, value);
@@ -167,7 +167,7 @@ async fn a_message_in_one_byte_chunks() {
         tokio::task::yield_now().await;
     }
     call.half_close();
-    assert_eq!(call.answer().await.code, 0);
+    assert_eq!(call.result().await.code, 0);
 }
 
 #[tokio::test]
@@ -185,7 +185,7 @@ async fn rapid_resets_are_survived() {
 async fn a_connection_that_vanishes_leaves_nothing_behind() {
     let drain_timeout = Duration::from_secs(3600);
     let member = Member::with_limits(rpc::Limits { drain_timeout, ..rpc::Limits::default() });
-    member.machine.pause();
+    member.mock.pause();
     for _ in 0..10 {
         let client = Client::connect(member.address).await;
         let mut watch = client.open(WATCH, &[]).await;
@@ -193,7 +193,7 @@ async fn a_connection_that_vanishes_leaves_nothing_behind() {
         let mut put = client.open(PUT, &[]).await;
         put.send(&pb::PutRequest { key: "a".into(), ..Default::default() });
     }
-    member.machine.resume();
+    member.mock.resume();
     assert_serves(&member).await;
     // Without open calls the reactor ends at once, without waiting for the drain timeout.
     let (sender, stopped) = tokio::sync::oneshot::channel();

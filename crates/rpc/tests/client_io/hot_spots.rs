@@ -7,7 +7,7 @@ use bytes::Bytes;
 use serde_json::Value;
 
 use crate::client::{Call, Client, PUT, RANGE, TXN, frame};
-use crate::deadlines::{SOON, fill, get_all, settle};
+use crate::deadlines::{SHORT_TIMEOUT, fill, get_all, settle};
 use crate::endpoints::get_endpoint;
 use crate::member::Member;
 
@@ -55,28 +55,28 @@ async fn assert_counted(member: &Member, times: u64, ending: &str) {
 async fn a_request_counts_once_with_its_key_however_its_call_ends() {
     let (member, client) = Member::start_with_client().await;
     for call in send_all(&client, &[]).await {
-        assert_eq!(call.answer().await.code, 0);
+        assert_eq!(call.result().await.code, 0);
     }
     assert_counted(&member, 1, "answered").await;
 
-    member.machine.reject(Some(Error::TooManyRequests));
+    member.mock.reject(Some(Error::TooManyRequests));
     for call in send_all(&client, &[]).await {
-        assert_ne!(call.answer().await.code, 0);
+        assert_ne!(call.result().await.code, 0);
     }
-    member.machine.reject(None);
+    member.mock.reject(None);
     assert_counted(&member, 2, "refused").await;
 
-    member.machine.pause();
-    for call in send_all(&client, &SOON).await {
-        assert_ne!(call.answer().await.code, 0);
+    member.mock.pause();
+    for call in send_all(&client, &SHORT_TIMEOUT).await {
+        assert_ne!(call.result().await.code, 0);
     }
-    member.machine.resume();
+    member.mock.resume();
     assert_counted(&member, 3, "timed out").await;
 
-    member.machine.pause();
+    member.mock.pause();
     send_all(&client, &[]).await.into_iter().for_each(Call::reset);
     assert_eq!(client.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
-    member.machine.resume();
+    member.mock.resume();
     assert_counted(&member, 4, "cancelled").await;
 }
 
@@ -88,7 +88,7 @@ async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
     const CALLS: u64 = 60;
     let (member, client) = Member::start_with_client().await;
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
-    member.machine.pause();
+    member.mock.pause();
     let mut calls = Vec::new();
     for number in 1..=CALLS {
         let mut call = client.open(PUT, &[("grpc-timeout", &format!("{}m", 25 * number))]).await;
@@ -96,9 +96,9 @@ async fn a_write_that_times_out_counts_with_its_key_whichever_check_ends_it() {
         calls.push(call);
     }
     for call in calls {
-        assert_ne!(call.answer().await.code, 0);
+        assert_ne!(call.result().await.code, 0);
     }
-    member.machine.resume();
+    member.mock.resume();
     settle(&member).await;
     assert_eq!(counted(&member, "k"), Some(CALLS));
 }

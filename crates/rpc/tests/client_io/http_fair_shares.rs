@@ -27,7 +27,7 @@ fn start(limits: Limits) -> Member {
     Member::with_limits(Limits { drain_timeout: Duration::ZERO, ..limits })
 }
 
-fn half_a_value() -> String {
+fn partial_value() -> String {
     format!(r#"{{"key":"{}"#, "A".repeat(REQUEST_BYTES))
 }
 
@@ -63,7 +63,7 @@ async fn expect_large_put(member: &Member) {
 
 #[tokio::test]
 async fn incomplete_requests_of_http1_give_way_to_others() {
-    let value = half_a_value();
+    let value = partial_value();
     let len = 2 * REQUEST_BYTES;
     let chunked = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n";
     let open_object = format!("{{{}", " ".repeat(REQUEST_BYTES));
@@ -101,8 +101,8 @@ async fn grpc_and_the_gateway_share_one_limit() {
     // When this is answered, the member has begun to read the older call.
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     let _newer =
-        tokio::spawn(exchange(member.address, post("/v3/kv/put", 1 << 20, &half_a_value())));
-    assert_eq!(older.answer().await.error(), format!("8 {REJECTION}"));
+        tokio::spawn(exchange(member.address, post("/v3/kv/put", 1 << 20, &partial_value())));
+    assert_eq!(older.result().await.error(), format!("8 {REJECTION}"));
 }
 
 /// Opens an HTTP/2 connection with TLS, on which the gateway is served.
@@ -132,13 +132,13 @@ async fn incomplete_requests_of_http2_give_way_to_others() {
     let client = connect_http2(&member).await;
     let mut requests = JoinSet::new();
     for path in ["/v3/kv/put", "/v3/watch"].repeat(4) {
-        let (response, stream) = send_http2(&client, path, half_a_value(), false).await;
+        let (response, stream) = send_http2(&client, path, partial_value(), false).await;
         requests.spawn(async move { (response.await.expect("an answer").status(), stream) });
     }
     for _ in 0..4 {
         assert_eq!(requests.join_next().await.expect("eight").expect("no panic").0, 429);
     }
-    let (response, _) = send_http2(&client, "/v3/kv/put", half_a_value() + "\"}", true).await;
+    let (response, _) = send_http2(&client, "/v3/kv/put", partial_value() + "\"}", true).await;
     assert_eq!(response.await.expect("an answer").status(), 200);
 }
 
@@ -172,7 +172,7 @@ async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
         ..Limits::default()
     });
     fill(&member, 1).await;
-    let mut socket = member.connect_by_pair();
+    let mut socket = member.connect_unix();
     socket.write_all(&post("/v3/kv/range", LIST.len(), LIST)).await.expect("open");
     socket.read_exact(&mut [0; 4]).await.expect("an answer");
     // The connection that has filled the store closes, too.
@@ -188,7 +188,7 @@ async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
 async fn events_delayed_by_backpressure_arrive_in_order() {
     let member = start(Limits::default());
     let watch = r#"{"create_request":{"key":"aw==","range_end":"bA=="}}"#;
-    let mut socket = member.connect_by_pair();
+    let mut socket = member.connect_unix();
     socket.write_all(&post("/v3/watch", watch.len(), watch)).await.expect("open");
     socket.read_exact(&mut [0; 4]).await.expect("the watch is created");
     let client = Client::connect(member.address).await;
@@ -292,7 +292,7 @@ async fn body_bytes(response: ResponseFuture) -> usize {
 #[tokio::test]
 async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
     let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
-    member.machine.pause();
+    member.mock.pause();
     let client = connect_http2(&member).await;
     let mut waiting = Vec::new();
     let write = r#"{"success":[{"request_put":{"key":"YQ=="}}]}"#;
@@ -309,7 +309,7 @@ async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
 #[tokio::test]
 async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
     let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
-    member.machine.pause();
+    member.mock.pause();
     // With a smaller window, `h2` takes many small unread responses for a flood.
     let mut builder = h2::client::Builder::new();
     builder.initial_connection_window_size(16 << 20);
@@ -328,10 +328,10 @@ async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
     // answered none of them.
     let (last, _) = send_http2(&client, "/v3/kv/range", "{}".into(), true).await;
     assert_eq!(last.await.expect("an answer").status(), 400);
-    member.machine.resume();
+    member.mock.resume();
     let readers: JoinSet<_> = responses.into_iter().map(body_bytes).collect();
     assert!(readers.join_all().await.iter().all(|bytes| *bytes > 0));
-    assert_eq!(member.machine.asked().0, 200);
+    assert_eq!(member.mock.request_counts().0, 200);
 }
 
 /// Reads until `text` has arrived.
@@ -350,7 +350,7 @@ async fn a_websocket_that_only_keeps_buffers_outlasts_incomplete_requests() {
     let mut socket = TcpStream::connect(member.address).await.expect("the member listens");
     socket.write_all(&websocket(0x81, watch.len(), &watch)).await.expect("open");
     expect_text(&mut socket, "created").await;
-    let request = post("/v3/kv/put", 2 * REQUEST_BYTES, &half_a_value());
+    let request = post("/v3/kv/put", 2 * REQUEST_BYTES, &partial_value());
     let mut clients: JoinSet<_> =
         (0..8).map(|_| exchange(member.address, request.clone())).collect();
     assert!(clients.join_next().await.expect("eight").expect("no panic").contains(REJECTION));

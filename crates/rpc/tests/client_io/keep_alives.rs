@@ -20,7 +20,7 @@ async fn responses_come_in_the_order_of_the_requests() {
     let (member, client) = Member::start_with_client().await;
     let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 };
     let _: pb::LeaseGrantResponse = client.call(GRANT, &grant).await.ok();
-    member.machine.reverse_responses(200);
+    member.mock.reverse_responses(200);
     let mut stream = client.open(KEEP_ALIVE, &[]).await;
     for id in 0..1000 {
         stream.send(&pb::LeaseKeepAliveRequest { id: id % 7 });
@@ -40,7 +40,7 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
     let wait_for = async |id: i64, count: usize| {
         let mut requested = Vec::new();
         while requested.len() < count {
-            requested.extend(member.machine.leader_requests());
+            requested.extend(member.mock.leader_requests());
             tokio::task::yield_now().await;
         }
         assert!(
@@ -49,7 +49,7 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
             requested.len()
         );
     };
-    member.machine.reverse_responses(usize::MAX);
+    member.mock.reverse_responses(usize::MAX);
     let mut flood = client.open(KEEP_ALIVE, &[]).await;
     flood.send_bytes(burst(1, FLOOD).into(), true);
     wait_for(1, LEADER_REQUESTS_MAX / 4).await;
@@ -59,7 +59,7 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
     stream.send_bytes(burst(2, OTHERS).into(), false);
     wait_for(2, OTHERS).await;
 
-    member.machine.reverse_responses(1);
+    member.mock.reverse_responses(1);
     stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
     for (stream, id, count) in [(&mut stream, 2, OTHERS + 1), (&mut flood, 1, FLOOD)] {
         for _ in 0..count {
@@ -73,10 +73,10 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
 #[tokio::test]
 async fn a_response_has_the_revision_from_before_the_keep_alive() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.reverse_responses(2);
+    member.mock.reverse_responses(2);
     let mut stream = client.open(KEEP_ALIVE, &[]).await;
     stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
-    while member.machine.leader_requests().is_empty() {
+    while member.mock.leader_requests().is_empty() {
         tokio::task::yield_now().await;
     }
     let _: pb::PutResponse = client.call(PUT, &put("k")).await.ok();
@@ -94,15 +94,15 @@ async fn only_a_rejected_keep_alive_waits_for_this_member_to_catch_up() {
         users.root(PUT, &pb::PutRequest { lease: id, ..put(key) }).await;
     }
     let mut stream = users.client.open(KEEP_ALIVE, &[("token", users.bob.as_str())]).await;
-    member.machine.pause();
+    member.mock.pause();
     for id in [1, 2, 1] {
         stream.send(&pb::LeaseKeepAliveRequest { id });
     }
     assert_eq!(next(&mut stream).await, (1, 60, Some(3)));
-    member.machine.resume();
+    member.mock.resume();
     let end = stream.next_bytes().await.expect_err("the end");
     assert_eq!(end.message, "etcdserver: permission denied");
-    let requested = member.machine.leader_requests();
+    let requested = member.mock.leader_requests();
     assert!(
         requested.iter().all(|item| *item == rpc::LeaderRequest::LeaseRenew(1)),
         "{requested:?}"

@@ -8,8 +8,8 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
 
-use crate::client::{Answer, Client, PUT, RANGE, TXN, WATCH, frame};
-use crate::deadlines::{SOON, settle, sum};
+use crate::client::{CallResult, Client, PUT, RANGE, TXN, WATCH, frame};
+use crate::deadlines::{SHORT_TIMEOUT, settle, sum};
 use crate::member::Member;
 
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
@@ -31,7 +31,7 @@ fn start_waiting(leader: u64, disk_timeout: Duration) -> Member {
     let limits = Limits { election_timeout, disk_timeout, drain_timeout, ..Limits::default() };
     let member = Member::with_limits(limits);
     member.state.leader.store(leader, Ordering::Relaxed);
-    member.machine.pause();
+    member.mock.pause();
     member
 }
 
@@ -111,7 +111,7 @@ async fn each_kind_of_call_ends_as_in_etcd() {
 }
 
 #[tokio::test]
-async fn a_leader_out_of_reach_is_named_as_the_reason() {
+async fn an_unreachable_leader_is_named_as_the_reason() {
     let member = start(2);
     let client = Client::connect(member.address).await;
     let lost = "14 etcdserver: request timed out, possibly due to connection lost";
@@ -133,7 +133,7 @@ async fn calls_that_require_a_leader_do_not_wait_for_one() {
 #[tokio::test]
 async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     let member = start_waiting(0, Duration::from_secs(3600));
-    member.machine.resume();
+    member.mock.resume();
     let client = Client::connect(member.address).await;
     let soon = [("grpc-timeout", "100m")];
     assert_eq!(client.call_with(PUT, &soon, frame(&put("late"))).await.error(), NOT_DONE);
@@ -145,7 +145,7 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     let mut waiting = client.open(PUT, &[]).await;
     waiting.send(&put("k"));
     // This gets its response after the other calls, so the member has read all of them by then.
-    let status: Answer = client.call("/etcdserverpb.Maintenance/Status", &get(true)).await;
+    let status: CallResult = client.call("/etcdserverpb.Maintenance/Status", &get(true)).await;
     assert_eq!(status.code, 0);
     member.state.leader.store(1, Ordering::Relaxed);
     assert_eq!(
@@ -154,15 +154,15 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
     );
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
-    assert_eq!((found.count, member.machine.asked().0), (1, 1));
+    assert_eq!((found.count, member.mock.request_counts().0), (1, 1));
 }
 
 #[tokio::test]
 async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits() {
     let member = start_waiting(1, Duration::from_secs(3600));
-    member.machine.lose(4);
+    member.mock.lose(4);
     let client = Client::connect(member.address).await;
-    assert_ne!(client.call_with(PUT, &SOON, frame(&put("late"))).await.code, 0);
+    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&put("late"))).await.code, 0);
     let mut cancelled = client.open(PUT, &[]).await;
     cancelled.send_bytes(frame(&put("given up")), true);
     let mut waiting = client.open(PUT, &[]).await;
@@ -172,7 +172,7 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
     catch_up().await;
     cancelled.reset();
     catch_up().await;
-    member.machine.resume();
+    member.mock.resume();
     waiting.next::<pb::PutResponse>().await.expect("done");
     let all = pb::RangeRequest { key: "\0".into(), range_end: "\0".into(), ..Default::default() };
     let found: pb::RangeResponse = client.call(RANGE, &all).await.ok();
@@ -182,10 +182,10 @@ async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits(
 }
 
 /// Makes three writes and two membership changes, whose client gives up in each possible way.
-async fn give_up(client: &Client) {
+async fn cancel_writes(client: &Client) {
     let remove = pb::MemberRemoveRequest { id: 5 };
-    assert_ne!(client.call_with(PUT, &SOON, frame(&put("k"))).await.code, 0);
-    assert_ne!(client.call_with(MEMBER_REMOVE, &SOON, frame(&remove)).await.code, 0);
+    assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&put("k"))).await.code, 0);
+    assert_ne!(client.call_with(MEMBER_REMOVE, &SHORT_TIMEOUT, frame(&remove)).await.code, 0);
     let mut calls = Vec::new();
     for (path, request) in
         [(PUT, frame(&put("k"))), (PUT, frame(&put("l"))), (MEMBER_REMOVE, frame(&remove))]
@@ -207,11 +207,11 @@ async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
     for (leader, rejection) in [(0, None), (1, None), (1, Some(api::Error::TooManyRequests))] {
         let member = start(leader);
         member.add(&cluster::Member { id: 5, is_learner: true, ..Default::default() }, Some(60));
-        member.machine.reject(rejection);
+        member.mock.reject(rejection);
         let client = Client::connect(member.address).await;
-        give_up(&client).await;
+        cancel_writes(&client).await;
         member.state.leader.store(1, Ordering::Relaxed);
-        member.machine.resume();
+        member.mock.resume();
         settle(&member).await;
         let failed = sum(&member, "etcd_server_proposals_failed_total");
         assert_eq!(failed, 3.0, "leader {leader}, refusal {rejection:?}");
@@ -221,22 +221,22 @@ async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
 #[tokio::test]
 async fn a_compaction_is_waited_for_as_long_as_it_takes() {
     let member = start(1);
-    member.machine.resume();
+    member.mock.resume();
     let client = Client::connect(member.address).await;
     for _ in 0..3 {
         // On a busy machine, a put may outlast the short timeout.
         while client.call(PUT, &put("k")).await.error() == UNKNOWN {}
     }
-    member.machine.set_idle(true);
+    member.mock.set_idle(true);
     let mut compaction = client.open(COMPACT, &[]).await;
     compaction.send(&pb::CompactionRequest { revision: 3, physical: true });
     // A later call gives up, so the compaction has waited longer than other calls may.
     let compacted = pb::RangeRequest { revision: 2, ..get(true) };
     while client.call(RANGE, &compacted).await.code == 0 {}
-    member.machine.pause();
+    member.mock.pause();
     assert_eq!(client.call(PUT, &put("k")).await.error(), UNKNOWN);
-    member.machine.resume();
-    member.machine.set_idle(false);
+    member.mock.resume();
+    member.mock.set_idle(false);
     let done: pb::CompactionResponse = compaction.next().await.expect("done");
     assert!(done.header.expect("a header").revision >= 4);
 }

@@ -87,7 +87,7 @@ async fn headers_are_checked_as_grpc_go_does() {
     assert_eq!(response.content_type, "application/grpc+proto");
     let response = client.call_with(PUT, &[("content-type", "text/plain")], frame(&put(1))).await;
     assert_eq!(response.content_type, "text/plain; charset=utf-8");
-    assert_eq!(response.words, "invalid gRPC request content-type \"text/plain\"\n");
+    assert_eq!(response.text_body, "invalid gRPC request content-type \"text/plain\"\n");
 }
 
 #[tokio::test]
@@ -118,7 +118,7 @@ async fn calls_time_out() {
     let member =
         Member::with_limits(Limits { election_timeout, disk_timeout, ..Limits::default() });
     let client = Client::connect(member.address).await;
-    member.machine.pause();
+    member.mock.pause();
     let short = [("grpc-timeout", "50m")];
     let (put, range) = tokio::join!(
         client.call_with(PUT, &short, frame(&put(1))),
@@ -137,19 +137,19 @@ async fn calls_time_out() {
 #[tokio::test]
 async fn consensus_may_reject() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.reject(Some(api::Error::LeaderChanged));
+    member.mock.reject(Some(api::Error::LeaderChanged));
     for (path, body) in [(PUT, frame(&put(1))), (RANGE, frame(&get()))] {
         let response = client.call_with(path, &[], body).await;
         assert_eq!(response.error(), "14 etcdserver: leader changed");
     }
-    member.machine.reject(None);
+    member.mock.reject(None);
     assert_eq!(client.call(PUT, &put(1)).await.code, 0);
 }
 
 #[tokio::test]
 async fn requests_that_arrive_together_travel_together() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.pause();
+    member.mock.pause();
     let mut calls = Vec::new();
     for _ in 0..500 {
         let mut call = client.open(PUT, &[]).await;
@@ -157,11 +157,11 @@ async fn requests_that_arrive_together_travel_together() {
         call.half_close();
         calls.push(call);
     }
-    member.machine.resume();
+    member.mock.resume();
     for call in calls {
-        assert_eq!(call.answer().await.code, 0);
+        assert_eq!(call.result().await.code, 0);
     }
-    let batches = member.machine.batches();
+    let batches = member.mock.batches();
     assert_eq!(batches.iter().sum::<usize>(), 500);
     assert!(batches.len() < 250, "{batches:?}");
 }
@@ -170,7 +170,7 @@ async fn requests_that_arrive_together_travel_together() {
 fn an_iteration_is_one_batch_one_wake_up_and_one_write() {
     const CALLS: u32 = 200;
     let member = Member::start();
-    let mut socket = member.connect_by_records();
+    let mut socket = member.connect_seqpacket();
     let calls = (0..CALLS).flat_map(|call| raw_call(2 * call + 1, PUT, &put(1)));
     let bytes: Vec<u8> = PREFACE.iter().copied().chain(calls).collect();
     socket.write_all(&bytes).expect("one write");
@@ -181,7 +181,7 @@ fn an_iteration_is_one_batch_one_wake_up_and_one_write() {
         assert!(length > 0, "not the end");
         responses.push(ends_of_streams(&buffer[..length]));
     }
-    assert_eq!(member.machine.batches(), [CALLS as usize]);
+    assert_eq!(member.mock.batches(), [CALLS as usize]);
     // The first write contains only settings.
     assert_eq!(responses, [0, CALLS as usize]);
 }

@@ -50,20 +50,20 @@ async fn a_lock_passes_to_the_next_waiter_and_cancelled_waiters_leave_the_queue(
     for id in 1..=3 {
         lease(&client, id).await;
     }
-    let wish = |lease| LockRequest { name: "l".into(), lease };
-    let held: LockResponse = client.call(LOCK, &wish(1)).await.ok();
+    let request_for = |lease| LockRequest { name: "l".into(), lease };
+    let held: LockResponse = client.call(LOCK, &request_for(1)).await.ok();
     assert_eq!(held.key, "l/1");
-    let gives_up = send_request(&client, LOCK, &wish(2)).await;
+    let cancels = send_request(&client, LOCK, &request_for(2)).await;
     queue(&client, "l/", 2).await;
-    let waits = send_request(&client, LOCK, &wish(3)).await;
+    let waits = send_request(&client, LOCK, &request_for(3)).await;
     queue(&client, "l/", 3).await;
-    gives_up.reset();
+    cancels.reset();
     queue(&client, "l/", 2).await;
     let unlock = UnlockRequest { key: held.key };
     let _: UnlockResponse = client.call("/v3lockpb.Lock/Unlock", &unlock).await.ok();
-    let held: LockResponse = waits.answer().await.ok();
+    let held: LockResponse = waits.result().await.ok();
     assert_eq!(held.key, "l/3");
-    let error = client.call(LOCK, &wish(4)).await.error();
+    let error = client.call(LOCK, &request_for(4)).await.error();
     assert_eq!(error, "2 etcdserver: requested lease not found");
 }
 
@@ -74,14 +74,14 @@ async fn leaders_are_observed_until_the_client_leaves() {
     lease(&client, 2).await;
     let name = || LeaderRequest { name: "e".into() };
     let mut observer = send_request(&client, OBSERVE, &name()).await;
-    let wish = |lease, value: &str| CampaignRequest {
+    let request_for = |lease, value: &str| CampaignRequest {
         name: "e".into(),
         lease,
         value: value.to_owned().into(),
     };
-    let won: CampaignResponse = client.call(CAMPAIGN, &wish(1, "a")).await.ok();
+    let won: CampaignResponse = client.call(CAMPAIGN, &request_for(1, "a")).await.ok();
     assert_eq!(won.leader.map(|leader| leader.key), Some("e/1".into()));
-    let waits = send_request(&client, CAMPAIGN, &wish(2, "b")).await;
+    let waits = send_request(&client, CAMPAIGN, &request_for(2, "b")).await;
     queue(&client, "e/", 2).await;
     let leader = async |observer: &mut Call| {
         let response: LeaderResponse = observer.next().await.expect("a leader");
@@ -91,7 +91,7 @@ async fn leaders_are_observed_until_the_client_leaves() {
     let revoke = pb::LeaseRevokeRequest { id: 1 };
     let _: pb::LeaseRevokeResponse =
         client.call("/etcdserverpb.Lease/LeaseRevoke", &revoke).await.ok();
-    let won: CampaignResponse = waits.answer().await.ok();
+    let won: CampaignResponse = waits.result().await.ok();
     assert_eq!(won.leader.map(|leader| leader.key), Some("e/2".into()));
     assert_eq!(leader(&mut observer).await, Some("b".into()));
     observer.reset();
@@ -101,13 +101,13 @@ async fn leaders_are_observed_until_the_client_leaves() {
 
 /// A lock or an election with the name `k`, which root holds with lease 1 while bob waits with
 /// lease 2.
-struct Line {
+struct WaitQueue {
     member: Member,
     users: Users,
     path: &'static str,
 }
 
-impl Line {
+impl WaitQueue {
     /// Returns also bob's call, once that waits.
     async fn start(member: Member, path: &'static str) -> (Self, Call) {
         let users = Users::enabled(&member).await;
@@ -116,11 +116,11 @@ impl Line {
                 .root("/etcdserverpb.Lease/LeaseGrant", &pb::LeaseGrantRequest { ttl: 600, id })
                 .await;
         }
-        let line = Self { member, users, path };
-        assert_eq!(line.join(&line.users.root, 1).await.answer().await.code, 0);
-        let waiter = line.join(&line.users.bob, 2).await;
-        line.wait_for_watches(1).await;
-        (line, waiter)
+        let queue = Self { member, users, path };
+        assert_eq!(queue.join(&queue.users.root, 1).await.result().await.code, 0);
+        let waiter = queue.join(&queue.users.bob, 2).await;
+        queue.wait_for_watches(1).await;
+        (queue, waiter)
     }
 
     /// Requests the lock or campaigns. Both requests begin with the same fields.
@@ -131,7 +131,7 @@ impl Line {
     }
 
     async fn wait_for_watches(&self, count: usize) {
-        while self.member.machine.watch_streams() < count {
+        while self.member.mock.watch_streams() < count {
             tokio::task::yield_now().await;
         }
     }
@@ -192,20 +192,20 @@ async fn a_waiter_that_has_lost_its_queue_position_does_not_win() {
         [(LOCK, "2 mutex: session is expired"), (CAMPAIGN, "2 election: session is expired")]
     {
         for loss in ["lease", "key", "key created again"] {
-            let (line, waiter) = Line::start(Member::start(), path).await;
-            let next = line.join(&line.users.root, 3).await;
-            line.wait_for_watches(2).await;
+            let (queue, waiter) = WaitQueue::start(Member::start(), path).await;
+            let next = queue.join(&queue.users.root, 3).await;
+            queue.wait_for_watches(2).await;
             match loss {
-                "lease" => line.revoke(2).await,
-                _ => line.delete("k/2").await,
+                "lease" => queue.revoke(2).await,
+                _ => queue.delete("k/2").await,
             }
             if loss == "key created again" {
                 let put = pb::PutRequest { key: "k/2".into(), lease: 2, ..Default::default() };
-                line.users.root(crate::client::PUT, &put).await;
+                queue.users.root(crate::client::PUT, &put).await;
             }
-            line.revoke(1).await;
-            assert_eq!(waiter.answer().await.error(), expired, "{loss}");
-            assert_eq!(next.answer().await.error(), "0 ", "{path}, {loss}");
+            queue.revoke(1).await;
+            assert_eq!(waiter.result().await.error(), expired, "{loss}");
+            assert_eq!(next.result().await.error(), "0 ", "{path}, {loss}");
         }
     }
 }
@@ -216,18 +216,18 @@ async fn waiters_and_observers_outlive_their_tokens() {
         for is_signed in [false, true] {
             let member =
                 if is_signed { member_with_signed_tokens("line") } else { Member::start() };
-            let (line, waiter) = Line::start(member, path).await;
-            let mut observer = line.observe().await;
+            let (queue, waiter) = WaitQueue::start(member, path).await;
+            let mut observer = queue.observe().await;
             if is_signed {
                 // Any change of users and roles outdates signed tokens.
                 let role = pb::AuthRoleAddRequest { name: "new".to_owned() };
-                line.users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
+                queue.users.root("/etcdserverpb.Auth/RoleAdd", &role).await;
             } else {
-                line.expire_token();
+                queue.expire_token();
             }
-            assert_ne!(line.join(&line.users.bob, 3).await.answer().await.code, 0, "a new call");
-            line.revoke(1).await;
-            assert_eq!(waiter.answer().await.error(), "0 ", "{path}, signed: {is_signed}");
+            assert_ne!(queue.join(&queue.users.bob, 3).await.result().await.code, 0, "a new call");
+            queue.revoke(1).await;
+            assert_eq!(waiter.result().await.error(), "0 ", "{path}, signed: {is_signed}");
             assert_eq!(next_leader(&mut observer).await, "k/2");
         }
     }
@@ -236,21 +236,21 @@ async fn waiters_and_observers_outlive_their_tokens() {
 #[tokio::test]
 async fn a_waiter_without_a_valid_token_leaves_the_queue() {
     for path in [LOCK, CAMPAIGN] {
-        for gives_up in [true, false] {
-            let (line, waiter) = Line::start(Member::start(), path).await;
-            let next = line.join(&line.users.root, 3).await;
-            line.wait_for_watches(2).await;
-            if gives_up {
-                line.expire_token();
+        for cancels in [true, false] {
+            let (queue, waiter) = WaitQueue::start(Member::start(), path).await;
+            let next = queue.join(&queue.users.root, 3).await;
+            queue.wait_for_watches(2).await;
+            if cancels {
+                queue.expire_token();
                 waiter.reset();
-                line.wait_for_keys(2).await;
-                line.revoke(1).await;
+                queue.wait_for_keys(2).await;
+                queue.revoke(1).await;
             } else {
-                line.change_password().await;
-                line.revoke(1).await;
-                assert_eq!(waiter.answer().await.code, 2, "{path}");
+                queue.change_password().await;
+                queue.revoke(1).await;
+                assert_eq!(waiter.result().await.code, 2, "{path}");
             }
-            assert_eq!(next.answer().await.error(), "0 ", "{path}");
+            assert_eq!(next.result().await.error(), "0 ", "{path}");
         }
     }
 }
@@ -259,23 +259,24 @@ async fn a_waiter_without_a_valid_token_leaves_the_queue() {
 async fn waiters_and_observers_are_rejected_when_their_user_loses_the_right() {
     for path in [LOCK, CAMPAIGN] {
         for loss in ["user", "role", "password"] {
-            let (line, waiter) = Line::start(Member::start(), path).await;
-            let mut observer = line.observe().await;
+            let (queue, waiter) = WaitQueue::start(Member::start(), path).await;
+            let mut observer = queue.observe().await;
             let name = "bob".to_owned();
             match loss {
                 "user" => {
-                    line.users
+                    queue
+                        .users
                         .root("/etcdserverpb.Auth/UserDelete", &pb::AuthUserDeleteRequest { name })
                         .await;
                 }
                 "role" => {
                     let revoke = pb::AuthUserRevokeRoleRequest { name, role: "keys".to_owned() };
-                    line.users.root("/etcdserverpb.Auth/UserRevokeRole", &revoke).await;
+                    queue.users.root("/etcdserverpb.Auth/UserRevokeRole", &revoke).await;
                 }
-                _ => line.change_password().await,
+                _ => queue.change_password().await,
             }
-            line.revoke(1).await;
-            assert_eq!(waiter.answer().await.code, 2, "{path}, {loss}");
+            queue.revoke(1).await;
+            assert_eq!(waiter.result().await.code, 2, "{path}, {loss}");
             assert_eq!(observer.next_bytes().await.expect_err("refused").code, 2, "{loss}");
         }
     }

@@ -29,7 +29,7 @@ use crate::client::Client;
 pub(crate) struct Member {
     pub(crate) address: SocketAddr,
     pub(crate) state: Arc<State>,
-    pub(crate) machine: Arc<Machine>,
+    pub(crate) mock: Arc<MockBackend>,
     pub(crate) metrics: Arc<Metrics>,
     connections: ConnectionPermit,
     inbox: Arc<Inbox>,
@@ -39,7 +39,7 @@ pub(crate) struct Member {
 }
 
 /// The member's state, and whether it is paused.
-pub(crate) struct Machine {
+pub(crate) struct MockBackend {
     inner: Mutex<Inner>,
     resumed: Condvar,
 }
@@ -61,9 +61,9 @@ struct Inner {
     is_paused: bool,
     /// Whether the deferred work of applied entries is suspended.
     is_idle: bool,
-    refusal: Option<Error>,
+    rejection: Option<Error>,
     /// How many of the next proposals a leader loses.
-    losses: usize,
+    proposals_to_lose: usize,
     /// How long each request is said to have taken in apply.
     apply_time: Duration,
     /// The number of requests that consensus has received, whatever their result.
@@ -111,7 +111,7 @@ impl Member {
 
     fn with_state(limits: Limits, state: State) -> Self {
         let state = Arc::new(state);
-        let machine = Arc::new(Machine::new(Arc::clone(&state)));
+        let mock = Arc::new(MockBackend::new(Arc::clone(&state)));
         state.leader.store(1, std::sync::atomic::Ordering::Relaxed);
         state.term.store(2, std::sync::atomic::Ordering::Relaxed);
         *state.cluster_version.write() = Some("3.7.0".to_owned());
@@ -122,14 +122,14 @@ impl Member {
         let (watch, watches) = sync_channel(QUEUE_MAX);
         let (leader, requests) = tokio::sync::mpsc::channel(LEADER_REQUESTS_MAX);
         let metrics = Arc::new(Metrics::new());
-        let leases = machine.lock().applier.leases();
+        let leases = mock.lock().applier.leases();
         let link = Link {
             consensus,
             consensus_task: rpc::SharedTask::default(),
             apply,
             watch,
             leader,
-            reader: machine.lock().applier.reader(),
+            reader: mock.lock().applier.reader(),
             leases,
             state: Arc::clone(&state),
             limits: Arc::new(limits),
@@ -138,10 +138,10 @@ impl Member {
             activity: Arc::new(rpc::Activity::new(None)),
             settings: None,
         };
-        spawn(&machine, &inbox, move |machine, inbox| machine.consensus(events, &inbox));
-        spawn(&machine, &inbox, move |machine, inbox| machine.commands(&commands, &inbox));
-        spawn(&machine, &inbox, move |machine, inbox| machine.watches(&watches, &inbox));
-        spawn(&machine, &inbox, move |machine, inbox| machine.questions(requests, &inbox));
+        spawn(&mock, &inbox, move |mock, inbox| mock.consensus(events, &inbox));
+        spawn(&mock, &inbox, move |mock, inbox| mock.commands(&commands, &inbox));
+        spawn(&mock, &inbox, move |mock, inbox| mock.watches(&watches, &inbox));
+        spawn(&mock, &inbox, move |mock, inbox| mock.serve_leader_requests(requests, &inbox));
         let connections = ConnectionPermit::default();
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = listener.local_addr().expect("an address");
@@ -164,7 +164,7 @@ impl Member {
         Self {
             address,
             state,
-            machine,
+            mock,
             metrics,
             connections,
             inbox,
@@ -199,10 +199,10 @@ impl Member {
         self.connections.others() - 1
     }
 
-    /// Opens a connection on which each read returns what one write has written, if there is room
-    /// for it. Write again only after there was a response: the member treats the socket as a
+    /// Opens a connection on which each read returns what one write has written, if it fits
+    /// in the buffer. Write again only after a response: the member treats the socket as a
     /// stream, and does not read again after a short read.
-    pub(crate) fn connect_by_records(&self) -> UnixStream {
+    pub(crate) fn connect_seqpacket(&self) -> UnixStream {
         let pair = rustix::net::socketpair(
             AddressFamily::UNIX,
             SocketType::SEQPACKET,
@@ -216,7 +216,7 @@ impl Member {
     }
 
     /// Opens a Unix socket, whose buffers are small.
-    pub(crate) fn connect_by_pair(&self) -> tokio::net::UnixStream {
+    pub(crate) fn connect_unix(&self) -> tokio::net::UnixStream {
         let (local, remote) = socket_pair();
         self.inbox.push(ReactorMessage::Socket(remote, self.connections.clone(), Port::Client));
         local
@@ -224,11 +224,15 @@ impl Member {
 
     /// Opens a connection with TLS for HTTP/2.
     pub(crate) async fn connect_with_tls(&self) -> tls::Stream<tokio::net::UnixStream> {
-        let made = rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
+        let certified_key =
+            rcgen::generate_simple_self_signed(["a".to_owned()]).expect("a certificate");
         let name = format!("front-door-{}-{}.pem", std::process::id(), self.address.port());
         let file = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
-        std::fs::write(&file, made.cert.pem() + &made.signing_key.serialize_pem())
-            .expect("written");
+        std::fs::write(
+            &file,
+            certified_key.cert.pem() + &certified_key.signing_key.serialize_pem(),
+        )
+        .expect("written");
         let mut options = tls::Options::default();
         options.cert = Some(file.clone());
         options.key = Some(file.clone());
@@ -255,7 +259,7 @@ impl Member {
 
     /// Adds a member that has been connected for this many seconds, or is not connected.
     pub(crate) fn add(&self, member: &cluster::Member, connected: Option<u64>) {
-        self.machine.add(member, &self.inbox);
+        self.mock.add(member, &self.inbox);
         let since = connected.and_then(|ago| Instant::now().checked_sub(Duration::from_secs(ago)));
         if let Some(since) = since {
             self.state.active_since.write().insert(member.id, since);
@@ -278,7 +282,7 @@ impl Member {
 
 impl Drop for Member {
     fn drop(&mut self) {
-        self.machine.resume();
+        self.mock.resume();
         self.start_shutdown();
         if let Some(reactor) = self.reactor.take() {
             let ended = reactor.join();
@@ -293,16 +297,16 @@ fn socket_pair() -> (tokio::net::UnixStream, Socket) {
 }
 
 fn spawn(
-    machine: &Arc<Machine>,
+    mock: &Arc<MockBackend>,
     inbox: &Arc<Inbox>,
-    run: impl FnOnce(Arc<Machine>, Arc<Inbox>) + Send + 'static,
+    run: impl FnOnce(Arc<MockBackend>, Arc<Inbox>) + Send + 'static,
 ) {
-    let machine = Arc::clone(machine);
+    let mock = Arc::clone(mock);
     let inbox = Arc::clone(inbox);
-    std::thread::spawn(move || run(machine, inbox));
+    std::thread::spawn(move || run(mock, inbox));
 }
 
-impl Machine {
+impl MockBackend {
     fn new(state: Arc<State>) -> Self {
         let disk = MemDisk::new();
         let (backend, committer) =
@@ -335,8 +339,8 @@ impl Machine {
             index: 0,
             is_paused: false,
             is_idle: false,
-            refusal: None,
-            losses: 0,
+            rejection: None,
+            proposals_to_lose: 0,
             apply_time: Duration::ZERO,
             proposed: 0,
             reads: 0,
@@ -356,7 +360,7 @@ impl Machine {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Stops all responses of consensus until [`Machine::resume`].
+    /// Stops all responses of consensus until [`MockBackend::resume`].
     pub(crate) fn pause(&self) {
         self.lock().is_paused = true;
     }
@@ -373,20 +377,20 @@ impl Machine {
 
     /// Makes consensus reject everything with this error; `None` ends that.
     pub(crate) fn reject(&self, error: Option<Error>) {
-        self.lock().refusal = error;
+        self.lock().rejection = error;
     }
 
     /// Makes consensus report this many of the next proposals as lost.
     pub(crate) fn lose(&self, proposals: usize) {
-        self.lock().losses = proposals;
+        self.lock().proposals_to_lose = proposals;
     }
 
-    pub(crate) fn set_apply_time(&self, took: Duration) {
-        self.lock().apply_time = took;
+    pub(crate) fn set_apply_time(&self, apply_time: Duration) {
+        self.lock().apply_time = apply_time;
     }
 
     /// The number of proposals, and of read indexes, that consensus was asked for.
-    pub(crate) fn asked(&self) -> (usize, usize) {
+    pub(crate) fn request_counts(&self) -> (usize, usize) {
         let inner = self.lock();
         (inner.proposed, inner.reads)
     }
@@ -407,14 +411,14 @@ impl Machine {
                 .resumed
                 .wait_while(inner, |inner| inner.is_paused)
                 .unwrap_or_else(PoisonError::into_inner);
-            let rejection = inner.refusal;
+            let rejection = inner.rejection;
             match (event, rejection) {
                 (Event::Propose(mut proposals), None) => {
                     inner.proposed += proposals.len();
                     inner.batches.push(proposals.len());
-                    if inner.losses > 0 {
-                        let lost = proposals.drain(..inner.losses.min(proposals.len()));
-                        inner.losses -= lost.len();
+                    if inner.proposals_to_lose > 0 {
+                        let lost = proposals.drain(..inner.proposals_to_lose.min(proposals.len()));
+                        inner.proposals_to_lose -= lost.len();
                         inbox
                             .push(ReactorMessage::Lost(lost.map(|proposal| proposal.id).collect()));
                     }
@@ -499,14 +503,19 @@ impl Machine {
         self.lock().transfers.clone()
     }
 
-    fn questions(&self, mut requests: tokio::sync::mpsc::Receiver<AskLeader>, inbox: &Inbox) {
-        let mut held = Vec::new();
+    fn serve_leader_requests(
+        &self,
+        mut requests: tokio::sync::mpsc::Receiver<AskLeader>,
+        inbox: &Inbox,
+    ) {
+        let mut delayed_responses = Vec::new();
         while let Some(AskLeader { token, request, .. }) = requests.blocking_recv() {
             let mut inner = self.lock();
             inner.leader_requests.push(request);
-            held.push(ReactorMessage::Leader { token, result: inner.respond_as_leader(request) });
-            if held.len() >= inner.reversed_responses {
-                held.drain(..).rev().for_each(|response| inbox.push(response));
+            delayed_responses
+                .push(ReactorMessage::Leader { token, result: inner.respond_as_leader(request) });
+            if delayed_responses.len() >= inner.reversed_responses {
+                delayed_responses.drain(..).rev().for_each(|response| inbox.push(response));
             }
         }
     }

@@ -8,7 +8,7 @@ use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::{LeaderAnswer, LeaderRequest, Limits};
 
-use crate::client::{Answer, Client};
+use crate::client::{CallResult, Client};
 use crate::member::Member;
 
 /// A member that leads a cluster of this many started voters, and a client of it. All voters have
@@ -35,29 +35,29 @@ fn learner(id: u64, name: &str) -> cluster::Member {
     cluster::Member { is_learner: true, ..voter(id, name) }
 }
 
-async fn call(client: &Client, method: &str, request: &impl Message) -> Answer {
+async fn call(client: &Client, method: &str, request: &impl Message) -> CallResult {
     client.call(&format!("/etcdserverpb.{method}"), request).await
 }
 
-async fn add(client: &Client, urls: &[&str], is_learner: bool) -> Answer {
+async fn add(client: &Client, urls: &[&str], is_learner: bool) -> CallResult {
     let peer_urls = urls.iter().map(|url| (*url).to_owned()).collect();
     call(client, "Cluster/MemberAdd", &pb::MemberAddRequest { peer_urls, is_learner }).await
 }
 
-async fn remove(client: &Client, id: u64) -> Answer {
+async fn remove(client: &Client, id: u64) -> CallResult {
     call(client, "Cluster/MemberRemove", &pb::MemberRemoveRequest { id }).await
 }
 
-async fn update(client: &Client, id: u64, url: &str) -> Answer {
+async fn update(client: &Client, id: u64, url: &str) -> CallResult {
     let request = pb::MemberUpdateRequest { id, peer_urls: vec![url.to_owned()] };
     call(client, "Cluster/MemberUpdate", &request).await
 }
 
-async fn promote(client: &Client, id: u64) -> Answer {
+async fn promote(client: &Client, id: u64) -> CallResult {
     call(client, "Cluster/MemberPromote", &pb::MemberPromoteRequest { id }).await
 }
 
-async fn move_leader(client: &Client, target_id: u64) -> Answer {
+async fn move_leader(client: &Client, target_id: u64) -> CallResult {
     call(client, "Maintenance/MoveLeader", &pb::MoveLeaderRequest { target_id }).await
 }
 
@@ -199,12 +199,12 @@ async fn without_the_checks_all_is_proposed() {
 async fn a_learner_is_promoted_when_it_is_ready() {
     let (member, client) = cluster_of(1).await;
     member.add(&learner(2, "n2"), None);
-    member.machine.set_learner(Err(Error::LearnerNotReady));
+    member.mock.set_learner(Err(Error::LearnerNotReady));
     assert_eq!(
         promote(&client, 2).await.error(),
         "9 etcdserver: can only promote a learner member which is in sync with leader"
     );
-    member.machine.set_learner(Ok(()));
+    member.mock.set_learner(Ok(()));
     let promoted: pb::MemberPromoteResponse = promote(&client, 2).await.ok();
     assert_eq!(
         show(&promoted.members),
@@ -237,11 +237,11 @@ async fn a_promotion_needs_started_voters() {
 async fn a_promotion_is_forwarded_to_the_leader() {
     let (member, client) = cluster_of(2).await;
     member.state.leader.store(2, Ordering::Relaxed);
-    member.machine.set_leader_response(Ok(LeaderAnswer::Members(vec![voter(5, "n5")])));
+    member.mock.set_leader_response(Ok(LeaderAnswer::Members(vec![voter(5, "n5")])));
     let promoted: pb::MemberPromoteResponse = promote(&client, 5).await.ok();
     assert_eq!(show(&promoted.members), r#"voter "n5" http://127.0.0.1:5"#);
-    assert_eq!(member.machine.leader_requests(), [LeaderRequest::Promote(5)]);
-    member.machine.set_leader_response(Err(Error::MemberNotLearner));
+    assert_eq!(member.mock.leader_requests(), [LeaderRequest::Promote(5)]);
+    member.mock.set_leader_response(Err(Error::MemberNotLearner));
     assert_eq!(
         promote(&client, 5).await.error(),
         "9 etcdserver: can only promote a learner member"
@@ -254,19 +254,19 @@ async fn leases_are_renewed_by_the_leader() {
     member.state.leader.store(2, Ordering::Relaxed);
     let mut stream = client.open("/etcdserverpb.Lease/LeaseKeepAlive", &[]).await;
     for (ttl, expected) in [(Some(5), 5), (None, 0)] {
-        member.machine.set_leader_response(Ok(LeaderAnswer::Renewed(ttl)));
+        member.mock.set_leader_response(Ok(LeaderAnswer::Renewed(ttl)));
         stream.send(&pb::LeaseKeepAliveRequest { id: 3 });
         let renewed: pb::LeaseKeepAliveResponse = stream.next().await.expect("an answer");
         assert_eq!((renewed.id, renewed.ttl), (3, expected));
         let header = renewed.header.expect("a header");
         assert_eq!((header.member_id, header.revision), (1, 1));
     }
-    assert_eq!(member.machine.leader_requests(), [LeaderRequest::LeaseRenew(3); 2]);
-    member.machine.set_leader_response(Err(Error::NoLeader));
+    assert_eq!(member.mock.leader_requests(), [LeaderRequest::LeaseRenew(3); 2]);
+    member.mock.set_leader_response(Err(Error::NoLeader));
     stream.send(&pb::LeaseKeepAliveRequest { id: 3 });
     let end = stream.next::<pb::LeaseKeepAliveResponse>().await.expect_err("the end");
     assert_eq!((end.code, end.message.as_str()), (14, "etcdserver: no leader"));
-    assert_eq!(member.machine.asked(), (0, 0));
+    assert_eq!(member.mock.request_counts(), (0, 0));
 }
 
 #[tokio::test]
@@ -275,16 +275,16 @@ async fn the_leader_knows_how_long_leases_live() {
     member.state.leader.store(2, Ordering::Relaxed);
     let request = pb::LeaseTimeToLiveRequest { id: 3, keys: true };
     let lease = apply::LeaseTtl { ttl: 4, granted_ttl: 9, keys: vec!["k".into()] };
-    member.machine.set_leader_response(Ok(LeaderAnswer::LeaseTtl(Some(lease))));
+    member.mock.set_leader_response(Ok(LeaderAnswer::LeaseTtl(Some(lease))));
     let found: pb::LeaseTimeToLiveResponse =
         call(&client, "Lease/LeaseTimeToLive", &request).await.ok();
     assert_eq!((found.id, found.ttl, found.granted_ttl, found.keys.len()), (3, 4, 9, 1));
-    member.machine.set_leader_response(Ok(LeaderAnswer::LeaseTtl(None)));
+    member.mock.set_leader_response(Ok(LeaderAnswer::LeaseTtl(None)));
     let none: pb::LeaseTimeToLiveResponse =
         call(&client, "Lease/LeaseTimeToLive", &request).await.ok();
     assert_eq!((none.ttl, none.granted_ttl), (-1, 0));
     let requested = LeaderRequest::LeaseTimeToLive { id: 3, keys: true };
-    assert_eq!(member.machine.leader_requests(), [requested; 2]);
+    assert_eq!(member.mock.leader_requests(), [requested; 2]);
 }
 
 #[tokio::test]
@@ -296,7 +296,7 @@ async fn leadership_is_moved_to_a_voter() {
     assert_eq!(move_leader(&client, 9).await.error(), bad);
     let moving = move_leader(&client, 2);
     let moved = async {
-        while member.machine.transfers() != [2] {
+        while member.mock.transfers() != [2] {
             tokio::task::yield_now().await;
         }
         member.state.leader.store(2, Ordering::Relaxed);

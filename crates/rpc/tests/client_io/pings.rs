@@ -26,7 +26,7 @@ fn ping_and_put(stream: u32) -> Vec<u8> {
 
 /// Opens a connection after the exchange of settings. Each read returns one write.
 fn open(member: &Member) -> UnixStream {
-    let mut socket = member.connect_by_records();
+    let mut socket = member.connect_seqpacket();
     socket.write_all(PREFACE).expect("open");
     let mut bytes = Vec::new();
     while !kinds(&bytes).contains(&(SETTINGS, ACK)) {
@@ -79,12 +79,12 @@ fn a_ping_is_answered_with_the_request_beside_it() {
 fn a_ping_is_answered_though_the_request_beside_it_waits() {
     let member = Member::start();
     let mut socket = open(&member);
-    member.machine.pause();
+    member.mock.pause();
     socket.write_all(&ping_and_put(1)).expect("open");
     let mut bytes = Vec::new();
     read(&mut socket, &mut bytes);
     assert_eq!(kinds(&bytes), [(PING, ACK)]);
-    member.machine.resume();
+    member.mock.resume();
     while !kinds(&bytes).iter().any(|kind| kind.0 == HEADERS) {
         read(&mut socket, &mut bytes);
     }

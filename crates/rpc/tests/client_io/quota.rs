@@ -43,13 +43,13 @@ async fn full_member(stage: Stage, disk_timeout: Duration) -> (Member, Client) {
     });
     match stage {
         Stage::ClientIo => member.state.db_size.store(1000, Ordering::Relaxed),
-        Stage::Apply => member.machine.set_quota(1),
+        Stage::Apply => member.mock.set_quota(1),
     }
     let client = Client::connect(member.address).await;
     (member, client)
 }
 
-async fn begin(client: &Client, path: &str, request: Bytes) -> Call {
+async fn start_call(client: &Client, path: &str, request: Bytes) -> Call {
     let mut call = client.open(path, &[]).await;
     call.send_bytes(request, true);
     call
@@ -69,12 +69,12 @@ async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
     for stage in [Stage::ClientIo, Stage::Apply] {
         for (path, request) in writes() {
             let (member, client) = full_member(stage, NEVER).await;
-            let call = begin(&client, path, request).await;
+            let call = start_call(&client, path, request).await;
             catch_up(&client).await;
             assert_eq!(sum(&member, REJECTED), 0.0, "{stage:?} {path}");
 
             member.state.alarms.write().push(apply::Alarm { member_id: 1, alarm: 1 });
-            assert_eq!(call.answer().await.error(), FULL, "{stage:?} {path}");
+            assert_eq!(call.result().await.error(), FULL, "{stage:?} {path}");
             // No call has waited for the proposal of the alarm, so it must not stay pending.
             settle(&member).await;
             assert_eq!(sum(&member, REJECTED), 1.0, "{stage:?} {path}");
@@ -86,7 +86,7 @@ async fn a_client_gets_its_error_only_when_the_alarm_is_raised() {
 async fn a_full_backend_raises_the_alarm() {
     let (_member, client) = full_member(Stage::ClientIo, NEVER).await;
     let [(path, request), ..] = writes();
-    let _call = begin(&client, path, request).await;
+    let _call = start_call(&client, path, request).await;
     catch_up(&client).await;
     let list = pb::AlarmRequest::default();
     let response: pb::AlarmResponse =
@@ -98,14 +98,14 @@ async fn a_full_backend_raises_the_alarm() {
 async fn the_error_is_the_same_if_the_alarm_does_not_come() {
     let [(path, request), ..] = writes();
     let (_member, client) = full_member(Stage::ClientIo, Duration::from_millis(1)).await;
-    assert_eq!(begin(&client, path, request.clone()).await.answer().await.error(), FULL);
+    assert_eq!(start_call(&client, path, request.clone()).await.result().await.error(), FULL);
 
     for stage in [Stage::ClientIo, Stage::Apply] {
         let (member, client) = full_member(stage, NEVER).await;
-        let call = begin(&client, path, request.clone()).await;
+        let call = start_call(&client, path, request.clone()).await;
         catch_up(&client).await;
         member.state.leader.store(0, Ordering::Relaxed);
-        assert_eq!(call.answer().await.error(), FULL, "{stage:?}");
+        assert_eq!(call.result().await.error(), FULL, "{stage:?}");
     }
 }
 
@@ -128,8 +128,8 @@ async fn count_keys(client: &Client) -> i64 {
 #[tokio::test]
 async fn writes_at_once_get_the_responses_that_they_would_get_one_after_the_other() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_prefix_quota("t/* keys=3");
-    member.machine.pause();
+    member.mock.set_prefix_quota("t/* keys=3");
+    member.mock.pause();
     let mut calls = Vec::new();
     for number in 0..60 {
         let put = put_of(format!("t/a/{}", number % 6));
@@ -137,17 +137,17 @@ async fn writes_at_once_get_the_responses_that_they_would_get_one_after_the_othe
             let request = Some(pb::request_op::Request::RequestPut(put));
             let ops = vec![pb::RequestOp { request }];
             let txn = pb::TxnRequest { success: ops.clone(), failure: ops, compare: Vec::new() };
-            begin(&client, TXN, frame(&txn)).await
+            start_call(&client, TXN, frame(&txn)).await
         } else {
-            begin(&client, PUT, frame(&put)).await
+            start_call(&client, PUT, frame(&put)).await
         };
         calls.push(call);
         assert_eq!(count_keys(&client).await, 0);
     }
-    member.machine.resume();
+    member.mock.resume();
     for (number, call) in calls.into_iter().enumerate() {
         let expected = if number % 6 < 3 { "0 " } else { FULL };
-        assert_eq!(call.answer().await.error(), expected, "{number}");
+        assert_eq!(call.result().await.error(), expected, "{number}");
     }
     settle(&member).await;
 }
@@ -156,79 +156,79 @@ async fn writes_at_once_get_the_responses_that_they_would_get_one_after_the_othe
 /// Returns the calls of the latter.
 async fn copy_behind(member: &Member, client: &Client, first: &pb::PutRequest) -> Vec<Call> {
     assert_eq!(client.call(PUT, &put_of("t/1".to_owned())).await.code, 0);
-    member.machine.pause();
-    let first = begin(client, PUT, frame(first)).await;
+    member.mock.pause();
+    let first = start_call(client, PUT, frame(first)).await;
     assert_eq!(count_keys(client).await, 1);
     let copy = pb::PutRequest { ignore_value: true, prev_kv: true, ..put_of("t/1".to_owned()) };
     let mut calls = Vec::new();
     for _ in 0..20 {
-        calls.push(begin(client, PUT, frame(&copy)).await);
+        calls.push(start_call(client, PUT, frame(&copy)).await);
         assert_eq!(count_keys(client).await, 1);
     }
-    member.machine.resume();
-    assert_eq!(first.answer().await.code, 0);
+    member.mock.resume();
+    assert_eq!(first.result().await.code, 0);
     calls
 }
 
 #[tokio::test]
 async fn pinned_puts_run_once_and_get_the_responses_of_puts() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_prefix_quota("t/ written=100kB/24h");
+    member.mock.set_prefix_quota("t/ written=100kB/24h");
     let calls = copy_behind(&member, &client, &put_of("t/1".to_owned())).await;
     for (version, call) in (2..).zip(calls) {
-        let response: pb::PutResponse = call.answer().await.ok();
+        let response: pb::PutResponse = call.result().await.ok();
         assert_eq!(response.prev_kv.expect("the key exists").version, version);
         assert_eq!(response.header.expect("a header").revision, version + 2);
     }
     settle(&member).await;
-    assert_eq!(member.machine.asked().0, 2 + 20);
+    assert_eq!(member.mock.request_counts().0, 2 + 20);
 }
 
 #[tokio::test]
 async fn pinned_puts_whose_value_has_grown_are_checked_again() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_prefix_quota("t/ written=100kB/24h");
+    member.mock.set_prefix_quota("t/ written=100kB/24h");
     let large = pb::PutRequest { value: vec![0; 30_000].into(), ..put_of("t/1".to_owned()) };
     for (version, call) in (2..).zip(copy_behind(&member, &client, &large).await) {
-        let before = call.answer().await.ok::<pb::PutResponse>().prev_kv.expect("the key exists");
+        let before = call.result().await.ok::<pb::PutResponse>().prev_kv.expect("the key exists");
         assert_eq!((before.version, before.value.len()), (version, 30_000));
     }
     settle(&member).await;
     // All twenty were proposed without waiting, had no effect, and were proposed again.
-    assert_eq!(member.machine.asked().0, 2 + 20 + 20);
+    assert_eq!(member.mock.request_counts().0, 2 + 20 + 20);
 }
 
 #[tokio::test]
 async fn a_transaction_is_never_pinned() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_prefix_quota("t/ written=100MB/24h");
-    member.machine.pause();
-    let first = begin(&client, PUT, frame(&put_of("t/1".to_owned()))).await;
+    member.mock.set_prefix_quota("t/ written=100MB/24h");
+    member.mock.pause();
+    let first = start_call(&client, PUT, frame(&put_of("t/1".to_owned()))).await;
     assert_eq!(count_keys(&client).await, 0);
     let copy = pb::PutRequest { ignore_value: true, ..put_of("t/1".to_owned()) };
     let request = Some(pb::request_op::Request::RequestPut(copy));
     let txn = pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() };
-    let second = begin(&client, TXN, frame(&txn)).await;
+    let second = start_call(&client, TXN, frame(&txn)).await;
     assert_eq!(count_keys(&client).await, 0);
-    member.machine.resume();
-    assert_eq!(first.answer().await.code, 0);
-    assert!(second.answer().await.ok::<pb::TxnResponse>().succeeded);
+    member.mock.resume();
+    assert_eq!(first.result().await.code, 0);
+    assert!(second.result().await.ok::<pb::TxnResponse>().succeeded);
     settle(&member).await;
     // The key has changed, so a pinned request would have been proposed twice.
-    assert_eq!(member.machine.asked().0, 2);
+    assert_eq!(member.mock.request_counts().0, 2);
 }
 
 #[tokio::test]
 async fn a_write_that_has_timed_out_keeps_its_reservation() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_prefix_quota("t/* keys=1");
-    member.machine.pause();
+    member.mock.set_prefix_quota("t/* keys=1");
+    member.mock.pause();
     let first = frame(&put_of("t/a/1".to_owned()));
     assert_ne!(client.call_with(PUT, &[("grpc-timeout", "20m")], first).await.code, 0);
-    let second = begin(&client, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    let second = start_call(&client, PUT, frame(&put_of("t/a/2".to_owned()))).await;
     assert_eq!(count_keys(&client).await, 0);
-    member.machine.resume();
-    second.answer().await;
+    member.mock.resume();
+    second.result().await;
     assert_eq!(count_keys(&client).await, 1);
 }
 
@@ -240,12 +240,12 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
         drain_timeout: Duration::ZERO,
         ..Limits::default()
     });
-    let deaf = Client::connect(member.address).await;
+    let non_reading = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
     let large = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("k".to_owned()) };
     assert_eq!(other.call(PUT, &large).await.code, 0);
-    member.machine.set_prefix_quota("t/* keys=1");
-    member.machine.pause();
+    member.mock.set_prefix_quota("t/* keys=1");
+    member.mock.pause();
 
     // This cluster has no version, so a nested transaction is prepared. It waits for a read index
     // with its quota reservation.
@@ -255,18 +255,18 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
     };
     let inner = around(pb::request_op::Request::RequestPut(put_of("t/a/1".to_owned())));
     let nested = around(pb::request_op::Request::RequestTxn(inner));
-    let _prepared = begin(&deaf, TXN, frame(&nested)).await;
-    assert_eq!(count_keys(&deaf).await, 0);
+    let _prepared = start_call(&non_reading, TXN, frame(&nested)).await;
+    assert_eq!(count_keys(&non_reading).await, 0);
     // This response leaves the connection no capacity for another.
     let range = pb::RangeRequest { serializable: true, ..get() };
-    let mut unread = begin(&deaf, RANGE, frame(&range)).await;
+    let mut unread = start_call(&non_reading, RANGE, frame(&range)).await;
     unread.head().await;
 
-    let held = begin(&other, PUT, frame(&put_of("t/a/2".to_owned()))).await;
+    let held = start_call(&other, PUT, frame(&put_of("t/a/2".to_owned()))).await;
     assert_eq!(count_keys(&other).await, 0);
-    member.machine.resume();
-    assert_eq!(held.answer().await.error(), FULL);
-    assert_ne!(member.machine.asked().1, 0, "the transaction was prepared");
+    member.mock.resume();
+    assert_eq!(held.result().await.error(), FULL);
+    assert_ne!(member.mock.request_counts().1, 0, "the transaction was prepared");
 }
 
 #[tokio::test]
@@ -275,7 +275,7 @@ async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
         Limits { quota_bytes: 1 << 20, drain_timeout: Duration::ZERO, ..Limits::default() };
     let member = Member::with_limits(limits);
     let client = Client::connect(member.address).await;
-    member.machine.set_prefix_quota("t/* keys=1");
+    member.mock.set_prefix_quota("t/* keys=1");
     assert_eq!(client.call(PUT, &put_of("t/a/1".to_owned())).await.code, 0);
     let put = pb::PutRequest { value: vec![0; 1 << 20].into(), ..put_of("t/a/2".to_owned()) };
     assert_eq!(client.call(PUT, &put).await.error(), FULL);
@@ -293,15 +293,15 @@ async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
 async fn a_stop_without_a_leader_ends_the_writes_that_wait_for_their_prefix() {
     let member = Member::with_limits(Limits::default());
     let client = Client::connect(member.address).await;
-    member.machine.set_prefix_quota("t/* keys=1");
+    member.mock.set_prefix_quota("t/* keys=1");
     member.state.leader.store(0, Ordering::Relaxed);
     let mut calls = Vec::new();
     for number in 0..3 {
-        calls.push(begin(&client, PUT, frame(&put_of(format!("t/a/{number}")))).await);
+        calls.push(start_call(&client, PUT, frame(&put_of(format!("t/a/{number}")))).await);
         assert_eq!(count_keys(&client).await, 0);
     }
     member.start_shutdown();
     for call in calls {
-        assert_eq!(call.answer().await.error(), "14 etcdserver: server stopped");
+        assert_eq!(call.result().await.error(), "14 etcdserver: server stopped");
     }
 }

@@ -70,7 +70,7 @@ async fn lists_that_are_cancelled_leave_their_memory_to_others() {
         first.reset();
         let mut lists = tokio::task::JoinSet::new();
         for _ in 0..6 {
-            lists.spawn(send_request(&member).await.answer());
+            lists.spawn(send_request(&member).await.result());
         }
         for response in lists.join_all().await {
             assert_eq!(response.ok::<pb::RangeResponse>().kvs.len(), shape.0);
@@ -86,10 +86,7 @@ async fn a_list_that_can_never_fit_is_rejected_with_advice() {
         assert!(error.starts_with("8 the response is larger than 8388608 bytes"), "{error}");
         assert!(error.contains("read the range in pages"), "{error}");
         // This page is larger than the memory, and so is served alone.
-        let http_response = pb::RangeRequest { limit: 2 * rows as i64, ..list() };
-        assert_eq!(
-            client.call(RANGE, &http_response).await.ok::<pb::RangeResponse>().kvs.len(),
-            2 * rows
-        );
+        let page = pb::RangeRequest { limit: 2 * rows as i64, ..list() };
+        assert_eq!(client.call(RANGE, &page).await.ok::<pb::RangeResponse>().kvs.len(), 2 * rows);
     }
 }

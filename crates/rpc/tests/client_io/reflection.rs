@@ -1,6 +1,6 @@
 use api::reflectionpb as pb;
-use pb::server_reflection_request::MessageRequest as Question;
-use pb::server_reflection_response::MessageResponse as Answer;
+use pb::server_reflection_request::MessageRequest;
+use pb::server_reflection_response::MessageResponse;
 use rpc::Limits;
 
 use crate::client::{Call, Client, End};
@@ -15,7 +15,7 @@ fn member() -> Member {
 }
 
 /// Sends a request, and returns the response as text, with names instead of file descriptors.
-async fn send_request(call: &mut Call, query: Question) -> String {
+async fn send_request(call: &mut Call, query: MessageRequest) -> String {
     let request =
         pb::ServerReflectionRequest { host: "here".to_owned(), message_request: Some(query) };
     call.send(&request);
@@ -23,15 +23,17 @@ async fn send_request(call: &mut Call, query: Question) -> String {
     assert_eq!(response.valid_host, "here");
     assert_eq!(response.original_request, Some(request));
     match response.message_response.expect("an answer") {
-        Answer::ListServicesResponse(list) => {
+        MessageResponse::ListServicesResponse(list) => {
             let names = list.service.into_iter().map(|service| service.name);
             names.collect::<Vec<_>>().join(" ")
         }
-        Answer::AllExtensionNumbersResponse(all) => {
+        MessageResponse::AllExtensionNumbersResponse(all) => {
             format!("{} {:?}", all.base_type_name, all.extension_number)
         }
-        Answer::ErrorResponse(error) => format!("{} {}", error.error_code, error.error_message),
-        Answer::FileDescriptorResponse(files) => {
+        MessageResponse::ErrorResponse(error) => {
+            format!("{} {}", error.error_code, error.error_message)
+        }
+        MessageResponse::FileDescriptorResponse(files) => {
             let names = files.file_descriptor_proto.iter().map(|file| file_name(file));
             names.collect::<Vec<_>>().join(" ")
         }
@@ -51,12 +53,12 @@ async fn the_server_describes_its_services() {
     for path in [V1, V1_ALPHA] {
         let mut call = client.open(path, &[]).await;
         assert_eq!(
-            send_request(&mut call, Question::ListServices(String::new())).await,
+            send_request(&mut call, MessageRequest::ListServices(String::new())).await,
             "etcdserverpb.Auth etcdserverpb.Cluster etcdserverpb.KV etcdserverpb.Lease \
              etcdserverpb.Maintenance etcdserverpb.Watch grpc.health.v1.Health \
              grpc.reflection.v1.ServerReflection v3electionpb.Election v3lockpb.Lock"
         );
-        let symbol = |name: &str| Question::FileContainingSymbol(name.to_owned());
+        let symbol = |name: &str| MessageRequest::FileContainingSymbol(name.to_owned());
         let of_put = send_request(&mut call, symbol("etcdserverpb.KV.Put")).await;
         assert!(of_put.starts_with("rpc.proto ") && of_put.contains("kv.proto"), "{of_put}");
         // Files that the client already has are not sent again, except for the one that it
@@ -65,20 +67,20 @@ async fn the_server_describes_its_services() {
         assert_eq!(send_request(&mut call, symbol("mvccpb.Event.PUT")).await, "kv.proto");
         assert_eq!(send_request(&mut call, symbol("etcdserverpb.KV.Nope")).await, "5 not found");
         assert_eq!(
-            send_request(&mut call, Question::FileByFilename("kv.proto".to_owned())).await,
+            send_request(&mut call, MessageRequest::FileByFilename("kv.proto".to_owned())).await,
             "kv.proto"
         );
         assert_eq!(
-            send_request(&mut call, Question::FileByFilename("nope".to_owned())).await,
+            send_request(&mut call, MessageRequest::FileByFilename("nope".to_owned())).await,
             "5 not found"
         );
         let options = "google.protobuf.MethodOptions".to_owned();
-        let all = Question::AllExtensionNumbersOfType(options.clone());
+        let all = MessageRequest::AllExtensionNumbersOfType(options.clone());
         assert_eq!(send_request(&mut call, all).await, "google.protobuf.MethodOptions [72295728]");
         let extension = |extension_number| {
             let containing_type = options.clone();
             let of = pb::ExtensionRequest { containing_type, extension_number };
-            Question::FileContainingExtension(of)
+            MessageRequest::FileContainingExtension(of)
         };
         assert_eq!(
             send_request(&mut call, extension(72_295_728)).await,
@@ -104,7 +106,7 @@ async fn a_stream_with_too_many_unread_responses_is_ended() {
     let member = member();
     let client = Client::connect(member.address).await;
     let mut call = client.open(V1, &[]).await;
-    let query = Question::FileContainingSymbol("etcdserverpb.KV".to_owned());
+    let query = MessageRequest::FileContainingSymbol("etcdserverpb.KV".to_owned());
     let request = pb::ServerReflectionRequest { host: String::new(), message_request: Some(query) };
     for _ in 0..10_000 {
         call.send(&request);
@@ -112,7 +114,7 @@ async fn a_stream_with_too_many_unread_responses_is_ended() {
     let other = Client::connect(member.address).await;
     let mut of_other = other.open(V1, &[]).await;
     assert!(
-        send_request(&mut of_other, Question::ListServices(String::new()))
+        send_request(&mut of_other, MessageRequest::ListServices(String::new()))
             .await
             .contains("etcdserverpb.KV")
     );

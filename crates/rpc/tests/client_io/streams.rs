@@ -320,7 +320,7 @@ async fn a_burst_of_keep_alives_overflows_no_queue() {
     for leader in [1, 2] {
         let (member, client) = Member::start_with_client().await;
         member.state.leader.store(leader, Ordering::Relaxed);
-        member.machine.set_leader_response(Ok(rpc::LeaderAnswer::Renewed(None)));
+        member.mock.set_leader_response(Ok(rpc::LeaderAnswer::Renewed(None)));
         let mut keep_alives = client.open(KEEP_ALIVE, &[]).await;
         let burst = (0..LEASES).flat_map(|id| frame(&pb::LeaseKeepAliveRequest { id }));
         keep_alives.send_bytes(burst.collect(), true);
@@ -486,7 +486,7 @@ async fn streams_that_need_a_leader_end_without_one() {
     assert_eq!(next(&mut needs).await, "end 14 etcdserver: no leader");
     waits.send(&cancel(0));
     assert_eq!(next(&mut waits).await, "0@1 canceled");
-    let rejected = client.open(WATCH, &[("hasleader", "true")]).await.answer().await;
+    let rejected = client.open(WATCH, &[("hasleader", "true")]).await.result().await;
     assert_eq!(rejected.error(), "14 etcdserver: no leader");
 }
 
@@ -495,7 +495,7 @@ async fn a_shutdown_ends_streams_and_lets_calls_finish() {
     let member = Member::with_limits(rpc::Limits::default());
     let client = Client::connect(member.address).await;
     let mut watch = watch_a(&client).await;
-    member.machine.pause();
+    member.mock.pause();
     let waiting = {
         let client = client.clone();
         tokio::spawn(async move { put(&client, "a", "1").await })
@@ -507,7 +507,7 @@ async fn a_shutdown_ends_streams_and_lets_calls_finish() {
     assert_eq!(next(&mut watch).await, "0@1 canceled");
     member.start_shutdown();
     assert_eq!(next(&mut watch).await, "end 14 etcdserver: server stopped");
-    member.machine.resume();
+    member.mock.resume();
     assert_eq!(waiting.await.expect("no panic"), 2);
     drop(client);
     member.join();

@@ -54,7 +54,7 @@ async fn a_key_is_put_read_and_deleted() {
 
     let response: pb::RangeResponse = client.call(RANGE, &get("a")).await.ok();
     assert_eq!((response.kvs.len(), response.count), (0, 0));
-    assert_eq!(member.machine.asked(), (3, 2));
+    assert_eq!(member.mock.request_counts(), (3, 2));
 }
 
 #[tokio::test]
@@ -65,7 +65,7 @@ async fn a_serializable_read_bypasses_consensus() {
     read.serializable = true;
     let response: pb::RangeResponse = client.call(RANGE, &read).await.ok();
     assert_eq!(show(&response.kvs), "a=1@2");
-    assert_eq!(member.machine.asked(), (1, 0));
+    assert_eq!(member.mock.request_counts(), (1, 0));
 }
 
 #[tokio::test]
@@ -201,12 +201,12 @@ async fn a_transaction_that_reads_makes_no_proposal() {
         ..Default::default()
     };
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
-    assert_eq!(member.machine.asked(), (0, 1));
+    assert_eq!(member.mock.request_counts(), (0, 1));
     read.serializable = true;
     txn.success = vec![op(Request::RequestRange(read))];
     let _: pb::TxnResponse = client.call(TXN, &txn).await.ok();
     let _: pb::TxnResponse = client.call(TXN, &pb::TxnRequest::default()).await.ok();
-    assert_eq!(member.machine.asked(), (0, 1));
+    assert_eq!(member.mock.request_counts(), (0, 1));
 }
 
 #[tokio::test]
@@ -237,12 +237,12 @@ async fn leases() {
         client.call("/etcdserverpb.Lease/LeaseGrant", &grant(0, 100)).await.ok();
     assert!(response.id > 0 && response.ttl == 100, "{response:?}");
     let id = response.id;
-    let taken = client.call("/etcdserverpb.Lease/LeaseGrant", &grant(id, 100)).await;
-    assert_eq!(taken.error(), "9 etcdserver: lease already exists");
-    let (proposals, _) = member.machine.asked();
+    let duplicate = client.call("/etcdserverpb.Lease/LeaseGrant", &grant(id, 100)).await;
+    assert_eq!(duplicate.error(), "9 etcdserver: lease already exists");
+    let (proposals, _) = member.mock.request_counts();
     let long = client.call("/etcdserverpb.Lease/LeaseGrant", &grant(5, 9_000_000_001)).await;
     assert_eq!(long.error(), "11 etcdserver: too large lease TTL");
-    assert_eq!(member.machine.asked().0, proposals + 1, "etcd proposes it all the same");
+    assert_eq!(member.mock.request_counts().0, proposals + 1, "etcd proposes it all the same");
 
     let mut attached = put("a", "1");
     attached.lease = id;
@@ -283,7 +283,7 @@ async fn members_status_and_hashes() {
         assert_eq!(response.members, std::slice::from_ref(&one));
         assert_eq!(response.header.map(|header| header.revision), Some(0));
     }
-    assert_eq!(member.machine.asked(), (0, 1));
+    assert_eq!(member.mock.request_counts(), (0, 1));
 
     let response: pb::StatusResponse =
         client.call("/etcdserverpb.Maintenance/Status", &pb::StatusRequest::default()).await.ok();
@@ -380,13 +380,13 @@ async fn invalid_requests_are_not_forwarded() {
         error("/etcdserverpb.Lease/LeaseRevoke", &|| vec![0xff; 3]).await,
         "13 grpc: error unmarshalling request: proto: cannot parse invalid wire-format data"
     );
-    assert_eq!(member.machine.asked(), (0, 0));
+    assert_eq!(member.mock.request_counts(), (0, 0));
 }
 
 #[tokio::test]
 async fn no_more_is_applied_than_committed() {
     let (member, client) = Member::start_with_client().await;
-    member.machine.set_idle(true);
+    member.mock.set_idle(true);
     member.state.committed.store(6, Ordering::Relaxed);
     // The thread that applies entries has published its progress first.
     member.state.applied.store(7, Ordering::Relaxed);

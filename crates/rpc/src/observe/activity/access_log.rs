@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn rejected_changes_of_settings_are_brief_and_limited() {
+    fn rejected_changes_of_settings_are_truncated_and_limited() {
         let log = AccessLog::default();
         let mut lines = Lines::default();
         let names = vec!["\0".repeat(2000); 100];

@@ -40,17 +40,17 @@ mod tests {
         let now = Instant::now() + Duration::from_secs(1);
         let millis = Duration::from_millis;
         for limit in [0, 1, 8, 50] {
-            let quick = FastCalls::new(now, millis(limit));
+            let fast_calls = FastCalls::new(now, millis(limit));
             for (waited, processing_time) in
                 (0..60).flat_map(|item| (0..60).map(move |processing_time| (item, processing_time)))
             {
-                let is_quick = quick.contains(now - millis(waited), millis(processing_time));
+                let is_fast = fast_calls.contains(now - millis(waited), millis(processing_time));
                 assert!(
-                    !is_quick || waited + processing_time < limit,
+                    !is_fast || waited + processing_time < limit,
                     "{waited} + {processing_time} of {limit}"
                 );
                 assert!(
-                    is_quick || 8 * (waited + processing_time) >= limit,
+                    is_fast || 8 * (waited + processing_time) >= limit,
                     "{waited} + {processing_time} of {limit}"
                 );
             }

@@ -123,20 +123,20 @@ mod tests {
     fn an_hour_long_flood_uses_little_space_and_is_fully_counted() {
         let start = Instant::now();
         let class = RateLimitClass::AnonymousFailure;
-        let mut budget = RateLimiter::new(start);
+        let mut limiter = RateLimiter::new(start);
         let mut lines = 0;
         let mut summaries = Vec::new();
         for tenth in 0..36_000 {
             let now = start + Duration::from_millis(100 * tenth);
-            if budget.has_capacity(class, now) {
-                budget.charge(class, 1000, now);
+            if limiter.has_capacity(class, now) {
+                limiter.charge(class, 1000, now);
                 lines += 1;
             } else {
                 let host = tenth.to_string();
                 let result = Code::PermissionDenied;
                 let method = "KV/Put";
                 let is_outcome_unknown = false;
-                budget.count_suppressed(RequestKind {
+                limiter.count_suppressed(RequestKind {
                     method,
                     host,
                     user: None,
@@ -144,10 +144,10 @@ mod tests {
                     is_outcome_unknown,
                 });
             }
-            summaries.extend(budget.take_suppressed_if_due(now));
-            assert!(budget.has_capacity(RateLimitClass::UserFailure, now));
+            summaries.extend(limiter.take_suppressed_if_due(now));
+            assert!(limiter.has_capacity(RateLimitClass::UserFailure, now));
         }
-        summaries.extend(budget.take_suppressed(start + Duration::from_secs(3600)));
+        summaries.extend(limiter.take_suppressed(start + Duration::from_secs(3600)));
         assert_eq!(lines, u64::from(BURST_BYTES + 32 * 3600).div_ceil(1000));
         assert_eq!(lines + summaries.iter().map(|item| item.total).sum::<u64>(), 36_000);
         assert!((60..70).contains(&summaries.len()), "{}", summaries.len());

@@ -155,8 +155,12 @@ mod tests {
     fn a_prefix_that_takes_all_that_it_can_leaves_another_a_twentieth() {
         for limit in [16 << 20, 256 << 20] {
             let take = |others: usize| {
-                let mut own = (0..limit).step_by(CALL_OVERHEAD_BYTES);
-                own.find(|own| others + own + CALL_OVERHEAD_BYTES > memory_max(limit, *own))
+                let mut queued_bytes = (0..limit).step_by(CALL_OVERHEAD_BYTES);
+                queued_bytes
+                    .find(|queued_bytes| {
+                        others + queued_bytes + CALL_OVERHEAD_BYTES
+                            > memory_max(limit, *queued_bytes)
+                    })
                     .expect("a limit")
             };
             let first = take(0);

@@ -126,7 +126,7 @@ fn a_key_that_is_cut_is_identified_by_its_hash() {
 }
 
 /// The bytes of a transaction whose operations have any number of requests, of any kinds.
-fn odd_txn() -> impl Strategy<Value = Vec<u8>> {
+fn any_raw_txn() -> impl Strategy<Value = Vec<u8>> {
     fn message(fields: Vec<(u8, Vec<u8>)>) -> Vec<u8> {
         let mut out = Vec::new();
         for (number, bytes) in fields {
@@ -170,7 +170,7 @@ fn no_recorded_field_is_a_value_or_a_password() {
 
 proptest! {
     #[test]
-    fn the_writes_of_a_transaction_are_those_that_protobuf_keeps(txn in odd_txn()) {
+    fn the_writes_of_a_transaction_are_those_that_protobuf_keeps(txn in any_raw_txn()) {
         let writes = count_writes(&pb::TxnRequest::decode(&txn[..]).expect("valid"));
         prop_assert_eq!(fields::is_write(Rpc::KvTxn, &txn), writes > 0);
         prop_assert_eq!(written(|line| line.requested(&txn)).matches("KV/").count(), writes);
@@ -195,9 +195,9 @@ proptest! {
         let op = Some(api::internal::OpRef::Put(&request));
         let entry = api::internal::InternalRequestRef { id: 7, username: b"ann", auth_revision: 1, op };
         let mut out = String::new();
-        let mut quick = Line::start(&mut out, "", "KV/Put");
-        quick.put(fields::operation_of_entry(&api::wire::Encode::encode_to_vec(&entry)), revision);
-        quick.end();
+        let mut fast_line = Line::start(&mut out, "", "KV/Put");
+        fast_line.put(fields::operation_of_entry(&api::wire::Encode::encode_to_vec(&entry)), revision);
+        fast_line.end();
         prop_assert_eq!(out, line(Rpc::KvPut, &request, Some(&response)));
     }
 
@@ -227,12 +227,12 @@ proptest! {
             request.extend(bytes);
         }
         request.extend(&rest);
-        let brief = written(|line| {
+        let truncated = written(|line| {
             line.enable_truncation();
             line.request(METHODS[method].rpc, &request);
             line.requested(&request);
         });
-        prop_assert!(serde_json::from_str::<Value>(&brief).is_ok(), "{brief}");
+        prop_assert!(serde_json::from_str::<Value>(&truncated).is_ok(), "{truncated}");
         let line = line(METHODS[method].rpc, &request, Some(&request));
         prop_assert!(serde_json::from_str::<Value>(&line).is_ok(), "{line}");
         prop_assert!(line.strip_suffix('\n').is_some_and(|line| line.chars().all(gotext::is_print)));

@@ -60,12 +60,12 @@ impl Fixture {
         let mut lines = Lines::default();
         self.logger.submit();
         self.logger.log.take(&mut lines);
-        let essence = |line: &str| {
+        let summarize = |line: &str| {
             let line: Value = serde_json::from_str(line).expect("JSON");
             assert_eq!((&line["user"], &line["key"]), (&json!("ann"), &json!("k")));
             json!([line["result"], line["outcome"], line["revision"], line["late"]])
         };
-        lines.text.lines().map(essence).collect()
+        lines.text.lines().map(summarize).collect()
     }
 }
 
@@ -75,34 +75,34 @@ fn a_write_that_has_exceeded_the_quota_is_logged_as_applied() {
         (Some(SideEffect::OverQuota(PUT)), json!([["ResourceExhausted", "applied", 5, null]])),
         (None, json!([["ResourceExhausted", null, null, null]])),
     ] {
-        let mut item = Fixture::new();
+        let mut fixture = Fixture::new();
         let status = Error::NoSpace.into();
         if let Some(applied) = Applied::new(None, side_effect) {
-            item.logger.record_outcome(item.call.key, applied);
+            fixture.logger.record_outcome(fixture.call.key, applied);
         }
-        item.logger.on_result(item.call.key, Err(&status), item.call.started_at);
-        item.end(&status);
-        assert_eq!(item.lines(), expected);
+        fixture.logger.on_result(fixture.call.key, Err(&status), fixture.call.started_at);
+        fixture.end(&status);
+        assert_eq!(fixture.lines(), expected);
     }
 }
 
 #[test]
 fn a_write_that_has_timed_out_is_unknown_until_it_is_applied() {
     for error in TIMEOUT_ERRORS {
-        let mut item = Fixture::new();
+        let mut fixture = Fixture::new();
         let status = Status::from(error);
-        let started_at = item.call.started_at;
-        item.logger.record_expired(9, item.call.key);
-        item.logger.on_result(item.call.key, Err(&status), started_at);
-        item.end(&status);
-        item.logger.tick(started_at + TIMEOUT / 2, TIMEOUT);
-        assert_eq!(item.lines(), json!([]));
-        item.logger.tick(started_at + TIMEOUT, TIMEOUT);
-        item.logger.tick(started_at + 2 * TIMEOUT, TIMEOUT);
-        assert_eq!(item.lines(), json!([[status.code.name(), "unknown", null, null]]));
-        item.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, started_at);
-        item.logger.close(started_at + 3 * TIMEOUT);
-        assert_eq!(item.lines(), json!([["OK", null, 5, true]]));
+        let started_at = fixture.call.started_at;
+        fixture.logger.record_expired(9, fixture.call.key);
+        fixture.logger.on_result(fixture.call.key, Err(&status), started_at);
+        fixture.end(&status);
+        fixture.logger.tick(started_at + TIMEOUT / 2, TIMEOUT);
+        assert_eq!(fixture.lines(), json!([]));
+        fixture.logger.tick(started_at + TIMEOUT, TIMEOUT);
+        fixture.logger.tick(started_at + 2 * TIMEOUT, TIMEOUT);
+        assert_eq!(fixture.lines(), json!([[status.code.name(), "unknown", null, null]]));
+        fixture.logger.on_late_result(9, Applied::new(Some(PUT), None), &Status::OK, started_at);
+        fixture.logger.close(started_at + 3 * TIMEOUT);
+        assert_eq!(fixture.lines(), json!([["OK", null, 5, true]]));
     }
 }
 
@@ -123,11 +123,11 @@ fn the_end_of_a_call_does_not_decide_the_outcome_of_its_write() {
 
 #[test]
 fn a_write_without_an_outcome_is_not_kept_for_ever() {
-    let mut item = Fixture::new();
-    item.end(&CANCELED);
-    item.logger.tick(item.call.started_at + Duration::from_secs(60 * 60), TIMEOUT);
-    assert!(!item.logger.is_pending(item.call.key));
-    assert_eq!(item.lines(), json!([["Canceled", "unknown", null, null]]));
+    let mut fixture = Fixture::new();
+    fixture.end(&CANCELED);
+    fixture.logger.tick(fixture.call.started_at + Duration::from_secs(60 * 60), TIMEOUT);
+    assert!(!fixture.logger.is_pending(fixture.call.key));
+    assert_eq!(fixture.lines(), json!([["Canceled", "unknown", null, null]]));
 }
 
 #[test]
@@ -135,16 +135,16 @@ fn a_flood_cannot_take_the_only_line_of_a_write_that_may_have_run() {
     let ends: [fn(&mut Logger, Instant); 2] =
         [Logger::close, |logger, now| logger.tick(now + Duration::from_secs(60 * 60), TIMEOUT)];
     for end in ends {
-        let mut item = Fixture::new();
-        item.logger.log.charge(RateLimitClass::UnknownOutcome, 1 << 20);
-        item.end(&CANCELED);
-        item.logger.tick(item.call.started_at + TIMEOUT, TIMEOUT);
+        let mut fixture = Fixture::new();
+        fixture.logger.log.charge(RateLimitClass::UnknownOutcome, 1 << 20);
+        fixture.end(&CANCELED);
+        fixture.logger.tick(fixture.call.started_at + TIMEOUT, TIMEOUT);
         let mut summary = Lines::default();
-        item.logger.submit();
-        item.logger.log.take(&mut summary);
+        fixture.logger.submit();
+        fixture.logger.log.take(&mut summary);
         let summary: Value = serde_json::from_str(&summary.text).expect("one line");
         assert_eq!(summary["method"], "AccessLog/Omitted");
-        end(&mut item.logger, item.call.started_at + TIMEOUT);
-        assert_eq!(item.lines(), json!([["Canceled", "unknown", null, null]]));
+        end(&mut fixture.logger, fixture.call.started_at + TIMEOUT);
+        assert_eq!(fixture.lines(), json!([["Canceled", "unknown", null, null]]));
     }
 }
