@@ -10,7 +10,7 @@ use tracing::debug;
 
 use crate::channel::{Channel, ConnectionOptions};
 use crate::config::ReconnectBackoff;
-use crate::connect_error::{ConnectError, Unconnected};
+use crate::connect_error::{ConnectError, NotConnectedReason};
 use crate::endpoint::{Scheme, Target};
 use crate::error::Result;
 use crate::jitter::jitter;
@@ -35,7 +35,7 @@ pub(crate) struct Balancer {
 /// a lock, which is held only briefly.
 #[derive(Debug)]
 struct Shared {
-    table: Mutex<Table>,
+    table: Mutex<EndpointTable>,
     connectivity: watch::Sender<Connectivity>,
 }
 
@@ -43,22 +43,22 @@ struct Shared {
 #[derive(Clone, Copy, Debug, Default)]
 struct Connectivity {
     /// How many connections were made so far.
-    connections: u64,
+    connection_count: u64,
     /// Every endpoint has failed with a permanent error.
     has_permanent_error: bool,
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    slots: Vec<Slot>,
+struct EndpointTable {
+    subchannels: Vec<Subchannel>,
     /// The index at which the search for the next connection begins.
-    next: usize,
+    next_index: usize,
     last_error: Option<ConnectError>,
 }
 
 /// An endpoint, and the task that keeps it connected.
 #[derive(Debug)]
-struct Slot {
+struct Subchannel {
     endpoint: String,
     channel: Option<Channel>,
     /// Whether the last connection attempt failed with a permanent error.
@@ -66,7 +66,7 @@ struct Slot {
     reconnect_task: JoinHandle<()>,
 }
 
-impl Drop for Slot {
+impl Drop for Subchannel {
     fn drop(&mut self) {
         self.reconnect_task.abort();
     }
@@ -91,12 +91,17 @@ impl Balancer {
 
     /// The endpoints, as they were configured.
     pub(crate) fn endpoints(&self) -> Vec<String> {
-        self.shared.table().slots.iter().map(|slot| slot.endpoint.clone()).collect()
+        self.shared
+            .table()
+            .subchannels
+            .iter()
+            .map(|subchannel| subchannel.endpoint.clone())
+            .collect()
     }
 
     /// How many endpoints there are.
     pub(crate) fn len(&self) -> usize {
-        self.shared.table().slots.len()
+        self.shared.table().subchannels.len()
     }
 
     /// Replaces the endpoints. Connections to those that stay are kept.
@@ -109,12 +114,13 @@ impl Balancer {
         };
         let routes = endpoints.iter().map(route).collect::<Result<Vec<_>>>()?;
         let mut table = self.shared.table();
-        let mut old = std::mem::take(&mut table.slots);
+        let mut old_subchannels = std::mem::take(&mut table.subchannels);
         for (endpoint, route) in endpoints.iter().zip(routes) {
-            let existing = old.iter().position(|slot| slot.endpoint == *endpoint);
-            let slot = match existing {
-                Some(index) => old.swap_remove(index),
-                None => Slot {
+            let existing =
+                old_subchannels.iter().position(|subchannel| subchannel.endpoint == *endpoint);
+            let subchannel = match existing {
+                Some(index) => old_subchannels.swap_remove(index),
+                None => Subchannel {
                     endpoint: endpoint.clone(),
                     channel: None,
                     has_permanent_error: false,
@@ -127,7 +133,7 @@ impl Balancer {
                     )),
                 },
             };
-            table.slots.push(slot);
+            table.subchannels.push(subchannel);
         }
         Ok(())
     }
@@ -146,76 +152,85 @@ impl Balancer {
     }
 
     /// Why no endpoint is connected; `None` if one is.
-    pub(crate) fn unconnected(&self) -> Option<Unconnected> {
+    pub(crate) fn connection_failure(&self) -> Option<NotConnectedReason> {
         let mut table = self.shared.table();
         if table.next_channel().is_some() {
             return None;
         }
-        Some(table.unconnected_reason())
+        Some(table.not_connected_reason())
     }
 
     /// Whether any endpoint was ever connected.
     pub(crate) fn was_connected(&self) -> bool {
-        self.shared.connectivity.borrow().connections > 0
+        self.shared.connectivity.borrow().connection_count > 0
     }
 
     /// Waits until every endpoint has failed permanently, or until `timeout` expires, and returns
     /// the reason. Never returns if an endpoint was connected before that.
-    pub(crate) async fn never_connected(&self, timeout: Duration) -> Unconnected {
+    pub(crate) async fn never_connected(&self, timeout: Duration) -> NotConnectedReason {
         let mut connectivity = self.shared.connectivity.subscribe();
         let first_outcome =
-            connectivity.wait_for(|state| state.connections > 0 || state.has_permanent_error);
+            connectivity.wait_for(|state| state.connection_count > 0 || state.has_permanent_error);
         let first_outcome = dial::timeout_awake(timeout, first_outcome).await;
-        if first_outcome.is_ok_and(|state| state.is_ok_and(|state| state.connections > 0)) {
+        let has_connected =
+            first_outcome.is_ok_and(|state| state.is_ok_and(|state| state.connection_count > 0));
+        if has_connected {
             std::future::pending::<()>().await;
         }
-        self.shared.table().unconnected_reason()
+        self.shared.table().not_connected_reason()
     }
 }
 
 impl Shared {
-    fn table(&self) -> MutexGuard<'_, Table> {
+    fn table(&self) -> MutexGuard<'_, EndpointTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Table {
-    fn unconnected_reason(&self) -> Unconnected {
+impl EndpointTable {
+    fn not_connected_reason(&self) -> NotConnectedReason {
         if let Some(error) = &self.last_error {
-            return Unconnected::Failed(error.clone());
+            return NotConnectedReason::Failed(error.clone());
         }
-        let names: Vec<&str> = self.slots.iter().map(|slot| slot.endpoint.as_str()).collect();
-        Unconnected::Connecting(names.join(", "))
+        let names: Vec<&str> =
+            self.subchannels.iter().map(|subchannel| subchannel.endpoint.as_str()).collect();
+        NotConnectedReason::Connecting(names.join(", "))
     }
 
     fn next_channel(&mut self) -> Option<Channel> {
-        let count = self.slots.len();
-        let start = self.next;
-        let usable = |slot: &Slot| slot.channel.clone().filter(|channel| !channel.is_closed());
+        let count = self.subchannels.len();
+        let start = self.next_index;
+        let usable = |subchannel: &Subchannel| {
+            subchannel.channel.clone().filter(|channel| !channel.is_closed())
+        };
         let next_usable = (0..count).map(|offset| (start + offset) % count).find_map(|index| {
-            let channel = usable(self.slots.get(index)?)?;
+            let channel = usable(self.subchannels.get(index)?)?;
             Some((index, channel))
         });
         let (index, channel) = next_usable?;
-        self.next = index + 1;
+        self.next_index = index + 1;
         Some(channel)
     }
 
-    fn set(&mut self, endpoint: &str, channel: Option<Channel>) {
-        if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
-            slot.channel = channel;
-            slot.has_permanent_error = false;
+    fn set_channel(&mut self, endpoint: &str, channel: Option<Channel>) {
+        if let Some(subchannel) =
+            self.subchannels.iter_mut().find(|subchannel| subchannel.endpoint == endpoint)
+        {
+            subchannel.channel = channel;
+            subchannel.has_permanent_error = false;
         }
     }
 
     /// Records a failed connection attempt. Returns whether all endpoints now have permanent
     /// errors.
     fn on_connect_failure(&mut self, endpoint: &str, failure: ConnectError) -> bool {
-        if let Some(slot) = self.slots.iter_mut().find(|slot| slot.endpoint == endpoint) {
-            slot.has_permanent_error = failure.is_permanent();
+        if let Some(subchannel) =
+            self.subchannels.iter_mut().find(|subchannel| subchannel.endpoint == endpoint)
+        {
+            subchannel.has_permanent_error = failure.is_permanent();
         }
         self.last_error = Some(failure);
-        self.slots.iter().all(|slot| slot.has_permanent_error)
+        self.subchannels.iter().all(|subchannel| subchannel.has_permanent_error)
     }
 }
 
@@ -226,26 +241,26 @@ async fn keep_connected(
     endpoint: String,
     (target, tls): (Target, Option<Connector>),
     options: ConnectionOptions,
-    bounds: ReconnectBackoff,
+    backoff_bounds: ReconnectBackoff,
 ) {
-    let mut backoff = bounds.first;
+    let mut backoff = backoff_bounds.first;
     loop {
         let result = Channel::connect(&target, tls.as_ref(), options).await;
         let started_at = Instant::now();
         match result {
             Ok(channel) => {
                 let Some(balancer) = shared.upgrade() else { return };
-                balancer.table().set(&endpoint, Some(channel.clone()));
+                balancer.table().set_channel(&endpoint, Some(channel.clone()));
                 balancer.connectivity.send_modify(|state| {
                     *state = Connectivity {
-                        connections: state.connections + 1,
+                        connection_count: state.connection_count + 1,
                         has_permanent_error: false,
                     };
                 });
                 drop(balancer);
                 channel.wait_closed().await;
                 let Some(balancer) = shared.upgrade() else { return };
-                balancer.table().set(&endpoint, None);
+                balancer.table().set_channel(&endpoint, None);
                 debug!(endpoint, "connection closed");
             }
             Err(failure) => {
@@ -260,11 +275,11 @@ async fn keep_connected(
         }
         // Reconnect at once if the connection lasted. If it was closed right after it was made,
         // that counts as a failure.
-        if started_at.elapsed() >= bounds.first {
-            backoff = bounds.first;
+        if started_at.elapsed() >= backoff_bounds.first {
+            backoff = backoff_bounds.first;
             continue;
         }
         tokio::time::sleep(jitter(backoff, BACKOFF_JITTER)).await;
-        backoff = backoff.mul_f64(BACKOFF_MULTIPLIER).min(bounds.max);
+        backoff = backoff.mul_f64(BACKOFF_MULTIPLIER).min(backoff_bounds.max);
     }
 }

@@ -15,7 +15,7 @@ use tokio::sync::mpsc;
 use crate::balancer::Balancer;
 use crate::channel::{ConnectionOptions, Failure, Metadata, ResponseStream};
 use crate::config::Config;
-use crate::connect_error::{ConnectError, Unconnected};
+use crate::connect_error::{ConnectError, NotConnectedReason};
 use crate::endpoint::Scheme;
 use crate::error::{Error, Result};
 use crate::identity::Identity;
@@ -86,7 +86,7 @@ pub(crate) struct Progress {
 #[derive(Debug, Default)]
 struct ProgressState {
     /// How the last attempt failed.
-    failure: Option<String>,
+    last_failure: Option<String>,
     /// The status of that attempt.
     status: Option<Status>,
     /// An attempt failed, but may have taken effect.
@@ -96,7 +96,7 @@ struct ProgressState {
 }
 
 impl Progress {
-    fn of(method: Method) -> Self {
+    fn for_method(method: Method) -> Self {
         Self { has_effect: method.effect != Effect::None, state: Mutex::default() }
     }
 
@@ -118,15 +118,15 @@ impl Progress {
     pub(crate) fn on_failure(&self, error: &Error) {
         let mut state = self.state();
         state.is_in_flight = false;
-        state.failure = Some(error.to_string());
+        state.last_failure = Some(error.to_string());
         state.may_have_taken_effect |= self.has_effect && error.may_have_taken_effect();
     }
 
-    /// The error of an RPC that timed out. `connection` is the reason why no endpoint is connected,
-    /// if none is.
-    fn timed_out(&self, connection: Option<String>) -> Error {
+    /// The error of an RPC that timed out. `connection_failure` is the reason why no endpoint is
+    /// connected, if none is.
+    fn timed_out(&self, connection_failure: Option<String>) -> Error {
         let state = std::mem::take(&mut *self.state());
-        let reason = connection.or(state.failure);
+        let reason = connection_failure.or(state.last_failure);
         let is_indeterminate = state.may_have_taken_effect || self.has_effect && state.is_in_flight;
         Error::timed_out(reason, is_indeterminate)
     }
@@ -161,10 +161,10 @@ impl Caller {
         let identity = Arc::new(Identity::new(config.credentials.take()));
         let security = Security::new(config.tls.as_ref())?;
         let endpoints = std::mem::take(&mut config.endpoints);
-        Self::with(config, &endpoints, identity, security, Arc::default())
+        Self::from_parts(config, &endpoints, identity, security, Arc::default())
     }
 
-    fn with(
+    fn from_parts(
         config: Config,
         endpoints: &[String],
         identity: Arc<Identity>,
@@ -195,7 +195,7 @@ impl Caller {
     }
 
     fn for_endpoints(&self, endpoints: &[String]) -> Result<Self> {
-        Self::with(
+        Self::from_parts(
             self.config.clone(),
             endpoints,
             Arc::clone(&self.identity),
@@ -238,7 +238,7 @@ impl Caller {
         method: Method,
         request: Q,
     ) -> Result<A> {
-        let progress = Progress::of(method);
+        let progress = Progress::for_method(method);
         self.run_with_timeout(
             options,
             &progress,
@@ -256,7 +256,7 @@ impl Caller {
         method: Method,
         request: Q,
     ) -> Result<A, Status> {
-        let progress = Progress::of(method);
+        let progress = Progress::for_method(method);
         let attempts = self.send_with_retries(options, &progress, method, request);
         self.run_with_timeout(options, &progress, attempts).await.map_err(|error| {
             let status = relay::status(error);
@@ -279,8 +279,8 @@ impl Caller {
             (Some(timeout), _) => {
                 let result = tokio::time::timeout(timeout, work).await;
                 result.unwrap_or_else(|_| {
-                    let reason = self.balancer.unconnected();
-                    self.set_connect_error(reason.as_ref().and_then(Unconnected::failure));
+                    let reason = self.balancer.connection_failure();
+                    self.set_connect_error(reason.as_ref().and_then(NotConnectedReason::failure));
                     Err(progress.timed_out(reason.map(|reason| reason.to_string())))
                 })
             }

@@ -213,8 +213,9 @@ impl Channel {
         messages: mpsc::UnboundedReceiver<Q>,
     ) -> Result<ResponseStream<A>, Failure> {
         let mut call = self.start(path, metadata, Kind::Streaming, |_, _| {}).await?;
-        let pump = tokio::spawn(pump(Arc::clone(&self.handle.0), call.id, messages));
-        call.pump = Some(pump.abort_handle());
+        let send_task =
+            tokio::spawn(forward_requests(Arc::clone(&self.handle.0), call.id, messages));
+        call.send_task = Some(send_task.abort_handle());
         call.wait_for_headers().await?;
         Ok(ResponseStream { call, types: PhantomData })
     }
@@ -254,12 +255,12 @@ impl Channel {
             };
             capacity_freed.await;
         };
-        Ok(Call { id, handle: Arc::clone(&self.handle), pump: None, has_ended: false })
+        Ok(Call { id, handle: Arc::clone(&self.handle), send_task: None, has_ended: false })
     }
 }
 
 /// Sends the messages of a stream as they arrive.
-async fn pump<Q: Message>(
+async fn forward_requests<Q: Message>(
     shared: Arc<Shared>,
     call: CallId,
     mut messages: mpsc::UnboundedReceiver<Q>,
@@ -282,7 +283,7 @@ struct Call {
     id: CallId,
     handle: Arc<Handle>,
     /// The task that sends the messages of a stream.
-    pump: Option<AbortHandle>,
+    send_task: Option<AbortHandle>,
     has_ended: bool,
 }
 
@@ -328,7 +329,7 @@ impl Call {
             Next::End(end) => {
                 drop(state);
                 self.has_ended = true;
-                self.stop_pump();
+                self.stop_send_task();
                 Poll::Ready(if end.status.code == Code::Ok { Ok(None) } else { Err(end.into()) })
             }
             Next::Pending => {
@@ -338,16 +339,16 @@ impl Call {
         }
     }
 
-    fn stop_pump(&mut self) {
-        if let Some(pump) = self.pump.take() {
-            pump.abort();
+    fn stop_send_task(&mut self) {
+        if let Some(send_task) = self.send_task.take() {
+            send_task.abort();
         }
     }
 }
 
 impl Drop for Call {
     fn drop(&mut self) {
-        self.stop_pump();
+        self.stop_send_task();
         let mut state = self.handle.0.state();
         state.connection.cancel(self.id);
         state.call_wakers.remove(&self.id);

@@ -43,7 +43,7 @@ pub struct Client {
     shared: Arc<Shared>,
     /// The watch streams: the first for watchers that do not require a leader, the second for those
     /// that do.
-    watches: Arc<[watch::WatchStream; 2]>,
+    watch_streams: Arc<[watch::WatchStream; 2]>,
     options: CallOptions,
     prefix: Bytes,
     /// The highest revision that was read so far; `None` unless the handle was made by
@@ -61,12 +61,12 @@ struct Shared {
     session_keys: SessionKeysByLease,
     /// The task that updates the endpoints periodically. Behind a lock, since it is started after
     /// the client was made.
-    sync: Mutex<Option<AbortHandle>>,
+    auto_sync_task: Mutex<Option<AbortHandle>>,
 }
 
 impl Drop for Shared {
     fn drop(&mut self) {
-        let sync = self.sync.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let sync = self.auto_sync_task.get_mut().unwrap_or_else(PoisonError::into_inner);
         if let Some(sync) = sync.take() {
             sync.abort();
         }
@@ -92,12 +92,12 @@ impl Client {
             unread_bytes: Arc::default(),
             pending_changes: PendingChanges::default(),
             session_keys: SessionKeysByLease::default(),
-            sync: Mutex::default(),
+            auto_sync_task: Mutex::default(),
         };
         let options = CallOptions { timeout: config.timeout, require_leader: false, token: None };
         let client = Self {
             shared: Arc::new(shared),
-            watches: Arc::default(),
+            watch_streams: Arc::default(),
             options,
             prefix: Bytes::new(),
             highest_revision: None,
@@ -113,7 +113,8 @@ impl Client {
         }
         if let Some(interval) = config.auto_sync_interval {
             let task = tokio::spawn(auto_sync(Arc::downgrade(&client.shared), interval));
-            let mut sync = client.shared.sync.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut sync =
+                client.shared.auto_sync_task.lock().unwrap_or_else(PoisonError::into_inner);
             *sync = Some(task.abort_handle());
         }
         Ok(client)
@@ -137,7 +138,7 @@ impl Client {
     /// very many watchers, a server can make use of several streams.
     #[must_use]
     pub fn with_watch_stream(&self) -> Self {
-        Self { watches: Arc::default(), ..self.clone() }
+        Self { watch_streams: Arc::default(), ..self.clone() }
     }
 
     /// Returns a handle that sees only the keys with this prefix, and sees them without it: the
@@ -177,9 +178,9 @@ impl Client {
             unread_bytes: Arc::default(),
             pending_changes: PendingChanges::default(),
             session_keys: SessionKeysByLease::default(),
-            sync: Mutex::default(),
+            auto_sync_task: Mutex::default(),
         };
-        Ok(Self { shared: Arc::new(shared), watches: Arc::default(), ..self.clone() })
+        Ok(Self { shared: Arc::new(shared), watch_streams: Arc::default(), ..self.clone() })
     }
 
     /// The endpoints in use, as they were given.
@@ -234,18 +235,18 @@ impl Client {
     /// The errors of [`Client::member_list`]; another error if an endpoint can't be used.
     pub async fn sync(&self) -> Result<()> {
         let members = self.member_list().await?.members;
-        let started = members
+        let started_voters = members
             .into_iter()
             .filter(|candidate| !candidate.name.is_empty() && !candidate.is_learner);
-        let urls = started.flat_map(|member| member.client_urls);
+        let urls = started_voters.flat_map(|member| member.client_urls);
         // A client that uses TLS keeps using it, even if members advertise `http://` URLs.
         let is_secure =
             self.endpoints().first().is_some_and(|first| self.caller().is_secure(first));
-        let secured = |url: String| match url.strip_prefix("http://") {
+        let upgrade_to_https = |url: String| match url.strip_prefix("http://") {
             Some(address) if is_secure => format!("https://{address}"),
             _ => url,
         };
-        let endpoints: Vec<String> = urls.map(secured).collect();
+        let endpoints: Vec<String> = urls.map(upgrade_to_https).collect();
         debug!(?endpoints, "set etcd endpoints");
         self.set_endpoints(endpoints)
     }
@@ -314,7 +315,7 @@ impl Client {
 
     /// Returns the command channel of the watch stream that this handle uses.
     pub(crate) fn watch_stream(&self) -> mpsc::UnboundedSender<watch::Command> {
-        let [default_stream, with_leader] = &*self.watches;
+        let [default_stream, with_leader] = &*self.watch_streams;
         let stream = if self.options.require_leader { with_leader } else { default_stream };
         stream.commands(&self.shared.caller, self.options.require_leader)
     }
@@ -352,9 +353,9 @@ async fn auto_sync(shared: Weak<Shared>, interval: Duration) {
         let Some(shared) = shared.upgrade() else { return };
         let options =
             CallOptions { timeout: Some(SYNC_TIMEOUT), require_leader: false, token: None };
-        let watches = Arc::default();
+        let watch_streams = Arc::default();
         let client =
-            Client { shared, watches, options, prefix: Bytes::new(), highest_revision: None };
+            Client { shared, watch_streams, options, prefix: Bytes::new(), highest_revision: None };
         if let Err(error) = client.sync().await {
             info!(%error, "Auto sync endpoints failed.");
         }

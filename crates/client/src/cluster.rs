@@ -36,11 +36,13 @@ impl Client {
     pub fn urls_of(&self, member: &Member) -> Vec<String> {
         let endpoints = self.endpoints();
         let is_secure = |url: &String| self.caller().is_secure(url);
-        let is_socket = |url: &String| url.starts_with("unix:") || url.starts_with("unixs:");
+        let is_unix_socket = |url: &String| url.starts_with("unix:") || url.starts_with("unixs:");
         let needs_tls = endpoints.iter().all(is_secure);
-        let takes_sockets = endpoints.iter().any(is_socket);
+        let allows_unix_sockets = endpoints.iter().any(is_unix_socket);
         let mut urls = member.client_urls.clone();
-        urls.retain(|url| (is_secure(url) || !needs_tls) && (takes_sockets || !is_socket(url)));
+        urls.retain(|url| {
+            (is_secure(url) || !needs_tls) && (allows_unix_sockets || !is_unix_socket(url))
+        });
         let prefers_tls = endpoints.iter().any(is_secure);
         urls.sort_by_key(|url| is_secure(url) != prefers_tls);
         urls

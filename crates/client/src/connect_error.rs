@@ -54,7 +54,7 @@ pub(crate) struct ConnectFailure {
 
 /// Why no endpoint is connected.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Unconnected {
+pub(crate) enum NotConnectedReason {
     /// No attempt to connect to these endpoints has failed yet.
     #[error("{0}: no connection yet")]
     Connecting(String),
@@ -62,7 +62,7 @@ pub(crate) enum Unconnected {
     Failed(ConnectError),
 }
 
-impl Unconnected {
+impl NotConnectedReason {
     pub(crate) fn failure(&self) -> Option<&ConnectError> {
         match self {
             Self::Connecting(_) => None,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use api::{Code, Status};
 
 use crate::channel::Failure;
-use crate::connect_error::{ConnectError, GENERAL_ADVICE, Unconnected};
+use crate::connect_error::{ConnectError, GENERAL_ADVICE, NotConnectedReason};
 
 /// A result of this crate.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
@@ -229,7 +229,7 @@ impl Error {
 
     /// The error of a call while no endpoint was ever connected. The advice is part of the field,
     /// since a `main` that returns an error prints its fields.
-    pub(crate) fn unreachable(reason: &Unconnected) -> Self {
+    pub(crate) fn unreachable(reason: &NotConnectedReason) -> Self {
         let advice = reason.failure().map_or(GENERAL_ADVICE, ConnectError::advice);
         Self::Unreachable { reason: format!("{reason}. {advice}") }
     }

@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use crate::channel::{self, Socket};
 use crate::client::Client;
 use crate::config::CONNECT_TIMEOUT;
-use crate::connect_error::{ConnectError, ConnectFailure, Unconnected};
+use crate::connect_error::{ConnectError, ConnectFailure, NotConnectedReason};
 use crate::endpoint::{Scheme, Target};
 use crate::error::{Error, Result};
 use crate::secret::Secret;
@@ -126,8 +126,8 @@ async fn send(
     socket: Result<Socket, ConnectError>,
     request: Request<Full<Bytes>>,
 ) -> Result<HttpResponse> {
-    let socket = socket.map_err(|error| Error::unreachable(&Unconnected::Failed(error)))?;
-    exchange(socket, request).await.map_err(|error| failure(&*error))
+    let socket = socket.map_err(|error| Error::unreachable(&NotConnectedReason::Failed(error)))?;
+    exchange(socket, request).await.map_err(|error| exchange_error(&*error))
 }
 
 fn request(
@@ -162,9 +162,13 @@ fn request(
 async fn connect(
     target: &Target,
     tls: Option<&Connector>,
-    limit: Duration,
+    connect_timeout: Duration,
 ) -> Result<Socket, ConnectError> {
-    let socket = dial::timeout_awake(limit, Box::pin(Socket::connect(target, tls, limit))).await;
+    let socket = dial::timeout_awake(
+        connect_timeout,
+        Box::pin(Socket::connect(target, tls, connect_timeout)),
+    )
+    .await;
     socket
         .unwrap_or_else(|_| Err(ConnectFailure::timed_out()))
         .map_err(|failure| failure.at(target))
@@ -200,7 +204,7 @@ async fn exchange(
 
 /// Describes a failed exchange. hyper keeps the details, such as a TLS alert, in the error's
 /// sources.
-fn failure(error: &(dyn StdError + 'static)) -> Error {
+fn exchange_error(error: &(dyn StdError + 'static)) -> Error {
     if error.is::<LengthLimitError>() {
         return Error::Http(format!("the body is larger than {} MiB", BODY_BYTES_MAX >> 20));
     }

@@ -51,7 +51,7 @@ struct AuthState {
 /// The result of the last authentication attempt.
 #[derive(Debug, Default)]
 struct LastAuth {
-    number: u64,
+    attempt_number: u64,
     failure: Option<Error>,
 }
 
@@ -103,23 +103,27 @@ impl Identity {
 }
 
 impl Caller {
-    /// Authenticates if the client has a name and a password, and its token is still `old`.
+    /// Authenticates if the client has a name and a password, and its token is still `stale_token`.
     ///
     /// # Errors
     /// If authentication fails. The RPC that needed it has then had no effect.
-    pub(crate) async fn refresh_token(&self, old: Option<&Secret>) -> Result<()> {
+    pub(crate) async fn refresh_token(&self, stale_token: Option<&Secret>) -> Result<()> {
         let identity = self.identity();
         let attempts_before = identity.state().auth_attempts;
-        let mut last = identity.last_auth.lock().await;
-        if last.number > attempts_before {
-            return last.failure.clone().map_or(Ok(()), Err);
+        let mut last_auth = identity.last_auth.lock().await;
+        if last_auth.attempt_number > attempts_before {
+            // Another RPC has authenticated while this one waited, so its result applies.
+            return match &last_auth.failure {
+                Some(error) => Err(error.clone()),
+                None => Ok(()),
+            };
         }
-        let (number, name, password) = {
+        let (attempt_number, name, password) = {
             let mut state = identity.state();
             let Some(Credentials::Password { name, password }) = &state.credentials else {
                 return Ok(());
             };
-            if state.token.as_ref() != old {
+            if state.token.as_ref() != stale_token {
                 return Ok(());
             }
             let name = name.clone();
@@ -128,7 +132,7 @@ impl Caller {
             (state.auth_attempts, name, password)
         };
         let result = self.authenticate(&name, &password).await;
-        *last = LastAuth { number, failure: result.as_ref().err().cloned() };
+        *last_auth = LastAuth { attempt_number, failure: result.as_ref().err().cloned() };
         identity.set_token(result?);
         Ok(())
     }
@@ -151,13 +155,13 @@ impl Caller {
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
         let identity = self.identity();
         let password = Secret::from(password);
-        let mut last = identity.last_auth.lock().await;
+        let mut last_auth = identity.last_auth.lock().await;
         let token = self.authenticate(&name, &password).await?;
         let is_auth_enabled = token.is_some();
         identity.state().credentials = Some(Credentials::Password { name, password });
         identity.set_token(token);
         // If authentication of the previous user failed, that does not concern the new one.
-        last.failure = None;
+        last_auth.failure = None;
         Ok(is_auth_enabled)
     }
 

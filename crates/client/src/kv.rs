@@ -33,10 +33,10 @@ const TXN_IDEMPOTENT: Method = Method::idempotent("/etcdserverpb.KV/Txn");
 const COMPACT: Method = Method::once("/etcdserverpb.KV/Compact");
 
 /// How often each endpoint is queried for a response that is new enough (as in clientv3).
-const ORDER_ROUNDS: usize = 5;
+const STALE_READ_RETRY_ROUNDS: usize = 5;
 
 /// The wait between two of these attempts.
-const ORDER_BACKOFF: Duration = Duration::from_millis(5);
+const STALE_READ_BACKOFF: Duration = Duration::from_millis(5);
 
 impl Client {
     /// Reads a key, or with the options of [`Get`] a range of keys.
@@ -92,6 +92,7 @@ impl Client {
         let _ = self.watch_stream().send(Command::Progress);
     }
 
+    /// Sends an operation. Returns its response, and the revision in the response header.
     async fn send(&self, op: Op) -> Result<(OpResponse, i64)> {
         let revision = |header: Option<api::etcdserverpb::ResponseHeader>| {
             header.map_or(0, |header| header.revision)
@@ -127,7 +128,8 @@ impl Client {
     /// restored or replaced.
     async fn send_in_order(&self, op: Op) -> Result<OpResponse> {
         let Some(highest_revision) = self.highest_revision() else {
-            return Ok(self.send(op).await?.0);
+            let (response, _revision) = self.send(op).await?;
+            return Ok(response);
         };
         let min_revision = highest_revision.load(Ordering::Relaxed);
         let is_write = match &op {
@@ -135,12 +137,12 @@ impl Client {
             Op::Put(_) | Op::Delete(_) => true,
             Op::Txn(txn) => writes(&txn.request),
         };
-        for _ in 0..ORDER_ROUNDS * self.endpoints().len().max(1) {
+        for _ in 0..STALE_READ_RETRY_ROUNDS * self.endpoints().len().max(1) {
             let (response, revision) = self.send(op.clone()).await?;
             if Self::is_in_order(highest_revision, min_revision, revision) || is_write {
                 return Ok(response);
             }
-            tokio::time::sleep(ORDER_BACKOFF).await;
+            tokio::time::sleep(STALE_READ_BACKOFF).await;
         }
         Err(Error::NoGreaterRevision)
     }
@@ -189,7 +191,7 @@ impl Kv for Client {
     async fn execute(&self, mut op: Op) -> Result<OpResponse> {
         let prefix = self.prefix();
         namespace::add_to_op(&prefix, &mut op)?;
-        let mut response = if self.pending_changes().has(|key| op.touches(key)) {
+        let mut response = if self.pending_changes().any(|key| op.touches(key)) {
             let client = self.wait_for_pending_changes(|key| op.touches(key)).await?;
             client.send_in_order(op).await?
         } else {

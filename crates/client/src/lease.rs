@@ -140,7 +140,7 @@ impl Client {
         let (sender, responses) = mpsc::channel(RESPONSES_MAX);
         let (end_sender, end) = mpsc::unbounded_channel();
         let ttl = ttl.unwrap_or_else(|| assumed_ttl(self.caller().dial_timeout()));
-        let deadline = Deadline::first(ttl);
+        let deadline = Deadline::after(ttl);
         let listener = Listener {
             responses: sender,
             end: end_sender,
@@ -148,10 +148,10 @@ impl Client {
             deadline: deadline.clone(),
         };
         let commands = self.keep_alives().commands(self.caller());
-        let stopped = listener.end.clone();
+        let error_sender = listener.end.clone();
         if commands.send(Command { id, listener }).is_err() {
             // This can't fail: the receiver still exists.
-            let _ = stopped.send(Error::KeepAliveHalted);
+            let _ = error_sender.send(Error::KeepAliveHalted);
         }
         LeaseKeepAlive { id, responses, end, deadline, has_ended: false }
     }

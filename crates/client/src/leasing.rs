@@ -63,7 +63,7 @@ type SessionState = Option<Result<Session>>;
 
 #[derive(Debug)]
 struct Inner {
-    keys: Arc<Keys>,
+    keys: Arc<LeasedKeys>,
     session: watch::Receiver<SessionState>,
     session_task: AbortHandle,
 }
@@ -77,7 +77,7 @@ impl Drop for Inner {
 
 /// The cached keys, with the client that reads and writes them.
 #[derive(Debug)]
-struct Keys {
+struct LeasedKeys {
     client: Client,
     prefix: Bytes,
     cache: Cache,
@@ -92,8 +92,9 @@ impl Leasing {
     pub fn new(client: &Client, prefix: impl Into<Vec<u8>>) -> Self {
         let client = client.clone();
         let prefix = prefix.into().into();
-        let (cache, is_abandoned) = Default::default();
-        let keys = Arc::new(Keys { client, prefix, cache, is_abandoned });
+        let cache = Cache::default();
+        let is_abandoned = AtomicBool::new(false);
+        let keys = Arc::new(LeasedKeys { client, prefix, cache, is_abandoned });
         let (sender, session) = watch::channel(None);
         let session_task = tokio::spawn(keep_session(Arc::clone(&keys), sender)).abort_handle();
         Self(Arc::new(Inner { keys, session, session_task }))
@@ -148,7 +149,10 @@ impl Leasing {
     async fn session(&self) -> Result<Session> {
         let mut session = self.0.session.clone();
         let state = session.wait_for(Option::is_some).await;
-        state.ok().and_then(|session| session.clone()).unwrap_or(Err(Error::SessionExpired))
+        match state.as_deref() {
+            Ok(Some(result)) => result.clone(),
+            Ok(None) | Err(_) => Err(Error::SessionExpired),
+        }
     }
 
     async fn read(&self, get: Get) -> Result<GetResponse> {
@@ -156,11 +160,11 @@ impl Leasing {
         let request = &get.request;
         let session =
             session.borrow().clone().and_then(Result::ok).filter(|session| !session.is_done());
-        let (Some(session), true) =
-            (session, request.range_end.is_empty() && request.revision == 0)
-        else {
+        let Some(session) = session else { return keys.fetch(get).await };
+        let is_cacheable = request.range_end.is_empty() && request.revision == 0;
+        if !is_cacheable {
             return keys.fetch(get).await;
-        };
+        }
         let fetch = || keys.fetch(Get::new(request.key.clone()));
         if let Some(response) = keys.cache.get(request, fetch).await {
             return response;
@@ -205,7 +209,7 @@ impl Kv for Leasing {
 
 /// Keeps a session open. When one ends, its leases are gone, so the cache is cleared and a new
 /// session begins.
-async fn keep_session(keys: Arc<Keys>, sender: watch::Sender<SessionState>) {
+async fn keep_session(keys: Arc<LeasedKeys>, sender: watch::Sender<SessionState>) {
     loop {
         match keys.client.session().ttl(TTL_S).await {
             Ok(session) => {
@@ -231,7 +235,7 @@ fn is_access_denied(error: &Error) -> bool {
         .any(|denial| error.is(denial))
 }
 
-impl Keys {
+impl LeasedKeys {
     /// Backs off before a failed lease request is retried. Returns `false` if no retry is needed.
     async fn wait_for_retry(&self) -> bool {
         tokio::time::sleep(cache::RETRY_BACKOFF).await;
@@ -323,7 +327,7 @@ impl Keys {
             let user_txn = Op::Txn(Txn { request: request.clone(), client: () });
             let response = txn.then(user_txn).await?;
             if !response.succeeded {
-                self.cache.forget(locked);
+                self.cache.evict_locked(locked);
                 self.revoke_all(response).await?;
                 continue;
             }
@@ -349,10 +353,10 @@ impl Keys {
     }
 
     /// The condition that there are no leases on these keys, except the given ones of this client.
-    fn no_other_lease(&self, key: &Bytes, range_end: &Bytes, locked: &[LockedKey]) -> Compare {
+    fn no_other_lease(&self, key: &Bytes, range_end: &Bytes, locked_keys: &[LockedKey]) -> Compare {
         let (start, end) = self.lease_range(key, range_end);
         let lease_revision = if end.is_empty() {
-            locked.iter().find(|locked| locked.key == *key).map_or(0, |locked| locked.revision)
+            locked_keys.iter().find(|locked| locked.key == *key).map_or(0, |locked| locked.revision)
         } else {
             // A single revision is compared with all leases in the range. So the condition is a
             // range without leases.
@@ -409,7 +413,7 @@ impl Keys {
 
 /// Watches a lease of this client, and releases it when a writer requests it. Ends when the lease
 /// is gone. `lease_revision` is a revision at which the lease existed.
-async fn monitor(keys: Arc<Keys>, key: Bytes, mut lease_revision: Option<i64>) {
+async fn monitor(keys: Arc<LeasedKeys>, key: Bytes, mut lease_revision: Option<i64>) {
     let lease_key = keys.lease_key(&key);
     loop {
         if let Some(revision) = lease_revision {

@@ -65,8 +65,8 @@ impl Syncer {
             let response = self.range(Bytes::new()).count_only().await?;
             self.revision = response.header.map_or(0, |header| header.revision);
         }
-        let next = Some(self.prefix.clone());
-        Ok(BaseStream { syncer: self.clone(), next, reading: StepTask::default() })
+        let next_key = Some(self.prefix.clone());
+        Ok(BaseStream { syncer: self.clone(), next_key, read_task: StepTask::default() })
     }
 
     /// Watches the changes since the revision of the initial sync.
@@ -101,8 +101,8 @@ impl Syncer {
 pub struct BaseStream {
     syncer: Syncer,
     /// Where the next chunk begins.
-    next: Option<Bytes>,
-    reading: StepTask<GetResponse>,
+    next_key: Option<Bytes>,
+    read_task: StepTask<GetResponse>,
 }
 
 /// The former name of [`BaseStream`].
@@ -117,7 +117,7 @@ impl BaseStream {
     /// # Errors
     /// If the request fails. Calling this again retries the same chunk.
     pub async fn next(&mut self) -> Result<Option<GetResponse>> {
-        self.reading.cancel();
+        self.read_task.cancel();
         poll_fn(|context| Pin::new(&mut *self).poll_next(context)).await.transpose()
     }
 }
@@ -127,15 +127,15 @@ impl Stream for BaseStream {
     type Item = Result<GetResponse>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { syncer, next, reading } = self.get_mut();
-        let Some(from) = next else { return Poll::Ready(None) };
+        let Self { syncer, next_key, read_task } = self.get_mut();
+        let Some(from) = next_key else { return Poll::Ready(None) };
         let read = || {
             syncer.range(from.clone()).limit(BATCH_LIMIT).revision(syncer.revision).into_future()
         };
-        let batch = ready!(reading.poll(context, read))?;
-        let after = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
+        let batch = ready!(read_task.poll(context, read))?;
+        let successor = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
         let last = if batch.more { batch.kvs.last() } else { None };
-        *next = last.map(|kv| after(&kv.key));
+        *next_key = last.map(|kv| successor(&kv.key));
         Poll::Ready(Some(Ok(batch)))
     }
 }

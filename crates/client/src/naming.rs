@@ -185,23 +185,23 @@ impl Manager {
     /// If a request fails.
     pub async fn watch(&self) -> Result<EndpointWatcher> {
         let reported_keys = BTreeSet::new();
-        let state = State::watching(&reported_keys, self.clone().start().await?);
+        let state = State::watching(&reported_keys, self.clone().list_and_watch().await?);
         Ok(EndpointWatcher { manager: self.clone(), reported_keys, state })
     }
 
     /// Reads the endpoints that exist, and starts to watch for changes.
-    async fn start(self) -> Result<Start> {
+    async fn list_and_watch(self) -> Result<InitialState> {
         let prefix = format!("{}/", self.target);
         let response = self.client.get(prefix.as_str()).prefix().serializable().await?;
-        let since = response.header.map_or(0, |header| header.revision).saturating_add(1);
-        let watcher = self.client.watch(prefix).prefix().start_revision(since).await?;
-        Ok(Start { existing: response.kvs.iter().filter_map(endpoint).collect(), watcher })
+        let start_revision = response.header.map_or(0, |header| header.revision).saturating_add(1);
+        let watcher = self.client.watch(prefix).prefix().start_revision(start_revision).await?;
+        Ok(InitialState { existing: response.kvs.iter().filter_map(endpoint).collect(), watcher })
     }
 }
 
 /// The endpoints at one revision, and the watch of their changes since.
 #[derive(Debug)]
-struct Start {
+struct InitialState {
     existing: BTreeMap<String, Endpoint>,
     watcher: Watcher,
 }
@@ -225,7 +225,7 @@ enum State {
         watcher: Watcher,
     },
     /// A compaction has ended the watch, so it reads the endpoints again.
-    Restarting(StepTask<Start>),
+    Restarting(StepTask<InitialState>),
     /// It has reported an error, which is its last item.
     Failed,
 }
@@ -233,7 +233,10 @@ enum State {
 impl State {
     /// Begins to follow a new watch. The initial updates lead from the endpoints in
     /// `reported_keys` to those at its start.
-    fn watching(reported_keys: &BTreeSet<String>, Start { existing, watcher }: Start) -> Self {
+    fn watching(
+        reported_keys: &BTreeSet<String>,
+        InitialState { existing, watcher }: InitialState,
+    ) -> Self {
         let removed = reported_keys.iter().filter(|key| !existing.contains_key(*key));
         let mut initial_updates: Vec<Update> =
             removed.map(|key| Update::Delete { key: key.clone() }).collect();
@@ -288,8 +291,9 @@ impl EndpointWatcher {
                     }
                 }
                 State::Restarting(step) => {
-                    let start = ready!(step.poll(context, || self.manager.clone().start()))?;
-                    self.state = State::watching(&self.reported_keys, start);
+                    let initial_state =
+                        ready!(step.poll(context, || self.manager.clone().list_and_watch()))?;
+                    self.state = State::watching(&self.reported_keys, initial_state);
                 }
                 State::Failed => return Poll::Ready(None),
             }

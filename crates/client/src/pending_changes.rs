@@ -26,31 +26,31 @@ impl Default for PendingChanges {
 
 /// Keeps a key marked as pending until it is dropped.
 #[derive(Debug)]
-pub(crate) struct PendingKey {
+pub(crate) struct PendingKeyGuard {
     pending_changes: PendingChanges,
-    number: u64,
+    guard_id: u64,
 }
 
-impl Drop for PendingKey {
+impl Drop for PendingKeyGuard {
     fn drop(&mut self) {
         self.pending_changes.0.send_modify(|keys| {
-            keys.remove(&self.number);
+            keys.remove(&self.guard_id);
         });
     }
 }
 
 impl PendingChanges {
-    pub(crate) fn mark(&self, key: Bytes) -> PendingKey {
-        let mut number = 0;
+    pub(crate) fn mark(&self, key: Bytes) -> PendingKeyGuard {
+        let mut guard_id = 0;
         self.0.send_modify(|keys| {
-            number = keys.last_key_value().map_or(0, |(last, _)| last + 1);
-            keys.insert(number, key);
+            guard_id = keys.last_key_value().map_or(0, |(last, _)| last + 1);
+            keys.insert(guard_id, key);
         });
-        PendingKey { pending_changes: self.clone(), number }
+        PendingKeyGuard { pending_changes: self.clone(), guard_id }
     }
 
     /// Whether any key that `matches` selects is pending.
-    pub(crate) fn has(&self, matches: impl Fn(&Bytes) -> bool) -> bool {
+    pub(crate) fn any(&self, matches: impl Fn(&Bytes) -> bool) -> bool {
         self.0.borrow().values().any(matches)
     }
 
@@ -66,20 +66,20 @@ impl PendingChanges {
     ///
     /// # Errors
     /// If the runtime shuts down.
-    pub(crate) fn finish<'a, T: Send + 'static>(
+    pub(crate) fn run_to_completion<'a, T: Send + 'static>(
         &'a self,
         key: &'a Bytes,
         change: impl Future<Output = T> + Send + 'static,
     ) -> impl Future<Output = Result<T>> + Send + 'a {
-        let mark = Arc::default();
+        let guard_slot = Arc::default();
         let (sender, receiver) = oneshot::channel();
-        let task_mark = Arc::clone(&mark);
+        let task_guard_slot = Arc::clone(&guard_slot);
         tokio::spawn(async move {
             let result = change.await;
             drop(sender.send(result));
-            drop(task_mark);
+            drop(task_guard_slot);
         });
-        let waiter = Waiter { pending_changes: self, key, mark: Some(mark) };
+        let waiter = Waiter { pending_changes: self, key, guard_slot: Some(guard_slot) };
         async move {
             let result = receiver.await;
             waiter.disarm();
@@ -94,20 +94,20 @@ struct Waiter<'a> {
     pending_changes: &'a PendingChanges,
     key: &'a Bytes,
     /// Shared with the task that makes the change, which drops its reference at the end.
-    mark: Option<Arc<Mutex<Option<PendingKey>>>>,
+    guard_slot: Option<Arc<Mutex<Option<PendingKeyGuard>>>>,
 }
 
 impl Waiter<'_> {
     fn disarm(mut self) {
-        self.mark = None;
+        self.guard_slot = None;
     }
 }
 
 impl Drop for Waiter<'_> {
     fn drop(&mut self) {
-        if let Some(mark) = self.mark.take() {
+        if let Some(guard_slot) = self.guard_slot.take() {
             let key = self.pending_changes.mark(self.key.clone());
-            *mark.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
+            *guard_slot.lock().unwrap_or_else(PoisonError::into_inner) = Some(key);
         }
     }
 }

@@ -61,18 +61,18 @@ impl Relay {
         self.0.execute(op).await.map_err(status)
     }
 
-    /// Opens a stream, sends `first` on it, and returns when the member has begun to respond. It is
-    /// not retried.
+    /// Opens a stream, sends `initial_requests` on it, and returns when the member has begun to
+    /// respond. It is not retried.
     ///
     /// Responses that are not read use up the flow-control window, which all calls to that member
     /// share.
     pub async fn stream(
         &self,
         rpc: Rpc,
-        first: impl IntoIterator<Item = Bytes>,
+        initial_requests: impl IntoIterator<Item = Bytes>,
     ) -> Result<Stream, Status> {
         let (sender, requests) = mpsc::unbounded_channel();
-        for request in first {
+        for request in initial_requests {
             // This can't fail: the receiver still exists.
             let _ = sender.send(Encoded(request));
         }
@@ -143,7 +143,7 @@ pub fn status(error: Error) -> Status {
 /// Why the client is connected to none of its endpoints; `None` if it is connected.
 #[must_use]
 pub fn connection_error(client: &Client) -> Option<String> {
-    client.caller().balancer.unconnected().map(|reason| reason.to_string())
+    client.caller().balancer.connection_failure().map(|reason| reason.to_string())
 }
 
 /// Connects to an endpoint for a protocol other than gRPC, with `tls` if the client would encrypt
@@ -156,8 +156,11 @@ pub async fn connect(
     tls: &tls::Options,
 ) -> io::Result<(impl AsyncRead + AsyncWrite + Unpin + use<>, String)> {
     let target = Target::parse(endpoint).map_err(io::Error::other)?;
-    let connector = client.caller().is_secure(endpoint).then(|| tls::Connector::new(tls, &[]));
-    let connector = connector.transpose().map_err(io::Error::other)?;
+    let connector = if client.caller().is_secure(endpoint) {
+        Some(tls::Connector::new(tls, &[]).map_err(io::Error::other)?)
+    } else {
+        None
+    };
     let socket =
         Socket::connect(&target, connector.as_ref(), client.caller().connect_timeout()).await;
     Ok((

@@ -134,9 +134,9 @@ pub(crate) struct Security {
     /// The user's settings. Without any, `https://` and `unixs:` endpoints use the default ones.
     settings: Option<Tls>,
     /// The connector for gRPC calls. Created lazily.
-    grpc: Arc<OnceLock<Connector>>,
+    grpc_connector_cache: Arc<OnceLock<Connector>>,
     /// The connector for HTTP endpoints. Created lazily.
-    http: Arc<OnceLock<Connector>>,
+    http_connector_cache: Arc<OnceLock<Connector>>,
 }
 
 impl Security {
@@ -156,16 +156,16 @@ impl Security {
     /// # Errors
     /// If the settings can't be used.
     pub(crate) fn connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
-        self.cached(&self.grpc, GRPC_PROTOCOLS, scheme)
+        self.cached_connector(&self.grpc_connector_cache, GRPC_PROTOCOLS, scheme)
     }
 
     /// Like [`Self::connector`], for HTTP endpoints.
     pub(crate) fn http_connector(&self, scheme: Scheme) -> Result<Option<Connector>> {
-        self.cached(&self.http, HTTP_PROTOCOLS, scheme)
+        self.cached_connector(&self.http_connector_cache, HTTP_PROTOCOLS, scheme)
     }
 
     #[cfg_attr(not(feature = "tls"), expect(unreachable_code, reason = "there is no connector"))]
-    fn cached(
+    fn cached_connector(
         &self,
         cache: &OnceLock<Connector>,
         protocols: &[&str],

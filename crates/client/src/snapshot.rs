@@ -52,7 +52,7 @@ impl Client {
             header: first.header.unwrap_or_default(),
             version: first.version,
             total_bytes: first.remaining_bytes.saturating_add(first.blob.len() as u64),
-            first: Some(first.blob),
+            first_chunk: Some(first.blob),
             responses,
         })
     }
@@ -120,7 +120,7 @@ pub struct Snapshot {
     pub version: String,
     /// The size of the database, as far as the server has reported it.
     pub total_bytes: u64,
-    first: Option<Bytes>,
+    first_chunk: Option<Bytes>,
     responses: ResponseStream<SnapshotResponse>,
 }
 
@@ -140,8 +140,8 @@ impl Stream for Snapshot {
     type Item = Result<Bytes>;
 
     fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        if let Some(first) = self.first.take() {
-            return Poll::Ready(Some(Ok(first)));
+        if let Some(first_chunk) = self.first_chunk.take() {
+            return Poll::Ready(Some(Ok(first_chunk)));
         }
         self.responses.poll_next(context).map_err(Error::from).map_ok(|response| response.blob)
     }

@@ -46,7 +46,7 @@ const REOPEN_BACKOFF_MIN: Duration = Duration::from_millis(1);
 const REOPEN_BACKOFF_MAX: Duration = Duration::from_millis(100);
 
 /// The key of the next watcher. Keys increase in the order in which watchers are requested.
-static NEXT_KEY: AtomicU64 = AtomicU64::new(0);
+static NEXT_WATCHER_KEY: AtomicU64 = AtomicU64::new(0);
 
 /// A response to a watcher: events, or one of the notifications that were requested.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -160,8 +160,9 @@ impl Watch {
     async fn start(mut self) -> Result<Watcher> {
         let prefix = self.client.prefix();
         namespace::add(&prefix, &mut self.request.key, &mut self.request.range_end)?;
-        let key = NEXT_KEY.fetch_add(1, Ordering::Relaxed);
-        let queue = Arc::new(Queue::new(key, self.created_notify, self.client.unread_bytes()));
+        let watcher_key = NEXT_WATCHER_KEY.fetch_add(1, Ordering::Relaxed);
+        let queue =
+            Arc::new(Queue::new(watcher_key, self.created_notify, self.client.unread_bytes()));
         let commands = self.client.watch_stream();
         let create = Command::Create(Arc::clone(&queue), self.request);
         commands.send(create).map_err(|_| Error::stopped())?;

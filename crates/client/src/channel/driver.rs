@@ -38,8 +38,8 @@ pub(super) async fn open(
     options: ConnectionOptions,
 ) -> Result<Channel, ConnectFailure> {
     let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
-    let new = if options.paces_responses { Connection::paced } else { Connection::new };
-    let mut connection = new(target.authority());
+    let new_connection = if options.paces_responses { Connection::paced } else { Connection::new };
+    let mut connection = new_connection(target.authority());
     perform_handshake(&mut socket, &mut connection).await?;
     let state = State {
         connection,
@@ -58,11 +58,11 @@ pub(super) async fn open(
     tokio::spawn(Driver {
         socket,
         shared: Arc::clone(&shared),
-        buffer: vec![0; READ_BYTES].into(),
-        unwritten: BytesMut::new(),
+        read_buffer: vec![0; READ_BYTES].into(),
+        write_buffer: BytesMut::new(),
         has_yielded: false,
         started_at: now,
-        pings: options.keep_alive.map(|settings| Pings::new(settings, now)),
+        pings: options.keep_alive.map(|settings| KeepAlivePings::new(settings, now)),
         options,
     });
     Ok(Channel { handle: Arc::new(Handle(shared)), options })
@@ -77,7 +77,7 @@ async fn perform_handshake(
     let is_plaintext = matches!(socket, Socket::Plain(_));
     let mut received = Vec::new();
     while !connection.is_established() {
-        let before = received.len();
+        let previous_len = received.len();
         match exchange(socket, connection, &mut received).await {
             Ok(1..) => {}
             // A server that expects TLS closes the connection. If it has not read everything, the
@@ -100,6 +100,7 @@ async fn perform_handshake(
                     "the server speaks HTTP/1 and not gRPC",
                 ));
             }
+            // This is the header of a TLS alert record.
             Some([0x15, 3, ..]) => {
                 return Err(ConnectFailure::permanent(WantsTls, "the server wants TLS"));
             }
@@ -107,7 +108,7 @@ async fn perform_handshake(
                 return Err(ConnectFailure::temporary(NotGrpc, "the server does not speak HTTP/2"));
             }
         }
-        let mut input = received.get(before..).unwrap_or_default();
+        let mut input = received.get(previous_len..).unwrap_or_default();
         let invalid = |error| ConnectFailure::temporary(Other, error);
         while connection.receive(0, &mut input).map_err(invalid)?.is_some() {}
     }
@@ -131,32 +132,37 @@ async fn exchange(
 struct Driver {
     socket: Socket,
     shared: Arc<Shared>,
-    buffer: Box<[u8]>,
-    unwritten: BytesMut,
+    read_buffer: Box<[u8]>,
+    write_buffer: BytesMut,
     /// The task has yielded, so that what other tasks queue meanwhile is written together with the
     /// rest.
     has_yielded: bool,
     started_at: Instant,
-    pings: Option<Pings>,
+    pings: Option<KeepAlivePings>,
     options: ConnectionOptions,
 }
 
 /// The state of the HTTP/2 keep-alive pings.
 #[derive(Debug)]
-struct Pings {
+struct KeepAlivePings {
     settings: KeepAlive,
     /// When data last arrived or a ping was skipped, or when the current step of the wait for an
     /// acknowledgement started.
     idle_since: Instant,
     /// How many steps of the wait for a ping acknowledgement have begun, as in
     /// [`dial::timeout_awake`]; 0 if no ping is outstanding.
-    steps: u32,
+    ack_wait_steps: u32,
     timer: Pin<Box<Sleep>>,
 }
 
-impl Pings {
+impl KeepAlivePings {
     fn new(settings: KeepAlive, now: Instant) -> Self {
-        Self { settings, idle_since: now, steps: 0, timer: Box::pin(tokio::time::sleep_until(now)) }
+        Self {
+            settings,
+            idle_since: now,
+            ack_wait_steps: 0,
+            timer: Box::pin(tokio::time::sleep_until(now)),
+        }
     }
 
     /// Ready when a ping was not acknowledged in time. `ping` is called when one is due, and
@@ -169,18 +175,18 @@ impl Pings {
         let KeepAlive { time, timeout } = self.settings;
         loop {
             let deadline = self.idle_since
-                + if self.steps == 0 { time } else { timeout / dial::TIMEOUT_STEPS };
+                + if self.ack_wait_steps == 0 { time } else { timeout / dial::TIMEOUT_STEPS };
             if self.timer.deadline() != deadline {
                 self.timer.as_mut().reset(deadline);
             }
             ready!(self.timer.as_mut().poll(context));
-            if self.steps == dial::TIMEOUT_STEPS {
+            if self.ack_wait_steps == dial::TIMEOUT_STEPS {
                 return Poll::Ready(());
             }
             // This process may have been suspended since the timer was due.
             self.idle_since = Instant::now();
-            if self.steps > 0 || ping() {
-                self.steps += 1;
+            if self.ack_wait_steps > 0 || ping() {
+                self.ack_wait_steps += 1;
             }
         }
     }
@@ -213,7 +219,7 @@ impl Driver {
 
     fn read(&mut self, context: &mut Context<'_>) -> Poll<String> {
         loop {
-            let mut buffer = ReadBuf::new(&mut self.buffer);
+            let mut buffer = ReadBuf::new(&mut self.read_buffer);
             let result = ready!(Pin::new(&mut self.socket).poll_read(context, &mut buffer));
             let input = match result {
                 Ok(()) if buffer.filled().is_empty() => {
@@ -225,7 +231,7 @@ impl Driver {
             let now = Instant::now();
             if let Some(pings) = &mut self.pings {
                 pings.idle_since = now;
-                pings.steps = 0;
+                pings.ack_wait_steps = 0;
             }
             let now_ms = now.duration_since(self.started_at).as_millis();
             let now_ms = u64::try_from(now_ms).unwrap_or(u64::MAX);
@@ -253,7 +259,7 @@ impl Driver {
     /// Writes the queued output, after other tasks had a chance to add to it.
     fn write(&mut self, context: &mut Context<'_>) -> Poll<String> {
         loop {
-            if self.unwritten.is_empty() {
+            if self.write_buffer.is_empty() {
                 match self.take_output(context) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(reason)) => return Poll::Ready(reason),
@@ -267,7 +273,7 @@ impl Driver {
                 }
             }
             let Poll::Ready(result) =
-                Pin::new(&mut self.socket).poll_write(context, &self.unwritten)
+                Pin::new(&mut self.socket).poll_write(context, &self.write_buffer)
             else {
                 // RPCs and handles can wake the task even while the socket is not writable.
                 let mut state = self.shared.state();
@@ -279,7 +285,7 @@ impl Driver {
             };
             match result {
                 Ok(0) => return Poll::Ready("error writing to server: EOF".to_owned()),
-                Ok(count) => self.unwritten.advance(count),
+                Ok(count) => self.write_buffer.advance(count),
                 Err(error) => return Poll::Ready(format!("error writing to server: {error}")),
             }
         }
@@ -307,7 +313,7 @@ impl Driver {
         self.has_yielded = false;
         let output = state.connection.output();
         let count = output.remaining().min(WRITE_BYTES);
-        self.unwritten.put(output.take(count));
+        self.write_buffer.put(output.take(count));
         Poll::Ready(Ok(()))
     }
 
@@ -362,8 +368,10 @@ mod tests {
     async fn pauses_of_the_client_are_not_taken_for_an_unresponsive_server() {
         let second = Duration::from_secs(1);
         let pause = 3600 * second;
-        let mut pings =
-            Pings::new(KeepAlive { time: 2 * second, timeout: 10 * second }, Instant::now());
+        let mut pings = KeepAlivePings::new(
+            KeepAlive { time: 2 * second, timeout: 10 * second },
+            Instant::now(),
+        );
         // One pause is before the ping, and one before its response is read.
         for _ in 0..2 {
             tokio::time::advance(pause).await;

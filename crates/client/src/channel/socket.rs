@@ -34,17 +34,17 @@ pub(crate) enum Plain {
 }
 
 impl Socket {
-    /// Connects within `limit`, and then speaks TLS if there is a connector.
+    /// Connects within `timeout`, and then speaks TLS if there is a connector.
     pub(crate) async fn connect(
         target: &Target,
         tls: Option<&Connector>,
-        limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, ConnectFailure> {
-        let plain = Plain::connect(target, limit).await?;
+        let plain_socket = Plain::connect(target, timeout).await?;
         match tls {
-            None => Ok(Self::Plain(plain)),
+            None => Ok(Self::Plain(plain_socket)),
             #[cfg(feature = "tls")]
-            Some(tls) => Self::perform_handshake(plain, target, tls).await,
+            Some(tls) => Self::perform_handshake(plain_socket, target, tls).await,
             #[cfg(not(feature = "tls"))]
             Some(never) => match *never {},
         }
@@ -52,11 +52,11 @@ impl Socket {
 
     #[cfg(feature = "tls")]
     async fn perform_handshake(
-        plain: Plain,
+        plain_socket: Plain,
         target: &Target,
         tls: &Connector,
     ) -> Result<Self, ConnectFailure> {
-        let handshake = tls.connect(target.host(), plain);
+        let handshake = tls.connect(target.host(), plain_socket);
         let kind = ConnectErrorKind::Handshake;
         match dial::timeout_awake(HANDSHAKE_TIMEOUT, Box::pin(handshake)).await {
             Ok(Ok(stream)) => Ok(Self::Tls(Box::new(stream))),
@@ -67,9 +67,9 @@ impl Socket {
 }
 
 impl Plain {
-    async fn connect(target: &Target, limit: Duration) -> Result<Self, ConnectFailure> {
+    async fn connect(target: &Target, timeout: Duration) -> Result<Self, ConnectFailure> {
         let result = match target {
-            Target::Tcp(address) => dial::connect(address, limit).await.map(Self::Tcp),
+            Target::Tcp(address) => dial::connect(address, timeout).await.map(Self::Tcp),
             #[cfg(unix)]
             Target::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
             #[cfg(not(unix))]

@@ -33,12 +33,12 @@ pub(crate) struct SessionKeysByLease(Arc<Mutex<BTreeMap<i64, Weak<SessionKeys>>>
 pub(super) struct SessionKeys {
     lease: i64,
     leases: SessionKeysByLease,
-    table: Mutex<BTreeMap<Bytes, KeyUse>>,
+    usage_by_key: Mutex<BTreeMap<Bytes, KeyUsage>>,
 }
 
 /// How the values of this client use a key.
 #[derive(Clone, Copy, Debug, Default)]
-struct KeyUse {
+struct KeyUsage {
     /// The number of attempts in progress.
     attempts: usize,
     /// The key may exist in the cluster.
@@ -57,7 +57,7 @@ impl SessionKeysByLease {
         if let Some(keys) = leases.get(&lease).and_then(Weak::upgrade) {
             return keys;
         }
-        let keys = SessionKeys { lease, leases: self.clone(), table: Mutex::default() };
+        let keys = SessionKeys { lease, leases: self.clone(), usage_by_key: Mutex::default() };
         let keys = Arc::new(keys);
         leases.insert(lease, Arc::downgrade(&keys));
         keys
@@ -81,16 +81,16 @@ impl SessionKeys {
         self.update(&full_key(client, key), |usage| usage.held_revision = create_revision);
     }
 
-    fn table(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyUse>> {
-        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    fn usage_by_key(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyUsage>> {
+        self.usage_by_key.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update(&self, full_key: &Bytes, change: impl FnOnce(&mut KeyUse)) {
-        let mut table = self.table();
-        let usage = table.entry(full_key.clone()).or_default();
+    fn update(&self, full_key: &Bytes, change: impl FnOnce(&mut KeyUsage)) {
+        let mut usage_by_key = self.usage_by_key();
+        let usage = usage_by_key.entry(full_key.clone()).or_default();
         change(usage);
         if usage.attempts == 0 && usage.held_revision == 0 {
-            table.remove(full_key);
+            usage_by_key.remove(full_key);
         }
     }
 }
@@ -115,7 +115,7 @@ pub(super) struct Attempt {
     runtime: Handle,
 }
 
-/// The result of [`Attempt::enter`].
+/// The result of [`Attempt::enqueue_key`].
 #[derive(Debug)]
 pub(super) struct Enqueued {
     pub(super) header: ResponseHeader,
@@ -156,7 +156,11 @@ impl Attempt {
 
     /// Creates the key with this value, unless it exists. `prefix` is that of all keys in the
     /// queue.
-    pub(super) async fn enter(&self, value: impl Into<Vec<u8>>, prefix: &str) -> Result<Enqueued> {
+    pub(super) async fn enqueue_key(
+        &self,
+        value: impl Into<Vec<u8>>,
+        prefix: &str,
+    ) -> Result<Enqueued> {
         let is_new = Compare::create_revision(self.key.clone(), Comparison::Equal, 0);
         let put = Put::new(self.key.clone(), value).lease(self.keys.lease);
         let first = Get::new(prefix).first_by(SortTarget::Create);
@@ -174,7 +178,8 @@ impl Attempt {
             }
             result
         };
-        let response = self.client.pending_changes().finish(&self.full_key, change).await??;
+        let response =
+            self.client.pending_changes().run_to_completion(&self.full_key, change).await??;
         let header = response.header.unwrap_or_default();
         let existing = if response.succeeded { None } else { first_kv(&response, 0).cloned() };
         let create_revision = match &existing {
@@ -241,16 +246,16 @@ impl Attempt {
     pub(super) async fn release(self, create_revision: i64) -> Result<TxnResponse> {
         let client = self.client.clone();
         let full_key = self.full_key.clone();
-        let mark = client.pending_changes().mark(full_key.clone());
+        let pending_guard = client.pending_changes().mark(full_key.clone());
         let progress = Arc::new(Progress::for_background_task());
         let task_progress = Arc::clone(&progress);
-        let work = client.pending_changes().finish(&full_key, async move {
+        let work = client.pending_changes().run_to_completion(&full_key, async move {
             self.keys.update(&self.full_key, |usage| {
                 (usage.held_revision, usage.may_exist) = (0, false)
             });
             let result =
                 remove(&self.client, &self.key, create_revision, self.ttl, &task_progress).await;
-            drop(mark);
+            drop(pending_guard);
             result
         });
         client.caller().run_with_timeout(client.options(), &progress, async { work.await? }).await
@@ -271,7 +276,7 @@ impl Drop for Attempt {
                 ));
             }
         });
-        let Some((mark, create_revision)) = to_delete else { return };
+        let Some((pending_guard, create_revision)) = to_delete else { return };
         let client = self.client.clone();
         let key = self.key.clone();
         let ttl = self.ttl;
@@ -279,7 +284,7 @@ impl Drop for Attempt {
             if let Err(error) = remove(&client, &key, create_revision, ttl, &Progress::default()).await {
                 debug!(%error, "failed to delete the key of an attempt; it remains until its lease ends");
             }
-            drop(mark);
+            drop(pending_guard);
         });
     }
 }

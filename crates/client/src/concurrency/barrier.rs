@@ -62,8 +62,8 @@ impl Barrier {
             if response.kvs.is_empty() {
                 return Ok(());
             }
-            let since = revision(response.header.as_ref());
-            wait_delete(&self.client, self.key.clone(), since).await?;
+            let read_revision = revision(response.header.as_ref());
+            wait_delete(&self.client, self.key.clone(), read_revision).await?;
         }
     }
 }
@@ -74,23 +74,28 @@ impl Barrier {
 pub struct DoubleBarrier {
     session: Session,
     key: String,
-    count: usize,
+    participant_count: usize,
     /// The key of this participant, while it is inside.
-    my_key: Option<CreatedKey>,
+    participant_key: Option<CreatedKey>,
 }
 
 impl DoubleBarrier {
-    /// The barrier with this key, for `count` participants.
+    /// The barrier with this key, for `participant_count` participants.
     #[must_use]
     pub fn new(session: &Session, key: &str, count: usize) -> Self {
-        Self { session: session.clone(), key: key.to_owned(), count, my_key: None }
+        Self {
+            session: session.clone(),
+            key: key.to_owned(),
+            participant_count: count,
+            participant_key: None,
+        }
     }
 
-    fn waiters(&self) -> String {
+    fn waiters_prefix(&self) -> String {
         format!("{}/waiters", self.key)
     }
 
-    fn ready(&self) -> String {
+    fn ready_key(&self) -> String {
         format!("{}/ready", self.key)
     }
 
@@ -98,7 +103,7 @@ impl DoubleBarrier {
     async fn participants(&self) -> Result<GetResponse> {
         let client = self.session.client();
         let participants = || {
-            let waiters = client.get(self.waiters()).prefix();
+            let waiters = client.get(self.waiters_prefix()).prefix();
             waiters.sort(SortTarget::Create, SortOrder::Ascend)
         };
         retry_transient(client, participants).await
@@ -114,48 +119,48 @@ impl DoubleBarrier {
     /// fails.
     pub async fn enter(&mut self) -> Result<()> {
         // This participant must not count twice.
-        self.delete_my_key().await?;
+        self.delete_participant_key().await?;
         let client = self.session.client();
-        let waiters = client.get(self.waiters()).prefix().count_only().await?;
-        if usize::try_from(waiters.count).is_ok_and(|count| count >= self.count) {
+        let waiters = client.get(self.waiters_prefix()).prefix().count_only().await?;
+        if usize::try_from(waiters.count).is_ok_and(|count| count >= self.participant_count) {
             return Err(Error::TooManyClients);
         }
         let (attempt, create_revision) =
-            self.session.enter_with_unique_key(&self.waiters()).await?;
+            self.session.enqueue_unique_key(&self.waiters_prefix()).await?;
         let participants = self.session.while_alive(self.participants()).await?;
-        let last = participants.kvs.get(self.count.saturating_sub(1));
+        let last = participants.kvs.get(self.participant_count.saturating_sub(1));
         if last.is_some_and(|last| create_revision > last.create_revision) {
             attempt.leave().await;
             return Err(Error::TooManyClients);
         }
         if last.is_some_and(|last| create_revision == last.create_revision) {
-            client.put(self.ready(), "").await?;
+            client.put(self.ready_key(), "").await?;
         } else {
             self.session.while_alive(self.wait_ready(create_revision)).await?;
         }
-        self.my_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
+        self.participant_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
         attempt.hold(create_revision);
         Ok(())
     }
 
     /// Waits until the last participant has reported that all are inside. It entered after revision
-    /// `since`.
-    async fn wait_ready(&self, mut since: i64) -> Result<()> {
+    /// `start_revision`.
+    async fn wait_ready(&self, mut start_revision: i64) -> Result<()> {
         let client = self.session.client();
-        let entered_at = since;
+        let entered_at = start_revision;
         loop {
             let ready = || {
-                let watch = client.watch(self.ready()).start_revision(since);
+                let watch = client.watch(self.ready_key()).start_revision(start_revision);
                 wait_event(watch, EventType::Put)
             };
             if retry_transient(client, ready).await?.is_some() {
                 return Ok(());
             }
-            let response = retry_transient(client, || client.get(self.ready())).await?;
+            let response = retry_transient(client, || client.get(self.ready_key())).await?;
             if response.kvs.first().is_some_and(|kv| kv.mod_revision >= entered_at) {
                 return Ok(());
             }
-            since = revision(response.header.as_ref()).saturating_add(1);
+            start_revision = revision(response.header.as_ref()).saturating_add(1);
         }
     }
 
@@ -168,31 +173,32 @@ impl DoubleBarrier {
     pub async fn leave(&mut self) -> Result<()> {
         loop {
             let participants = self.participants().await?;
-            let since = revision(participants.header.as_ref());
+            let read_revision = revision(participants.header.as_ref());
             let by_revision = |kv: &&KeyValue| kv.mod_revision;
             let lowest = participants.kvs.iter().min_by_key(by_revision);
             let highest = participants.kvs.iter().max_by_key(by_revision);
             let (Some(lowest), Some(highest)) = (lowest, highest) else { return Ok(()) };
-            let is_lowest = self.my_key.as_ref().is_some_and(|created| created.key == lowest.key);
+            let is_lowest =
+                self.participant_key.as_ref().is_some_and(|created| created.key == lowest.key);
             if is_lowest && participants.kvs.len() == 1 {
-                self.session.client().delete(self.ready()).await?;
-                return self.delete_my_key().await;
+                self.session.client().delete(self.ready_key()).await?;
+                return self.delete_participant_key().await;
             }
             // The participant that entered first waits for the last. The others leave, and wait for
             // the first.
             let other = if is_lowest { highest } else { lowest };
             if !is_lowest {
-                self.delete_my_key().await?;
+                self.delete_participant_key().await?;
             }
-            wait_delete(self.session.client(), other.key.clone(), since).await?;
+            wait_delete(self.session.client(), other.key.clone(), read_revision).await?;
         }
     }
 
-    async fn delete_my_key(&mut self) -> Result<()> {
-        if let Some(CreatedKey { key, create_revision }) = &self.my_key {
+    async fn delete_participant_key(&mut self) -> Result<()> {
+        if let Some(CreatedKey { key, create_revision }) = &self.participant_key {
             self.session.attempt(key.clone()).release(*create_revision).await?;
         }
-        self.my_key = None;
+        self.participant_key = None;
         Ok(())
     }
 }

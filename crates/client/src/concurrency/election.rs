@@ -78,7 +78,7 @@ impl Election {
         let name = lease_name(self.session.lease());
         let attempt = self.session.attempt(format!("{}{name}", self.prefix).into());
         let Enqueued { header, create_revision, is_first, .. } = loop {
-            let enqueued = attempt.enter(value.clone(), &self.prefix).await?;
+            let enqueued = attempt.enqueue_key(value.clone(), &self.prefix).await?;
             let Some(kv) = &enqueued.existing else { break enqueued };
             // The session is already a candidate, perhaps with another value. If its key was
             // deleted since, start again.
@@ -184,13 +184,26 @@ pub struct Observer {
     client: Client,
     prefix: String,
     /// The watch of the leader's key.
-    leader: Option<Watcher>,
+    leader_watcher: Option<Watcher>,
     /// Finds the leader while there is no such watch.
-    search: StepTask<(KeyValue, Watcher)>,
+    leader_search: StepTask<(KeyValue, Watcher)>,
     /// The values to return next, in reverse order.
-    pending: Vec<KeyValue>,
-    /// The key that was last returned or is about to be, and its revision.
-    last: (Bytes, i64),
+    pending_values: Vec<KeyValue>,
+    /// The proclamation that was last returned or is about to be.
+    last_observed: Option<Proclamation>,
+}
+
+/// Identifies a value that a leader has proclaimed.
+#[derive(Debug, PartialEq, Eq)]
+struct Proclamation {
+    key: Bytes,
+    mod_revision: i64,
+}
+
+impl From<&KeyValue> for Proclamation {
+    fn from(kv: &KeyValue) -> Self {
+        Self { key: kv.key.clone(), mod_revision: kv.mod_revision }
+    }
 }
 
 impl Observer {
@@ -205,10 +218,10 @@ impl Observer {
         Self {
             client: client.clone(),
             prefix,
-            leader: None,
-            search: StepTask::default(),
-            pending: Vec::new(),
-            last: (Bytes::new(), 0),
+            leader_watcher: None,
+            leader_search: StepTask::default(),
+            pending_values: Vec::new(),
+            last_observed: None,
         }
     }
 
@@ -221,27 +234,27 @@ impl Observer {
     /// # Errors
     /// If a request fails. The next call starts over.
     pub async fn next(&mut self) -> Result<KeyValue> {
-        self.search.cancel();
+        self.leader_search.cancel();
         poll_fn(|context| self.poll_leader(context)).await
     }
 
     fn poll_leader(&mut self, context: &mut Context<'_>) -> Poll<Result<KeyValue>> {
         loop {
-            if let Some(kv) = self.pending.pop() {
+            if let Some(kv) = self.pending_values.pop() {
                 return Poll::Ready(Ok(kv));
             }
-            let Some(watcher) = &mut self.leader else {
-                let search = || find_leader(self.client.clone(), self.prefix.clone());
-                let (kv, watcher) = ready!(self.search.poll(context, search))?;
+            let Some(watcher) = &mut self.leader_watcher else {
+                let leader_search = || find_leader(self.client.clone(), self.prefix.clone());
+                let (kv, watcher) = ready!(self.leader_search.poll(context, leader_search))?;
                 self.follow(kv, watcher);
                 continue;
             };
             match ready!(Pin::new(watcher).poll_next(context)) {
                 Some(Ok(response)) => self.handle_events(response.events),
                 // Only old events were compacted, so read the current leader again.
-                None | Some(Err(Error::Compacted { .. })) => self.leader = None,
+                None | Some(Err(Error::Compacted { .. })) => self.leader_watcher = None,
                 Some(Err(error)) => {
-                    self.leader = None;
+                    self.leader_watcher = None;
                     return Poll::Ready(Err(error));
                 }
             }
@@ -249,27 +262,27 @@ impl Observer {
     }
 
     fn follow(&mut self, kv: KeyValue, watcher: Watcher) {
-        self.leader = Some(watcher);
+        self.leader_watcher = Some(watcher);
         // The leader may have been returned already, before the watch had to restart.
-        let current = (kv.key.clone(), kv.mod_revision);
-        if self.last != current {
-            self.last = current;
-            self.pending.push(kv);
+        let current = Some(Proclamation::from(&kv));
+        if self.last_observed != current {
+            self.last_observed = current;
+            self.pending_values.push(kv);
         }
     }
 
     fn handle_events(&mut self, events: Vec<Event>) {
         for event in events {
             if event.r#type() == EventType::Delete {
-                self.leader = None;
+                self.leader_watcher = None;
                 break;
             }
-            self.pending.extend(event.kv);
+            self.pending_values.extend(event.kv);
         }
-        if let Some(kv) = self.pending.last() {
-            self.last = (kv.key.clone(), kv.mod_revision);
+        if let Some(kv) = self.pending_values.last() {
+            self.last_observed = Some(Proclamation::from(kv));
         }
-        self.pending.reverse();
+        self.pending_values.reverse();
     }
 }
 

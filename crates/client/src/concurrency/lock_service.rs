@@ -75,11 +75,11 @@ impl Drop for LockGuard {
         }
         let client = self.client.clone();
         let key = self.key.clone();
-        let mark = client.pending_changes().mark(key.clone());
+        let pending_guard = client.pending_changes().mark(key.clone());
         self.runtime.spawn(async move {
             // If this fails, the key is deleted when the lease expires or is revoked.
             let _ = remove(&client, &key, 0, REMOVAL_TIMEOUT, &Progress::default()).await;
-            drop(mark);
+            drop(pending_guard);
         });
     }
 }

@@ -35,7 +35,7 @@ pub struct Mutex {
     prefix: String,
     key: Bytes,
     /// The revision at which the key was created; 0 while the lock is not held.
-    revision: i64,
+    create_revision: i64,
     header: ResponseHeader,
 }
 
@@ -46,7 +46,7 @@ impl Mutex {
         let prefix = format!("{prefix}/");
         let key = Bytes::from(format!("{prefix}{}", lease_name(session.lease())));
         let header = ResponseHeader::default();
-        Self { session: session.clone(), prefix, key, revision: 0, header }
+        Self { session: session.clone(), prefix, key, create_revision: 0, header }
     }
 
     /// Acquires the lock. Waits for it as long as the session lives: the place in the queue is kept
@@ -59,7 +59,8 @@ impl Mutex {
     /// [`Error::SessionExpired`] if the session ends; another error if the first call fails.
     pub async fn lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
-        let Enqueued { mut header, create_revision, is_first, .. } = self.enter(&attempt).await?;
+        let Enqueued { mut header, create_revision, is_first, .. } =
+            self.enqueue_key(&attempt).await?;
         if !is_first {
             let response =
                 wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision)
@@ -67,7 +68,7 @@ impl Mutex {
             header = response.header.unwrap_or_default();
         }
         attempt.hold(create_revision);
-        self.revision = create_revision;
+        self.create_revision = create_revision;
         self.header = header;
         Ok(())
     }
@@ -80,23 +81,23 @@ impl Mutex {
     /// [`Error::Locked`] if another session has the lock; another error if a request fails.
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
-        let Enqueued { header, create_revision, is_first, .. } = self.enter(&attempt).await?;
+        let Enqueued { header, create_revision, is_first, .. } = self.enqueue_key(&attempt).await?;
         if !is_first {
             attempt.leave().await;
             return Err(Error::Locked);
         }
         attempt.hold(create_revision);
-        self.revision = create_revision;
+        self.create_revision = create_revision;
         self.header = header;
         Ok(())
     }
 
     /// Puts the key into the queue, unless it is already there.
-    async fn enter(&mut self, attempt: &Attempt) -> Result<Enqueued> {
-        let enqueued = attempt.enter("", &self.prefix).await?;
-        if self.revision != enqueued.create_revision {
+    async fn enqueue_key(&mut self, attempt: &Attempt) -> Result<Enqueued> {
+        let enqueued = attempt.enqueue_key("", &self.prefix).await?;
+        if self.create_revision != enqueued.create_revision {
             // The key has been recreated, so this value has lost the lock that it held.
-            self.revision = 0;
+            self.create_revision = 0;
         }
         Ok(enqueued)
     }
@@ -110,11 +111,11 @@ impl Mutex {
     /// [`Error::LockReleased`] if this value does not have the lock; another error if the request
     /// fails. The client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
-        if self.revision == 0 {
+        if self.create_revision == 0 {
             return Err(Error::LockReleased);
         }
-        self.session.attempt(self.key.clone()).release(self.revision).await?;
-        self.revision = 0;
+        self.session.attempt(self.key.clone()).release(self.create_revision).await?;
+        self.create_revision = 0;
         Ok(())
     }
 
@@ -122,7 +123,7 @@ impl Mutex {
     #[must_use]
     pub fn is_owner(&self) -> Compare {
         // A key that does not exist has revision 0. So 0 would match if there is no lock.
-        let revision = if self.revision == 0 { -1 } else { self.revision };
+        let revision = if self.create_revision == 0 { -1 } else { self.create_revision };
         Compare::create_revision(self.key.clone(), Comparison::Equal, revision)
     }
 

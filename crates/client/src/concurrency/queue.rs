@@ -21,14 +21,14 @@ use crate::{GetResponse, SortTarget};
 pub struct Queue {
     client: Client,
     prefix: String,
-    returned: Arc<ReturnedItems>,
+    returned_items: Arc<ReturnedItems>,
 }
 
 impl Queue {
     /// The queue of this name.
     #[must_use]
     pub fn new(client: &Client, prefix: &str) -> Self {
-        Self { client: client.clone(), prefix: prefix.to_owned(), returned: Arc::default() }
+        Self { client: client.clone(), prefix: prefix.to_owned(), returned_items: Arc::default() }
     }
 
     /// Adds an item.
@@ -59,8 +59,8 @@ impl Queue {
     /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
     /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
-        let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Mod);
-        dequeue(&self.client, &self.prefix, &self.returned, first).await
+        let get_first_item = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Mod);
+        dequeue(&self.client, &self.prefix, &self.returned_items, get_first_item).await
     }
 }
 
@@ -70,7 +70,7 @@ impl Queue {
 pub struct PriorityQueue {
     client: Client,
     prefix: String,
-    returned: Arc<ReturnedItems>,
+    returned_items: Arc<ReturnedItems>,
 }
 
 impl PriorityQueue {
@@ -78,7 +78,7 @@ impl PriorityQueue {
     #[must_use]
     pub fn new(client: &Client, prefix: &str) -> Self {
         let prefix = format!("{prefix}/");
-        Self { client: client.clone(), prefix, returned: Arc::default() }
+        Self { client: client.clone(), prefix, returned_items: Arc::default() }
     }
 
     /// Adds an item.
@@ -102,28 +102,28 @@ impl PriorityQueue {
     /// If a request fails. [`Error::may_have_taken_effect`] indicates whether an item may have been
     /// taken out nevertheless.
     pub async fn dequeue(&self) -> Result<Bytes> {
-        let first = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Key);
-        dequeue(&self.client, &self.prefix, &self.returned, first).await
+        let get_first_item = || self.client.get(self.prefix.as_str()).first_by(SortTarget::Key);
+        dequeue(&self.client, &self.prefix, &self.returned_items, get_first_item).await
     }
 }
 
-/// Takes the item that `first` finds. If the queue is empty, waits for the next item.
+/// Takes the item that `get_first_item` finds. If the queue is empty, waits for the next item.
 async fn dequeue(
     client: &Client,
     prefix: &str,
-    returned: &Arc<ReturnedItems>,
-    first: impl Fn() -> Get<Client>,
+    returned_items: &Arc<ReturnedItems>,
+    get_first_item: impl Fn() -> Get<Client>,
 ) -> Result<Bytes> {
     let full_prefix = Bytes::from([&client.prefix(), prefix.as_bytes()].concat());
     loop {
-        if client.pending_changes().has(|key| key.starts_with(&full_prefix)) {
-            let waiting = WaitingCall::new(returned);
+        if client.pending_changes().any(|key| key.starts_with(&full_prefix)) {
+            let waiting = WaitingCall::new(returned_items);
             client.wait_for_pending_changes(|key| key.starts_with(&full_prefix)).await?;
             if let Some(item) = waiting.take() {
                 return Ok(item.deliver());
             }
         }
-        let response: GetResponse = first().await?;
+        let response: GetResponse = get_first_item().await?;
         let kv = match response.kvs.into_iter().next() {
             Some(kv) => kv,
             None => {
@@ -134,8 +134,8 @@ async fn dequeue(
             }
         };
         let full_key = Bytes::from([&client.prefix(), &kv.key[..]].concat());
-        let claiming = take(client.without_timeout(), kv, Arc::clone(returned));
-        let claiming = client.pending_changes().finish(&full_key, claiming);
+        let claiming = take(client.without_timeout(), kv, Arc::clone(returned_items));
+        let claiming = client.pending_changes().run_to_completion(&full_key, claiming);
         let claiming = async { claiming.await? };
         // This returns `None` if another consumer was faster.
         let item = client
@@ -152,7 +152,7 @@ async fn dequeue(
 async fn take(
     client: Client,
     kv: KeyValue,
-    returned: Arc<ReturnedItems>,
+    returned_items: Arc<ReturnedItems>,
 ) -> Result<Option<ClaimedItem>> {
     let unchanged = Compare::mod_revision(kv.key.clone(), Comparison::Equal, kv.mod_revision);
     let delete = Txn::new().when(unchanged).then(Delete::new(kv.key.clone()));
@@ -160,7 +160,7 @@ async fn take(
     if !is_claimed {
         return Ok(None);
     }
-    Ok(Some(ClaimedItem { client, kv: Some(kv), returned, runtime: Handle::current() }))
+    Ok(Some(ClaimedItem { client, kv: Some(kv), returned_items, runtime: Handle::current() }))
 }
 
 /// An item that was taken out of the queue. If it is dropped before it is delivered, it goes to
@@ -169,7 +169,7 @@ async fn take(
 struct ClaimedItem {
     client: Client,
     kv: Option<KeyValue>,
-    returned: Arc<ReturnedItems>,
+    returned_items: Arc<ReturnedItems>,
     runtime: Handle,
 }
 
@@ -182,18 +182,18 @@ impl ClaimedItem {
 impl Drop for ClaimedItem {
     fn drop(&mut self) {
         let Some(kv) = self.kv.take() else { return };
-        let mut state = self.returned.state();
+        let mut state = self.returned_items.state();
         if state.waiting_calls > 0 {
             let client = self.client.clone();
-            let returned = Arc::clone(&self.returned);
+            let returned_items = Arc::clone(&self.returned_items);
             let runtime = self.runtime.clone();
-            state.items.push_back(Self { client, kv: Some(kv), returned, runtime });
+            state.items.push_back(Self { client, kv: Some(kv), returned_items, runtime });
             return;
         }
         drop(state);
         let client = self.client.clone();
         let name = Bytes::from([&client.prefix(), &kv.key[..]].concat());
-        let mark = client.pending_changes().mark(name);
+        let pending_guard = client.pending_changes().mark(name);
         self.runtime.spawn(async move {
             let is_new = Compare::version(kv.key.clone(), Comparison::Equal, 0);
             let put = Put::new(kv.key.clone(), kv.value).lease(kv.lease);
@@ -203,7 +203,7 @@ impl Drop for ClaimedItem {
             {
                 warn!(key = ?kv.key, %error, "failed to put an item back into its queue");
             }
-            drop(mark);
+            drop(pending_guard);
         });
     }
 }
@@ -229,9 +229,9 @@ impl ReturnedItems {
 struct WaitingCall<'a>(&'a ReturnedItems);
 
 impl<'a> WaitingCall<'a> {
-    fn new(returned: &'a ReturnedItems) -> Self {
-        returned.state().waiting_calls += 1;
-        Self(returned)
+    fn new(returned_items: &'a ReturnedItems) -> Self {
+        returned_items.state().waiting_calls += 1;
+        Self(returned_items)
     }
 
     fn take(&self) -> Option<ClaimedItem> {
@@ -258,7 +258,7 @@ impl Drop for WaitingCall<'_> {
 async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Result<()> {
     // This key changes with each new number. So a client that has read the queue earlier can't use
     // a number again that was used and deleted since.
-    let base = format!("__{prefix}");
+    let sequence_guard_key = format!("__{prefix}");
     loop {
         let response = client.get(prefix).last_by(SortTarget::Key).await?;
         let number = match response.kvs.first() {
@@ -274,8 +274,8 @@ async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Resul
         let since = revision(response.header.as_ref()).saturating_add(1);
         let response = client
             .txn()
-            .when(Compare::mod_revision(base.as_str(), Comparison::Less, since))
-            .then(Put::new(base.as_str(), ""))
+            .when(Compare::mod_revision(sequence_guard_key.as_str(), Comparison::Less, since))
+            .then(Put::new(sequence_guard_key.as_str(), ""))
             .then(Put::new(format!("{prefix}/{number:016}"), value.clone()))
             .await?;
         if response.succeeded {

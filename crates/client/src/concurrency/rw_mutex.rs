@@ -67,17 +67,18 @@ impl RwMutex {
             None => {}
         }
         let (kind, blocking_prefix) = if may_write { ("write", "") } else { ("read", "write") };
-        let my_prefix = format!("{}{kind}", self.prefix);
-        let (attempt, create_revision) = self.session.enter_with_unique_key(&my_prefix).await?;
+        let key_prefix = format!("{}{kind}", self.prefix);
+        let (attempt, create_revision) = self.session.enqueue_unique_key(&key_prefix).await?;
         let client = self.session.client();
         let blocking_prefix = format!("{}{blocking_prefix}", self.prefix);
         let waiting = async {
             loop {
-                let last = || {
-                    let last = client.get(blocking_prefix.as_str()).last_by(SortTarget::Mod);
-                    last.max_mod_revision(create_revision.saturating_sub(1))
+                let last_blocker = || {
+                    let last_blocker =
+                        client.get(blocking_prefix.as_str()).last_by(SortTarget::Mod);
+                    last_blocker.max_mod_revision(create_revision.saturating_sub(1))
                 };
-                let response = retry_transient(client, last).await?;
+                let response = retry_transient(client, last_blocker).await?;
                 let header = response.header.unwrap_or_default();
                 let Some(kv) = response.kvs.into_iter().next() else { break };
                 wait_delete(client, kv.key, header.revision).await?;

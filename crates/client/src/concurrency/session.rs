@@ -45,7 +45,7 @@ struct KeepAliveTask {
     done: watch::Receiver<bool>,
     deadline: Deadline,
     /// The deadline after the last keep-alive. Before the first, `deadline` is only an assumption.
-    confirmed: watch::Receiver<Option<Duration>>,
+    confirmed_deadline: watch::Receiver<Option<Duration>>,
 }
 
 impl Drop for KeepAliveTask {
@@ -87,16 +87,20 @@ impl SessionBuilder {
         let mut keep_alive = self.client.keep_alive(lease, ttl);
         let deadline = keep_alive.deadline().clone();
         let (sender, done) = watch::channel(false);
-        let (confirm, confirmed) = watch::channel(None);
+        let (deadline_sender, confirmed_deadline) = watch::channel(None);
         let task = tokio::spawn(async move {
             while let Some(Ok(_)) = keep_alive.next().await {
-                confirm.send_replace(Some(keep_alive.deadline().get()));
+                deadline_sender.send_replace(Some(keep_alive.deadline().get()));
             }
             // This fails if the session was dropped.
             let _ = sender.send(true);
         });
-        let keep_alive_task =
-            Arc::new(KeepAliveTask { task: task.abort_handle(), done, deadline, confirmed });
+        let keep_alive_task = Arc::new(KeepAliveTask {
+            task: task.abort_handle(),
+            done,
+            deadline,
+            confirmed_deadline,
+        });
         let keys = self.client.session_keys().of_lease(lease);
         // A cluster with a long election timeout may grant a longer TTL than was requested.
         let ttl = ttl.unwrap_or(Duration::from_secs(u64::try_from(self.ttl_s).unwrap_or(1)));
@@ -148,8 +152,8 @@ impl Session {
     ///
     /// The future can be dropped at any time.
     pub async fn renewed_beyond(&self, time: Duration) -> Option<Duration> {
-        let mut confirmed = self.keep_alive_task.confirmed.clone();
-        let expiry = *confirmed.wait_for(|expiry| *expiry > Some(time)).await.ok()?;
+        let mut confirmed_deadline = self.keep_alive_task.confirmed_deadline.clone();
+        let expiry = *confirmed_deadline.wait_for(|expiry| *expiry > Some(time)).await.ok()?;
         if self.is_done() { None } else { expiry }
     }
 
@@ -160,10 +164,10 @@ impl Session {
 
     /// Begins an attempt with a key below the prefix that no other attempt uses. Also returns the
     /// revision at which the key was created.
-    pub(super) async fn enter_with_unique_key(&self, prefix: &str) -> Result<(Attempt, i64)> {
+    pub(super) async fn enqueue_unique_key(&self, prefix: &str) -> Result<(Attempt, i64)> {
         loop {
             let attempt = self.attempt(unique_key(prefix));
-            let enqueued = attempt.enter("", prefix).await?;
+            let enqueued = attempt.enqueue_key("", prefix).await?;
             match enqueued.existing {
                 // Another machine has created the same key at the same nanosecond.
                 Some(kv) if kv.lease != self.lease => attempt.disown(),

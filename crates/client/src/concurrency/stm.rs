@@ -119,8 +119,8 @@ struct Shared {
 /// What a run has read and will write.
 #[derive(Debug, Default)]
 struct State {
-    reads: BTreeMap<Bytes, GetResponse>,
-    writes: BTreeMap<Bytes, Op>,
+    read_set: BTreeMap<Bytes, GetResponse>,
+    write_set: BTreeMap<Bytes, Op>,
     /// What was read when the previous run could not be committed, all as of one revision.
     prefetched: BTreeMap<Bytes, GetResponse>,
     /// The revision of the first read. Serializable transactions use it for all further reads.
@@ -140,14 +140,14 @@ impl StmTxn {
     /// If the request fails.
     pub async fn get(&self, key: impl Into<Vec<u8>>) -> Result<Option<Bytes>> {
         let key = Bytes::from(key.into());
-        match self.state().writes.get(&key) {
+        match self.state().write_set.get(&key) {
             Some(Op::Put(put)) => return Ok(Some(put.request.value.clone())),
             Some(_) => return Ok(None),
             None => {}
         }
         self.fetch(std::slice::from_ref(&key)).await?;
         let state = self.state();
-        let stored = state.reads.get(&key).and_then(|response| response.kvs.first());
+        let stored = state.read_set.get(&key).and_then(|response| response.kvs.first());
         Ok(stored.map(|kv| kv.value.clone()))
     }
 
@@ -161,7 +161,7 @@ impl StmTxn {
     pub async fn revision(&self, key: impl Into<Vec<u8>>) -> Result<i64> {
         let key = Bytes::from(key.into());
         self.fetch(std::slice::from_ref(&key)).await?;
-        Ok(self.state().reads.get(&key).map_or(0, mod_revision))
+        Ok(self.state().read_set.get(&key).map_or(0, mod_revision))
     }
 
     /// Sets a key, if the transaction is committed.
@@ -171,13 +171,13 @@ impl StmTxn {
 
     /// Sets a key with options, if the transaction is committed.
     pub fn put_with(&self, put: Put) {
-        self.state().writes.insert(put.request.key.clone(), put.into());
+        self.state().write_set.insert(put.request.key.clone(), put.into());
     }
 
     /// Deletes a key, if the transaction is committed.
     pub fn delete(&self, key: impl Into<Vec<u8>>) {
         let delete = Delete::new(key);
-        self.state().writes.insert(delete.request.key.clone(), delete.into());
+        self.state().write_set.insert(delete.request.key.clone(), delete.into());
     }
 
     fn is_serializable(&self) -> bool {
@@ -186,8 +186,8 @@ impl StmTxn {
 
     /// Reads keys that were not read yet.
     async fn fetch(&self, keys: &[Bytes]) -> Result<()> {
-        let (missing, base_revision) = self.state().missing(keys);
-        if missing.is_empty() {
+        let (unread_keys, base_revision) = self.state().unread_keys(keys);
+        if unread_keys.is_empty() {
             return Ok(());
         }
         let get = |key: &Bytes| {
@@ -199,15 +199,17 @@ impl StmTxn {
             }
         };
         let mut txn: Txn<Client> = self.0.client.txn();
-        for key in &missing {
+        for key in &unread_keys {
             txn = txn.then(get(key));
         }
         let response = txn.await?;
         let mut state = self.state();
-        state.base_revision = state.base_revision.or(Some(revision(response.header.as_ref())));
-        for (key, range) in ranges(missing, response)? {
+        if state.base_revision.is_none() {
+            state.base_revision = Some(revision(response.header.as_ref()));
+        }
+        for (key, range) in pair_with_responses(unread_keys, response)? {
             // If a key was read twice at the same time, the first response counts.
-            state.reads.entry(key).or_insert(range);
+            state.read_set.entry(key).or_insert(range);
         }
         Ok(())
     }
@@ -222,11 +224,11 @@ impl StmTxn {
             for condition in state.conditions(self.0.isolation) {
                 txn = txn.when(condition);
             }
-            for write in state.writes.values() {
+            for write in state.write_set.values() {
                 txn = txn.then(write.clone());
             }
             if self.is_serializable() {
-                keys_to_reread.extend(state.reads.keys().cloned());
+                keys_to_reread.extend(state.read_set.keys().cloned());
             }
         }
         for key in &keys_to_reread {
@@ -236,22 +238,23 @@ impl StmTxn {
         if response.succeeded {
             return Ok(Ok(response));
         }
-        Ok(Err(ranges(keys_to_reread, response)?.into_iter().collect()))
+        Ok(Err(pair_with_responses(keys_to_reread, response)?.into_iter().collect()))
     }
 }
 
 impl State {
     /// Returns the keys that were not read yet, and the revision at which to read them.
-    fn missing(&mut self, keys: &[Bytes]) -> (Vec<Bytes>, Option<i64>) {
+    fn unread_keys(&mut self, keys: &[Bytes]) -> (Vec<Bytes>, Option<i64>) {
         for key in keys {
             if let Some(prefetched) = self.prefetched.remove(key) {
-                self.base_revision =
-                    self.base_revision.or(Some(revision(prefetched.header.as_ref())));
-                self.reads.insert(key.clone(), prefetched);
+                if self.base_revision.is_none() {
+                    self.base_revision = Some(revision(prefetched.header.as_ref()));
+                }
+                self.read_set.insert(key.clone(), prefetched);
             }
         }
-        let missing = keys.iter().filter(|key| !self.reads.contains_key(*key));
-        (missing.cloned().collect(), self.base_revision)
+        let unread_keys = keys.iter().filter(|key| !self.read_set.contains_key(*key));
+        (unread_keys.cloned().collect(), self.base_revision)
     }
 
     /// The conditions under which the transaction can be committed.
@@ -259,14 +262,21 @@ impl State {
         if isolation == Isolation::ReadCommitted {
             return Vec::new();
         }
-        let equal = |(key, response): (&Bytes, &GetResponse)| {
+        let is_unchanged = |(key, response): (&Bytes, &GetResponse)| {
             Compare::mod_revision(key.clone(), Comparison::Equal, mod_revision(response))
         };
-        let mut conditions: Vec<Compare> = self.reads.iter().map(equal).collect();
-        let first = self.reads.values().map(|response| revision(response.header.as_ref())).min();
-        if let (Isolation::SerializableSnapshot, Some(first)) = (isolation, first) {
-            conditions.extend(self.writes.keys().map(|key| {
-                Compare::mod_revision(key.clone(), Comparison::Less, first.saturating_add(1))
+        let mut conditions: Vec<Compare> = self.read_set.iter().map(is_unchanged).collect();
+        let first_read_revision =
+            self.read_set.values().map(|response| revision(response.header.as_ref())).min();
+        if let (Isolation::SerializableSnapshot, Some(first_read_revision)) =
+            (isolation, first_read_revision)
+        {
+            conditions.extend(self.write_set.keys().map(|key| {
+                Compare::mod_revision(
+                    key.clone(),
+                    Comparison::Less,
+                    first_read_revision.saturating_add(1),
+                )
             }));
         }
         conditions
@@ -274,7 +284,10 @@ impl State {
 }
 
 /// Pairs these keys with the responses to their reads.
-fn ranges(keys: Vec<Bytes>, response: TxnResponse) -> Result<Vec<(Bytes, GetResponse)>> {
+fn pair_with_responses(
+    keys: Vec<Bytes>,
+    response: TxnResponse,
+) -> Result<Vec<(Bytes, GetResponse)>> {
     let mut pairs = Vec::with_capacity(keys.len());
     for (key, op) in keys.into_iter().zip(response.responses) {
         let Some(Response::ResponseRange(range)) = op.response else {

@@ -22,7 +22,7 @@ use crate::on_demand_task::OnDemandTask;
 ///
 /// DIFF(etcd): clientv3 assumes this for leases that it has just granted, too, and ends their
 /// sessions when no member responds for that long.
-const FIRST_TTL: Duration = Duration::from_secs(5);
+const INITIAL_TTL_MIN: Duration = Duration::from_secs(5);
 
 /// The longest sleep. Timers stop while the machine is suspended, but leases expire.
 const SLEEP_MAX: Duration = Duration::from_secs(1);
@@ -37,7 +37,7 @@ const REOPEN_BACKOFF_MIN: Duration = Duration::from_millis(100);
 /// How long a lease is assumed to live until its TTL is known. As in clientv3, the dial timeout
 /// allows for a distant server.
 pub(super) fn assumed_ttl(dial_timeout: Option<Duration>) -> Duration {
-    FIRST_TTL.max(dial_timeout.unwrap_or_default().saturating_add(Duration::from_secs(1)))
+    INITIAL_TTL_MIN.max(dial_timeout.unwrap_or_default().saturating_add(Duration::from_secs(1)))
 }
 
 /// When a lease expires, as far as the client knows. The task updates it, and the application reads
@@ -47,7 +47,7 @@ pub(crate) struct Deadline(Arc<AtomicU64>);
 
 impl Deadline {
     /// The deadline of a lease that has `ttl` left.
-    pub(super) fn first(ttl: Duration) -> Self {
+    pub(super) fn after(ttl: Duration) -> Self {
         let deadline = Self(Arc::default());
         deadline.set(uptime().saturating_add(ttl));
         deadline
@@ -113,7 +113,7 @@ struct Lease {
 
 impl Leases {
     fn add(&mut self, Command { id, listener }: Command, now: Duration) {
-        let fresh = || Lease {
+        let new_lease = || Lease {
             listeners: Vec::new(),
             deadline: now,
             is_confirmed: false,
@@ -121,7 +121,7 @@ impl Leases {
             ttl: listener.deadline.get().saturating_sub(now),
             in_flight: VecDeque::new(),
         };
-        let lease = self.0.entry(id).or_insert_with(fresh);
+        let lease = self.0.entry(id).or_insert_with(new_lease);
         if !lease.is_confirmed {
             lease.deadline = lease.deadline.max(listener.deadline.get());
         }
@@ -156,12 +156,12 @@ impl Leases {
     }
 
     /// When the next lease has to be renewed, or expires.
-    fn next_time(&self) -> Option<Duration> {
+    fn next_wakeup(&self) -> Option<Duration> {
         self.0.values().map(|lease| lease.next_keep_alive.min(lease.deadline)).min()
     }
 
     /// The time until the first lease expires.
-    fn time_left(&self, now: Duration) -> Duration {
+    fn time_to_first_expiry(&self, now: Duration) -> Duration {
         self.0.values().map(|lease| lease.deadline.saturating_sub(now)).min().unwrap_or_default()
     }
 
@@ -265,9 +265,10 @@ async fn run(caller: Arc<Caller>, mut commands: mpsc::UnboundedReceiver<Command>
 /// Waits before a new stream is opened, and ends the leases that expire meanwhile. The backoff is
 /// shorter when a lease is about to expire, so that it is renewed soon after a leader election.
 async fn back_off(leases: &mut Leases) {
-    let mut remaining = (leases.time_left(uptime()) / 10).clamp(REOPEN_BACKOFF_MIN, RETRY_BACKOFF);
+    let mut remaining =
+        (leases.time_to_first_expiry(uptime()) / 10).clamp(REOPEN_BACKOFF_MIN, RETRY_BACKOFF);
     while !remaining.is_zero() {
-        let step = leases.time_left(uptime()).max(SCAN_INTERVAL_MIN).min(remaining);
+        let step = leases.time_to_first_expiry(uptime()).max(SCAN_INTERVAL_MIN).min(remaining);
         tokio::time::sleep(step).await;
         remaining -= step;
         leases.remove_ended(uptime());
@@ -316,7 +317,7 @@ async fn serve(
     let mut next_hedge = Duration::ZERO;
     loop {
         let now = uptime();
-        let wake = if now < next_scan {
+        let wake_at = if now < next_scan {
             next_scan
         } else {
             next_scan = now + SCAN_INTERVAL_MIN;
@@ -325,7 +326,7 @@ async fn serve(
                 && caller.balancer.len() > 1
                 && let Some(id) = leases.overdue(now)
             {
-                next_hedge = now + RETRY_BACKOFF.max(leases.time_left(now) / 10);
+                next_hedge = now + RETRY_BACKOFF.max(leases.time_to_first_expiry(now) / 10);
                 hedges.spawn(HedgeStream::open(Arc::clone(caller), id));
             }
             for id in leases.due(now, responses.is_some()) {
@@ -334,7 +335,7 @@ async fn serve(
             }
             // Requests wait until the stream is open. Their leases are not due again for some time,
             // so this loop does not spin.
-            leases.next_time()?
+            leases.next_wakeup()?
         };
         tokio::select! {
             command = commands.recv(), if has_handles => match command {
@@ -342,7 +343,7 @@ async fn serve(
                 // The client's handles are gone, but leases can still be kept alive.
                 None => has_handles = false,
             },
-            () = tokio::time::sleep(wake.saturating_sub(now).min(SLEEP_MAX)) => {}
+            () = tokio::time::sleep(wake_at.saturating_sub(now).min(SLEEP_MAX)) => {}
             opened = &mut opening, if responses.is_none() => match opened {
                 Ok(opened) => responses = Some(opened),
                 Err(error) => return Some(error),

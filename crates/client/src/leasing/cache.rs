@@ -28,7 +28,7 @@ pub(super) struct Cache(Mutex<State>);
 struct State {
     entries: BTreeMap<Bytes, Arc<Entry>>,
     /// When a lease on a key was last given back to a writer.
-    revoked: BTreeMap<Bytes, Instant>,
+    revoked_at: BTreeMap<Bytes, Instant>,
 }
 
 /// A key on which the client has a lease.
@@ -109,8 +109,8 @@ impl Cache {
     pub(super) fn may_acquire(&self, key: &Bytes) -> bool {
         let mut state = self.state();
         let now = Instant::now();
-        state.revoked.retain(|_, when| now.duration_since(*when) < REVOKE_BACKOFF);
-        !state.revoked.contains_key(key)
+        state.revoked_at.retain(|_, when| now.duration_since(*when) < REVOKE_BACKOFF);
+        !state.revoked_at.contains_key(key)
     }
 
     /// Makes reads of keys that are to be written wait until the returned values are dropped. The
@@ -134,7 +134,7 @@ impl Cache {
     }
 
     /// Removes keys whose leases may be gone.
-    pub(super) fn forget(&self, locked: Vec<LockedKey>) {
+    pub(super) fn evict_locked(&self, locked: Vec<LockedKey>) {
         for locked in locked {
             self.evict_older(&locked.key, locked.revision);
         }
@@ -152,7 +152,7 @@ impl Cache {
     /// cached, or 0.
     pub(super) fn evict(&self, key: &Bytes) -> i64 {
         let mut state = self.state();
-        state.revoked.insert(key.clone(), Instant::now());
+        state.revoked_at.insert(key.clone(), Instant::now());
         let entry = state.entries.remove(key);
         entry.map_or(0, |entry| entry.revision)
     }

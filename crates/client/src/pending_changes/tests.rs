@@ -4,35 +4,35 @@ use std::task::{Context, Poll, Waker};
 use tokio::sync::oneshot;
 
 #[tokio::test]
-async fn a_change_goes_on_and_others_wait_for_it() {
+async fn a_change_continues_and_others_wait_for_it() {
     let pending_changes = PendingChanges::default();
     let key = Bytes::from("a");
     let (end, ended) = oneshot::channel::<()>();
     let (sender, receiver) = oneshot::channel();
-    let mut change = Box::pin(pending_changes.finish(&key, async move {
+    let mut change = Box::pin(pending_changes.run_to_completion(&key, async move {
         ended.await.expect("it is sent");
         sender.send(()).expect("it is awaited");
     }));
     let mut context = Context::from_waker(Waker::noop());
     assert!(change.as_mut().poll(&mut context).is_pending());
-    assert!(!pending_changes.has(|_| true), "somebody waits for it");
+    assert!(!pending_changes.any(|_| true), "somebody waits for it");
     drop(change);
-    assert!(pending_changes.has(|pending_key| *pending_key == key));
+    assert!(pending_changes.any(|pending_key| *pending_key == key));
     pending_changes.wait(|pending_key| *pending_key == "b").await;
     let mut waiting = Box::pin(pending_changes.wait(|pending_key| *pending_key == key));
     assert!(waiting.as_mut().poll(&mut context).is_pending());
     end.send(()).expect("the change goes on");
     receiver.await.expect("the change goes on");
     waiting.await;
-    assert!(!pending_changes.has(|_| true));
+    assert!(!pending_changes.any(|_| true));
 }
 
 #[tokio::test]
 async fn a_change_that_is_awaited_marks_nothing() {
     let pending_changes = PendingChanges::default();
-    let result = pending_changes.finish(&Bytes::from("a"), async { 7 }).await;
+    let result = pending_changes.run_to_completion(&Bytes::from("a"), async { 7 }).await;
     assert_eq!(result.expect("the runtime goes on"), 7);
-    assert!(!pending_changes.has(|_| true));
+    assert!(!pending_changes.any(|_| true));
     let mark = pending_changes.mark(Bytes::from("a"));
     let other = pending_changes.mark(Bytes::from("a"));
     drop(mark);

@@ -32,12 +32,12 @@ pub(crate) struct Queue {
 #[derive(Debug, Default)]
 struct State {
     responses: VecDeque<(WatchResponse, usize)>,
-    bytes: usize,
+    queued_bytes: usize,
     is_created: bool,
     /// The watcher is cancelled on the server until the queue has capacity.
     is_paused: bool,
     /// The error that ends the watch, until it is taken. Then `has_ended` is set.
-    end: Option<Error>,
+    final_error: Option<Error>,
     has_ended: bool,
     /// The waker of the owner, while it waits.
     waker: Option<Waker>,
@@ -81,11 +81,11 @@ impl Queue {
     /// paused.
     pub(crate) fn push(&self, response: WatchResponse) -> bool {
         let mut state = self.state();
-        let bytes = cost(&response);
+        let bytes = estimated_bytes(&response);
         state.responses.push_back((response, bytes));
-        state.bytes += bytes;
+        state.queued_bytes += bytes;
         let total_bytes = self.total_bytes.fetch_add(bytes, Ordering::Relaxed) + bytes;
-        state.is_paused = state.bytes > QUEUE_BYTES_MAX && total_bytes > TOTAL_BYTES_MAX;
+        state.is_paused = state.queued_bytes > QUEUE_BYTES_MAX && total_bytes > TOTAL_BYTES_MAX;
         let has_capacity = !state.is_paused;
         wake_owner(state);
         has_capacity
@@ -99,8 +99,8 @@ impl Queue {
     /// Ends the watch with this error, after the responses that are already in the queue.
     pub(crate) fn finish(&self, error: Error) {
         let mut state = self.state();
-        if !state.has_ended && state.end.is_none() {
-            state.end = Some(error);
+        if !state.has_ended && state.final_error.is_none() {
+            state.final_error = Some(error);
         }
         wake_owner(state);
     }
@@ -111,7 +111,7 @@ impl Queue {
         if state.is_created {
             return Poll::Ready(Ok(()));
         }
-        if let Some(error) = state.end.take() {
+        if let Some(error) = state.final_error.take() {
             state.has_ended = true;
             return Poll::Ready(Err(error));
         }
@@ -123,13 +123,13 @@ impl Queue {
     pub(crate) fn poll_pop(&self, context: &Context<'_>) -> Poll<Option<Popped>> {
         let mut state = self.state();
         if let Some((response, bytes)) = state.responses.pop_front() {
-            state.bytes -= bytes;
+            state.queued_bytes -= bytes;
             self.total_bytes.fetch_sub(bytes, Ordering::Relaxed);
-            let should_resume = state.is_paused && state.bytes <= QUEUE_BYTES_MAX / 2;
+            let should_resume = state.is_paused && state.queued_bytes <= QUEUE_BYTES_MAX / 2;
             state.is_paused &= !should_resume;
             return Poll::Ready(Some(Popped { response: Ok(response), should_resume }));
         }
-        if let Some(error) = state.end.take() {
+        if let Some(error) = state.final_error.take() {
             state.has_ended = true;
             return Poll::Ready(Some(Popped { response: Err(error), should_resume: false }));
         }
@@ -152,11 +152,11 @@ fn wake_owner(mut state: MutexGuard<'_, State>) {
 
 impl Drop for Queue {
     fn drop(&mut self) {
-        self.total_bytes.fetch_sub(self.state().bytes, Ordering::Relaxed);
+        self.total_bytes.fetch_sub(self.state().queued_bytes, Ordering::Relaxed);
     }
 }
 
-fn cost(response: &WatchResponse) -> usize {
+fn estimated_bytes(response: &WatchResponse) -> usize {
     let kvs = response.events.iter().flat_map(|event| event.kv.iter().chain(&event.prev_kv));
     let bytes: usize = kvs.map(|kv| kv.key.len() + kv.value.len()).sum();
     bytes + EVENT_BYTES * (1 + response.events.len())

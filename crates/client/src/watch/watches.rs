@@ -46,26 +46,26 @@ enum WatchIdMode {
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     /// The watchers, by the keys of their queues.
-    entries: BTreeMap<u64, Entry>,
+    watchers: BTreeMap<u64, WatcherState>,
     /// The keys of the watchers, by the IDs that the server has given them.
-    by_id: BTreeMap<i64, u64>,
+    keys_by_watch_id: BTreeMap<i64, u64>,
     /// The watchers that are to be created, in order.
-    waiting: VecDeque<u64>,
+    pending_creates: VecDeque<u64>,
     /// The watchers that the server is creating, by the numbers of their requests. They may have
     /// been dropped since.
-    creating: BTreeMap<i64, u64>,
+    in_flight_creates: BTreeMap<i64, u64>,
     /// The number of the last request, and its ID if the client chooses. Numbers begin with 1, so
     /// they are always ahead of the IDs that a server counts from 0.
-    last_number: i64,
+    last_request_number: i64,
     id_mode: WatchIdMode,
-    /// Why the server has rejected some of `creating`. A rejection has no ID, so it is not known
-    /// which.
+    /// Why the server has rejected some of `in_flight_creates`. A rejection has no ID, so it is not
+    /// known which.
     rejections: Vec<Error>,
     requests: VecDeque<WatchRequest>,
 }
 
 #[derive(Debug)]
-struct Entry {
+struct WatcherState {
     queue: Arc<Queue>,
     /// The request that creates the watcher again. It starts after the last revision that was
     /// delivered.
@@ -80,25 +80,30 @@ struct Entry {
 impl Watches {
     /// Whether there are no watchers.
     pub(crate) fn is_empty(&self) -> bool {
-        self.entries.is_empty()
+        self.watchers.is_empty()
     }
 
     pub(crate) fn handle_command(&mut self, command: Command) {
         match command {
             Command::Create(queue, request) => {
-                self.waiting.push_back(queue.key());
-                let entry =
-                    Entry { queue, request, is_requested: false, id: None, fragments: Vec::new() };
-                self.entries.insert(entry.queue.key(), entry);
+                self.pending_creates.push_back(queue.key());
+                let watcher = WatcherState {
+                    queue,
+                    request,
+                    is_requested: false,
+                    id: None,
+                    fragments: Vec::new(),
+                };
+                self.watchers.insert(watcher.queue.key(), watcher);
             }
-            Command::Resume(key) => self.waiting.push_back(key),
+            Command::Resume(key) => self.pending_creates.push_back(key),
             Command::Cancel(key) => {
                 if let Some(id) = self.remove(key) {
                     self.cancel(id);
                 }
             }
             // Without watchers, no progress has to be reported.
-            Command::Progress if self.entries.is_empty() => {}
+            Command::Progress if self.watchers.is_empty() => {}
             Command::Progress => {
                 let progress = RequestUnion::ProgressRequest(WatchProgressRequest {});
                 self.requests.push_back(WatchRequest { request_union: Some(progress) });
@@ -113,22 +118,22 @@ impl Watches {
         }
         // After a rejection, the other responses come first, since they show which watcher it
         // concerns.
-        while self.creating.is_empty()
+        while self.in_flight_creates.is_empty()
             || (self.id_mode == WatchIdMode::ClientChooses && self.rejections.is_empty())
         {
-            let key = self.waiting.pop_front()?;
+            let key = self.pending_creates.pop_front()?;
             // The watcher may have been dropped, or may exist again since the stream broke.
-            let entry = self.entries.get_mut(&key).filter(|entry| !entry.is_requested);
-            let Some(entry) = entry else { continue };
-            entry.is_requested = true;
-            self.last_number += 1;
-            self.creating.insert(self.last_number, key);
-            if self.id_mode == WatchIdMode::Untried && !self.waiting.is_empty() {
+            let watcher = self.watchers.get_mut(&key).filter(|watcher| !watcher.is_requested);
+            let Some(watcher) = watcher else { continue };
+            watcher.is_requested = true;
+            self.last_request_number += 1;
+            self.in_flight_creates.insert(self.last_request_number, key);
+            if self.id_mode == WatchIdMode::Untried && !self.pending_creates.is_empty() {
                 self.id_mode = WatchIdMode::Trying;
             }
             let has_id = matches!(self.id_mode, WatchIdMode::Trying | WatchIdMode::ClientChooses);
-            let watch_id = if has_id { self.last_number } else { AUTO_ID };
-            let create = WatchCreateRequest { watch_id, ..entry.request.clone() };
+            let watch_id = if has_id { self.last_request_number } else { AUTO_ID };
+            let create = WatchCreateRequest { watch_id, ..watcher.request.clone() };
             return Some(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) });
         }
         None
@@ -136,27 +141,27 @@ impl Watches {
 
     /// Prepares for a new stream, on which all watchers have to be created again.
     pub(crate) fn on_stream_end(&mut self) {
-        self.by_id.clear();
-        self.creating.clear();
+        self.keys_by_watch_id.clear();
+        self.in_flight_creates.clear();
         self.id_mode = WatchIdMode::Unknown;
         self.rejections.clear();
         self.requests.clear();
-        self.waiting.clear();
-        for (&key, entry) in &mut self.entries {
-            entry.is_requested = false;
-            entry.id = None;
-            entry.fragments.clear();
+        self.pending_creates.clear();
+        for (&key, watcher) in &mut self.watchers {
+            watcher.is_requested = false;
+            watcher.id = None;
+            watcher.fragments.clear();
             // A paused watcher is created again when its queue has capacity.
-            if !entry.queue.is_paused() {
-                self.waiting.push_back(key);
+            if !watcher.queue.is_paused() {
+                self.pending_creates.push_back(key);
             }
         }
     }
 
     /// Ends all watchers with this error.
     pub(crate) fn end_all(&mut self, error: &Error) {
-        for entry in std::mem::take(&mut self.entries).into_values() {
-            entry.queue.finish(error.clone());
+        for watcher in std::mem::take(&mut self.watchers).into_values() {
+            watcher.queue.finish(error.clone());
         }
         self.on_stream_end();
     }
@@ -175,12 +180,12 @@ impl Watches {
         }
         let header = response.header.unwrap_or_default();
         if response.watch_id == NO_ID && !response.canceled {
-            for entry in self.entries.values_mut().filter(|entry| entry.id.is_some()) {
-                entry.deliver_progress(header);
+            for watcher in self.watchers.values_mut().filter(|watcher| watcher.id.is_some()) {
+                watcher.deliver_progress(header);
             }
             return Ok(());
         }
-        let Some(&key) = self.by_id.get(&response.watch_id) else {
+        let Some(&key) = self.keys_by_watch_id.get(&response.watch_id) else {
             // The watcher was just cancelled, or is unknown.
             if !response.canceled {
                 self.cancel(response.watch_id);
@@ -188,24 +193,24 @@ impl Watches {
             return Ok(());
         };
         if response.canceled {
-            let error = reason(&response);
+            let error = cancel_error(&response);
             if should_refresh_token(&error) {
                 return Err(error);
             }
             self.end(key, error);
             return Ok(());
         }
-        let Some(entry) = self.entries.get_mut(&key) else { return Ok(()) };
+        let Some(watcher) = self.watchers.get_mut(&key) else { return Ok(()) };
         let has_capacity =
-            if response.events.is_empty() && !response.fragment && entry.fragments.is_empty() {
-                entry.deliver_progress(header)
+            if response.events.is_empty() && !response.fragment && watcher.fragments.is_empty() {
+                watcher.deliver_progress(header)
             } else {
-                entry.deliver_events(header, response.events, response.fragment)
+                watcher.deliver_events(header, response.events, response.fragment)
             };
         if !has_capacity {
-            entry.is_requested = false;
-            entry.id = None;
-            self.by_id.remove(&response.watch_id);
+            watcher.is_requested = false;
+            watcher.id = None;
+            self.keys_by_watch_id.remove(&response.watch_id);
             self.cancel(response.watch_id);
         }
         Ok(())
@@ -218,7 +223,7 @@ impl Watches {
         should_refresh_token: impl Fn(&Error) -> bool,
     ) -> Result<()> {
         if response.canceled || response.watch_id == NO_ID {
-            let error = reason(&response);
+            let error = cancel_error(&response);
             if should_refresh_token(&error) {
                 return Err(error);
             }
@@ -227,8 +232,8 @@ impl Watches {
             self.handle_accepted(response.watch_id, response.header.unwrap_or_default());
         }
         // Once all responses are in, the watchers that remain are those that were rejected.
-        if self.rejections.len() >= self.creating.len() {
-            let rejected = std::mem::take(&mut self.creating).into_values();
+        if self.rejections.len() >= self.in_flight_creates.len() {
+            let rejected = std::mem::take(&mut self.in_flight_creates).into_values();
             for (key, error) in rejected.zip(std::mem::take(&mut self.rejections)) {
                 self.end(key, error);
             }
@@ -239,11 +244,11 @@ impl Watches {
     fn handle_rejection(&mut self, error: Error) {
         if self.id_mode == WatchIdMode::Trying {
             self.id_mode = WatchIdMode::Retrying;
-            if let Some((_, key)) = self.creating.pop_first()
-                && let Some(entry) = self.entries.get_mut(&key)
+            if let Some((_, key)) = self.in_flight_creates.pop_first()
+                && let Some(watcher) = self.watchers.get_mut(&key)
             {
-                entry.is_requested = false;
-                self.waiting.push_front(key);
+                watcher.is_requested = false;
+                self.pending_creates.push_front(key);
             }
             return;
         }
@@ -258,7 +263,9 @@ impl Watches {
     fn handle_accepted(&mut self, id: i64, header: pb::ResponseHeader) {
         self.id_mode = match self.id_mode {
             WatchIdMode::Unknown if id == 0 => WatchIdMode::Untried,
-            WatchIdMode::Trying if self.creating.contains_key(&id) => WatchIdMode::ClientChooses,
+            WatchIdMode::Trying if self.in_flight_creates.contains_key(&id) => {
+                WatchIdMode::ClientChooses
+            }
             WatchIdMode::Unknown | WatchIdMode::Trying | WatchIdMode::Retrying => {
                 WatchIdMode::ServerChooses
             }
@@ -267,22 +274,22 @@ impl Watches {
             }
         };
         let key = if self.id_mode == WatchIdMode::ClientChooses {
-            self.creating.remove(&id)
+            self.in_flight_creates.remove(&id)
         } else {
-            self.creating.pop_first().map(|(_, key)| key)
+            self.in_flight_creates.pop_first().map(|(_, key)| key)
         };
-        let Some(entry) = key.and_then(|key| self.entries.get_mut(&key)) else {
+        let Some(watcher) = key.and_then(|key| self.watchers.get_mut(&key)) else {
             return self.cancel(id);
         };
-        self.by_id.insert(id, entry.queue.key());
-        entry.id = Some(id);
+        self.keys_by_watch_id.insert(id, watcher.queue.key());
+        watcher.id = Some(id);
         // kine returns no revision here. Resuming after revision 0 would replay the whole history.
-        if entry.request.start_revision == 0 && header.revision > 0 {
+        if watcher.request.start_revision == 0 && header.revision > 0 {
             // DIFF(etcd): a watch of new events begins after this revision, even if the stream
             // breaks before there were any.
-            entry.request.start_revision = header.revision.saturating_add(1);
+            watcher.request.start_revision = header.revision.saturating_add(1);
         }
-        entry.queue.set_created(WatchResponse {
+        watcher.queue.set_created(WatchResponse {
             header,
             created: true,
             ..WatchResponse::default()
@@ -291,16 +298,16 @@ impl Watches {
 
     /// Ends one watcher with this error.
     fn end(&mut self, key: u64, error: Error) {
-        if let Some(entry) = self.entries.get(&key) {
-            entry.queue.finish(error);
+        if let Some(watcher) = self.watchers.get(&key) {
+            watcher.queue.finish(error);
         }
         self.remove(key);
     }
 
     /// Removes a watcher. Returns its ID if it exists on the server.
     fn remove(&mut self, key: u64) -> Option<i64> {
-        let id = self.entries.remove(&key)?.id?;
-        self.by_id.remove(&id);
+        let id = self.watchers.remove(&key)?.id?;
+        self.keys_by_watch_id.remove(&id);
         Some(id)
     }
 
@@ -310,12 +317,12 @@ impl Watches {
     }
 }
 
-impl Entry {
+impl WatcherState {
     /// Delivers the progress up to the revision in the header. Returns whether the queue has
     /// capacity for more.
     fn deliver_progress(&mut self, header: pb::ResponseHeader) -> bool {
-        let start = &mut self.request.start_revision;
-        *start = (*start).max(header.revision.saturating_add(1));
+        let start_revision = &mut self.request.start_revision;
+        *start_revision = (*start_revision).max(header.revision.saturating_add(1));
         self.queue.push(WatchResponse { header, ..WatchResponse::default() })
     }
 
@@ -327,9 +334,10 @@ impl Entry {
         events: Vec<Event>,
         is_fragment: bool,
     ) -> bool {
-        let start = self.request.start_revision;
+        let start_revision = self.request.start_revision;
         let mod_revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
-        self.fragments.extend(events.into_iter().filter(|event| mod_revision(event) >= start));
+        self.fragments
+            .extend(events.into_iter().filter(|event| mod_revision(event) >= start_revision));
         if is_fragment {
             return true;
         }
@@ -341,7 +349,7 @@ impl Entry {
 }
 
 /// Why the server has ended a watcher, or has not created it.
-fn reason(response: &pb::WatchResponse) -> Error {
+fn cancel_error(response: &pb::WatchResponse) -> Error {
     if response.compact_revision != 0 {
         return Error::Compacted { revision: response.compact_revision };
     }

@@ -32,7 +32,7 @@ async fn poll_at_most<T>(polls: usize, work: impl Future<Output = T>) -> Option<
 }
 
 /// Whether a key exists that was created at this revision.
-async fn is_there(client: &Client, key: &[u8], created: i64) -> bool {
+async fn key_exists(client: &Client, key: &[u8], created: i64) -> bool {
     let is_same_key = Compare::create_revision(key, Comparison::Equal, created);
     client.txn().when(is_same_key).await.expect("txn").succeeded
 }
@@ -56,7 +56,7 @@ fn an_election_has_one_leader_after_cancelled_campaigns() {
             led.expect("campaign");
             resigned.expect("resign");
             let (key, created) = second.lead().expect("it leads");
-            assert!(is_there(&client, key, created).await, "after {polls} turns");
+            assert!(key_exists(&client, key, created).await, "after {polls} turns");
             let mut third = Election::new(&three, &name);
             assert!(poll_at_most(polls, third.campaign("three")).await.is_none());
             assert_eq!(second.leader().await.expect("a leader").value, "two, again");
@@ -65,7 +65,7 @@ fn an_election_has_one_leader_after_cancelled_campaigns() {
             // A leader that drops a campaign remains the leader.
             poll_at_most(polls, second.campaign("two, still")).await;
             let (key, created) = second.lead().expect("it leads");
-            assert!(is_there(&client, key, created).await, "after {polls} turns");
+            assert!(key_exists(&client, key, created).await, "after {polls} turns");
             poll_at_most(polls, second.resign()).await;
             third.campaign("three").await.expect("campaign");
             assert_eq!(count(&client, &format!("{name}/")).await, 1, "after {polls} turns");
@@ -263,13 +263,13 @@ fn a_write_through_leasing_that_is_dropped_leaves_no_old_value() {
             poll_at_most(polls, leasing.put(key.as_str(), "new").into_future()).await;
             // A dropped write may still take effect. This transaction comes after it.
             client.txn().then(Put::new("barrier", "")).await.expect("txn");
-            let truth = eventually(async || {
-                let truth = client.get(key.as_str()).await.expect("get").kvs.remove(0);
+            let stored = eventually(async || {
+                let stored = client.get(key.as_str()).await.expect("get").kvs.remove(0);
                 let reported = leasing.get(key.as_str()).await.expect("get").kvs.remove(0);
-                (truth.value == reported.value).then_some(truth)
+                (stored.value == reported.value).then_some(stored)
             })
             .await;
-            assert!(truth.value == "old" || truth.value == "new");
+            assert!(stored.value == "old" || stored.value == "new");
             // If a dropped read has taken a lease, that is given back.
             let fresh = format!("f{polls}");
             poll_at_most(polls, leasing.get(fresh.as_str()).into_future()).await;
@@ -297,16 +297,16 @@ fn a_server_that_does_not_read_keeps_no_connection() {
         socket.write_all(&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0x40, 0, 0, 0]).await.expect("sent");
         socket.write_all(&[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x40, 0, 0, 0]).await.expect("sent");
         // The requests exceed the socket buffers, so writes eventually block.
-        let mut dequeued = 0;
+        let mut unread_bytes = 0;
         loop {
             for _ in 0..1000 {
                 tokio::task::yield_now().await;
             }
             let now = rustix::io::ioctl_fionread(&socket).expect("a socket");
-            if now > 0 && now == dequeued {
+            if now > 0 && now == unread_bytes {
                 break;
             }
-            dequeued = now;
+            unread_bytes = now;
         }
         calls.shutdown().await;
         drop(client);

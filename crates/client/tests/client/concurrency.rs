@@ -216,18 +216,18 @@ async fn interrupted(client: &Client, isolation: Isolation, changed: &str) -> St
         client.put(key, "old").await.expect("put");
     }
     let runs = std::cell::RefCell::new(Vec::new());
-    let so_far = &runs;
+    let runs_ref = &runs;
     let text =
         |value: Option<Bytes>| String::from_utf8_lossy(&value.unwrap_or_default()).into_owned();
     let stm = Stm::new(client).isolation(isolation);
     stm.run(|txn| async move {
         let first = text(txn.get("a").await?);
-        if so_far.borrow().is_empty() {
+        if runs_ref.borrow().is_empty() {
             client.put(changed, "new").await?;
         }
         let again = text(txn.get("a").await?);
         let other = text(txn.get("b").await?);
-        so_far.borrow_mut().push(format!("{first} {again} {other}"));
+        runs_ref.borrow_mut().push(format!("{first} {again} {other}"));
         txn.put("c", "mine");
         Ok(())
     })
@@ -238,7 +238,7 @@ async fn interrupted(client: &Client, isolation: Isolation, changed: &str) -> St
 }
 
 #[test]
-fn isolations_differ_in_what_they_let_pass() {
+fn isolation_levels_differ_in_the_conflicts_they_detect() {
     with_member(async |client| {
         let all = [
             Isolation::SerializableSnapshot,
@@ -299,7 +299,7 @@ fn an_stm_transaction_reads_its_own_writes_and_may_fail() {
 }
 
 #[test]
-fn barriers_hold_until_they_are_lifted() {
+fn barriers_block_until_released() {
     with_member(async |client| {
         let barrier = Barrier::new(&client, "barrier");
         barrier.wait().await.expect("it is not down");

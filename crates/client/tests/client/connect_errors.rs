@@ -9,12 +9,14 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::listener::Listener;
-use crate::support::{SHORT, Wire, alone, eventually, quick, run};
+use crate::support::{
+    FaultProxy, SHORT_TIMEOUT, eventually, run, single_member, with_fast_reconnect,
+};
 
 /// Reads until a request fails because of a connection error. Returns that error and the request's
 /// error message.
 async fn failure(config: Config) -> (ConnectError, String) {
-    let config = quick(config).first_connection_timeout(Duration::from_millis(20));
+    let config = with_fast_reconnect(config).first_connection_timeout(Duration::from_millis(20));
     let client = Client::connect(config).await.expect("a client");
     assert!(client.last_connect_error().is_none());
     eventually(async || {
@@ -77,10 +79,10 @@ fn an_attempt_to_connect_ends_at_its_timeout() {
         let unresponsive = Listener::start(&Arc::new(Some(&b""[..])), greet).await;
         let config =
             Config::new([&unresponsive.endpoint]).connect_timeout(Duration::from_millis(50));
-        let client = Client::connect(quick(config)).await.expect("a client");
-        let hasty = client.with_timeout(SHORT);
+        let client = Client::connect(with_fast_reconnect(config)).await.expect("a client");
+        let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         eventually(async || {
-            hasty.get("k").await.expect_err("no answer");
+            short_timeout_client.get("k").await.expect_err("no answer");
             client.last_connect_error().filter(|error| error.kind() == ConnectErrorKind::TimedOut)
         })
         .await;
@@ -90,22 +92,22 @@ fn an_attempt_to_connect_ends_at_its_timeout() {
 #[test]
 fn the_last_failure_belongs_to_the_last_call_that_timed_out() {
     run(async {
-        let (cluster, _) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, _) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         client.get("k").await.expect("get");
-        let hasty = client.with_timeout(SHORT);
+        let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         let closed = Port::reserve();
         // This call has a connection of its own.
         let error = eventually(async || {
-            hasty.status(&closed.address()).await.expect_err("nothing listens");
+            short_timeout_client.status(&closed.address()).await.expect_err("nothing listens");
             client.last_connect_error()
         })
         .await;
         assert_eq!(error.kind(), ConnectErrorKind::Dial);
         assert_eq!(error.address(), closed.address());
 
-        wire.mute(true);
-        hasty.get("k").await.expect_err("no answer");
+        proxy.drop_responses(true);
+        short_timeout_client.get("k").await.expect_err("no answer");
         assert!(client.last_connect_error().is_none());
 
         client.http(&closed.address(), "/version", None).await.expect_err("nothing listens");

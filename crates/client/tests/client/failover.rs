@@ -8,15 +8,16 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Cluster, SHORT, Wire, alone, config_for, connect_to, eventually, quick, run, start, start_with,
-    timeout_with_reason,
+    Cluster, FaultProxy, SHORT_TIMEOUT, config_for, connect_to, eventually, run, single_member,
+    start, start_with, timeout_with_reason, with_fast_reconnect,
 };
 
 #[test]
-fn a_cluster_goes_on_without_a_member_and_with_it_again() {
+fn a_cluster_stays_available_while_a_member_restarts() {
     run(async {
         let mut cluster = start(3).await;
-        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
+        let client =
+            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let mut watcher = client.watch("k").await.expect("a watcher");
         let mut received = Vec::new();
         let mut last = 0;
@@ -60,7 +61,8 @@ fn calls_wait_for_a_member_and_say_why() {
     run(async {
         let mut cluster = start(1).await;
         cluster.stop_async(0).await;
-        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
+        let client =
+            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let error = timeout_with_reason(&client).await;
         assert!(error.to_string().starts_with("context deadline exceeded: "), "{error}");
         assert_eq!(error.code(), Code::DeadlineExceeded);
@@ -78,26 +80,26 @@ fn calls_wait_for_a_member_and_say_why() {
 #[test]
 fn a_write_that_may_have_happened_is_not_repeated() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         client.put("other", "").await.expect("put");
         let mut watcher = direct.watch("k").await.expect("a watcher");
-        wire.mute(true);
+        proxy.drop_responses(true);
         let put = tokio::spawn(client.put("k", "1").into_future());
         // The server has received the write, but its response is lost.
         watcher.next().await.expect("an event").expect("an event");
-        wire.mute(false);
-        wire.cut();
+        proxy.drop_responses(false);
+        proxy.cut();
         let error = put.await.expect("a task").expect_err("nobody knows");
         assert_eq!(error.code(), Code::Unavailable);
         // A read is retried.
         assert_eq!(client.get("k").await.expect("get").kvs[0].version, 1);
-        wire.mute(true);
+        proxy.drop_responses(true);
         let get = tokio::spawn(client.get("k").into_future());
-        let carried = wire.carried();
-        eventually(async || (wire.carried() > carried).then_some(())).await;
-        wire.mute(false);
-        wire.cut();
+        let forwarded_bytes = proxy.forwarded_bytes();
+        eventually(async || (proxy.forwarded_bytes() > forwarded_bytes).then_some(())).await;
+        proxy.drop_responses(false);
+        proxy.cut();
         assert_eq!(get.await.expect("a task").expect("get").kvs[0].version, 1);
     });
 }
@@ -105,11 +107,11 @@ fn a_write_that_may_have_happened_is_not_repeated() {
 #[test]
 fn an_unsent_write_is_retried() {
     run(async {
-        let (cluster, _) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, _) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         for round in 1..=5 {
             // The connection is closed, but the client may not have noticed yet.
-            wire.cut();
+            proxy.cut();
             tokio::task::yield_now().await;
             // A write that was sent before the client notices is not retried, which is correct.
             let put = async || client.put("k", round.to_string()).await.ok();
@@ -176,10 +178,12 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         (b"", Some(Code::Unavailable)),
     ];
     run(async {
-        let (cluster, direct) = alone().await;
+        let (cluster, direct) = single_member().await;
         for (reply, expected) in table {
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
+            let client = Client::connect(with_fast_reconnect(Config::new([address])))
+                .await
+                .expect("a client");
             let put = client.put("k", "v").await;
             assert_eq!(put.as_ref().err().map(client::Error::code), expected, "{reply:?} {put:?}");
             let may_have = put.err().map(|error| error.may_have_taken_effect());
@@ -190,11 +194,15 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
         // Reads are retried.
         for reply in [GOES_AWAY_AFTER_IT, CANCELED, b""] {
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
+            let client = Client::connect(with_fast_reconnect(Config::new([address])))
+                .await
+                .expect("a client");
             client.get("k").await.expect("get");
             server.abort();
             let (address, server) = first_sends(reply, cluster.address(0)).await;
-            let client = Client::connect(quick(Config::new([address]))).await.expect("a client");
+            let client = Client::connect(with_fast_reconnect(Config::new([address])))
+                .await
+                .expect("a client");
             client.txn().then(client::Get::new("k")).await.expect("txn");
             server.abort();
         }
@@ -202,10 +210,11 @@ fn a_sent_write_is_retried_only_if_the_server_reports_it_unprocessed() {
 }
 
 #[test]
-fn a_member_that_stops_in_good_order_loses_no_write() {
+fn a_graceful_member_shutdown_loses_no_write() {
     run(async {
         let mut cluster = start(1).await;
-        let client = Client::connect(quick(config_for(&cluster))).await.expect("a client");
+        let client =
+            Client::connect(with_fast_reconnect(config_for(&cluster))).await.expect("a client");
         let (stop, stopped) = tokio::sync::watch::channel(false);
         let writers = [(); 8].map(|()| {
             let client = client.clone();
@@ -247,16 +256,17 @@ fn a_server_that_is_unresponsive_is_disconnected() {
             ..config
         };
         let cluster = start_with(1, often).await;
-        let wire = Wire::to(cluster.address(0)).await;
-        let config = quick(Config::new([wire.endpoint()])).keep_alive(SHORT, SHORT);
+        let proxy = FaultProxy::to(cluster.address(0)).await;
+        let config = with_fast_reconnect(Config::new([proxy.endpoint()]))
+            .keep_alive(SHORT_TIMEOUT, SHORT_TIMEOUT);
         let client = Client::connect(config).await.expect("a client");
         // On a busy machine, a ping may be late even now.
         eventually(async || client.put("k", "1").await.ok()).await;
-        wire.mute(true);
+        proxy.drop_responses(true);
         let get = tokio::spawn(client.get("k").into_future());
         // The response is lost. Only the pings can show that the connection is useless.
-        eventually(async || (wire.lost() > 0).then_some(())).await;
-        wire.mute(false);
+        eventually(async || (proxy.dropped_bytes() > 0).then_some(())).await;
+        proxy.drop_responses(false);
         assert_eq!(get.await.expect("a task").expect("get").kvs[0].value, "1");
     });
 }
@@ -281,7 +291,7 @@ fn a_non_grpc_server_is_reported() {
                     let _ = tokio::io::copy(&mut socket, &mut tokio::io::sink()).await;
                 }
             });
-            let config = quick(Config::new([address.clone()]));
+            let config = with_fast_reconnect(Config::new([address.clone()]));
             let client = Client::connect(config).await.expect("a client");
             match timeout_with_reason(&client).await {
                 client::Error::DeadlineExceeded { connection: Some(reason) } => {
@@ -312,8 +322,9 @@ async fn endpoints_come_from(cluster: &Cluster) {
 #[test]
 fn a_leaderless_member_rejects_calls_that_require_a_leader() {
     run(async {
-        let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = start_with(3, restless).await;
+        let fast_elections =
+            |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
+        let mut cluster = start_with(3, fast_elections).await;
         endpoints_come_from(&cluster).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
         eventually(async || client.get("k").await.ok()).await;
@@ -322,7 +333,7 @@ fn a_leaderless_member_rejects_calls_that_require_a_leader() {
         let none = client.with_timeout(Duration::from_secs(30));
         let error = eventually(async || none.get("k").serializable().await.err()).await;
         assert!(error.is(client::EtcdError::NoLeader), "{error}");
-        client.with_timeout(SHORT).get("k").serializable().await.expect_err("no leader");
+        client.with_timeout(SHORT_TIMEOUT).get("k").serializable().await.expect_err("no leader");
     });
 }
 
@@ -333,7 +344,7 @@ fn a_unix_socket_is_an_endpoint() {
         let path = cluster.scratch.join("wire.sock");
         let listener = tokio::net::UnixListener::bind(&path).expect("a socket");
         let target = cluster.address(0);
-        let wire = tokio::spawn(async move {
+        let proxy = tokio::spawn(async move {
             let (mut local, _) = listener.accept().await.expect("a connection");
             let mut remote = TcpStream::connect(target).await.expect("the server");
             let _ = tokio::io::copy_bidirectional(&mut local, &mut remote).await;
@@ -341,6 +352,6 @@ fn a_unix_socket_is_an_endpoint() {
         let endpoint = format!("unix://{}", path.display());
         let client = Client::connect(Config::new([endpoint])).await.expect("a client");
         client.put("k", "v").await.expect("put");
-        wire.abort();
+        proxy.abort();
     });
 }

@@ -10,9 +10,9 @@ use tls::{Acceptor, Options};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 
-use crate::gate::Gate;
 use crate::listener::Listener;
-use crate::support::{SHORT, alone, run};
+use crate::mock_auth_server::MockAuthServer;
+use crate::support::{SHORT_TIMEOUT, run, single_member};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const UNAUTHORIZED: &str = "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n";
@@ -74,15 +74,15 @@ async fn serve(responses: &[&str]) -> (Listener, Arc<Script>) {
     (Listener::start(&script, respond::<TcpStream>).await, script)
 }
 
-/// A client whose own endpoint is the gate.
-async fn client(gate: &Gate, change: impl FnOnce(Config) -> Config) -> Client {
-    Client::connect(change(Config::new([gate.endpoint()]))).await.expect("a client")
+/// A client whose own endpoint is the mock auth server.
+async fn client(auth_server: &MockAuthServer, change: impl FnOnce(Config) -> Config) -> Client {
+    Client::connect(change(Config::new([auth_server.endpoint()]))).await.expect("a client")
 }
 
 #[test]
 fn http_endpoints_of_a_member_are_read_whatever_their_status() {
     run(async {
-        let (cluster, client) = alone().await;
+        let (cluster, client) = single_member().await;
         let endpoint = cluster.endpoint(0);
         let cloned = client.clone();
         let to = endpoint.clone();
@@ -104,8 +104,8 @@ fn a_body_makes_a_post_and_every_framing_is_read() {
         let chunked =
             "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n1\r\no\r\n1\r\nk\r\n0\r\n\r\n";
         let (server, script) = serve(&[OK, chunked, "HTTP/1.0 200 OK\r\n\r\nok"]).await;
-        let gate = Gate::new().await;
-        let client = client(&gate, |config| config).await;
+        let auth_server = MockAuthServer::new().await;
+        let client = client(&auth_server, |config| config).await;
         for body in [Some("{}"), None, None] {
             let response = client.http(&server.endpoint, "/a?b", body).await.expect("a page");
             assert_eq!((response.status, &*response.body), (200, &b"ok"[..]));
@@ -123,8 +123,8 @@ fn a_body_makes_a_post_and_every_framing_is_read() {
 fn a_401_causes_one_authentication_and_one_more_request() {
     run(async {
         let (server, script) = serve(&[UNAUTHORIZED, OK, UNAUTHORIZED, UNAUTHORIZED, OK]).await;
-        let gate = Gate::new().await;
-        let client = client(&gate, |config| config.user("ann", "secret")).await;
+        let auth_server = MockAuthServer::new().await;
+        let client = client(&auth_server, |config| config.user("ann", "secret")).await;
         for expected in [200, 401] {
             let response = client.http(&server.endpoint, "/", None).await.expect("a page");
             assert_eq!(response.status, expected);
@@ -137,8 +137,8 @@ fn a_401_causes_one_authentication_and_one_more_request() {
 fn a_401_is_final_without_a_password() {
     run(async {
         let (server, script) = serve(&[UNAUTHORIZED, OK]).await;
-        let gate = Gate::new().await;
-        let client = client(&gate, |config| config.token("mine")).await;
+        let auth_server = MockAuthServer::new().await;
+        let client = client(&auth_server, |config| config.token("mine")).await;
         assert_eq!(client.http(&server.endpoint, "/", None).await.expect("a page").status, 401);
         assert_eq!(script.tokens(), ["mine"]);
     });
@@ -150,15 +150,16 @@ fn broken_huge_and_missing_responses_are_errors() {
         let huge = format!("HTTP/1.0 200 OK\r\n\r\n{}", "x".repeat((16 << 20) + 1));
         let cut = "HTTP/1.1 200 OK\r\nContent-Length: 9\r\n\r\nok";
         let (server, _script) = serve(&[huge.as_str(), cut, "SSH-2.0\r\n\r\n", ""]).await;
-        let gate = Gate::new().await;
-        let client = client(&gate, |config| config).await;
+        let auth_server = MockAuthServer::new().await;
+        let client = client(&auth_server, |config| config).await;
         let error = client.http(&server.endpoint, "/", None).await.expect_err("too large");
         assert_eq!(error.to_string(), "no valid HTTP response: the body is larger than 16 MiB");
         for _ in 0..3 {
             let error = client.http(&server.endpoint, "/", Some("{}")).await.expect_err("broken");
             assert!(matches!(error, Error::Http(_)) && error.may_have_taken_effect(), "{error}");
         }
-        let unresponsive = client.with_timeout(SHORT).http(&server.endpoint, "/", None).await;
+        let unresponsive =
+            client.with_timeout(SHORT_TIMEOUT).http(&server.endpoint, "/", None).await;
         assert!(matches!(unresponsive, Err(Error::DeadlineExceeded { .. })), "{unresponsive:?}");
     });
 }
@@ -167,9 +168,9 @@ fn broken_huge_and_missing_responses_are_errors() {
 fn an_invalid_path_or_token_is_not_sent() {
     run(async {
         let (server, script) = serve(&[OK]).await;
-        let gate = Gate::new().await;
+        let auth_server = MockAuthServer::new().await;
         for (token, path) in [("t", "metrics"), ("t", "/a b\r\nX: y"), ("t\r\nX: y", "/")] {
-            let client = client(&gate, |config| config.token(token)).await;
+            let client = client(&auth_server, |config| config.token(token)).await;
             let error = client.http(&server.endpoint, path, None).await.expect_err("invalid");
             assert!(matches!(error, Error::Config(_)), "{error}");
         }
@@ -181,8 +182,8 @@ fn an_invalid_path_or_token_is_not_sent() {
 fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
     run(async {
         let scratch = Scratch::new("client");
-        let gate = Gate::new().await;
-        let client = client(&gate, |config| config).await;
+        let auth_server = MockAuthServer::new().await;
+        let client = client(&auth_server, |config| config).await;
         let path = scratch.join("s");
         let endpoint = format!("unix://{}", path.display());
         let error = client.http(&endpoint, "/", Some("{}")).await.expect_err("no server");
@@ -200,7 +201,7 @@ fn unix_sockets_are_used_and_a_missing_one_is_unreachable() {
 fn tls_offers_http_1_and_presents_the_certificate() {
     run(async {
         let scratch = Scratch::new("client");
-        let gate = Gate::new().await;
+        let auth_server = MockAuthServer::new().await;
         let authority = Authority::new("CA");
         let write = |name: &str, text: &str| {
             fs::write(scratch.join(name), text).expect("a file");
@@ -227,7 +228,7 @@ fn tls_offers_http_1_and_presents_the_certificate() {
             }
         });
         let get = async |tls: Tls| {
-            client(&gate, |config| config.tls(tls)).await.http(&endpoint, "/", None).await
+            client(&auth_server, |config| config.tls(tls)).await.http(&endpoint, "/", None).await
         };
         let trusting = Tls::new().authorities(trusted);
         assert_eq!(get(trusting.clone().certificate(cert, key)).await.expect("a page").body, "ok");

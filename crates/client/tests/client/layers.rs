@@ -7,7 +7,7 @@ use client::mirror::Syncer;
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Compare, Comparison, Get, Put};
 
-use crate::support::{alone, connect, eventually, run, start, with_member};
+use crate::support::{connect, eventually, run, single_member, start, with_member};
 
 async fn value(leasing: &Leasing, key: &str) -> String {
     let kvs = leasing.get(key).await.expect("get").kvs;
@@ -27,7 +27,7 @@ async fn acquire_lease(leasing: &Leasing, client: &Client, key: &str) {
 #[test]
 fn a_key_with_a_lease_is_read_without_an_rpc() {
     run(async {
-        let (mut cluster, client) = alone().await;
+        let (mut cluster, client) = single_member().await;
         let leasing = Leasing::new(&client, "leases/");
         leasing.put("k", "1").await.expect("put");
         acquire_lease(&leasing, &client, "k").await;

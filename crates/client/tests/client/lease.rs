@@ -2,10 +2,10 @@
 
 use client::{Client, Config, EtcdError};
 
-use crate::support::{Wire, alone, eventually, run, unless_expired, with_member};
+use crate::support::{FaultProxy, eventually, run, single_member, unless_expired, with_member};
 
 #[test]
-fn leases_come_and_go() {
+fn leases_are_granted_and_revoked() {
     with_member(async |client| {
         let lease = client.lease_grant(60).id(0x77).await.expect("grant");
         assert_eq!((lease.id, lease.ttl), (0x77, 60));
@@ -28,7 +28,7 @@ fn leases_come_and_go() {
 }
 
 #[test]
-fn a_lease_is_renewed_until_it_is_let_go() {
+fn a_lease_is_renewed_until_its_keep_alive_is_dropped() {
     with_member(async |client| {
         let attempt = async || {
             let lease = client.lease_grant(2).await.expect("grant").id;
@@ -58,14 +58,14 @@ fn a_lease_is_renewed_until_it_is_let_go() {
 #[test]
 fn keep_alives_come_after_a_third_and_survive_a_break() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let attempt = async || {
             // The shortest TTL that the server grants if its election timeout is one second.
             let lease = client.lease_grant(2).await.expect("grant");
             let mut keep_alives = client.lease_keep_alive(lease.id);
             unless_expired(keep_alives.next().await.expect("a renewal"))?;
-            wire.cut();
+            proxy.cut();
             for _ in 0..2 {
                 unless_expired(keep_alives.next().await.expect("a renewal"))?;
             }
@@ -78,15 +78,15 @@ fn keep_alives_come_after_a_third_and_survive_a_break() {
 #[test]
 fn keep_alives_move_away_from_an_endpoint_that_hangs() {
     run(async {
-        let (cluster, direct) = alone().await;
+        let (cluster, direct) = single_member().await;
         let attempt = async || {
-            let wire = Wire::to(cluster.address(0)).await;
-            let client = Client::connect(Config::new([wire.endpoint()])).await.expect("a client");
+            let proxy = FaultProxy::to(cluster.address(0)).await;
+            let client = Client::connect(Config::new([proxy.endpoint()])).await.expect("a client");
             let lease = direct.lease_grant(4).await.expect("grant");
             let mut keep_alives = client.lease_keep_alive(lease.id);
             unless_expired(keep_alives.next().await.expect("a renewal"))?;
-            wire.mute(true);
-            client.set_endpoints([wire.endpoint(), cluster.endpoint(0)]).expect("endpoints");
+            proxy.drop_responses(true);
+            client.set_endpoints([proxy.endpoint(), cluster.endpoint(0)]).expect("endpoints");
             unless_expired(keep_alives.next().await.expect("a renewal"))
         };
         eventually(attempt).await;

@@ -11,15 +11,18 @@ use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
 use testkit::Port;
 
 use crate::support::{
-    SHORT, Wire, alone, connect_to, eventually, quick, run, skip, start_with, timeout_with_reason,
-    with_member,
+    FaultProxy, SHORT_TIMEOUT, advance_clock, connect_to, eventually, run, single_member,
+    start_with, timeout_with_reason, with_fast_reconnect, with_member,
 };
 
 #[test]
 fn every_call_respects_its_timeout() {
     run(async {
         let closed = Port::reserve();
-        let client = Client::connect(quick(Config::new([closed.address()])).timeout(SHORT)).await;
+        let client = Client::connect(
+            with_fast_reconnect(Config::new([closed.address()])).timeout(SHORT_TIMEOUT),
+        )
+        .await;
         let client = client.expect("a client");
         let errors = [
             Err(timeout_with_reason(&client).await),
@@ -43,14 +46,14 @@ fn every_call_respects_its_timeout() {
 #[test]
 fn a_write_without_a_response_may_have_happened() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         client.get("k").await.expect("get");
-        wire.mute(true);
+        proxy.drop_responses(true);
         let timeout = Duration::from_secs(30);
         let put = tokio::spawn(client.with_timeout(timeout).put("k", "v").into_future());
         eventually(async || (direct.get("k").await.expect("get").count == 1).then_some(())).await;
-        skip(timeout).await;
+        advance_clock(timeout).await;
         let error = put.await.expect("a task").expect_err("no answer");
         assert!(error.may_have_taken_effect(), "{error}");
         assert_eq!(error.to_string(), "context deadline exceeded");
@@ -60,14 +63,15 @@ fn a_write_without_a_response_may_have_happened() {
 #[test]
 fn the_reason_of_attempts_that_failed_is_reported() {
     run(async {
-        let restless = |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
-        let mut cluster = start_with(3, restless).await;
+        let fast_elections =
+            |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
+        let mut cluster = start_with(3, fast_elections).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
         eventually(async || client.get("k").await.ok()).await;
         cluster.stop_async(1).await;
         cluster.stop_async(2).await;
         let error = eventually(async || {
-            let error = client.with_timeout(SHORT).get("k").serializable().await.err()?;
+            let error = client.with_timeout(SHORT_TIMEOUT).get("k").serializable().await.err()?;
             error.to_string().contains("no leader").then_some(error)
         })
         .await;
@@ -117,8 +121,8 @@ fn a_client_that_never_found_a_server_says_what_to_do() {
         client.watch("k").await.map(drop).expect_err("nothing listens");
         client.session().await.map(drop).expect_err("nothing listens");
         // An application that wants to wait longer sets a timeout.
-        let patient = client.with_timeout(Duration::from_secs(3600)).get("k").into_future();
-        let outcome = tokio::time::timeout(Duration::from_secs(1800), patient).await;
+        let slow_request = client.with_timeout(Duration::from_secs(3600)).get("k").into_future();
+        let outcome = tokio::time::timeout(Duration::from_secs(1800), slow_request).await;
         assert!(outcome.is_err());
     });
 }
@@ -149,8 +153,8 @@ async fn next(observer: &mut Observer) -> String {
 #[test]
 fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
     run(async {
-        let (mut cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (mut cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let session = async || client.session().ttl(60).await.expect("a session");
         let one = session().await;
         let two = session().await;
@@ -188,12 +192,12 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
             tokio::spawn(async move { Election::new(&three, "lead").campaign("three").await });
         eventually(async || count(5).await).await;
         // All watches have to begin again, and find that their history was compacted.
-        wire.mute(true);
+        proxy.drop_responses(true);
         let put = async || direct.put("x", "y").await.expect("put").header.expect("a header");
         direct.delete("service/1").await.expect("delete");
         direct.compact(put().await.revision, true).await.expect("compact");
-        wire.mute(false);
-        wire.cut();
+        proxy.drop_responses(false);
+        proxy.cut();
         put().await;
         cluster.stop_async(0).await;
         cluster.restart_async(0).await;
@@ -258,10 +262,10 @@ fn a_call_that_gives_up_waiting_for_a_free_stream_leaves_nothing_behind() {
         assert!(pin!(client.get("k").into_future()).poll(&mut context).is_pending());
         assert_eq!(Arc::strong_count(&task), references);
 
-        let mut patient = pin!(client.get("k").into_future());
-        assert!(patient.as_mut().poll(&mut context).is_pending());
+        let mut slow_request = pin!(client.get("k").into_future());
+        assert!(slow_request.as_mut().poll(&mut context).is_pending());
         drop(watcher);
         task.0.notified().await;
-        patient.await.expect("the stream is free");
+        slow_request.await.expect("the stream is free");
     });
 }

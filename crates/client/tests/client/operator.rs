@@ -9,13 +9,14 @@ use client::{Client, EtcdError};
 use sha2::{Digest as _, Sha256};
 
 use crate::support::{
-    Cluster, Wire, alone, connect, connect_to, eventually, run, start_with, with_member,
+    Cluster, FaultProxy, connect, connect_to, eventually, run, single_member, start_with,
+    with_member,
 };
 
 #[test]
 fn members_are_listed_and_changed() {
     run(async {
-        let (cluster, client) = alone().await;
+        let (cluster, client) = single_member().await;
         let members = client.member_list().await.expect("members").members;
         assert_eq!(members.len(), 1);
         assert_eq!(members[0].name, "n0");
@@ -57,7 +58,7 @@ fn maintenance_targets_one_member_and_leadership_is_transferred() {
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
         assert_eq!(client.alarm_list().await.expect("alarms").alarms, []);
         assert_eq!(client.alarm_disarm(AlarmMember::default()).await.expect("none").alarms, []);
-        hand_over(&cluster, &client).await;
+        transfer_leadership(&cluster, &client).await;
     });
 }
 
@@ -73,7 +74,7 @@ fn an_activated_alarm_stops_writes_until_it_is_disarmed() {
     });
 }
 
-async fn hand_over(cluster: &Cluster, client: &Client) {
+async fn transfer_leadership(cluster: &Cluster, client: &Client) {
     let first = cluster.endpoint(0);
     let status = client.status(&first).await.expect("status");
     let members = client.member_list().await.expect("members").members;
@@ -91,9 +92,9 @@ async fn hand_over(cluster: &Cluster, client: &Client) {
 }
 
 #[test]
-fn a_snapshot_is_whole_or_nothing() {
+fn a_snapshot_is_saved_completely_or_not_at_all() {
     run(async {
-        let (cluster, client) = alone().await;
+        let (cluster, client) = single_member().await;
         client.put("k", vec![0; 1 << 20]).await.expect("put");
         let path = cluster.scratch.join("saved.db");
         let mut received = Vec::new();
@@ -114,9 +115,9 @@ fn a_snapshot_is_whole_or_nothing() {
         for row in 0..8 {
             client.put(format!("large{row}"), vec![0; 1 << 20]).await.expect("put");
         }
-        let wire = Wire::to(cluster.address(0)).await;
-        let cut = Client::connect(client::Config::new([wire.endpoint()])).await.expect("a client");
-        let failed = cut.snapshot_save(&path, |_| wire.cut()).await;
+        let proxy = FaultProxy::to(cluster.address(0)).await;
+        let cut = Client::connect(client::Config::new([proxy.endpoint()])).await.expect("a client");
+        let failed = cut.snapshot_save(&path, |_| proxy.cut()).await;
         failed.expect_err("the connection broke");
         assert!(!cluster.scratch.join("saved.db.part").exists());
         assert_eq!(fs::read(&path).expect("the old file"), bytes);
@@ -131,7 +132,7 @@ fn a_snapshot_is_whole_or_nothing() {
 #[test]
 fn users_do_what_their_roles_permit() {
     run(async {
-        let (cluster, client) = alone().await;
+        let (cluster, client) = single_member().await;
         client.user_add("root", "secret").await.expect("a user");
         client.role_add("root").await.expect("a role");
         client.user_grant_role("root", "root").await.expect("a grant");

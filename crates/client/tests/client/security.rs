@@ -15,7 +15,9 @@ use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 
-use crate::support::{SHORT, alone, eventually, quick, run, start, timeout_with_reason};
+use crate::support::{
+    SHORT_TIMEOUT, eventually, run, single_member, start, timeout_with_reason, with_fast_reconnect,
+};
 
 /// Makes a certificate for these names. Returns the files with the certificate and its key.
 fn sign(scratch: &Scratch, authority: &Authority, names: &[&str]) -> (PathBuf, PathBuf) {
@@ -34,12 +36,12 @@ fn write(scratch: &Scratch, text: &str) -> PathBuf {
 }
 
 /// A port that uses TLS, and forwards connections to a member.
-struct Front {
+struct TlsProxy {
     address: String,
     task: JoinHandle<()>,
 }
 
-impl Front {
+impl TlsProxy {
     /// `trusted` is the CA that must have signed the clients' certificates.
     async fn new(
         (cert, key): (PathBuf, PathBuf),
@@ -74,7 +76,7 @@ impl Front {
     }
 }
 
-impl Drop for Front {
+impl Drop for TlsProxy {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -82,7 +84,7 @@ impl Drop for Front {
 
 /// Returns the reason why a client can't use this endpoint, and checks its cause.
 async fn rejection(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> String {
-    let config = quick(Config::new([endpoint])).tls(tls.unwrap_or_default());
+    let config = with_fast_reconnect(Config::new([endpoint])).tls(tls.unwrap_or_default());
     let client =
         Client::connect(config.first_connection_timeout(Duration::MAX)).await.expect("a client");
     // The call has no timeout, so it ends only because of the reason.
@@ -95,8 +97,8 @@ async fn rejection(endpoint: &str, tls: Option<Tls>, cause: TlsFailure) -> Strin
 
 /// Does the same for a reason that could be temporary, which does not end a call before its
 /// timeout.
-async fn misunderstanding(endpoint: &str, tls: Option<Tls>) -> String {
-    let config = quick(Config::new([endpoint]));
+async fn transient_failure_reason(endpoint: &str, tls: Option<Tls>) -> String {
+    let config = with_fast_reconnect(Config::new([endpoint]));
     let client = Client::connect(config.tls(tls.unwrap_or_default())).await.expect("a client");
     timeout_with_reason(&client).await.to_string()
 }
@@ -104,12 +106,12 @@ async fn misunderstanding(endpoint: &str, tls: Option<Tls>) -> String {
 #[test]
 fn calls_watches_and_streams_go_over_tls() {
     run(async {
-        let (cluster, direct) = alone().await;
+        let (cluster, direct) = single_member().await;
         let authority = Authority::new("CA");
         let scratch = &cluster.scratch;
         let trusted = write(scratch, &authority.pem);
         let server = sign(scratch, &authority, &["127.0.0.1"]);
-        let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
+        let front = TlsProxy::new(server, Some(trusted.clone()), cluster.address(0)).await;
         let (cert, key) = sign(scratch, &authority, &["ann"]);
         let tls = Tls::new().authorities(&trusted).certificate(cert, key);
         // For an address without a scheme, the client uses its TLS settings.
@@ -142,7 +144,7 @@ fn certificates_come_from_memory_and_keys_are_never_shown() {
         let scratch = &cluster.scratch;
         let server = sign(scratch, &authority, &["127.0.0.1"]);
         let trusted = write(scratch, &authority.pem);
-        let front = Front::new(server, Some(trusted.clone()), cluster.address(0)).await;
+        let front = TlsProxy::new(server, Some(trusted.clone()), cluster.address(0)).await;
         let (cert, key) = authority.sign(&params("ann", &[]));
         let from_memory = Tls::new().certificate_pem(cert.clone(), key.clone());
         let in_memory = from_memory.clone().authorities_pem(authority.pem.clone());
@@ -209,18 +211,19 @@ fn a_rejection_names_its_cause() {
         let trusted = write(scratch, &authority.pem);
         let tls = || Some(Tls::new().authorities(&trusted));
         let good = sign(scratch, &authority, &["127.0.0.1"]);
-        let front = |server, clients| Front::new(server, clients, target.clone());
+        let front = |server, clients| TlsProxy::new(server, clients, target.clone());
 
         let plaintext = front(good.clone(), None).await;
-        let stranger = write(scratch, &Authority::new("another CA").pem);
-        let stranger = Some(Tls::new().authorities(&stranger));
-        let reason = rejection(&plaintext.endpoint(), stranger, TlsFailure::UnknownAuthority).await;
+        let untrusted_ca = write(scratch, &Authority::new("another CA").pem);
+        let untrusted_ca = Some(Tls::new().authorities(&untrusted_ca));
+        let reason =
+            rejection(&plaintext.endpoint(), untrusted_ca, TlsFailure::UnknownAuthority).await;
         assert!(reason.contains("x509: certificate signed by unknown authority"), "{reason}");
         assert!(reason.contains("CA bundle"), "{reason}");
 
-        let reason = misunderstanding(&format!("http://{}", plaintext.address), None).await;
+        let reason = transient_failure_reason(&format!("http://{}", plaintext.address), None).await;
         assert!(reason.contains("perhaps since it wants TLS"), "{reason}");
-        let reason = misunderstanding(&format!("https://{target}"), tls()).await;
+        let reason = transient_failure_reason(&format!("https://{target}"), tls()).await;
         assert!(reason.contains("authentication handshake failed"), "{reason}");
 
         let other = front(sign(scratch, &authority, &["example.org"]), None).await;
@@ -240,8 +243,8 @@ fn a_rejection_names_its_cause() {
         let old = front(write_pair(scratch, authority.sign(&old)), None).await;
         let reason = rejection(&old.endpoint(), tls(), TlsFailure::Expired).await;
         assert!(reason.contains("certificate has expired or is not yet valid"), "{reason}");
-        let careless = Config::new([old.endpoint()]).tls(Tls::new().skip_verification());
-        Client::connect(careless).await.expect("a client").get("k").await.expect("get");
+        let insecure_config = Config::new([old.endpoint()]).tls(Tls::new().skip_verification());
+        Client::connect(insecure_config).await.expect("a client").get("k").await.expect("get");
 
         let closed = front(good, Some(trusted.clone())).await;
         let reason = rejection(&closed.endpoint(), tls(), TlsFailure::CertificateRequired).await;
@@ -284,15 +287,16 @@ fn certificates_are_replaced_while_the_client_lives() {
         let after = Authority::new("CA");
         let target = cluster.address(0);
         let trusted = write(scratch, &before.pem);
-        let old = Front::new(sign(scratch, &before, &["127.0.0.1"]), None, target.clone()).await;
-        let config = quick(Config::new([old.endpoint()])).tls(Tls::new().authorities(&trusted));
+        let old = TlsProxy::new(sign(scratch, &before, &["127.0.0.1"]), None, target.clone()).await;
+        let config = with_fast_reconnect(Config::new([old.endpoint()]))
+            .tls(Tls::new().authorities(&trusted));
         let client = Client::connect(config).await.expect("a client");
         client.get("k").await.expect("get");
-        let new = Front::new(sign(scratch, &after, &["127.0.0.1"]), None, target).await;
+        let new = TlsProxy::new(sign(scratch, &after, &["127.0.0.1"]), None, target).await;
         client.set_endpoints([new.endpoint()]).expect("an endpoint");
-        let hasty = client.with_timeout(SHORT);
+        let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         eventually(async || {
-            let error = hasty.get("k").await.expect_err("a stranger").to_string();
+            let error = short_timeout_client.get("k").await.expect_err("a stranger").to_string();
             error.contains("unknown authority").then_some(())
         })
         .await;

@@ -12,7 +12,7 @@ use client::{
 };
 use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
 
-use crate::support::{Wire, alone, eventually, run, session, with_member};
+use crate::support::{FaultProxy, eventually, run, session, single_member, with_member};
 
 const _: () = {
     const fn is_stream<S: Stream + Send + Sync + Unpin>() {}
@@ -39,14 +39,14 @@ async fn assert_pending(stream: &mut (impl Stream + Unpin)) {
 #[test]
 fn merged_watchers_get_each_event_once_across_reconnects() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let one = client.with_namespace("one/").watch("k").await.expect("a watcher");
         let two = client.with_namespace("two/").watch("k").await.expect("a watcher");
         let mut both = stream::select(one, two);
         for round in 0..6 {
             assert_pending(&mut both).await;
-            wire.cut();
+            proxy.cut();
             let key = ["one/k", "two/k"][round % 2];
             direct.put(key, round.to_string()).await.expect("put");
             let events = item(&mut both).await.events;
@@ -78,16 +78,16 @@ fn watches_and_keep_alives_end_after_their_error() {
 #[test]
 fn an_observer_without_a_session_follows_the_leaders_across_reconnects() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let mut leaders = Observer::new(&client, "job").map_ok(|kv| kv.value);
         for name in ["ann", "bob"] {
             assert_pending(&mut leaders).await;
-            wire.cut();
+            proxy.cut();
             let mut election = Election::new(&session(&direct).await, "job");
             election.campaign(name).await.expect("campaign");
             assert_eq!(item(&mut leaders).await, name);
-            wire.cut();
+            proxy.cut();
             election.proclaim("busy").await.expect("proclaim");
             assert_eq!(item(&mut leaders).await, "busy");
             election.resign().await.expect("resign");
@@ -98,7 +98,7 @@ fn an_observer_without_a_session_follows_the_leaders_across_reconnects() {
 #[test]
 fn a_stream_that_is_not_polled_does_not_block_authentication() {
     run(async {
-        let (cluster, root) = alone().await;
+        let (cluster, root) = single_member().await;
         let config = Config::new(cluster.endpoints()).user("root", "secret");
         let client = Client::connect(config).await.expect("a client");
         root.put("job/1", "ann").await.expect("put");
@@ -122,20 +122,20 @@ fn a_stream_that_is_not_polled_does_not_block_authentication() {
 #[test]
 fn endpoints_are_read_again_after_a_compaction() {
     run(async {
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let manager = Manager::new(&direct, "svc").expect("a name");
         manager.add_endpoint("svc/1", Endpoint::new("a:1"), 0).await.expect("add");
         let mut updates =
             Manager::new(&client, "svc").expect("a name").watch().await.expect("watch");
         assert_eq!(item(&mut updates).await.len(), 1);
-        wire.mute(true);
+        proxy.drop_responses(true);
         manager.delete_endpoint("svc/1").await.expect("delete");
-        eventually(async || (wire.lost() > 0).then_some(())).await;
+        eventually(async || (proxy.dropped_bytes() > 0).then_some(())).await;
         let header = direct.put("other", "").await.expect("put").header.expect("a header");
         direct.compact(header.revision, true).await.expect("compact");
-        wire.cut();
-        wire.mute(false);
+        proxy.cut();
+        proxy.drop_responses(false);
         let gone = item(&mut updates).await;
         assert!(matches!(&gone[..], [Update::Delete { key }] if key == "svc/1"), "{gone:?}");
     });

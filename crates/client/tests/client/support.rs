@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::listener::Listener;
 
 /// A short timeout, for calls that are expected to fail.
-pub(crate) const SHORT: Duration = Duration::from_millis(300);
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(crate) async fn start(size: usize) -> Cluster {
     start_with(size, |config| config).await
@@ -43,7 +43,7 @@ pub(crate) async fn connect_to(cluster: &Cluster, number: usize) -> Client {
 }
 
 /// Starts a single member, and makes a client for it.
-pub(crate) async fn alone() -> (Cluster, Client) {
+pub(crate) async fn single_member() -> (Cluster, Client) {
     let cluster = start(1).await;
     let client = connect(&cluster).await;
     (cluster, client)
@@ -52,14 +52,14 @@ pub(crate) async fn alone() -> (Cluster, Client) {
 /// Runs a test with a client of a single member.
 pub(crate) fn with_member(test: impl AsyncFnOnce(Client)) {
     run(async {
-        let (_cluster, client) = alone().await;
+        let (_cluster, client) = single_member().await;
         test(client).await;
     });
 }
 
 /// Moves the clock of timeouts forward for the test's clients. Members and leases have clocks of
 /// their own.
-pub(crate) async fn skip(time: Duration) {
+pub(crate) async fn advance_clock(time: Duration) {
     tokio::time::pause();
     tokio::time::advance(time).await;
     tokio::time::resume();
@@ -69,7 +69,7 @@ pub(crate) async fn skip(time: Duration) {
 /// error has a reason.
 pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
     eventually(async || {
-        let error = client.with_timeout(SHORT).get("k").await.expect_err("no server");
+        let error = client.with_timeout(SHORT_TIMEOUT).get("k").await.expect_err("no server");
         (!error.to_string().contains("no connection yet")).then_some(error)
     })
     .await
@@ -87,7 +87,7 @@ pub(crate) fn unless_expired<T>(result: client::Result<T>) -> Option<T> {
 }
 
 /// Makes a client try again soon after a connection has failed.
-pub(crate) fn quick(config: Config) -> Config {
+pub(crate) fn with_fast_reconnect(config: Config) -> Config {
     config.reconnect_wait(Duration::from_millis(5), Duration::from_millis(50))
 }
 
@@ -102,7 +102,7 @@ pub(crate) async fn count(client: &Client, prefix: &str) -> i64 {
 
 /// Forwards connections to a server. They can be cut, and the server's data can be dropped.
 #[derive(Debug)]
-pub(crate) struct Wire {
+pub(crate) struct FaultProxy {
     listener: Listener,
     shared: Arc<Shared>,
 }
@@ -111,33 +111,33 @@ pub(crate) struct Wire {
 struct Shared {
     target: String,
     /// Whether data from the server is dropped.
-    is_mute: AtomicBool,
+    is_dropping_responses: AtomicBool,
     /// The number of bytes that were forwarded to the server.
-    carried: AtomicUsize,
+    forwarded_bytes: AtomicUsize,
     /// The number of bytes from the server that were dropped.
-    lost: AtomicUsize,
+    dropped_bytes: AtomicUsize,
 }
 
-impl Wire {
+impl FaultProxy {
     pub(crate) async fn to(target: String) -> Self {
         let shared = Arc::new(Shared {
             target,
-            is_mute: AtomicBool::new(false),
-            carried: AtomicUsize::new(0),
-            lost: AtomicUsize::new(0),
+            is_dropping_responses: AtomicBool::new(false),
+            forwarded_bytes: AtomicUsize::new(0),
+            dropped_bytes: AtomicUsize::new(0),
         });
-        Self { listener: Listener::start(&shared, carry).await, shared }
+        Self { listener: Listener::start(&shared, forward).await, shared }
     }
 
     pub(crate) fn endpoint(&self) -> String {
         self.listener.endpoint.clone()
     }
 
-    /// Makes a wire to the first member, and a client that uses it.
+    /// Creates a proxy to the first member, and a client that uses it.
     pub(crate) async fn with_client(cluster: &Cluster) -> (Self, Client) {
-        let wire = Self::to(cluster.address(0)).await;
-        let client = Client::connect(quick(Config::new([wire.endpoint()]))).await;
-        (wire, client.expect("a client"))
+        let proxy = Self::to(cluster.address(0)).await;
+        let client = Client::connect(with_fast_reconnect(Config::new([proxy.endpoint()]))).await;
+        (proxy, client.expect("a client"))
     }
 
     /// Ends all connections.
@@ -146,22 +146,22 @@ impl Wire {
     }
 
     /// Starts or stops dropping data from the server.
-    pub(crate) fn mute(&self, is_mute: bool) {
-        self.shared.is_mute.store(is_mute, Ordering::Relaxed);
+    pub(crate) fn drop_responses(&self, is_dropping_responses: bool) {
+        self.shared.is_dropping_responses.store(is_dropping_responses, Ordering::Relaxed);
     }
 
     /// The number of bytes from the server that were dropped.
-    pub(crate) fn lost(&self) -> usize {
-        self.shared.lost.load(Ordering::Relaxed)
+    pub(crate) fn dropped_bytes(&self) -> usize {
+        self.shared.dropped_bytes.load(Ordering::Relaxed)
     }
 
     /// The number of bytes that were forwarded to the server.
-    pub(crate) fn carried(&self) -> usize {
-        self.shared.carried.load(Ordering::Relaxed)
+    pub(crate) fn forwarded_bytes(&self) -> usize {
+        self.shared.forwarded_bytes.load(Ordering::Relaxed)
     }
 }
 
-async fn carry(client: TcpStream, shared: Arc<Shared>) {
+async fn forward(client: TcpStream, shared: Arc<Shared>) {
     let Ok(server) = TcpStream::connect(&shared.target).await else { return };
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();
@@ -171,14 +171,14 @@ async fn carry(client: TcpStream, shared: Arc<Shared>) {
             if to_server.write_all(&buffer[..count]).await.is_err() {
                 return;
             }
-            shared.carried.fetch_add(count, Ordering::Relaxed);
+            shared.forwarded_bytes.fetch_add(count, Ordering::Relaxed);
         }
     };
     let down = async {
         let mut buffer = vec![0; 64 << 10];
         while let Ok(count @ 1..) = from_server.read(&mut buffer).await {
-            if shared.is_mute.load(Ordering::Relaxed) {
-                shared.lost.fetch_add(count, Ordering::Relaxed);
+            if shared.is_dropping_responses.load(Ordering::Relaxed) {
+                shared.dropped_bytes.fetch_add(count, Ordering::Relaxed);
             } else if to_client.write_all(&buffer[..count]).await.is_err() {
                 return;
             }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use client::{Client, Error, EtcdError, EventType, Watcher};
 
-use crate::support::{Wire, alone, run, with_member};
+use crate::support::{FaultProxy, run, single_member, with_member};
 
 /// Returns the next events, as text.
 async fn events(watcher: &mut Watcher) -> String {
@@ -58,11 +58,11 @@ fn watchers_get_what_they_requested() {
 }
 
 /// Puts keys, and cuts the connection again and again meanwhile.
-async fn put_and_cut(direct: &Client, wire: &Wire, count: usize) {
+async fn put_and_cut(direct: &Client, proxy: &FaultProxy, count: usize) {
     for number in 0..count {
         direct.put(format!("k{}", number % 7), number.to_string()).await.expect("put");
         if number % 20 == 5 {
-            wire.cut();
+            proxy.cut();
         }
     }
 }
@@ -71,15 +71,15 @@ async fn put_and_cut(direct: &Client, wire: &Wire, count: usize) {
 fn nothing_is_lost_or_repeated_when_connections_break() {
     run(async {
         const PUTS: usize = 400;
-        let (cluster, direct) = alone().await;
-        let (wire, client) = Wire::with_client(&cluster).await;
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let mut watchers = Vec::new();
         for _ in 0..3 {
             watchers.push(client.watch("k").prefix().fragment().await.expect("a watcher"));
         }
         // A watcher without events must not go back to the revision at which it was created.
         let mut idle = client.watch("end").await.expect("a watcher");
-        put_and_cut(&direct, &wire, PUTS).await;
+        put_and_cut(&direct, &proxy, PUTS).await;
         direct.put("end", "").await.expect("put");
         for watcher in &mut watchers {
             let mut received = Vec::new();
@@ -142,13 +142,13 @@ fn an_unread_watcher_blocks_no_others_and_loses_no_events() {
     with_member(async |client| {
         const PUTS: usize = 24;
         let mut slow = client.watch("k").prefix().fragment().await.expect("a watcher");
-        let mut quick = client.watch("k").prefix().await.expect("a watcher");
+        let mut fast_watcher = client.watch("k").prefix().await.expect("a watcher");
         let mut last = 0;
         // This is more than may wait in the queue of a watcher.
         for number in 0..PUTS {
             let put = client.put(format!("k{number}"), vec![0; 1 << 20]).await.expect("put");
             last = put.header.expect("a header").revision;
-            quick.next().await.expect("a response").expect("events");
+            fast_watcher.next().await.expect("a response").expect("events");
         }
         let mut revisions = Vec::new();
         while revisions.last() != Some(&last) {

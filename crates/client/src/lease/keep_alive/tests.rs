@@ -12,7 +12,7 @@ use tokio::sync::mpsc;
 fn a_lease_ends_while_the_machine_is_suspended() {
     let (responses, mut keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(Duration::from_secs(60));
+    let deadline = Deadline::after(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline: deadline.clone() };
     let mut leases = Leases::default();
     let now = uptime();
@@ -40,7 +40,7 @@ fn a_lease_ends_while_the_machine_is_suspended() {
 fn requests_do_not_pile_up_while_the_stream_opens() {
     let (responses, _keep_alives) = mpsc::channel(1);
     let (end, _ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(Duration::from_secs(60));
+    let deadline = Deadline::after(Duration::from_secs(60));
     let listener = Listener { responses, end, requires_leader: false, deadline };
     let mut leases = Leases::default();
     let now = uptime();
@@ -59,7 +59,7 @@ fn a_denied_keep_alive_does_not_affect_other_leases() {
     let mut ends = [1, 2, 3].map(|id| {
         let (responses, keep_alives) = mpsc::channel(1);
         let (end, ends) = mpsc::unbounded_channel();
-        let deadline = Deadline::first(Duration::from_secs(60));
+        let deadline = Deadline::after(Duration::from_secs(60));
         let listener = Listener { responses, end, requires_leader: false, deadline };
         leases.add(Command { id, listener }, now);
         (ends, keep_alives)
@@ -78,7 +78,7 @@ fn a_denied_keep_alive_does_not_affect_other_leases() {
 fn end_of_lease(assumed: Duration, round_trip: Duration, served: Duration) -> Option<Duration> {
     let (responses, _keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(assumed);
+    let deadline = Deadline::after(assumed);
     let start = deadline.get() - assumed;
     let mut leases = Leases::default();
     let listener = Listener { responses, end, requires_leader: false, deadline };
@@ -118,7 +118,7 @@ fn the_dial_timeout_is_the_time_for_the_first_response_only() {
 async fn a_lease_expires_during_the_backoff_between_streams() {
     let (responses, _keep_alives) = mpsc::channel(1);
     let (end, mut ends) = mpsc::unbounded_channel();
-    let deadline = Deadline::first(Duration::ZERO);
+    let deadline = Deadline::after(Duration::ZERO);
     let listener = Listener { responses, end, requires_leader: false, deadline };
     let mut leases = Leases::default();
     leases.add(Command { id: 7, listener }, uptime());

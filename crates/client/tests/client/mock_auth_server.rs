@@ -21,7 +21,7 @@ use tokio::sync::watch;
 use crate::listener::Listener;
 
 /// The server. Its port and all connections are closed when it is dropped.
-pub(crate) struct Gate {
+pub(crate) struct MockAuthServer {
     listener: Listener,
     shared: Arc<Shared>,
 }
@@ -37,12 +37,12 @@ struct Shared {
 #[derive(Debug)]
 pub(crate) struct State {
     /// Whether authentication is on.
-    pub(crate) is_on: bool,
+    pub(crate) is_auth_enabled: bool,
     pub(crate) password: &'static str,
     /// The error for calls with an old token.
     pub(crate) rejection: Error,
     /// The number of authentication attempts.
-    pub(crate) logins: usize,
+    pub(crate) auth_attempts: usize,
     /// The number of rejected RPCs.
     pub(crate) rejected: usize,
     /// The number of the token that is valid.
@@ -57,7 +57,7 @@ impl State {
 
     fn check(&mut self, token: Option<&str>) -> Result<(), Error> {
         let result = match token {
-            _ if !self.is_on => Ok(()),
+            _ if !self.is_auth_enabled => Ok(()),
             None => Err(Error::UserEmpty),
             Some(token) if token == format!("token.{}", self.token) => Ok(()),
             Some(_) => Err(self.rejection),
@@ -66,9 +66,9 @@ impl State {
         result
     }
 
-    fn log_in(&mut self, request: &AuthenticateRequest) -> Result<String, Error> {
-        self.logins += 1;
-        if !self.is_on {
+    fn authenticate(&mut self, request: &AuthenticateRequest) -> Result<String, Error> {
+        self.auth_attempts += 1;
+        if !self.is_auth_enabled {
             return Err(Error::AuthNotEnabled);
         }
         if request.name != "ann" || request.password != self.password {
@@ -79,13 +79,13 @@ impl State {
     }
 }
 
-impl Gate {
+impl MockAuthServer {
     pub(crate) async fn new() -> Self {
         let state = State {
-            is_on: true,
+            is_auth_enabled: true,
             password: "secret",
             rejection: Error::InvalidAuthToken,
-            logins: 0,
+            auth_attempts: 0,
             rejected: 0,
             token: 0,
         };
@@ -197,7 +197,7 @@ impl Connection {
         match method.as_str() {
             "Authenticate" => {
                 let request = AuthenticateRequest::decode(message).expect("a request");
-                match state.log_in(&request) {
+                match state.authenticate(&request) {
                     Ok(token) => self.end(stream, &AuthenticateResponse { header, token }),
                     Err(error) => self.reject(stream, error),
                 }
@@ -250,16 +250,16 @@ impl Connection {
 
     fn notify_watchers(&mut self) {
         let revision = *self.shared.revision.borrow();
-        let mut news = Vec::new();
+        let mut events = Vec::new();
         for (&stream, call) in &mut self.calls {
-            let Some(seen) = &mut call.seen else { continue };
-            for mod_revision in *seen + 1..=revision {
+            let Some(sent_revision) = &mut call.seen else { continue };
+            for mod_revision in *sent_revision + 1..=revision {
                 let kv = Some(KeyValue { key: "k".into(), mod_revision, ..KeyValue::default() });
-                news.push((stream, KeyEvent { kv, ..KeyEvent::default() }));
+                events.push((stream, KeyEvent { kv, ..KeyEvent::default() }));
             }
-            *seen = revision;
+            *sent_revision = revision;
         }
-        for (stream, event) in news {
+        for (stream, event) in events {
             let header = Some(ResponseHeader { revision, ..ResponseHeader::default() });
             self.send_message(
                 stream,
