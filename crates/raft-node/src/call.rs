@@ -27,7 +27,7 @@ pub struct Proposal<'a, S: Storage> {
     /// `None` once the member has handled it.
     message: Option<Message>,
     /// The key of its entry in the list of waiting proposals, or [`NO_KEY`].
-    key: u64,
+    waiter_key: u64,
 }
 
 /// The next [`Ready`]. It is available when the previous one was passed to
@@ -38,17 +38,17 @@ pub struct Proposal<'a, S: Storage> {
 #[must_use = "a future does nothing unless it is awaited"]
 pub struct NextReady<'a, S: Storage> {
     shared: &'a Shared<S>,
-    key: u64,
+    waiter_key: u64,
 }
 
 impl<'a, S: Storage> Proposal<'a, S> {
     pub(crate) const fn new(shared: &'a Shared<S>, message: Message) -> Self {
-        Self { shared, message: Some(message), key: NO_KEY }
+        Self { shared, message: Some(message), waiter_key: NO_KEY }
     }
 
     /// Returns the result if it is available. Otherwise registers `waker`, which is woken when it
     /// makes sense to try again.
-    fn attempt(&mut self, waker: Option<&Waker>) -> Option<Result<(), Error>> {
+    fn try_complete(&mut self, waker: Option<&Waker>) -> Option<Result<(), Error>> {
         let mut state = self.shared.lock();
         if state.is_stopped {
             return Some(Err(Error::Stopped));
@@ -56,10 +56,10 @@ impl<'a, S: Storage> Proposal<'a, S> {
         let message = self.message.as_ref().expect("not polled after it has returned");
         if message.msg_type == MessageType::Prop && !state.accepts_proposals {
             if let Some(waker) = waker {
-                if self.key == NO_KEY {
-                    self.key = state.new_key();
+                if self.waiter_key == NO_KEY {
+                    self.waiter_key = state.new_key();
                 }
-                state.proposers.add(self.key, waker);
+                state.proposal_waiters.add(self.waiter_key, waker);
             }
             return None;
         }
@@ -83,7 +83,10 @@ impl<'a, S: Storage> Proposal<'a, S> {
     /// [`Error::Stopped`], or an error of Raft. After `ProposalDropped` the proposal may be
     /// retried.
     pub fn wait(mut self) -> Result<(), Error> {
-        self.attempt(None).or_else(|| block(&mut self, None)).unwrap_or(Err(Error::Stopped))
+        if let Some(result) = self.try_complete(None) {
+            return result;
+        }
+        block_on(&mut self, None).unwrap_or(Err(Error::Stopped))
     }
 
     /// Like [`wait`](Self::wait), but gives up after `timeout`.
@@ -91,28 +94,30 @@ impl<'a, S: Storage> Proposal<'a, S> {
     /// # Errors
     /// Those of `wait`, and [`Error::DeadlineExceeded`].
     pub fn wait_for(mut self, timeout: Duration) -> Result<(), Error> {
-        self.attempt(None)
-            .or_else(|| block(&mut self, Instant::now().checked_add(timeout)))
+        if let Some(result) = self.try_complete(None) {
+            return result;
+        }
+        block_on(&mut self, Instant::now().checked_add(timeout))
             .unwrap_or(Err(Error::DeadlineExceeded))
     }
 }
 
 impl<'a, S: Storage> NextReady<'a, S> {
     pub(crate) const fn new(shared: &'a Shared<S>) -> Self {
-        Self { shared, key: NO_KEY }
+        Self { shared, waiter_key: NO_KEY }
     }
 
-    fn attempt(&mut self, waker: Option<&Waker>) -> Option<Result<Ready, Error>> {
+    fn try_complete(&mut self, waker: Option<&Waker>) -> Option<Result<Ready, Error>> {
         let mut state = self.shared.lock();
         if state.is_stopped {
             return Some(Err(Error::Stopped));
         }
         if !state.has_ready() {
             if let Some(waker) = waker {
-                if self.key == NO_KEY {
-                    self.key = state.new_key();
+                if self.waiter_key == NO_KEY {
+                    self.waiter_key = state.new_key();
                 }
-                state.readers.add(self.key, waker);
+                state.ready_waiters.add(self.waiter_key, waker);
             }
             return None;
         }
@@ -127,7 +132,7 @@ impl<'a, S: Storage> NextReady<'a, S> {
     /// # Errors
     /// [`Error::Stopped`].
     pub fn now(mut self) -> Result<Option<Ready>, Error> {
-        self.attempt(None).transpose()
+        self.try_complete(None).transpose()
     }
 
     /// Blocks this thread until there is work.
@@ -135,7 +140,10 @@ impl<'a, S: Storage> NextReady<'a, S> {
     /// # Errors
     /// [`Error::Stopped`].
     pub fn wait(mut self) -> Result<Ready, Error> {
-        self.attempt(None).or_else(|| block(&mut self, None)).unwrap_or(Err(Error::Stopped))
+        if let Some(result) = self.try_complete(None) {
+            return result;
+        }
+        block_on(&mut self, None).unwrap_or(Err(Error::Stopped))
     }
 
     /// Like [`wait`](Self::wait), but gives up after `timeout`.
@@ -143,21 +151,23 @@ impl<'a, S: Storage> NextReady<'a, S> {
     /// # Errors
     /// Those of `wait`, and [`Error::DeadlineExceeded`].
     pub fn wait_for(mut self, timeout: Duration) -> Result<Ready, Error> {
-        self.attempt(None)
-            .or_else(|| block(&mut self, Instant::now().checked_add(timeout)))
+        if let Some(result) = self.try_complete(None) {
+            return result;
+        }
+        block_on(&mut self, Instant::now().checked_add(timeout))
             .unwrap_or(Err(Error::DeadlineExceeded))
     }
 }
 
-fn poll_of<T>(attempt: Option<T>) -> Poll<T> {
-    attempt.map_or(Poll::Pending, Poll::Ready)
+fn to_poll<T>(output: Option<T>) -> Poll<T> {
+    output.map_or(Poll::Pending, Poll::Ready)
 }
 
 impl<S: Storage> Future for Proposal<'_, S> {
     type Output = Result<(), Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        poll_of(self.attempt(Some(context.waker())))
+        to_poll(self.try_complete(Some(context.waker())))
     }
 }
 
@@ -165,22 +175,22 @@ impl<S: Storage> Future for NextReady<'_, S> {
     type Output = Result<Ready, Error>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        poll_of(self.attempt(Some(context.waker())))
+        to_poll(self.try_complete(Some(context.waker())))
     }
 }
 
 impl<S: Storage> Drop for Proposal<'_, S> {
     fn drop(&mut self) {
-        if self.key != NO_KEY {
-            self.shared.lock().proposers.remove(self.key);
+        if self.waiter_key != NO_KEY {
+            self.shared.lock().proposal_waiters.remove(self.waiter_key);
         }
     }
 }
 
 impl<S: Storage> Drop for NextReady<'_, S> {
     fn drop(&mut self) {
-        if self.key != NO_KEY {
-            self.shared.lock().readers.remove(self.key);
+        if self.waiter_key != NO_KEY {
+            self.shared.lock().ready_waiters.remove(self.waiter_key);
         }
     }
 }
@@ -198,9 +208,9 @@ impl<S: Storage> fmt::Debug for NextReady<'_, S> {
 }
 
 /// A waker that unparks a thread.
-struct Parked(Thread);
+struct ThreadWaker(Thread);
 
-impl Wake for Parked {
+impl Wake for ThreadWaker {
     fn wake(self: Arc<Self>) {
         self.0.unpark();
     }
@@ -211,8 +221,8 @@ impl Wake for Parked {
 }
 
 /// Polls a future on this thread until it is ready. Returns `None` if the deadline passes first.
-fn block<F: Future + Unpin>(future: &mut F, deadline: Option<Instant>) -> Option<F::Output> {
-    let waker = Waker::from(Arc::new(Parked(thread::current())));
+fn block_on<F: Future + Unpin>(future: &mut F, deadline: Option<Instant>) -> Option<F::Output> {
+    let waker = Waker::from(Arc::new(ThreadWaker(thread::current())));
     let mut context = Context::from_waker(&waker);
     loop {
         if let Poll::Ready(output) = Pin::new(&mut *future).poll(&mut context) {

@@ -251,7 +251,7 @@ impl<S: Storage> Node<S> {
         let _ = self.with_raw(|raw| raw.report_snapshot(id, status));
     }
 
-    // ---- looking inside ----
+    // ---- inspection ----
 
     /// Returns this member's state with its view of the others.
     ///

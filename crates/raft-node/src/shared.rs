@@ -10,7 +10,7 @@ use raft::{Level, LogLine, NONE, RawNode, Storage};
 
 /// Maximum number of ticks that are kept while the member is busy; more are dropped. etcd's `tickc`
 /// has this capacity.
-const TICKS_MAX: u32 = 128;
+const PENDING_TICKS_MAX: u32 = 128;
 
 /// The calls that wait for the same condition. All are woken together. If only one were woken and
 /// then dropped before it was polled again, the others would miss the event.
@@ -56,12 +56,12 @@ pub(crate) struct State<S> {
     /// `advance`.
     pub(crate) is_async: bool,
     pub(crate) is_stopped: bool,
-    pub(crate) proposers: Waiters,
-    pub(crate) readers: Waiters,
+    pub(crate) proposal_waiters: Waiters,
+    pub(crate) ready_waiters: Waiters,
     next_key: u64,
     log_level: Option<Level>,
     /// The log lines of Raft and of this crate, in order.
-    lines: Vec<LogLine>,
+    log_lines: Vec<LogLine>,
 }
 
 impl<S: Storage> State<S> {
@@ -71,35 +71,35 @@ impl<S: Storage> State<S> {
     }
 
     pub(crate) fn take_lines(&mut self) -> Vec<LogLine> {
-        self.lines.append(&mut self.raw.take_log_lines());
-        std::mem::take(&mut self.lines)
+        self.log_lines.append(&mut self.raw.take_log_lines());
+        std::mem::take(&mut self.log_lines)
     }
 
     pub(crate) fn log(&mut self, level: Level, text: impl FnOnce() -> String) {
         if self.log_level.is_some_and(|min_level| level >= min_level) {
-            self.lines.append(&mut self.raw.take_log_lines());
-            self.lines.push(LogLine { level, text: text() });
+            self.log_lines.append(&mut self.raw.take_log_lines());
+            self.log_lines.push(LogLine { level, text: text() });
         }
     }
 
     /// Updates the state after a change of leader, like the beginning of the loop in etcd's
     /// node.go.
-    fn follow_leader(&mut self) {
+    fn observe_leader_change(&mut self) {
         let status = self.raw.basic_status();
-        let before = self.lead;
+        let previous_lead = self.lead;
         let lead = status.soft_state.lead;
-        if lead == before {
+        if lead == previous_lead {
             return;
         }
         let id = status.id;
         let term = status.hard_state.term;
         self.lead = lead;
         self.accepts_proposals = lead != NONE;
-        self.log(Level::Info, || match (before, lead) {
-            (_, NONE) => format!("raft.node: {id:x} lost leader {before:x} at term {term}"),
+        self.log(Level::Info, || match (previous_lead, lead) {
+            (_, NONE) => format!("raft.node: {id:x} lost leader {previous_lead:x} at term {term}"),
             (NONE, _) => format!("raft.node: {id:x} elected leader {lead:x} at term {term}"),
             _ => format!(
-                "raft.node: {id:x} changed leader from {before:x} to {lead:x} at term {term}"
+                "raft.node: {id:x} changed leader from {previous_lead:x} to {lead:x} at term {term}"
             ),
         });
     }
@@ -113,10 +113,10 @@ impl<S: Storage> State<S> {
     fn take_woken(&mut self) -> Vec<(u64, Waker)> {
         let mut woken = Vec::new();
         if self.is_stopped || self.accepts_proposals {
-            self.proposers.move_to(&mut woken);
+            self.proposal_waiters.move_to(&mut woken);
         }
-        if !self.readers.wakers.is_empty() && (self.is_stopped || self.has_ready()) {
-            self.readers.move_to(&mut woken);
+        if !self.ready_waiters.wakers.is_empty() && (self.is_stopped || self.has_ready()) {
+            self.ready_waiters.move_to(&mut woken);
         }
         woken
     }
@@ -127,9 +127,9 @@ impl<S: Storage> State<S> {
 pub(crate) struct Shared<S> {
     state: Mutex<State<S>>,
     /// Ticks that are not applied yet, because a call holds the lock.
-    ticks: AtomicU32,
+    pending_ticks: AtomicU32,
     /// Ticks dropped since the last step.
-    missed: AtomicU32,
+    missed_ticks: AtomicU32,
 }
 
 impl<S: Storage> Shared<S> {
@@ -141,13 +141,13 @@ impl<S: Storage> Shared<S> {
             awaits_advance: false,
             is_async,
             is_stopped: false,
-            proposers: Waiters::default(),
-            readers: Waiters::default(),
+            proposal_waiters: Waiters::default(),
+            ready_waiters: Waiters::default(),
             next_key: 0,
             log_level,
-            lines: Vec::new(),
+            log_lines: Vec::new(),
         });
-        Self { state, ticks: AtomicU32::new(0), missed: AtomicU32::new(0) }
+        Self { state, pending_ticks: AtomicU32::new(0), missed_ticks: AtomicU32::new(0) }
     }
 
     pub(crate) fn lock(&self) -> Guard<'_, S> {
@@ -165,9 +165,9 @@ impl<S: Storage> Shared<S> {
 
     /// Applies a tick now, or leaves it to the current holder of the lock.
     pub(crate) fn tick(&self) {
-        let increment = |ticks| (ticks < TICKS_MAX).then_some(ticks + 1);
-        if self.ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment).is_err() {
-            self.missed.fetch_add(1, Ordering::SeqCst);
+        let increment = |count| if count < PENDING_TICKS_MAX { Some(count + 1) } else { None };
+        if self.pending_ticks.fetch_update(Ordering::SeqCst, Ordering::SeqCst, increment).is_err() {
+            self.missed_ticks.fetch_add(1, Ordering::SeqCst);
         }
         // Either this thread finds the lock free, or its holder finds the tick after releasing the
         // lock.
@@ -177,18 +177,18 @@ impl<S: Storage> Shared<S> {
         }
     }
 
-    fn take_ticks(&self, state: &mut State<S>) {
-        let ticks = self.ticks.swap(0, Ordering::SeqCst);
-        let missed = self.missed.swap(0, Ordering::SeqCst);
+    fn apply_pending_ticks(&self, state: &mut State<S>) {
+        let pending_ticks = self.pending_ticks.swap(0, Ordering::SeqCst);
+        let missed_ticks = self.missed_ticks.swap(0, Ordering::SeqCst);
         if state.is_stopped {
             return;
         }
-        for _ in 0..ticks {
+        for _ in 0..pending_ticks {
             state.raw.tick();
-            state.follow_leader();
+            state.observe_leader_change();
         }
         let id = state.raw.basic_status().id;
-        for _ in 0..missed {
+        for _ in 0..missed_ticks {
             state.log(Level::Warning, || {
                 format!("{id:x} A tick missed to fire. Node blocks too long!")
             });
@@ -196,7 +196,8 @@ impl<S: Storage> Shared<S> {
     }
 
     fn has_ticks(&self) -> bool {
-        self.ticks.load(Ordering::SeqCst) > 0 || self.missed.load(Ordering::SeqCst) > 0
+        self.pending_ticks.load(Ordering::SeqCst) > 0
+            || self.missed_ticks.load(Ordering::SeqCst) > 0
     }
 }
 
@@ -239,9 +240,9 @@ impl<S: Storage> Drop for Guard<'_, S> {
             // otherwise other calls could wait for ever for work that this thread no longer does.
             state.is_stopped |= thread::panicking() && !self.was_panicking;
             if !state.is_stopped {
-                state.follow_leader();
+                state.observe_leader_change();
             }
-            self.shared.take_ticks(&mut state);
+            self.shared.apply_pending_ticks(&mut state);
             let woken = state.take_woken();
             drop(state);
             for (_, waker) in woken {

@@ -21,7 +21,7 @@ use raft_node::{Error, Node};
 type Member = Node<MemoryStorage>;
 
 /// A timeout that expires only if something is broken.
-const LONG: Duration = Duration::from_secs(60);
+const LONG_TIMEOUT: Duration = Duration::from_secs(60);
 
 // ---- an executor ----
 
@@ -127,7 +127,7 @@ fn leader_of_one() -> Member {
 }
 
 /// Gives the member a heartbeat of a leader.
-fn hear_leader(node: &Member, from: u64, term: u64) {
+fn receive_heartbeat(node: &Member, from: u64, term: u64) {
     let msg_type = MessageType::Heartbeat;
     let heartbeat = Message { msg_type, from, to: 1, term, ..Message::default() };
     node.step(heartbeat).wait().expect("a leader's");
@@ -149,7 +149,7 @@ fn lines(node: &Member) -> Vec<String> {
 fn a_proposal_waits_for_a_leader_on_a_thread() {
     let node = member(1, &[1]);
     let proposer = node.clone();
-    let proposal = thread::spawn(move || proposer.propose("x".into()).wait_for(LONG));
+    let proposal = thread::spawn(move || proposer.propose("x".into()).wait_for(LONG_TIMEOUT));
     // the proposal succeeds whether it comes before or after the election
     node.campaign().expect("not stopped");
     let mut applied = handle(&node).1;
@@ -162,14 +162,14 @@ fn a_proposal_waits_for_a_leader_on_a_thread() {
 fn a_proposal_waits_for_a_leader_in_a_task() {
     let node = member(1, &[1]);
     let order = Mutex::new(Vec::new());
-    let note = |what: &'static str| order.lock().expect("one thread").push(what);
-    let left = run(vec![
+    let record = |what: &'static str| order.lock().expect("one thread").push(what);
+    let unfinished_tasks = run(vec![
         Box::pin(async {
             assert_eq!(node.propose("x".into()).await, Ok(()));
-            note("proposed");
+            record("proposed");
         }),
         Box::pin(async {
-            note("campaign");
+            record("campaign");
             node.campaign().expect("not stopped");
         }),
         Box::pin(async {
@@ -179,12 +179,12 @@ fn a_proposal_waits_for_a_leader_in_a_task() {
                 let is_done = ready.committed_entries.iter().any(|entry| entry.data == "x");
                 node.advance(ready);
                 if is_done {
-                    return note("committed");
+                    return record("committed");
                 }
             }
         }),
     ]);
-    assert_eq!(left, 0);
+    assert_eq!(unfinished_tasks, 0);
     assert_eq!(order.into_inner().expect("one thread"), ["campaign", "proposed", "committed"]);
 }
 
@@ -200,26 +200,26 @@ fn a_proposal_gives_up_after_its_time_and_has_no_effect() {
 #[test]
 fn a_dropped_proposal_has_no_effect_and_is_not_woken() {
     let node = member(1, &[1]);
-    let kept = Arc::new(Counter::default());
+    let wake_counter = Arc::new(Counter::default());
     let dropped = Arc::new(Counter::default());
-    let mut staying = pin!(node.propose("stays".into()));
-    assert!(poll_once(staying.as_mut(), &kept).is_pending());
+    let mut awaited = pin!(node.propose("stays".into()));
+    assert!(poll_once(awaited.as_mut(), &wake_counter).is_pending());
     {
-        let going = pin!(node.propose("goes".into()));
-        assert!(poll_once(going, &dropped).is_pending());
+        let abandoned = pin!(node.propose("goes".into()));
+        assert!(poll_once(abandoned, &dropped).is_pending());
     }
     node.campaign().expect("not stopped");
     handle(&node);
-    assert_eq!(*kept.0.lock().expect("one thread"), 1);
+    assert_eq!(*wake_counter.0.lock().expect("one thread"), 1);
     assert_eq!(*dropped.0.lock().expect("one thread"), 0);
-    assert_eq!(poll_once(staying, &kept), Poll::Ready(Ok(())));
+    assert_eq!(poll_once(awaited, &wake_counter), Poll::Ready(Ok(())));
     assert_eq!(handle(&node).1, ["stays"]);
 }
 
 #[test]
 fn proposals_wait_again_when_the_leader_is_lost() {
     let node = member(1, &[1, 2]);
-    hear_leader(&node, 2, 2);
+    receive_heartbeat(&node, 2, 2);
     assert_eq!(node.propose("forwarded".into()).wait(), Ok(()));
     let forwarded = handle(&node).0.into_iter().find(|m| m.msg_type == MessageType::Prop);
     assert_eq!(forwarded.expect("sent to the leader").to, 2);
@@ -237,7 +237,7 @@ fn proposals_wait_again_when_the_leader_is_lost() {
 fn a_new_leader_is_reported_in_the_log() {
     let node = member(1, &[1, 2, 3]);
     for (from, term) in [(2, 2), (3, 3)] {
-        hear_leader(&node, from, term);
+        receive_heartbeat(&node, from, term);
     }
     let expected = "INFO raft.node: 1 changed leader from 2 to 3 at term 3".to_owned();
     assert!(lines(&node).contains(&expected));
@@ -247,7 +247,7 @@ fn a_new_leader_is_reported_in_the_log() {
 fn raft_drops_what_etcd_drops() {
     let config = Config { disable_proposal_forwarding: true, ..Config::new(1) };
     let node = Node::restart(config, storage_of(&[1, 2])).expect("a valid config");
-    hear_leader(&node, 2, 2);
+    receive_heartbeat(&node, 2, 2);
     let dropped = Err(Error::Raft(raft::Error::ProposalDropped));
     assert_eq!(node.propose("x".into()).wait(), dropped);
     assert_eq!(node.propose_conf_change(&ConfChange::default()).wait(), dropped);
@@ -270,7 +270,7 @@ fn a_proposal_of_a_follower_waits_too_and_becomes_this_members() {
         Message { msg_type: MessageType::Prop, from: 2, to: 1, entries, ..Message::default() };
     let waited = node.step(forwarded.clone()).wait_for(Duration::ZERO);
     assert_eq!(waited, Err(Error::DeadlineExceeded));
-    hear_leader(&node, 2, 2);
+    receive_heartbeat(&node, 2, 2);
     node.step(forwarded).wait().expect("there is a leader");
     let sent = handle(&node).0.into_iter().find(|m| m.msg_type == MessageType::Prop);
     assert_eq!(sent.map(|m| (m.from, m.to)), Some((1, 2)));
@@ -322,7 +322,7 @@ fn raft_errors_reach_the_caller() {
 // ---- Ready and Advance ----
 
 #[test]
-fn a_ready_is_out_once_until_it_is_advanced() {
+fn a_ready_is_delivered_once_until_it_is_advanced() {
     let node = member(1, &[1]);
     node.campaign().expect("not stopped");
     let ready = node.ready().wait().expect("there is work");
@@ -342,15 +342,15 @@ fn a_dropped_ready_call_leaves_the_work_to_others() {
     let node = member(1, &[1]);
     let first = Arc::new(Counter::default());
     let second = Arc::new(Counter::default());
-    let mut staying = pin!(node.ready());
+    let mut awaited = pin!(node.ready());
     {
-        let going = pin!(node.ready());
-        assert!(poll_once(going, &first).is_pending());
-        assert!(poll_once(staying.as_mut(), &second).is_pending());
+        let abandoned = pin!(node.ready());
+        assert!(poll_once(abandoned, &first).is_pending());
+        assert!(poll_once(awaited.as_mut(), &second).is_pending());
         node.campaign().expect("not stopped");
-        // `going` is woken, but it is dropped before it is polled again
+        // `abandoned` is woken, but it is dropped before it is polled again
     }
-    let Poll::Ready(Ok(ready)) = poll_once(staying, &second) else { panic!("the work was lost") };
+    let Poll::Ready(Ok(ready)) = poll_once(awaited, &second) else { panic!("the work was lost") };
     assert!(ready.hard_state.is_some());
 }
 
@@ -611,7 +611,7 @@ fn three_members_on_threads_agree() {
             thread::spawn(move || {
                 for i in 0..PROPOSALS / 4 {
                     let data = Bytes::from(format!("{part}-{i}"));
-                    assert_eq!(node.propose(data).wait_for(LONG), Ok(()));
+                    assert_eq!(node.propose(data).wait_for(LONG_TIMEOUT), Ok(()));
                 }
             })
         })
@@ -620,7 +620,7 @@ fn three_members_on_threads_agree() {
         proposer.join().expect("no panic");
     }
     for _ in &nodes {
-        applied_rx.recv_timeout(LONG).expect("every member applies everything");
+        applied_rx.recv_timeout(LONG_TIMEOUT).expect("every member applies everything");
     }
     nodes.iter().for_each(Node::stop);
     let logs: Vec<_> = workers.into_iter().map(|worker| worker.join().expect("no panic")).collect();
@@ -651,13 +651,13 @@ fn three_members_in_tasks_transfer_leadership_and_read() {
         nodes[0].propose("x".into()).await.expect("it leads by then");
         nodes[0].transfer_leadership(2).expect("not stopped");
     };
-    let left = run(vec![
+    let unfinished_tasks = run(vec![
         Box::pin(worker(&nodes[0])),
         Box::pin(worker(&nodes[1])),
         Box::pin(worker(&nodes[2])),
         Box::pin(script),
     ]);
-    assert_eq!(left, 3, "the workers wait for more");
+    assert_eq!(unfinished_tasks, 3, "the workers wait for more");
     let lead_of = |node: &Member| node.basic_status().expect("not stopped").soft_state.lead;
     assert_eq!(nodes.iter().map(lead_of).collect::<Vec<_>>(), [2, 2, 2]);
     let commit = nodes[1].basic_status().expect("not stopped").hard_state.commit;

@@ -103,10 +103,10 @@ impl Changer<'_> {
             return Err(ConfChangeError::SimpleInJoint);
         }
         pending.apply(changes)?;
-        let before = &self.tracker.config.voters.incoming;
-        let after = &pending.config.voters.incoming;
-        let removed = before.ids().iter().filter(|&&id| !after.contains(id)).count();
-        let added = after.ids().iter().filter(|&&id| !before.contains(id)).count();
+        let old_voters = &self.tracker.config.voters.incoming;
+        let new_voters = &pending.config.voters.incoming;
+        let removed = old_voters.ids().iter().filter(|&&id| !new_voters.contains(id)).count();
+        let added = new_voters.ids().iter().filter(|&&id| !old_voters.contains(id)).count();
         if removed + added > 1 {
             return Err(ConfChangeError::MoreThanOneVoter);
         }

@@ -206,15 +206,17 @@ fn describe_target(id: u64) -> String {
 /// Formats an entry like `1/2 EntryNormal "data"`, or like `1/3 EntryConfChangeV2 v4 r5` for a
 /// configuration change.
 pub fn describe_entry(entry: &Entry, format: &EntryFormatter) -> String {
-    let changes = |change: Result<ConfChangeV2, crate::DecodeError>| match change {
+    let format_changes = |change: Result<ConfChangeV2, crate::DecodeError>| match change {
         Ok(change) => conf_changes_to_string(&change.changes),
         Err(error) => error.to_string(),
     };
     let data = || Bytes::clone(&entry.data);
     let mut text = match entry.entry_type {
         EntryType::Normal => format(&entry.data),
-        EntryType::ConfChange => changes(ConfChange::decode(data()).map(|change| change.to_v2())),
-        EntryType::ConfChangeV2 => changes(ConfChangeV2::decode(data())),
+        EntryType::ConfChange => {
+            format_changes(ConfChange::decode(data()).map(|change| change.to_v2()))
+        }
+        EntryType::ConfChangeV2 => format_changes(ConfChangeV2::decode(data())),
     };
     if !text.is_empty() {
         text.insert(0, ' ');
@@ -277,11 +279,11 @@ pub fn conf_changes_from_string(text: &str) -> Result<Vec<ConfChangeSingle>, Str
             Some('u') => ConfChangeType::UpdateNode,
             _ => return Err(format!("unknown input: {token}")),
         };
-        let syntax = |_| {
+        let syntax_error = |_| {
             let number = quoted(number.as_bytes());
             format!("strconv.ParseUint: parsing {number}: invalid syntax")
         };
-        let node_id = number.parse().map_err(syntax)?;
+        let node_id = number.parse().map_err(syntax_error)?;
         Ok(ConfChangeSingle { change_type, node_id })
     };
     text.split(' ').map(parse).collect()

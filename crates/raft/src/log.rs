@@ -16,7 +16,7 @@ use crate::storage::{Storage, StorageError, limit_size};
 pub struct EntryId {
     /// The term of the leader that appended the entry.
     pub term: u64,
-    /// The entry's place in the log. The first entry has index 1.
+    /// The entry's position in the log. The first entry has index 1.
     pub index: u64,
 }
 
@@ -125,8 +125,8 @@ impl<S: Storage> RaftLog<S> {
         remote.term > local.term || (remote.term == local.term && remote.index >= local.index)
     }
 
-    /// Returns the highest position at or before `theirs.index` where this log's term is at most
-    /// `theirs.term` or unknown. An unknown term is returned as 0.
+    /// Returns the highest position at or before `remote.index` where this log's term is at most
+    /// `remote.term` or unknown. An unknown term is returned as 0.
     ///
     /// `remote` is a position in another log. Terms never decrease within a log, so the logs must
     /// differ wherever this one has a higher term. Leader and follower use this to skip a whole
@@ -156,18 +156,18 @@ impl<S: Storage> RaftLog<S> {
         if !self.matches(prev) {
             return None;
         }
-        let last_new = prev.index + entries.len() as u64;
+        let last_new_index = prev.index + entries.len() as u64;
         if let Some(pos) = self.find_conflict(&entries, logger) {
-            let conflict = entries[pos].index;
+            let conflict_index = entries[pos].index;
             assert!(
-                conflict > self.committed,
-                "entry {conflict} conflict with committed entry [committed({})]",
+                conflict_index > self.committed,
+                "entry {conflict_index} conflict with committed entry [committed({})]",
                 self.committed
             );
-            self.append(entries.into_iter().skip(pos), conflict, logger);
+            self.append(entries.into_iter().skip(pos), conflict_index, logger);
         }
-        self.commit_to(committed.min(last_new));
-        Some(last_new)
+        self.commit_to(committed.min(last_new_index));
+        Some(last_new_index)
     }
 
     /// Returns the position in `entries` of the first one that the log does not contain.
@@ -387,18 +387,18 @@ impl<S: Storage> RaftLog<S> {
             return Ok(limit_size(self.unstable.slice(lo, hi), max_size).cloned().collect());
         }
 
-        let cut = hi.min(offset);
-        let mut entries = match self.storage.entries(lo, cut, max_size) {
+        let stable_hi = hi.min(offset);
+        let mut entries = match self.storage.entries(lo, stable_hi, max_size) {
             Ok(entries) => entries,
             Err(StorageError::Compacted) => return Err(OutOfLog::Compacted),
-            Err(error) => panic!("entries[{lo}:{cut}) is unavailable from storage: {error}"),
+            Err(error) => panic!("entries[{lo}:{stable_hi}) is unavailable from storage: {error}"),
         };
         assert!(
             entries.first().is_some_and(|entry| entry.index == lo)
-                && entries.len() as u64 <= cut - lo,
-            "storage returned the wrong entries for [{lo}, {cut})"
+                && entries.len() as u64 <= stable_hi - lo,
+            "storage returned the wrong entries for [{lo}, {stable_hi})"
         );
-        if hi <= offset || (entries.len() as u64) < cut - lo {
+        if hi <= offset || (entries.len() as u64) < stable_hi - lo {
             return Ok(entries);
         }
         let mut size: u64 = entries.iter().map(|entry| entry.encoded_len() as u64).sum();

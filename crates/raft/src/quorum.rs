@@ -100,19 +100,19 @@ impl MajorityConfig {
         if self.is_empty() {
             return VoteResult::Won;
         }
-        let mut yes = 0;
+        let mut granted = 0;
         let mut missing = 0;
         for &id in &self.ids {
             match vote(id) {
-                Some(true) => yes += 1,
+                Some(true) => granted += 1,
                 Some(false) => {}
                 None => missing += 1,
             }
         }
         let quorum = self.ids.len() / 2 + 1;
-        if yes >= quorum {
+        if granted >= quorum {
             VoteResult::Won
-        } else if yes + missing >= quorum {
+        } else if granted + missing >= quorum {
             VoteResult::Pending
         } else {
             VoteResult::Lost

@@ -59,7 +59,7 @@ pub struct RawNode<S> {
     has_unacked_ready: bool,
     pending_advance: PendingAdvance,
     /// Empty vectors of the last `Ready`, kept for reuse.
-    spare: Ready,
+    spare_ready: Ready,
 }
 
 impl<S: Storage> RawNode<S> {
@@ -93,7 +93,7 @@ impl<S: Storage> RawNode<S> {
             async_storage_writes,
             has_unacked_ready: false,
             pending_advance: PendingAdvance::default(),
-            spare: Ready::default(),
+            spare_ready: Ready::default(),
         })
     }
 
@@ -330,7 +330,7 @@ impl<S: Storage> RawNode<S> {
         let _ = self.step_internal(Message { msg_type, from, reject, ..Message::default() });
     }
 
-    // ---- looking inside ----
+    // ---- inspection ----
 
     /// Returns the indexes of the log's entries, including those that are not on stable storage
     /// yet.
@@ -369,7 +369,7 @@ impl<S: Storage> RawNode<S> {
     pub fn status(&self) -> Status<'_> {
         let basic = self.basic_status();
         let is_leader = basic.soft_state.raft_state == StateType::Leader;
-        let progress = is_leader.then_some(&self.raft.trk.progress);
+        let progress = if is_leader { Some(&self.raft.trk.progress) } else { None };
         Status { basic, config: &self.raft.trk.config, progress }
     }
 

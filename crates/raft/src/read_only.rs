@@ -30,7 +30,7 @@ pub(crate) struct ReadOnly {
     /// Unconfirmed requests, each with the commit index at its arrival.
     unconfirmed: VecDeque<ReadIndexRequest>,
     /// Number of requests confirmed in this term.
-    confirmed: u64,
+    confirmed_count: u64,
 }
 
 #[derive(Debug)]
@@ -42,13 +42,13 @@ pub(crate) struct ReadIndexRequest {
 
 impl ReadOnly {
     pub(crate) const fn new(option: ReadOnlyOption) -> Self {
-        Self { option, acks: BTreeMap::new(), unconfirmed: VecDeque::new(), confirmed: 0 }
+        Self { option, acks: BTreeMap::new(), unconfirmed: VecDeque::new(), confirmed_count: 0 }
     }
 
     pub(crate) fn reset(&mut self) {
         self.acks.clear();
         self.unconfirmed.clear();
-        self.confirmed = 0;
+        self.confirmed_count = 0;
     }
 
     /// Adds a request; `commit` is the commit index at its arrival.
@@ -57,8 +57,8 @@ impl ReadOnly {
     }
 
     /// Number of requests accepted in this term, confirmed or not.
-    pub(crate) fn accepted(&self) -> u64 {
-        self.confirmed + self.unconfirmed.len() as u64
+    pub(crate) fn accepted_count(&self) -> u64 {
+        self.confirmed_count + self.unconfirmed.len() as u64
     }
 
     /// Returns the heartbeat context that confirms all requests when a quorum echoes it; empty if
@@ -67,7 +67,7 @@ impl ReadOnly {
         if self.unconfirmed.is_empty() {
             return Bytes::new();
         }
-        Bytes::copy_from_slice(&self.accepted().to_le_bytes())
+        Bytes::copy_from_slice(&self.accepted_count().to_le_bytes())
     }
 
     pub(crate) fn receive_ack(&mut self, from: u64, count: u64) {
@@ -77,14 +77,14 @@ impl ReadOnly {
 
     /// Removes and returns the requests that a quorum has confirmed.
     pub(crate) fn advance(&mut self, voters: &JointConfig) -> VecDeque<ReadIndexRequest> {
-        let confirmed = voters.committed_index(|id| self.acks.get(&id).copied());
+        let confirmed_count = voters.committed_index(|id| self.acks.get(&id).copied());
         // an empty configuration would confirm everything
-        let confirmed = confirmed.min(self.accepted());
-        if confirmed <= self.confirmed {
+        let confirmed_count = confirmed_count.min(self.accepted_count());
+        if confirmed_count <= self.confirmed_count {
             return VecDeque::new();
         }
-        let rest = self.unconfirmed.split_off((confirmed - self.confirmed) as usize);
-        self.confirmed = confirmed;
+        let rest = self.unconfirmed.split_off((confirmed_count - self.confirmed_count) as usize);
+        self.confirmed_count = confirmed_count;
         std::mem::replace(&mut self.unconfirmed, rest)
     }
 }

@@ -71,10 +71,10 @@ pub(crate) fn limit_size<'a>(
     max_size: u64,
 ) -> impl Iterator<Item = &'a Entry> {
     let mut size = 0u64;
-    let mut first = true;
+    let mut is_first = true;
     entries.take_while(move |entry| {
         size = size.saturating_add(entry.encoded_len() as u64);
-        std::mem::take(&mut first) || size <= max_size
+        std::mem::take(&mut is_first) || size <= max_size
     })
 }
 
@@ -85,7 +85,7 @@ pub struct MemoryStorage {
     snapshot: Snapshot,
     /// The entry before the first: the last compacted one, or the snapshot's.
     dummy_entry: EntryId,
-    /// Invariant: `entries[i].index == before_first.index + 1 + i`.
+    /// Invariant: `entries[i].index == dummy_entry.index + 1 + i`.
     entries: VecDeque<Entry>,
 }
 

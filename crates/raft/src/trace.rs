@@ -142,8 +142,10 @@ pub struct TraceMessage {
 
 impl TraceMessage {
     pub(crate) fn of(m: &Message) -> Self {
-        let snapshot = match &m.snapshot {
-            Some(snapshot) if m.msg_type == MessageType::Snap => Some(snapshot.metadata.index),
+        let snapshot_index = match &m.snapshot {
+            Some(snapshot_index) if m.msg_type == MessageType::Snap => {
+                Some(snapshot_index.metadata.index)
+            }
             _ => None,
         };
         let is_snapshot = m.msg_type == MessageType::Snap;
@@ -152,7 +154,7 @@ impl TraceMessage {
             term: m.term,
             from: m.from,
             to: m.to,
-            entries: snapshot.unwrap_or(m.entries.len() as u64),
+            entries: snapshot_index.unwrap_or(m.entries.len() as u64),
             log_term: if is_snapshot { 0 } else { m.log_term },
             index: if is_snapshot { 0 } else { m.index },
             commit: m.commit,
@@ -189,7 +191,7 @@ impl TraceProperties {
         let is_modelled =
             |change: &&ConfChangeSingle| change.change_type != ConfChangeType::UpdateNode;
         let changes: Vec<_> = change.changes.iter().filter(is_modelled).cloned().collect();
-        (!changes.is_empty()).then_some(Self::Changes(changes))
+        if changes.is_empty() { None } else { Some(Self::Changes(changes)) }
     }
 }
 

@@ -104,7 +104,7 @@ impl ProgressTracker {
     pub fn quorum_active(&self) -> bool {
         let vote = |id| {
             let progress = self.progress.get(id)?;
-            (!progress.is_learner).then_some(progress.recent_active)
+            if progress.is_learner { None } else { Some(progress.recent_active) }
         };
         self.config.voters.vote_result(vote) == VoteResult::Won
     }

@@ -52,7 +52,7 @@ impl Unstable {
             return self.entries.get(usize::try_from(pos).ok()?).map(|entry| entry.term);
         }
         let metadata = &self.snapshot.as_ref()?.metadata;
-        (metadata.index == index).then_some(metadata.term)
+        if metadata.index == index { Some(metadata.term) } else { None }
     }
 
     pub(crate) fn has_entries(&self) -> bool {
@@ -67,17 +67,17 @@ impl Unstable {
         self.offset_in_progress
     }
 
-    fn in_progress(&self) -> usize {
+    fn in_progress_count(&self) -> usize {
         (self.offset_in_progress - self.offset) as usize
     }
 
     pub(crate) fn has_next_entries(&self) -> bool {
-        self.entries.len() > self.in_progress()
+        self.entries.len() > self.in_progress_count()
     }
 
     /// Returns the entries that have not been passed to the application yet.
     pub(crate) fn next_entries(&self) -> impl ExactSizeIterator<Item = &Entry> {
-        self.entries.range(self.in_progress()..)
+        self.entries.range(self.in_progress_count()..)
     }
 
     /// Returns the snapshot if it has not been passed to the application yet.

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::wire::{
-    self, Codec, DecodeError, Field, Source, Value, bytes_len, merge_uints, nested_len,
+    self, Codec, DecodeContext, DecodeError, Field, Value, bytes_len, merge_uints, nested_len,
     nonzero_len, put_bytes, put_len, put_nonzero, put_uint, uint_len, uints_len,
 };
 use super::{
@@ -65,14 +65,18 @@ impl Entry {
 }
 
 impl Codec for Entry {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => {
                 self.entry_type = to_enum("EntryType", v, EntryType::from_wire)?;
             }
             (2, Value::Varint(v)) => self.term = v,
             (3, Value::Varint(v)) => self.index = v,
-            (4, Value::Len(bytes)) => self.data = source.share(bytes),
+            (4, Value::Len(bytes)) => self.data = decode_context.share(bytes),
             _ => {}
         }
         Ok(())
@@ -94,7 +98,7 @@ impl HardState {
 }
 
 impl Codec for HardState {
-    fn merge_field(&mut self, field: Field<'_>, _: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(&mut self, field: Field<'_>, _: DecodeContext<'_>) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => self.term = v,
             (2, Value::Varint(v)) => self.vote = v,
@@ -135,7 +139,7 @@ impl ConfState {
 }
 
 impl Codec for ConfState {
-    fn merge_field(&mut self, field: Field<'_>, _: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(&mut self, field: Field<'_>, _: DecodeContext<'_>) -> Result<(), DecodeError> {
         match field {
             (1, value) => merge_uints(&mut self.voters, value)?,
             (2, value) => merge_uints(&mut self.learners, value)?,
@@ -164,9 +168,13 @@ impl SnapshotMetadata {
 }
 
 impl Codec for SnapshotMetadata {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
-            (1, Value::Len(bytes)) => source.merge(&mut self.conf_state, bytes)?,
+            (1, Value::Len(bytes)) => decode_context.merge(&mut self.conf_state, bytes)?,
             (2, Value::Varint(v)) => self.index = v,
             (3, Value::Varint(v)) => self.term = v,
             _ => {}
@@ -190,10 +198,14 @@ impl Snapshot {
 }
 
 impl Codec for Snapshot {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
-            (1, Value::Len(bytes)) => self.data = source.share(bytes),
-            (2, Value::Len(bytes)) => source.merge(&mut self.metadata, bytes)?,
+            (1, Value::Len(bytes)) => self.data = decode_context.share(bytes),
+            (2, Value::Len(bytes)) => decode_context.merge(&mut self.metadata, bytes)?,
             _ => {}
         }
         Ok(())
@@ -210,7 +222,7 @@ struct FieldPresence {
 }
 
 impl Message {
-    fn present(&self) -> FieldPresence {
+    fn field_presence(&self) -> FieldPresence {
         let none = FieldPresence::default();
         if self.to == 0 && self.from == 0 {
             return none;
@@ -231,7 +243,7 @@ impl Message {
 
     /// Appends the encoding to `buf`.
     pub fn encode(&self, buf: &mut Vec<u8>) {
-        let present = self.present();
+        let present = self.field_presence();
         let scalar = |buf: &mut Vec<u8>, number, value, present| {
             if present || value != 0 {
                 put_uint(buf, number, value);
@@ -264,7 +276,7 @@ impl Message {
 
     /// Returns the number of bytes that `encode` appends.
     pub fn encoded_len(&self) -> usize {
-        let present = self.present();
+        let present = self.field_presence();
         let scalar = |value, present| if present { uint_len(value) } else { nonzero_len(value) };
         let entries: usize = self.entries.iter().map(|entry| nested_len(entry.encoded_len())).sum();
         let snapshot = self.snapshot.as_ref().map_or(0, |s| nested_len(s.encoded_len()));
@@ -287,7 +299,11 @@ impl Message {
 }
 
 impl Codec for Message {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => {
                 self.msg_type = to_enum("MessageType", v, MessageType::from_wire)?;
@@ -299,20 +315,20 @@ impl Codec for Message {
             (6, Value::Varint(v)) => self.index = v,
             (7, Value::Len(bytes)) => {
                 let mut entry = Entry::default();
-                source.merge(&mut entry, bytes)?;
+                decode_context.merge(&mut entry, bytes)?;
                 self.entries.push(entry);
             }
             (8, Value::Varint(v)) => self.commit = v,
             (9, Value::Len(bytes)) => {
-                source.merge(self.snapshot.get_or_insert_default().as_mut(), bytes)?;
+                decode_context.merge(self.snapshot.get_or_insert_default().as_mut(), bytes)?;
             }
             (10, Value::Varint(v)) => self.reject = v != 0,
             (11, Value::Varint(v)) => self.reject_hint = v,
-            (12, Value::Len(bytes)) => self.context = source.share(bytes),
+            (12, Value::Len(bytes)) => self.context = decode_context.share(bytes),
             (13, Value::Varint(v)) => self.vote = v,
             (14, Value::Len(bytes)) => {
                 let mut response = Self::default();
-                source.merge(&mut response, bytes)?;
+                decode_context.merge(&mut response, bytes)?;
                 self.responses.push(response);
             }
             _ => {}
@@ -340,14 +356,18 @@ impl ConfChange {
 }
 
 impl Codec for ConfChange {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => self.id = v,
             (2, Value::Varint(v)) => {
                 self.change_type = to_enum("ConfChangeType", v, ConfChangeType::from_wire)?;
             }
             (3, Value::Varint(v)) => self.node_id = v,
-            (4, Value::Len(bytes)) => self.context = source.share(bytes),
+            (4, Value::Len(bytes)) => self.context = decode_context.share(bytes),
             _ => {}
         }
         Ok(())
@@ -368,7 +388,7 @@ impl ConfChangeSingle {
 }
 
 impl Codec for ConfChangeSingle {
-    fn merge_field(&mut self, field: Field<'_>, _: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(&mut self, field: Field<'_>, _: DecodeContext<'_>) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => {
                 self.change_type = to_enum("ConfChangeType", v, ConfChangeType::from_wire)?;
@@ -399,7 +419,11 @@ impl ConfChangeV2 {
 }
 
 impl Codec for ConfChangeV2 {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError> {
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        decode_context: DecodeContext<'_>,
+    ) -> Result<(), DecodeError> {
         match field {
             (1, Value::Varint(v)) => {
                 self.transition =
@@ -407,10 +431,10 @@ impl Codec for ConfChangeV2 {
             }
             (2, Value::Len(bytes)) => {
                 let mut change = ConfChangeSingle::default();
-                source.merge(&mut change, bytes)?;
+                decode_context.merge(&mut change, bytes)?;
                 self.changes.push(change);
             }
-            (3, Value::Len(bytes)) => self.context = source.share(bytes),
+            (3, Value::Len(bytes)) => self.context = decode_context.share(bytes),
             _ => {}
         }
         Ok(())

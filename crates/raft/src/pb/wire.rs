@@ -40,6 +40,12 @@ pub enum DecodeError {
 const VARINT: u32 = 0;
 const LEN: u32 = 2;
 
+/// The key of a field, which precedes its value.
+struct FieldKey {
+    number: u64,
+    wire_type: u64,
+}
+
 const fn varint_len(value: u64) -> usize {
     ((value | 1).ilog2() as usize * 9 + 73) / 64
 }
@@ -135,13 +141,13 @@ impl<'a> Reader<'a> {
         Ok(head)
     }
 
-    fn key(&mut self) -> Result<(u64, u64), DecodeError> {
+    fn key(&mut self) -> Result<FieldKey, DecodeError> {
         let key = self.varint()?;
         let number = key >> 3;
         if number == 0 || number > FIELD_NUMBER_MAX {
             return Err(DecodeError::InvalidFieldNumber);
         }
-        Ok((number, key & 7))
+        Ok(FieldKey { number, wire_type: key & 7 })
     }
 
     fn value(&mut self, number: u64, wire_type: u64, depth: u32) -> Result<Value<'a>, DecodeError> {
@@ -171,7 +177,7 @@ impl<'a> Reader<'a> {
     fn skip_group(&mut self, group: u64, depth: u32) -> Result<(), DecodeError> {
         let depth = enter_nested(depth)?;
         loop {
-            let (number, wire_type) = self.key()?;
+            let FieldKey { number, wire_type } = self.key()?;
             if wire_type == 4 {
                 return if number == group { Ok(()) } else { Err(DecodeError::InvalidWireType) };
             }
@@ -187,12 +193,12 @@ fn enter_nested(depth: u32) -> Result<u32, DecodeError> {
 /// The buffer that is being decoded, so that payloads can share it, and how many more levels of
 /// nesting are allowed.
 #[derive(Clone, Copy)]
-pub(super) struct Source<'a> {
+pub(super) struct DecodeContext<'a> {
     buffer: &'a Bytes,
     depth: u32,
 }
 
-impl Source<'_> {
+impl DecodeContext<'_> {
     pub(super) fn share(self, bytes: &[u8]) -> Bytes {
         if bytes.is_empty() { Bytes::new() } else { self.buffer.slice_ref(bytes) }
     }
@@ -202,7 +208,7 @@ impl Source<'_> {
         let source = Self { depth: enter_nested(self.depth)?, ..self };
         let mut reader = Reader { rest: bytes };
         while !reader.rest.is_empty() {
-            let (number, wire_type) = reader.key()?;
+            let FieldKey { number, wire_type } = reader.key()?;
             let value = reader.value(number, wire_type, source.depth)?;
             into.merge_field((number, value), source)?;
         }
@@ -213,14 +219,18 @@ impl Source<'_> {
 /// Decodes a message that fills `buf`.
 pub(super) fn decode<T: Codec>(buf: &Bytes) -> Result<T, DecodeError> {
     let mut message = T::default();
-    Source { buffer: buf, depth: DEPTH_MAX }.merge(&mut message, buf)?;
+    DecodeContext { buffer: buf, depth: DEPTH_MAX }.merge(&mut message, buf)?;
     Ok(message)
 }
 
 /// Decodes a message field by field. A field with an unexpected wire type counts as unknown, and
 /// unknown fields are skipped.
 pub(super) trait Codec: Default {
-    fn merge_field(&mut self, field: Field<'_>, source: Source<'_>) -> Result<(), DecodeError>;
+    fn merge_field(
+        &mut self,
+        field: Field<'_>,
+        source: DecodeContext<'_>,
+    ) -> Result<(), DecodeError>;
 }
 
 /// Adds the numbers of a repeated field, which may be packed into one value.

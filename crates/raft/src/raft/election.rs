@@ -194,7 +194,7 @@ impl<S: Storage> Raft<S> {
 
     pub(super) fn step_candidate(&mut self, m: Message) -> Result<(), Error> {
         let id = self.config.id;
-        let expected = if self.state == StateType::PreCandidate {
+        let expected_response = if self.state == StateType::PreCandidate {
             MessageType::PreVoteResp
         } else {
             MessageType::VoteResp
@@ -215,7 +215,7 @@ impl<S: Storage> Raft<S> {
                 return self.step_follower(m);
             }
             // A late response to a pre-vote must not count as a vote.
-            response if response == expected => self.handle_vote_response(&m),
+            response if response == expected_response => self.handle_vote_response(&m),
             MessageType::TimeoutNow => log_line!(
                 self.logger,
                 Debug,

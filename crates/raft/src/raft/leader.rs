@@ -89,12 +89,12 @@ impl<S: Storage> Raft<S> {
     /// The one strict rule, a single change at a time, is enforced by `pending_conf_index`.
     fn admit_conf_change(&mut self, entry: &Entry, index: u64) -> bool {
         let change = decode_conf_change(entry).expect("validated before it is stepped");
-        let pending = self.leader_state.pending_conf_index;
+        let pending_conf_index = self.leader_state.pending_conf_index;
         let is_joint = self.trk.config.voters.is_joint();
         let leaves_joint = change.changes.is_empty();
-        let failed_check = if pending > self.log.applied {
+        let failed_check = if pending_conf_index > self.log.applied {
             format!(
-                "possible unapplied conf change at index {pending} (applied to {})",
+                "possible unapplied conf change at index {pending_conf_index} (applied to {})",
                 self.log.applied
             )
         } else if is_joint && !leaves_joint {
@@ -122,8 +122,8 @@ impl<S: Storage> Raft<S> {
 
     /// Appends entries to the leader's own log. Returns false if too much is uncommitted already.
     pub(super) fn append_entries(&mut self, mut entries: Vec<Entry>) -> bool {
-        let first = self.log.last_index() + 1;
-        for (entry, index) in entries.iter_mut().zip(first..) {
+        let first_index = self.log.last_index() + 1;
+        for (entry, index) in entries.iter_mut().zip(first_index..) {
             entry.term = self.term;
             entry.index = index;
         }
@@ -139,14 +139,14 @@ impl<S: Storage> Raft<S> {
         for _ in entries.iter().filter(|entry| entry.entry_type == EntryType::Normal) {
             self.trace(TraceEventType::Replicate);
         }
-        let last = first + entries.len() as u64 - 1;
-        self.log.append(entries, first, &mut self.logger);
+        let last_index = first_index + entries.len() as u64 - 1;
+        self.log.append(entries, first_index, &mut self.logger);
         // The leader's own log counts towards the quorum, but only once it is durable. So the
         // leader sends itself an acknowledgement, which waits for the write.
         self.send(Message {
             msg_type: MessageType::AppResp,
             to: self.config.id,
-            index: last,
+            index: last_index,
             ..Message::default()
         });
         true
@@ -327,8 +327,8 @@ impl<S: Storage> Raft<S> {
     }
 
     fn handle_append_response(&mut self, m: &Message) -> Result<(), Error> {
-        let last = self.log.last_index();
-        if !m.reject && m.index > last {
+        let last_index = self.log.last_index();
+        if !m.reject && m.index > last_index {
             return Err(Error::InvalidMessage {
                 msg_type: m.msg_type,
                 from: m.from,
@@ -358,14 +358,14 @@ impl<S: Storage> Raft<S> {
             m.index
         );
         // The logs cannot match where this log has a higher term than the follower has at its hint.
-        let probe = if m.log_term > 0 {
+        let next_probe_index = if m.log_term > 0 {
             let hint = EntryId { term: m.log_term, index: m.reject_hint };
             self.log.find_conflict_by_term(hint).index
         } else {
             m.reject_hint
         };
         let Some(progress) = self.trk.progress.get_mut(from) else { return };
-        if progress.maybe_decrease_to(m.index, probe) {
+        if progress.maybe_decrease_to(m.index, next_probe_index) {
             log_line!(self.logger, Debug, "{id:x} decreased progress of {from:x} to [{progress}]");
             if progress.state == ProgressState::Replicate {
                 progress.become_probe();
@@ -434,18 +434,18 @@ impl<S: Storage> Raft<S> {
     }
 
     fn handle_heartbeat_response(&mut self, m: &Message) -> Result<(), Error> {
-        let count = self.read_count(m)?;
-        let last = self.log.last_index();
+        let acked_read_count = self.parse_acked_read_count(m)?;
+        let last_index = self.log.last_index();
         let Some(progress) = self.trk.progress.get_mut(m.from) else { return Ok(()) };
         progress.recent_active = true;
         progress.msg_app_flow_paused = false;
         // The follower may have missed appends. While probing, even an empty append is needed to
         // end the probe.
-        if progress.match_index < last || progress.state == ProgressState::Probe {
+        if progress.match_index < last_index || progress.state == ProgressState::Probe {
             self.maybe_send_append(m.from, true);
         }
-        if let Some(count) = count {
-            self.read_only.receive_ack(m.from, count);
+        if let Some(acked_read_count) = acked_read_count {
+            self.read_only.receive_ack(m.from, acked_read_count);
             self.respond_to_confirmed_reads();
         }
         Ok(())

@@ -51,8 +51,8 @@ impl<S: Storage> Raft<S> {
             }
             ReadOnlyOption::Safe => {
                 self.read_only.add_request(commit, m);
-                let accepted = self.read_only.accepted();
-                self.read_only.receive_ack(self.config.id, accepted);
+                let accepted_count = self.read_only.accepted_count();
+                self.read_only.receive_ack(self.config.id, accepted_count);
                 self.broadcast_heartbeat();
             }
             ReadOnlyOption::LeaseBased => self.respond_to_read(m, commit),
@@ -91,13 +91,13 @@ impl<S: Storage> Raft<S> {
     }
 
     /// Returns the number of read requests that a heartbeat response echoes, if it echoes any.
-    pub(super) fn read_count(&self, m: &Message) -> Result<Option<u64>, Error> {
+    pub(super) fn parse_acked_read_count(&self, m: &Message) -> Result<Option<u64>, Error> {
         if self.read_only.option != ReadOnlyOption::Safe || m.context.is_empty() {
             return Ok(None);
         }
         let count = <[u8; 8]>::try_from(&m.context[..]).map(u64::from_le_bytes);
         match count {
-            Ok(count) if count <= self.read_only.accepted() => Ok(Some(count)),
+            Ok(count) if count <= self.read_only.accepted_count() => Ok(Some(count)),
             _ => Err(Error::InvalidMessage {
                 msg_type: m.msg_type,
                 from: m.from,

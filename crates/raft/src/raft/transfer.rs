@@ -16,8 +16,8 @@ impl<S: Storage> Raft<S> {
             return;
         }
         let is_up_to_date = progress.match_index == self.log.last_index();
-        let previous = self.leader_state.transferee;
-        if previous == to {
+        let previous_transferee = self.leader_state.transferee;
+        if previous_transferee == to {
             log_line!(
                 self.logger,
                 Info,
@@ -25,12 +25,12 @@ impl<S: Storage> Raft<S> {
             );
             return;
         }
-        if previous != NONE {
+        if previous_transferee != NONE {
             self.leader_state.transferee = NONE;
             log_line!(
                 self.logger,
                 Info,
-                "{id:x} [term {term}] abort previous transferring leadership to {previous:x}"
+                "{id:x} [term {term}] abort previous transferring leadership to {previous_transferee:x}"
             );
         }
         if to == id {

@@ -50,12 +50,26 @@ pub struct Ready {
 #[derive(Debug, Default)]
 pub(super) struct PendingAdvance {
     /// Responses of this member to itself.
-    to_self: Vec<Message>,
-    /// The last entry that becomes stable, and the term in which it was passed to the application.
+    self_responses: Vec<Message>,
     /// Ignored if the term has changed by then.
-    stable: Option<(u64, EntryId)>,
-    snapshot: Option<u64>,
-    applied: Option<(u64, EntrySizes)>,
+    stable: Option<StableEntries>,
+    snapshot_index: Option<u64>,
+    applied: Option<AppliedEntries>,
+}
+
+/// The entries that a `Ready` makes stable.
+#[derive(Debug)]
+struct StableEntries {
+    /// The term in which they were passed to the application.
+    term: u64,
+    last_id: EntryId,
+}
+
+/// The committed entries that a `Ready` applies.
+#[derive(Debug)]
+struct AppliedEntries {
+    last_index: u64,
+    sizes: EntrySizes,
 }
 
 impl<S: Storage> RawNode<S> {
@@ -81,7 +95,7 @@ impl<S: Storage> RawNode<S> {
     /// [`Storage`].
     pub fn ready(&mut self) -> Ready {
         assert!(!self.has_unacked_ready, "two accepted Ready structs without call to Advance");
-        let mut ready = std::mem::take(&mut self.spare);
+        let mut ready = std::mem::take(&mut self.spare_ready);
         let raft = &mut self.raft;
         ready.entries.extend(raft.log.next_unstable_entries().cloned());
         ready.committed_entries = raft.log.next_committed_entries(!self.async_storage_writes);
@@ -135,20 +149,20 @@ impl<S: Storage> RawNode<S> {
         self.has_unacked_ready = false;
         // Step these messages before the entries are marked as stable, so that the terms of the
         // entries are still in memory.
-        let mut to_self = std::mem::take(&mut self.pending_advance.to_self);
-        for m in to_self.drain(..) {
+        let mut self_responses = std::mem::take(&mut self.pending_advance.self_responses);
+        for m in self_responses.drain(..) {
             // A message to itself may be outdated by now, which is not an error.
             let _ = self.raft.step(m);
         }
-        self.pending_advance.to_self = to_self;
-        if let Some((term, id)) = self.pending_advance.stable.take() {
-            self.raft.stable_entries(term, id);
+        self.pending_advance.self_responses = self_responses;
+        if let Some(StableEntries { term, last_id }) = self.pending_advance.stable.take() {
+            self.raft.stable_entries(term, last_id);
         }
-        if let Some(index) = self.pending_advance.snapshot.take() {
+        if let Some(index) = self.pending_advance.snapshot_index.take() {
             self.raft.applied_snapshot_at(index);
         }
-        if let Some((index, sizes)) = self.pending_advance.applied.take() {
-            self.raft.applied_entries(index, sizes);
+        if let Some(AppliedEntries { last_index, sizes }) = self.pending_advance.applied.take() {
+            self.raft.applied_entries(last_index, sizes);
         }
         self.recycle(ready);
     }
@@ -160,13 +174,13 @@ impl<S: Storage> RawNode<S> {
         ready.messages.clear();
         ready.read_states.clear();
         if ready.entries.capacity() <= RETAINED_CAPACITY {
-            self.spare.entries = ready.entries;
+            self.spare_ready.entries = ready.entries;
         }
         if ready.messages.capacity() <= RETAINED_CAPACITY {
-            self.spare.messages = ready.messages;
+            self.spare_ready.messages = ready.messages;
         }
         if ready.read_states.capacity() <= RETAINED_CAPACITY {
-            self.spare.read_states = ready.read_states;
+            self.spare_ready.read_states = ready.read_states;
         }
     }
 
@@ -183,19 +197,24 @@ impl<S: Storage> RawNode<S> {
         let raft = &mut self.raft;
         let id = raft.id();
         for m in raft.outbox.msgs_after_append.drain(..) {
-            let target =
-                if m.to == id { &mut self.pending_advance.to_self } else { &mut ready.messages };
+            let target = if m.to == id {
+                &mut self.pending_advance.self_responses
+            } else {
+                &mut ready.messages
+            };
             target.push(m);
         }
         self.pending_advance.stable = if raft.log.has_next_or_in_progress_unstable_entries() {
-            Some((raft.term(), raft.log.last_entry_id()))
+            Some(StableEntries { term: raft.term(), last_id: raft.log.last_entry_id() })
         } else {
             None
         };
-        self.pending_advance.snapshot =
+        self.pending_advance.snapshot_index =
             ready.snapshot.as_ref().map(|snapshot| snapshot.metadata.index);
-        self.pending_advance.applied =
-            ready.committed_entries.last().map(|last| (last.index, sizes));
+        self.pending_advance.applied = ready
+            .committed_entries
+            .last()
+            .map(|last| AppliedEntries { last_index: last.index, sizes });
         self.has_unacked_ready = true;
     }
 }

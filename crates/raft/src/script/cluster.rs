@@ -60,7 +60,7 @@ pub(super) struct HistoryStorage {
 }
 
 impl HistoryStorage {
-    fn newest(&self) -> &Snapshot {
+    fn latest_snapshot(&self) -> &Snapshot {
         self.history.last().expect("a member starts with one")
     }
 }
@@ -87,7 +87,7 @@ impl Storage for HistoryStorage {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
-        Ok(self.newest().clone())
+        Ok(self.latest_snapshot().clone())
     }
 }
 
@@ -320,7 +320,7 @@ impl Cluster {
             term: node.basic_status().hard_state.term,
             from,
             to,
-            snapshot: Some(Box::new(node.storage().newest().clone())),
+            snapshot: Some(Box::new(node.storage().latest_snapshot().clone())),
             ..Message::default()
         };
         self.output.write(&describe_message(&m, &quoted));
@@ -361,7 +361,7 @@ impl Cluster {
             self.output.write("no append work to perform");
             return Ok(());
         };
-        let responses = self.begin_processing(&mut m);
+        let responses = self.start_processing(&mut m);
         let hard_state = HardState { term: m.term, vote: m.vote, commit: m.commit };
         self.member(id)?.append(hard_state, &m.entries, m.snapshot.as_deref())?;
         self.respond(responses);
@@ -373,7 +373,7 @@ impl Cluster {
             self.output.write("no apply work to perform");
             return Ok(());
         };
-        let responses = self.begin_processing(&mut m);
+        let responses = self.start_processing(&mut m);
         self.apply(id, &m.entries)?;
         self.respond(responses);
         Ok(())
@@ -381,7 +381,7 @@ impl Cluster {
 
     /// Prints a message of a storage thread, and takes the responses that are due when it is
     /// processed.
-    fn begin_processing(&mut self, m: &mut Message) -> Vec<Message> {
+    fn start_processing(&mut self, m: &mut Message) -> Vec<Message> {
         let responses = std::mem::take(&mut m.responses);
         self.output.write(&format!("Processing:\n{}\n", describe_message(m, &quoted)));
         responses
@@ -414,7 +414,7 @@ impl Cluster {
             };
             let update = change.map_or_else(|| entry.data.clone(), |change| change.context);
             let storage = self.member(id)?.node.storage_mut();
-            let mut snapshot = storage.newest().clone();
+            let mut snapshot = storage.latest_snapshot().clone();
             snapshot.data = Bytes::from([&snapshot.data[..], &update[..]].concat());
             snapshot.metadata.index = entry.index;
             snapshot.metadata.term = entry.term;

@@ -24,57 +24,57 @@ pub(super) fn handle(env: &mut Cluster, directive: &Directive) -> Result<String,
     Ok(env.output.text.clone())
 }
 
-fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let first = || d.arg_key(0).and_then(parse_number::<u64>);
-    match d.command.as_str() {
+fn dispatch(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
+    let node_id = || directive.arg_key(0).and_then(parse_number::<u64>);
+    match directive.command.as_str() {
         "_breakpoint" => Ok(()),
-        "add-nodes" => add_nodes(env, d),
-        "campaign" => env.with_node(first()?, |node| node.campaign())?.map_err(Failure::reported),
-        "compact" => env.compact(first()?, parse_number(d.arg_key(1)?)?),
-        "deliver-msgs" => deliver_msgs(env, d),
-        "process-ready" => for_each(env, d, "handling Ready", Cluster::process_ready),
+        "add-nodes" => add_nodes(env, directive),
+        "campaign" => env.with_node(node_id()?, |node| node.campaign())?.map_err(Failure::reported),
+        "compact" => env.compact(node_id()?, parse_number(directive.arg_key(1)?)?),
+        "deliver-msgs" => deliver_msgs(env, directive),
+        "process-ready" => for_each(env, directive, "handling Ready", Cluster::process_ready),
         "process-append-thread" => {
-            for_each(env, d, "processing append thread", Cluster::process_append_thread)
+            for_each(env, directive, "processing append thread", Cluster::process_append_thread)
         }
         "process-apply-thread" => {
-            for_each(env, d, "processing apply thread", Cluster::process_apply_thread)
+            for_each(env, directive, "processing apply thread", Cluster::process_apply_thread)
         }
-        "log-level" => env.output.set_level(d.arg_key(0)?),
-        "raft-log" => env.raft_log(first()?),
+        "log-level" => env.output.set_level(directive.arg_key(0)?),
+        "raft-log" => env.raft_log(node_id()?),
         "raft-state" => {
             env.raft_state();
             Ok(())
         }
         "set-randomized-election-timeout" => {
-            let ticks = parse_number(d.value("timeout")?)?;
-            env.with_node(first()?, |node| node.set_randomized_election_timeout(ticks))
+            let ticks = parse_number(directive.value("timeout")?)?;
+            env.with_node(node_id()?, |node| node.set_randomized_election_timeout(ticks))
         }
-        "stabilize" => stabilize(env, d),
-        "status" => env.status(first()?),
+        "stabilize" => stabilize(env, directive),
+        "status" => env.status(node_id()?),
         "tick-election" => {
-            let ticks = env.config(first()?)?.election_tick;
-            tick(env, first()?, ticks)
+            let ticks = env.config(node_id()?)?.election_tick;
+            tick(env, node_id()?, ticks)
         }
         "tick-heartbeat" => {
-            let ticks = env.config(first()?)?.heartbeat_tick;
-            tick(env, first()?, ticks)
+            let ticks = env.config(node_id()?)?.heartbeat_tick;
+            tick(env, node_id()?, ticks)
         }
-        "transfer-leadership" => transfer_leadership(env, d),
+        "transfer-leadership" => transfer_leadership(env, directive),
         // the result is visible in the log
-        "forget-leader" => env.with_node(first()?, |node| node.forget_leader()).map(|_| ()),
-        "send-snapshot" => match d.ids()?[..] {
+        "forget-leader" => env.with_node(node_id()?, |node| node.forget_leader()).map(|_| ()),
+        "send-snapshot" => match directive.ids()?[..] {
             [from, to] => env.send_snapshot(from, to),
             _ => Err(Failure::fatal("expected two members")),
         },
         "propose" => {
-            let data = Bytes::copy_from_slice(d.arg_key(1)?.as_bytes());
-            env.with_node(first()?, |node| node.propose(data))?.map_err(Failure::reported)
+            let data = Bytes::copy_from_slice(directive.arg_key(1)?.as_bytes());
+            env.with_node(node_id()?, |node| node.propose(data))?.map_err(Failure::reported)
         }
-        "propose-conf-change" => propose_conf_change(env, d),
-        "report-unreachable" => match d.ids()?[..] {
-            [on, unreachable] => {
+        "propose-conf-change" => propose_conf_change(env, directive),
+        "report-unreachable" => match directive.ids()?[..] {
+            [reporter, unreachable] => {
                 env.config(unreachable)?;
-                env.with_node(on, |node| node.report_unreachable(unreachable))
+                env.with_node(reporter, |node| node.report_unreachable(unreachable))
             }
             _ => Err(Failure::reported(
                 "must specify exactly two node indexes: node on which to report, and reported node",
@@ -87,11 +87,11 @@ fn dispatch(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
 /// Runs `f` for each member in the arguments, with a heading for each if there are several.
 fn for_each(
     env: &mut Cluster,
-    d: &Directive,
+    directive: &Directive,
     heading: &str,
     f: impl Fn(&mut Cluster, u64) -> Result<(), Failure>,
 ) -> Result<(), Failure> {
-    let ids = d.ids()?;
+    let ids = directive.ids()?;
     for &id in &ids {
         if ids.len() > 1 {
             env.output.write(&format!("> {id} {heading}\n"));
@@ -107,8 +107,8 @@ fn tick(env: &mut Cluster, id: u64, ticks: u32) -> Result<(), Failure> {
     (0..ticks).try_for_each(|_| env.with_node(id, |node| node.tick()))
 }
 
-fn add_nodes(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let count = parse_number(d.arg_key(0)?)?;
+fn add_nodes(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
+    let count = parse_number(directive.arg_key(0)?)?;
     let mut snapshot = Snapshot::default();
     snapshot.metadata.conf_state.auto_leave = Some(false);
     let mut config = Config {
@@ -118,7 +118,7 @@ fn add_nodes(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
         max_inflight_msgs: i32::MAX as usize,
         ..Config::new(0)
     };
-    for (key, value) in d.values() {
+    for (key, value) in directive.values() {
         let conf_state = &mut snapshot.metadata.conf_state;
         match key {
             "voters" => conf_state.voters.push(parse_number(value)?),
@@ -155,10 +155,10 @@ fn add_nodes(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
     env.add_nodes(count, &config, snapshot)
 }
 
-fn deliver_msgs(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
+fn deliver_msgs(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
     let mut recipients = Vec::new();
     let mut msg_type = None;
-    for arg in &d.args {
+    for arg in &directive.args {
         if arg.values.is_empty() {
             recipients.push(Recipient { id: parse_number(&arg.key)?, is_dropped: false });
         }
@@ -188,13 +188,13 @@ fn deliver_msgs(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
     Ok(())
 }
 
-fn stabilize(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let mut ids = d.ids()?;
+fn stabilize(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
+    let mut ids = directive.ids()?;
     if ids.is_empty() {
         ids = env.all_ids();
     }
     let level = env.output.level;
-    for (key, value) in d.values() {
+    for (key, value) in directive.values() {
         if key == "log-level" {
             env.output.set_level(value)?;
         }
@@ -204,9 +204,9 @@ fn stabilize(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
     result
 }
 
-fn transfer_leadership(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let from = parse_number(d.value("from")?)?;
-    let to = parse_number(d.value("to")?)?;
+fn transfer_leadership(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
+    let from = parse_number(directive.value("from")?)?;
+    let to = parse_number(directive.value("to")?)?;
     for id in [from, to] {
         if id == 0 || id > env.len() as u64 {
             return Err(Failure::fatal("expected valid arguments"));
@@ -215,11 +215,11 @@ fn transfer_leadership(env: &mut Cluster, d: &Directive) -> Result<(), Failure> 
     env.with_node(from, |node| node.transfer_leader(to))
 }
 
-fn propose_conf_change(env: &mut Cluster, d: &Directive) -> Result<(), Failure> {
-    let id = parse_number(d.arg_key(0)?)?;
+fn propose_conf_change(env: &mut Cluster, directive: &Directive) -> Result<(), Failure> {
+    let id = parse_number(directive.arg_key(0)?)?;
     let mut is_v1 = false;
     let mut transition = ConfChangeTransition::Auto;
-    for (key, value) in d.values() {
+    for (key, value) in directive.values() {
         match (key, value) {
             ("v1", value) => {
                 is_v1 = parse_bool(value).map_err(|_| {
@@ -236,7 +236,7 @@ fn propose_conf_change(env: &mut Cluster, d: &Directive) -> Result<(), Failure> 
             _ => return Err(Failure::reported(format!("unknown command {key}"))),
         }
     }
-    let changes = conf_changes_from_string(&d.input).map_err(Failure::Reported)?;
+    let changes = conf_changes_from_string(&directive.input).map_err(Failure::Reported)?;
     let result = if !is_v1 {
         let change = ConfChangeV2 { transition, changes, ..ConfChangeV2::default() };
         env.with_node(id, |node| node.propose_conf_change_v2(&change))?

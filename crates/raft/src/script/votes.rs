@@ -103,10 +103,10 @@ fn committed_by_definition(config: &MajorityConfig, acked: &Acked) -> u64 {
     if config.is_empty() {
         return u64::MAX;
     }
-    let of_voters = || config.ids().iter().filter_map(|id| acked.get(id));
+    let voter_indexes = || config.ids().iter().filter_map(|id| acked.get(id));
     let is_committed =
-        |&index: &u64| of_voters().filter(|&&other| other >= index).count() > config.len() / 2;
-    of_voters().copied().filter(is_committed).max().unwrap_or(0)
+        |&index: &u64| voter_indexes().filter(|&&other| other >= index).count() > config.len() / 2;
+    voter_indexes().copied().filter(is_committed).max().unwrap_or(0)
 }
 
 fn committed(config: &MajorityConfig, acked: &Acked) -> String {

@@ -18,7 +18,7 @@ type Node = RawNode<MemoryStorage>;
 // ---- helpers ----
 
 /// Returns the message of the panic that `f` must cause.
-fn assertion(f: impl FnOnce()) -> String {
+fn panic_message(f: impl FnOnce()) -> String {
     let payload = catch_unwind(AssertUnwindSafe(f)).expect_err("an assertion should have failed");
     match payload.downcast::<String>() {
         Ok(text) => *text,
@@ -26,7 +26,7 @@ fn assertion(f: impl FnOnce()) -> String {
     }
 }
 
-fn text_of<T: Debug>(result: Result<T, impl std::error::Error>) -> String {
+fn error_text<T: Debug>(result: Result<T, impl std::error::Error>) -> String {
     result.expect_err("an error").to_string()
 }
 
@@ -117,8 +117,8 @@ fn a_config_that_contradicts_itself_is_rejected() {
     ];
     good().validate().expect("the defaults are valid");
     for (config, text) in cases {
-        assert_eq!(text_of(config.validate()), text);
-        assert_eq!(text_of(RawNode::new(config, MemoryStorage::new())), text);
+        assert_eq!(error_text(config.validate()), text);
+        assert_eq!(error_text(RawNode::new(config, MemoryStorage::new())), text);
     }
 }
 
@@ -126,7 +126,7 @@ fn a_config_that_contradicts_itself_is_rejected() {
 fn a_config_that_contradicts_the_storage_is_rejected() {
     let applied = |applied| RawNode::new(Config { applied, ..Config::new(1) }, storage_of(&[1]));
     applied(1).expect("the snapshot is applied");
-    assert_eq!(text_of(applied(2)), "1 applied 2 is out of range [1, 1]");
+    assert_eq!(error_text(applied(2)), "1 applied 2 is out of range [1, 1]");
 }
 
 #[test]
@@ -134,26 +134,26 @@ fn a_cluster_is_bootstrapped_once_and_by_members() {
     let mut node = RawNode::new(Config::new(1), MemoryStorage::new()).expect("valid");
     let before = node.status().to_string();
     let peer = |id| Peer { id, ..Peer::default() };
-    assert_eq!(text_of(node.bootstrap(&[])), "must provide at least one peer to Bootstrap");
-    assert_eq!(text_of(node.bootstrap(&[peer(1), peer(0)])), "0 is not a valid member id");
+    assert_eq!(error_text(node.bootstrap(&[])), "must provide at least one peer to Bootstrap");
+    assert_eq!(error_text(node.bootstrap(&[peer(1), peer(0)])), "0 is not a valid member id");
     let local = peer(LOCAL_APPEND_THREAD);
-    assert_eq!(text_of(node.bootstrap(&[local])), "ffffffffffffffff is not a valid member id");
+    assert_eq!(error_text(node.bootstrap(&[local])), "ffffffffffffffff is not a valid member id");
     assert_eq!(node.status().to_string(), before);
     assert!(!node.has_ready());
     let mut node = node_with(Config::new(1), &[1]);
-    assert_eq!(text_of(node.bootstrap(&[peer(1)])), "can't bootstrap a nonempty Storage");
+    assert_eq!(error_text(node.bootstrap(&[peer(1)])), "can't bootstrap a nonempty Storage");
 }
 
 // ---- Storage ----
 
 /// A storage that returns a wrong result for one kind of query.
-struct Flawed {
+struct FaultyStorage {
     inner: MemoryStorage,
-    flaw: Cell<Flaw>,
+    fault: Cell<Fault>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Flaw {
+enum Fault {
     None,
     InitialState,
     Bounds,
@@ -172,25 +172,25 @@ fn broken() -> StorageError {
     StorageError::Other("the disk is on fire".into())
 }
 
-impl Storage for Flawed {
+impl Storage for FaultyStorage {
     fn initial_state(&self) -> Result<(HardState, ConfState), StorageError> {
-        if self.flaw.get() == Flaw::InitialState {
+        if self.fault.get() == Fault::InitialState {
             return Err(broken());
         }
         self.inner.initial_state()
     }
 
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
-        match self.flaw.get() {
-            Flaw::NoEntries => Ok(Vec::new()),
-            Flaw::OtherEntries => self.inner.entries(lo + 1, hi, max_size),
-            Flaw::TooManyEntries => {
+        match self.fault.get() {
+            Fault::NoEntries => Ok(Vec::new()),
+            Fault::OtherEntries => self.inner.entries(lo + 1, hi, max_size),
+            Fault::TooManyEntries => {
                 let mut entries = self.inner.entries(lo, hi, max_size)?;
                 entries.extend(entries.last().cloned());
                 Ok(entries)
             }
-            Flaw::Unavailable => Err(StorageError::Unavailable),
-            Flaw::Compacted | Flaw::EmptySnapshot | Flaw::NoSnapshot => {
+            Fault::Unavailable => Err(StorageError::Unavailable),
+            Fault::Compacted | Fault::EmptySnapshot | Fault::NoSnapshot => {
                 Err(StorageError::Compacted)
             }
             _ => self.inner.entries(lo, hi, max_size),
@@ -198,11 +198,11 @@ impl Storage for Flawed {
     }
 
     fn term(&self, index: u64) -> Result<u64, StorageError> {
-        if self.flaw.get() == Flaw::Term { Err(broken()) } else { self.inner.term(index) }
+        if self.fault.get() == Fault::Term { Err(broken()) } else { self.inner.term(index) }
     }
 
     fn first_index(&self) -> u64 {
-        let past_the_end = 2 * u64::from(self.flaw.get() == Flaw::Bounds);
+        let past_the_end = 2 * u64::from(self.fault.get() == Fault::Bounds);
         self.inner.first_index() + past_the_end
     }
 
@@ -211,24 +211,24 @@ impl Storage for Flawed {
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
-        match self.flaw.get() {
-            Flaw::EmptySnapshot => Ok(Snapshot::default()),
-            Flaw::NoSnapshot => Err(StorageError::SnapshotTemporarilyUnavailable),
+        match self.fault.get() {
+            Fault::EmptySnapshot => Ok(Snapshot::default()),
+            Fault::NoSnapshot => Err(StorageError::SnapshotTemporarilyUnavailable),
             _ => self.inner.snapshot(),
         }
     }
 }
 
-fn flawed(flaw: Flaw) -> Flawed {
-    Flawed { inner: storage_of(&[1, 2]), flaw: Cell::new(flaw) }
+fn faulty_storage(fault: Fault) -> FaultyStorage {
+    FaultyStorage { inner: storage_of(&[1, 2]), fault: Cell::new(fault) }
 }
 
 #[test]
 fn a_storage_without_its_state_starts_no_member() {
     let start = |storage| RawNode::new(Config::new(1), storage).map(|_| ());
-    assert_eq!(text_of(start(flawed(Flaw::InitialState))), "the disk is on fire");
+    assert_eq!(error_text(start(faulty_storage(Fault::InitialState))), "the disk is on fire");
     assert_eq!(
-        assertion(|| drop(start(flawed(Flaw::Bounds)))),
+        panic_message(|| drop(start(faulty_storage(Fault::Bounds)))),
         "storage holds an impossible log [first: 4, last: 1]"
     );
 
@@ -237,7 +237,7 @@ fn a_storage_without_its_state_starts_no_member() {
         let metadata = SnapshotMetadata { conf_state, index: 5, term: 1 };
         storage.apply_snapshot(Snapshot { metadata, ..Snapshot::default() }).expect("the first");
         storage.set_hard_state(hard_state);
-        text_of(RawNode::new(Config::new(1), storage).map(|_| ()))
+        error_text(RawNode::new(Config::new(1), storage).map(|_| ()))
     };
     let commit = HardState { term: 1, vote: 0, commit: 6 };
     let voters = ConfState::from_voters;
@@ -253,9 +253,9 @@ fn a_storage_without_its_state_starts_no_member() {
 }
 
 /// Returns a leader whose follower needs stored entries, right after the storage has become faulty.
-fn ask_with(flaw: Flaw) -> RawNode<Flawed> {
-    let mut node = RawNode::new(Config::new(1), flawed(Flaw::None)).expect("valid");
-    let handle = |node: &mut RawNode<Flawed>| {
+fn leader_with_fault(fault: Fault) -> RawNode<FaultyStorage> {
+    let mut node = RawNode::new(Config::new(1), faulty_storage(Fault::None)).expect("valid");
+    let handle = |node: &mut RawNode<FaultyStorage>| {
         while node.has_ready() {
             let ready = node.ready();
             node.storage_mut().inner.append(&ready.entries);
@@ -269,7 +269,7 @@ fn ask_with(flaw: Flaw) -> RawNode<Flawed> {
         node.propose("x".into()).expect("it leads");
     }
     handle(&mut node);
-    node.storage_mut().flaw.set(flaw);
+    node.storage_mut().fault.set(fault);
     let response = Message { index: 1, ..from_2(MessageType::AppResp) };
     node.step(response).expect("correct");
     node
@@ -278,31 +278,31 @@ fn ask_with(flaw: Flaw) -> RawNode<Flawed> {
 #[test]
 fn a_storage_that_returns_what_it_must_not_is_an_assertion() {
     let cases = [
-        (Flaw::NoEntries, "storage returned the wrong entries for [2, 6)"),
-        (Flaw::OtherEntries, "storage returned the wrong entries for [2, 6)"),
-        (Flaw::TooManyEntries, "storage returned the wrong entries for [2, 6)"),
-        (Flaw::EmptySnapshot, "need non-empty snapshot"),
+        (Fault::NoEntries, "storage returned the wrong entries for [2, 6)"),
+        (Fault::OtherEntries, "storage returned the wrong entries for [2, 6)"),
+        (Fault::TooManyEntries, "storage returned the wrong entries for [2, 6)"),
+        (Fault::EmptySnapshot, "need non-empty snapshot"),
         (
-            Flaw::Unavailable,
+            Fault::Unavailable,
             "entries[2:6) is unavailable from storage: requested entry at index is unavailable",
         ),
-        (Flaw::Term, "storage failed to return the term at 1: the disk is on fire"),
+        (Fault::Term, "storage failed to return the term at 1: the disk is on fire"),
     ];
-    for (flaw, text) in cases {
-        assert_eq!(assertion(|| drop(ask_with(flaw))), text);
+    for (fault, text) in cases {
+        assert_eq!(panic_message(|| drop(leader_with_fault(fault))), text);
     }
 }
 
 #[test]
 fn compacted_entries_are_replaced_by_a_snapshot() {
-    let sends_snapshot = |mut node: RawNode<Flawed>| {
+    let sends_snapshot = |mut node: RawNode<FaultyStorage>| {
         node.ready().messages.iter().any(|m| m.msg_type == MessageType::Snap)
     };
-    assert!(sends_snapshot(ask_with(Flaw::Compacted)));
-    assert!(!sends_snapshot(ask_with(Flaw::None)));
+    assert!(sends_snapshot(leader_with_fault(Fault::Compacted)));
+    assert!(!sends_snapshot(leader_with_fault(Fault::None)));
 
     // A snapshot that is not ready yet is requested again later.
-    assert!(!sends_snapshot(ask_with(Flaw::NoSnapshot)));
+    assert!(!sends_snapshot(leader_with_fault(Fault::NoSnapshot)));
 }
 
 #[test]
@@ -313,22 +313,25 @@ fn memory_storage_names_what_is_not_there() {
     let compacted = "requested index is unavailable due to compaction";
     let unavailable = "requested entry at index is unavailable";
     let out_of_date = "requested index is older than the existing snapshot";
-    assert_eq!(text_of(storage.entries(2, 4, u64::MAX)), compacted);
-    assert_eq!(text_of(storage.entries(3, 6, u64::MAX)), unavailable);
-    assert_eq!(text_of(storage.entries(4, 3, u64::MAX)), unavailable);
-    assert_eq!(text_of(storage.term(1)), compacted);
-    assert_eq!(text_of(storage.term(5)), unavailable);
-    assert_eq!(text_of(storage.compact(2)), compacted);
-    assert_eq!(text_of(storage.apply_snapshot(snapshot_of(&[1], 1, 1))), out_of_date);
-    assert_eq!(text_of(storage.create_snapshot(1, None, Bytes::new())), out_of_date);
+    assert_eq!(error_text(storage.entries(2, 4, u64::MAX)), compacted);
+    assert_eq!(error_text(storage.entries(3, 6, u64::MAX)), unavailable);
+    assert_eq!(error_text(storage.entries(4, 3, u64::MAX)), unavailable);
+    assert_eq!(error_text(storage.term(1)), compacted);
+    assert_eq!(error_text(storage.term(5)), unavailable);
+    assert_eq!(error_text(storage.compact(2)), compacted);
+    assert_eq!(error_text(storage.apply_snapshot(snapshot_of(&[1], 1, 1))), out_of_date);
+    assert_eq!(error_text(storage.create_snapshot(1, None, Bytes::new())), out_of_date);
     let last = "lastindex(4)";
-    assert_eq!(assertion(|| drop(storage.compact(5))), format!("compact 5 is out of bound {last}"));
     assert_eq!(
-        assertion(|| drop(storage.create_snapshot(5, None, Bytes::new()))),
+        panic_message(|| drop(storage.compact(5))),
+        format!("compact 5 is out of bound {last}")
+    );
+    assert_eq!(
+        panic_message(|| drop(storage.create_snapshot(5, None, Bytes::new()))),
         format!("snapshot 5 is out of bound {last}")
     );
     assert_eq!(
-        assertion(|| storage.append(&[entry(2, 6)])),
+        panic_message(|| storage.append(&[entry(2, 6)])),
         "missing log entry [last: 4, append at: 6]"
     );
     storage.append(&[entry(1, 1), entry(1, 2)]);
@@ -389,11 +392,11 @@ fn a_follower_that_must_not_forward_drops() {
 fn malformed_proposals_are_rejected() {
     let mut node = leader_with(Config::new(1));
     let rejected = |reason: &str| format!("raft: invalid MsgProp from 1: {reason}");
-    assert_eq!(text_of(node.propose_entries(Vec::new())), rejected("no entries"));
+    assert_eq!(error_text(node.propose_entries(Vec::new())), rejected("no entries"));
     let data = Bytes::from_static(b"\xff");
     let broken = Entry { entry_type: EntryType::ConfChange, data, ..Entry::default() };
     assert_eq!(
-        text_of(node.propose_entries(vec![broken])),
+        error_text(node.propose_entries(vec![broken])),
         rejected("malformed configuration change")
     );
     assert!(!node.has_ready());
@@ -536,7 +539,7 @@ fn messages_of_no_correct_peer_are_rejected_and_change_nothing() {
     let mut node = node_with(Config::new(1), &[1, 2]);
     let before = node.status().to_string();
     for (m, text) in cases {
-        assert_eq!(text_of(node.step(m)), format!("raft: invalid {text}"));
+        assert_eq!(error_text(node.step(m)), format!("raft: invalid {text}"));
         assert_eq!(node.status().to_string(), before);
     }
 
@@ -557,7 +560,7 @@ fn messages_of_no_correct_peer_are_rejected_and_change_nothing() {
         ),
     ];
     for (m, text) in cases {
-        assert_eq!(text_of(node.step(m)), format!("raft: invalid {text}"));
+        assert_eq!(error_text(node.step(m)), format!("raft: invalid {text}"));
         assert_eq!(node.status().to_string(), before);
     }
 }
@@ -571,7 +574,7 @@ fn a_configuration_in_a_snapshot_must_make_sense() {
         let result =
             node.step(Message { snapshot: Some(Box::new(snapshot)), ..from_2(MessageType::Snap) });
         assert_eq!(node.storage().last_index(), 1);
-        text_of(result)
+        error_text(result)
     };
     let impossible = ConfState { learners: vec![1], ..ConfState::default() };
     assert_eq!(with(impossible), "raft: invalid MsgSnap from 2: impossible configuration");
@@ -584,7 +587,7 @@ fn a_member_that_has_lost_its_log_gets_an_error() {
     let mut node = node_with(Config::new(1), &[1, 2]);
     let heartbeat = Message { commit: 7, ..from_2(MessageType::Heartbeat) };
     assert_eq!(
-        text_of(node.step(heartbeat)),
+        error_text(node.step(heartbeat)),
         "tocommit(7) is out of range [lastIndex(1)]. Was the raft log corrupted, truncated, or lost?"
     );
     // an append commits no further than its own last entry
@@ -607,17 +610,17 @@ fn there_is_no_election_after_the_maximum_term() {
 #[test]
 fn ready_and_advance_must_alternate() {
     let mut node = leader_with(Config::new(1));
-    assert_eq!(assertion(|| node.advance(Ready::default())), "Advance without a Ready");
+    assert_eq!(panic_message(|| node.advance(Ready::default())), "Advance without a Ready");
     let mut node = leader_with(Config::new(1));
     node.propose("x".into()).expect("it leads");
     let ready = node.ready();
     let text = "two accepted Ready structs without call to Advance";
-    assert_eq!(assertion(|| drop(node.ready())), text);
+    assert_eq!(panic_message(|| drop(node.ready())), text);
     node.advance(ready);
     let config = Config { async_storage_writes: true, ..Config::new(1) };
     let mut node = node_with(config, &[1]);
     assert_eq!(
-        assertion(|| node.advance(Ready::default())),
+        panic_message(|| node.advance(Ready::default())),
         "Advance must not be called when using AsyncStorageWrites"
     );
 }
@@ -626,7 +629,7 @@ fn ready_and_advance_must_alternate() {
 fn only_responses_of_storage_threads_are_local() {
     let mut node = leader_of_two();
     assert_eq!(
-        assertion(|| drop(node.step_local(from_2(MessageType::App)))),
+        panic_message(|| drop(node.step_local(from_2(MessageType::App)))),
         "MsgApp is not a response from a storage thread"
     );
     let mut node = leader_of_two();

@@ -29,7 +29,7 @@ const MEMBERS: u64 = 5;
 
 /// Counts what happened with all seeds, to detect schedules that exercise too little.
 #[derive(Debug, Default)]
-struct Seen {
+struct Coverage {
     elections: usize,
     committed: u64,
     conf_changes: usize,
@@ -37,7 +37,7 @@ struct Seen {
     snapshots: usize,
     crashes: usize,
     /// Crashes in the middle of a write.
-    torn: usize,
+    torn_writes: usize,
     reads: usize,
     /// Those of `reads` that rely on a lease.
     lease_reads: usize,
@@ -72,7 +72,7 @@ struct Sim {
     members: Vec<Member>,
     network: Vec<Message>,
     /// Links from one member to another that lose all messages.
-    cut: BTreeSet<(u64, u64)>,
+    cut_links: BTreeSet<(u64, u64)>,
     leaders: BTreeMap<u64, u64>,
     /// The state machine's digest after each index that any member has applied.
     digests: BTreeMap<u64, u64>,
@@ -86,7 +86,7 @@ struct Sim {
     /// For the context of each read, the lowest index that it may return.
     reads: BTreeMap<Bytes, u64>,
     proposals: u64,
-    seen: Seen,
+    coverage: Coverage,
 }
 
 fn digest(before: u64, entry: &Entry) -> u64 {
@@ -151,8 +151,8 @@ impl Member {
 }
 
 impl Sim {
-    /// A cluster that adds to what was `seen` with earlier seeds.
-    fn new(seed: u64, seen: Seen) -> Self {
+    /// A cluster that adds to the `coverage` of earlier seeds.
+    fn new(seed: u64, coverage: Coverage) -> Self {
         let mut rng = Rng::new(seed, 0);
         let check_quorum = rng.below(2) == 0;
         let is_lease_based = check_quorum && rng.below(4) == 0;
@@ -184,7 +184,7 @@ impl Sim {
             config,
             members: Vec::new(),
             network: Vec::new(),
-            cut: BTreeSet::new(),
+            cut_links: BTreeSet::new(),
             leaders: BTreeMap::new(),
             digests: BTreeMap::from([(0, 0)]),
             committed: BTreeMap::new(),
@@ -192,7 +192,7 @@ impl Sim {
             leader_logs: BTreeMap::new(),
             reads: BTreeMap::new(),
             proposals: 0,
-            seen,
+            coverage,
         };
         for id in 1..=MEMBERS {
             let is_async = sim.rng.below(2) == 0;
@@ -267,7 +267,7 @@ impl Sim {
     }
 
     fn crash(&mut self, id: u64) {
-        self.seen.crashes += 1;
+        self.coverage.crashes += 1;
         let member = self.member(id);
         member.node = None;
         self.commits.remove(&id);
@@ -294,8 +294,8 @@ impl Sim {
                 "read at {} after {min_index} was committed",
                 state.index
             );
-            self.seen.reads += 1;
-            self.seen.lease_reads += usize::from(is_lease_based);
+            self.coverage.reads += 1;
+            self.coverage.lease_reads += usize::from(is_lease_based);
         }
         if crash_at == 0 {
             return self.crash(id);
@@ -318,7 +318,7 @@ impl Sim {
         if crash_at == 3 {
             let surviving = self.rng.below(4) as usize;
             self.member(id).write_torn(ready.snapshot.as_ref(), &ready.entries, surviving);
-            self.seen.torn += 1;
+            self.coverage.torn_writes += 1;
             return self.crash(id);
         }
         let hard_state = ready.hard_state;
@@ -347,7 +347,7 @@ impl Sim {
         if may_crash && self.one_in(60) {
             let surviving = self.rng.below(4) as usize;
             self.member(id).write_torn(m.snapshot.as_deref(), &m.entries, surviving);
-            self.seen.torn += 1;
+            self.coverage.torn_writes += 1;
             return self.crash(id);
         }
         let member = self.member(id);
@@ -386,7 +386,7 @@ impl Sim {
 
     fn installed(&mut self, id: u64, has_snapshot: bool) {
         if has_snapshot {
-            self.seen.snapshots += 1;
+            self.coverage.snapshots += 1;
             let applied = self.member(id).applied;
             let digest = self.member(id).digest;
             assert_eq!(self.digests.get(&applied), Some(&digest), "{id} installs another state");
@@ -424,13 +424,13 @@ impl Sim {
             let conf_state = match node.apply_conf_change(&change) {
                 Ok(conf_state) => conf_state,
                 Err(ConfChangeError::Superseded) if is_async => {
-                    self.seen.superseded += 1;
+                    self.coverage.superseded += 1;
                     continue;
                 }
                 Err(error) => panic!("a change that was possible when proposed: {error}"),
             };
-            self.seen.conf_changes += 1;
-            self.seen.joint += usize::from(!conf_state.voters_outgoing.is_empty());
+            self.coverage.conf_changes += 1;
+            self.coverage.joint += usize::from(!conf_state.voters_outgoing.is_empty());
             self.member(id).conf_state = conf_state;
             self.check(id);
         }
@@ -454,7 +454,7 @@ impl Sim {
             95 => self.propose_conf_change(id),
             96 => self.read(id),
             97 => self.compact(id),
-            98 => self.disturb(id),
+            98 => self.inject_fault(id),
             _ => {
                 if self.node(id).is_none() {
                     self.start(id);
@@ -477,7 +477,7 @@ impl Sim {
         }
         let from = m.from;
         let to = m.to;
-        let is_lost = self.one_in(20) || self.cut.contains(&(from, to));
+        let is_lost = self.one_in(20) || self.cut_links.contains(&(from, to));
         let status = if is_lost { SnapshotStatus::Failure } else { SnapshotStatus::Finish };
         if m.msg_type == MessageType::Snap
             && self.one_in(2)
@@ -570,15 +570,15 @@ impl Sim {
         }
     }
 
-    fn disturb(&mut self, id: u64) {
+    fn inject_fault(&mut self, id: u64) {
         let other = self.any_id();
         match self.rng.below(12) {
             0 | 1 => {
-                self.cut.insert((id, other));
+                self.cut_links.insert((id, other));
             }
-            2 | 8..11 => self.cut.clear(),
+            2 | 8..11 => self.cut_links.clear(),
             3 => {
-                self.seen.transfers += 1;
+                self.coverage.transfers += 1;
                 if let Some(node) = self.node(id) {
                     node.transfer_leader(other);
                 }
@@ -600,8 +600,8 @@ impl Sim {
             }
             _ => {
                 for peer in 1..=MEMBERS {
-                    self.cut.insert((id, peer));
-                    self.cut.insert((peer, id));
+                    self.cut_links.insert((id, peer));
+                    self.cut_links.insert((peer, id));
                 }
             }
         }
@@ -618,7 +618,7 @@ impl Sim {
         let is_leader = status.soft_state.raft_state == StateType::Leader;
         if is_leader {
             let leader = *self.leaders.entry(term).or_insert_with(|| {
-                self.seen.elections += 1;
+                self.coverage.elections += 1;
                 for (&index, &(committed, since)) in &self.committed {
                     // a delayed candidate may win an old term
                     if since >= term {
@@ -632,13 +632,13 @@ impl Sim {
                 id
             });
             assert_eq!(leader, id, "two leaders in term {term}: election safety");
-            let seen = self.leader_logs.entry(term).or_default();
-            for (&index, &entry_term) in seen.range(first..) {
+            let leader_log = self.leader_logs.entry(term).or_default();
+            for (&index, &entry_term) in leader_log.range(first..) {
                 assert!(index <= last, "leader {id} of term {term} lost {index}");
                 assert_eq!(node.log_term(index), Some(entry_term), "leader {id} replaced {index}");
             }
             for index in first..=last {
-                seen.insert(index, node.log_term(index).unwrap_or(0));
+                leader_log.insert(index, node.log_term(index).unwrap_or(0));
             }
             node.with_progress(|peer, progress| {
                 assert!(
@@ -694,7 +694,7 @@ impl Sim {
     }
 
     /// Does all the work of a member in one round without faults.
-    fn work(&mut self, id: u64, round: u32) {
+    fn run_round(&mut self, id: u64, round: u32) {
         let Some(node) = self.node(id) else { return };
         node.tick();
         if round.is_multiple_of(100) {
@@ -742,7 +742,7 @@ impl Sim {
 
     /// Checks that the cluster makes progress after all faults are repaired.
     fn check_liveness(&mut self) {
-        self.cut.clear();
+        self.cut_links.clear();
         self.network.clear();
         for id in 1..=MEMBERS {
             if self.node(id).is_none() {
@@ -755,7 +755,7 @@ impl Sim {
                 self.stop_removed();
             }
             for id in 1..=MEMBERS {
-                self.work(id, round);
+                self.run_round(id, round);
             }
             for m in std::mem::take(&mut self.network) {
                 let to = m.to;
@@ -781,7 +781,7 @@ impl Sim {
         let newest = self.newest_conf_state();
         let knows = |&&id: &&u64| self.members[id as usize - 1].conf_state == newest;
         if newest.voters.iter().filter(knows).count() <= newest.voters.len() / 2 {
-            self.seen.stuck += 1;
+            self.coverage.stuck += 1;
             return;
         }
         let state: Vec<_> = self
@@ -810,7 +810,7 @@ fn seeds() -> std::ops::Range<u64> {
 
 #[test]
 fn random_schedules_keep_the_safety_properties_of_raft() {
-    let mut total = Seen::default();
+    let mut total = Coverage::default();
     let seeds = seeds();
     for seed in seeds.clone() {
         let outcome = std::panic::catch_unwind(|| {
@@ -823,15 +823,15 @@ fn random_schedules_keep_the_safety_properties_of_raft() {
             }
             sim.check_liveness();
             sim.check_log_matching();
-            sim.seen.committed += sim.committed.len() as u64;
-            sim.seen
+            sim.coverage.committed += sim.committed.len() as u64;
+            sim.coverage
         });
-        let Ok(seen) = outcome else {
+        let Ok(coverage) = outcome else {
             panic!(
                 "seed {seed} breaks a property, see above; to repeat it: RAFT_SEED={seed} cargo test -p raft random_schedules"
             )
         };
-        total = seen;
+        total = coverage;
     }
     // A small number of seeds need not cover everything.
     let seeds = (seeds.end - seeds.start) as usize;
@@ -842,7 +842,7 @@ fn random_schedules_keep_the_safety_properties_of_raft() {
     assert!(total.committed > 20 * seeds as u64, "{total:?}");
     assert!(total.conf_changes > seeds && total.joint > seeds / 4, "{total:?}");
     assert!(total.snapshots > seeds / 4 && total.crashes > seeds, "{total:?}");
-    assert!(total.torn > seeds / 4 && total.lease_reads > seeds / 20, "{total:?}");
+    assert!(total.torn_writes > seeds / 4 && total.lease_reads > seeds / 20, "{total:?}");
     assert!(total.stuck < seeds / 20, "{total:?}");
     assert!(total.reads > seeds && total.transfers > seeds, "{total:?}");
 }

@@ -38,7 +38,7 @@ fn write(node: &mut Node, ready: &Ready) {
 }
 
 /// Handles all pending work; returns the messages and reads.
-fn settle(node: &mut Node) -> (Vec<Message>, Vec<ReadState>) {
+fn drain_ready(node: &mut Node) -> (Vec<Message>, Vec<ReadState>) {
     let mut messages = Vec::new();
     let mut reads = Vec::new();
     while node.has_ready() {
@@ -59,10 +59,10 @@ fn message(msg_type: MessageType, from: u64, term: u64) -> Message {
 fn leader(config: Config, voters: &[u64], learners: &[u64]) -> Node {
     let mut node = node(config, voters, learners);
     node.campaign().expect("a voter");
-    settle(&mut node);
+    drain_ready(&mut node);
     if voters.len() > 1 {
         node.step(message(MessageType::VoteResp, 2, 2)).expect("a vote");
-        settle(&mut node);
+        drain_ready(&mut node);
     }
     assert_eq!(node.basic_status().soft_state.raft_state, StateType::Leader);
     node
@@ -71,7 +71,7 @@ fn leader(config: Config, voters: &[u64], learners: &[u64]) -> Node {
 fn acknowledge(node: &mut Node, from: u64, index: u64) {
     let m = Message { index, ..message(MessageType::AppResp, from, 2) };
     node.step(m).expect("an acknowledgement");
-    settle(node);
+    drain_ready(node);
 }
 
 fn request(from: u64, context: &'static [u8]) -> Message {
@@ -94,7 +94,7 @@ fn entries_with_a_gap_are_rejected() {
         assert!(matches!(error, Error::InvalidMessage { reason: "gap in entries", .. }), "{error}");
     }
     node.step(append(vec![entry(11), entry(12)])).expect("no gap");
-    settle(&mut node);
+    drain_ready(&mut node);
     assert_eq!(node.storage().last_index(), 12);
 }
 
@@ -103,7 +103,7 @@ fn entries_with_a_gap_are_rejected() {
 fn the_only_voter_responds_to_a_learner() {
     let mut node = leader(Config::new(1), &[1], &[2]);
     node.step(request(2, b"r")).expect("a request");
-    let (messages, reads) = settle(&mut node);
+    let (messages, reads) = drain_ready(&mut node);
     let responses: Vec<_> =
         messages.iter().filter(|m| m.msg_type == MessageType::ReadIndexResp).collect();
     assert_eq!(reads, []);
@@ -130,7 +130,7 @@ fn a_late_heartbeat_response_confirms_no_later_read() {
     let mut contexts = Vec::new();
     for _ in 0..2 {
         node.read_index(Bytes::from_static(b"same"));
-        let (messages, reads) = settle(&mut node);
+        let (messages, reads) = drain_ready(&mut node);
         assert_eq!(reads, []);
         let heartbeat = messages.iter().find(|m| m.msg_type == MessageType::Heartbeat);
         contexts.push(heartbeat.expect("it asks the others").context.clone());
@@ -138,7 +138,7 @@ fn a_late_heartbeat_response_confirms_no_later_read() {
     for (context, confirmed) in contexts.into_iter().zip([1, 1]) {
         let m = Message { context, ..message(MessageType::HeartbeatResp, 2, 2) };
         node.step(m).expect("an answer");
-        assert_eq!(settle(&mut node).1.len(), confirmed);
+        assert_eq!(drain_ready(&mut node).1.len(), confirmed);
     }
 }
 
@@ -161,16 +161,16 @@ fn a_read_before_the_first_commit_waits() {
     let mut node = leader(Config::new(1), &[1, 2, 3], &[]);
     node.read_index(Bytes::from_static(b"own"));
     node.step(request(3, b"theirs")).expect("a request");
-    let (messages, reads) = settle(&mut node);
+    let (messages, reads) = drain_ready(&mut node);
     assert_eq!((messages.len(), reads.len()), (0, 0));
     let m = Message { index: 11, ..message(MessageType::AppResp, 2, 2) };
     node.step(m).expect("an acknowledgement");
-    let (messages, _) = settle(&mut node);
+    let (messages, _) = drain_ready(&mut node);
     let last = messages.iter().rfind(|m| m.msg_type == MessageType::Heartbeat).expect("it asks");
     let response =
         Message { context: last.context.clone(), ..message(MessageType::HeartbeatResp, 2, 2) };
     node.step(response).expect("an answer");
-    let (messages, reads) = settle(&mut node);
+    let (messages, reads) = drain_ready(&mut node);
     assert_eq!(reads, [ReadState { index: 11, request_ctx: Bytes::from_static(b"own") }]);
     assert!(messages.iter().any(|m| m.msg_type == MessageType::ReadIndexResp && m.to == 3));
 }
@@ -188,12 +188,12 @@ fn a_lease_ends() {
     let mut node = leader(config, &[1, 2, 3], &[]);
     acknowledge(&mut node, 2, 11);
     node.read_index(Bytes::from_static(b"a"));
-    assert_eq!(settle(&mut node).1.len(), 1);
+    assert_eq!(drain_ready(&mut node).1.len(), 1);
     for _ in 0..2 * timeout {
         node.tick();
     }
     node.read_index(Bytes::from_static(b"b"));
-    assert_eq!(settle(&mut node).1, []);
+    assert_eq!(drain_ready(&mut node).1, []);
 }
 
 /// The acknowledgement of a snapshot does not count for a newer one that is still being written.
@@ -222,9 +222,9 @@ fn an_older_snapshot_does_not_stand_for_a_newer_one() {
         let m = Message { index: 30, log_term: 1, commit: 30, ..message(MessageType::App, 2, 1) };
         node.step(m).expect("an append");
         let ready = node.ready();
-        let answers = ready.messages.iter().chain(ready.messages.iter().flat_map(|m| &m.responses));
+        let replies = ready.messages.iter().chain(ready.messages.iter().flat_map(|m| &m.responses));
         let response =
-            answers.filter(|m| m.msg_type == MessageType::AppResp).last().expect("an answer");
+            replies.filter(|m| m.msg_type == MessageType::AppResp).last().expect("an answer");
         assert_eq!((response.reject, response.index), (false, 30));
     }
 }
@@ -239,7 +239,7 @@ fn a_storage_knows_the_term_of_its_snapshot() {
     let mut node = node;
     let m = Message { index: 10, log_term: 1, ..message(MessageType::App, 2, 1) };
     node.step(m).expect("an append");
-    let (messages, _) = settle(&mut node);
+    let (messages, _) = drain_ready(&mut node);
     assert!(messages.iter().all(|m| !m.reject), "{messages:?}");
 }
 
@@ -272,7 +272,7 @@ fn a_member_without_a_term_rejects_a_pre_vote() {
     let mut node = RawNode::new(Config::new(1), storage).expect("a valid configuration");
     node.step(Message { index: 5, log_term: 1, ..message(MessageType::PreVote, 2, 1) })
         .expect("a request");
-    let (messages, _) = settle(&mut node);
+    let (messages, _) = drain_ready(&mut node);
     assert!(messages.iter().any(|m| m.msg_type == MessageType::PreVoteResp && m.reject));
 }
 
@@ -285,22 +285,22 @@ fn a_waiting_read_is_served_when_a_smaller_quorum_has_confirmed_it() {
         let voters: Vec<u64> = (1..=count).collect();
         let mut node = node(Config::new(1), &voters, &[]);
         node.campaign().expect("a voter");
-        settle(&mut node);
+        drain_ready(&mut node);
         for from in 2..=count {
             node.step(message(MessageType::VoteResp, from, 2)).expect("a vote");
         }
         (2..=count).for_each(|from| acknowledge(&mut node, from, 11));
         node.read_index(Bytes::from_static(b"read"));
-        let context = settle(&mut node).0.remove(0).context;
+        let context = drain_ready(&mut node).0.remove(0).context;
         // One response is missing for a quorum.
         for from in 2..=count / 2 {
             let response = message(MessageType::HeartbeatResp, from, 2);
             node.step(Message { context: context.clone(), ..response }).expect("a response");
         }
-        assert_eq!(settle(&mut node).1, []);
+        assert_eq!(drain_ready(&mut node).1, []);
         let change = raft::ConfChange { change_type, node_id: count, ..Default::default() };
         node.apply_conf_change(&change.to_v2()).expect("a valid change");
         let has_smaller_quorum = count % 2 == 0;
-        assert_eq!(settle(&mut node).1.len(), usize::from(has_smaller_quorum), "{change:?}");
+        assert_eq!(drain_ready(&mut node).1.len(), usize::from(has_smaller_quorum), "{change:?}");
     }
 }
