@@ -6,7 +6,7 @@ use std::os::unix::net::UnixStream;
 
 use tracing::info;
 
-use crate::connect::prepare;
+use crate::connect::set_socket_options;
 use crate::event::Caller;
 use crate::io::Connection;
 use crate::secure::Tls;
@@ -30,10 +30,10 @@ pub(crate) async fn open_socket(
     is_secure: bool,
 ) -> Option<(Box<dyn Connection>, Caller)> {
     const REJECTED: &str = "rejected connection on peer endpoint";
-    let open = |stream: TcpStream| {
+    let open_tcp = |stream: TcpStream| {
         stream.set_nonblocking(true)?;
         let stream = tokio::net::TcpStream::from_std(stream)?;
-        prepare(&stream)?;
+        set_socket_options(&stream)?;
         Ok::<_, io::Error>(stream)
     };
     let open_unix = |stream: UnixStream| {
@@ -46,12 +46,12 @@ pub(crate) async fn open_socket(
         log_failure(io::Error::other("no certificate for this listener"));
         return None;
     }
-    let secure = if is_secure { tls } else { None };
-    let (address, remote, accepted) = match socket {
+    let listener_tls = if is_secure { tls } else { None };
+    let (address, remote_name, handshake_result) = match socket {
         Socket::Tcp(stream) | Socket::Tls(stream) => {
-            let stream = open(stream).map_err(log_failure).ok()?;
+            let stream = open_tcp(stream).map_err(log_failure).ok()?;
             let address = stream.peer_addr().ok();
-            let Some(tls) = secure else {
+            let Some(tls) = listener_tls else {
                 return Some((Box::new(stream), Caller { address, common_name: None }));
             };
             (
@@ -62,11 +62,13 @@ pub(crate) async fn open_socket(
         }
         Socket::Unix(stream) => {
             let stream = open_unix(stream).map_err(log_failure).ok()?;
-            let Some(tls) = secure else { return Some((Box::new(stream), Caller::default())) };
+            let Some(tls) = listener_tls else {
+                return Some((Box::new(stream), Caller::default()));
+            };
             (None, "@".to_owned(), tls.accept(stream).await)
         }
     };
     let (connection, common_name) =
-        accepted.map_err(|rejection| rejection.log(&remote, REJECTED)).ok()?;
+        handshake_result.map_err(|rejection| rejection.log(&remote_name, REJECTED)).ok()?;
     Some((connection, Caller { address, common_name }))
 }

@@ -21,7 +21,7 @@ use crate::secure::Tls;
 use crate::url::PeerUrl;
 
 /// The `User-Agent` of Go's HTTP client.
-pub(crate) const AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
+pub(crate) const GO_USER_AGENT: HeaderValue = HeaderValue::from_static("Go-http-client/1.1");
 
 /// A connection from this member to a peer. It is closed when this is dropped.
 #[derive(Debug)]
@@ -78,7 +78,7 @@ impl ClientConnection {
         mut request: Request<OutBody>,
     ) -> Result<Response<Incoming>, SendError> {
         request.headers_mut().insert(HOST, self.host.clone());
-        request.headers_mut().insert(USER_AGENT, AGENT);
+        request.headers_mut().insert(USER_AGENT, GO_USER_AGENT);
         self.sender.ready().await.map_err(|err| SendError::Unsent(to_io(err)))?;
         self.sender.try_send_request(request).await.map_err(|mut err| {
             // hyper gives back a request that it has not begun to write.

@@ -68,7 +68,7 @@ async fn open(
         return Ok(Box::new(stream));
     }
     let stream = dial::connect_from(tls.and_then(|tls| tls.source), address, timeout).await?;
-    prepare(&stream)?;
+    set_socket_options(&stream)?;
     if !url.is_secure() {
         return Ok(Box::new(stream));
     }
@@ -77,16 +77,16 @@ async fn open(
 }
 
 async fn with_timeout<T>(
-    limit: Duration,
-    step: impl Future<Output = io::Result<T>>,
+    timeout: Duration,
+    future: impl Future<Output = io::Result<T>>,
 ) -> io::Result<T> {
-    let result = tokio::time::timeout(limit, step).await;
+    let result = tokio::time::timeout(timeout, future).await;
     result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
 }
 
 /// Configures a peer connection: `TCP_NODELAY` sends small messages at once, and TCP keep-alive
 /// detects a dead host.
-pub(crate) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;

@@ -24,7 +24,7 @@ const REQUESTS_MAX: usize = 32;
 /// pooled connection is unresponsive.
 const HEDGED_CONNECTIONS_MAX: usize = 4;
 /// The maximum RTT, unless the owner allows more: etcd's default election timeout.
-const ROUND_TRIP: Duration = Duration::from_secs(1);
+const DEFAULT_RTT_MAX: Duration = Duration::from_secs(1);
 /// How often the connections are replaced. Both sides check certificates and revocation lists only
 /// in the handshake, and a name is resolved only for a new connection. DIFF(etcd): etcd uses a
 /// connection for as long as it works.
@@ -46,10 +46,10 @@ pub struct Connections {
 #[derive(Clone, Debug)]
 struct Options {
     tls: Option<Tls>,
-    round_trip: Duration,
+    rtt_max: Duration,
     requests_max: usize,
     /// The number of connections that are open, or being opened.
-    open: Arc<AtomicUsize>,
+    open_connections: Arc<AtomicUsize>,
 }
 
 /// The connections to one URL.
@@ -58,14 +58,14 @@ struct Pool {
     url: PeerUrl,
     options: Options,
     state: Mutex<PoolState>,
-    requests: Arc<Semaphore>,
+    request_permits: Arc<Semaphore>,
     hedge_permits: Semaphore,
 }
 
 #[derive(Debug)]
 struct PoolState {
     /// The one that was used last is at the end.
-    idle: Vec<PooledConnection>,
+    idle_connections: Vec<PooledConnection>,
     /// Connections that were opened before this time are not kept.
     replaced_at: Instant,
     /// When a connection was last returned to the pool.
@@ -79,7 +79,7 @@ struct PooledConnection {
     _count_guard: CountGuard,
 }
 
-/// Counts a connection in [`Options::open`] until it is dropped.
+/// Counts a connection in [`Options::open_connections`] until it is dropped.
 #[derive(Debug)]
 struct CountGuard(Arc<AtomicUsize>);
 
@@ -107,9 +107,9 @@ impl Connections {
     pub fn new(tls: Option<&Tls>) -> Self {
         let options = Options {
             tls: tls.cloned(),
-            round_trip: ROUND_TRIP,
+            rtt_max: DEFAULT_RTT_MAX,
             requests_max: REQUESTS_MAX,
-            open: Arc::default(),
+            open_connections: Arc::default(),
         };
         Self { options, pools: Arc::default() }
     }
@@ -118,16 +118,17 @@ impl Connections {
     /// pooled connection counts as unresponsive after 1.5 RTTs.
     #[must_use]
     pub fn with_round_trip(self, round_trip: Duration) -> Self {
-        let options = Options { round_trip: round_trip.max(ROUND_TRIP), ..self.options };
+        let options = Options { rtt_max: round_trip.max(DEFAULT_RTT_MAX), ..self.options };
         Self { options, pools: Arc::default() }
     }
 
-    /// Returns a new pool whose connections are counted in `open`. Requests never wait for a free
-    /// connection: the caller limits the requests in flight according to its file descriptor
-    /// budget.
+    /// Returns a new pool whose connections are counted in `open_connections`. Requests never wait
+    /// for a free connection: the caller limits the requests in flight according to its file
+    /// descriptor budget.
     #[must_use]
-    pub fn counted_in(self, open: Arc<AtomicUsize>) -> Self {
-        let options = Options { requests_max: Semaphore::MAX_PERMITS, open, ..self.options };
+    pub fn counted_in(self, open_connections: Arc<AtomicUsize>) -> Self {
+        let options =
+            Options { requests_max: Semaphore::MAX_PERMITS, open_connections, ..self.options };
         Self { options, pools: Arc::default() }
     }
 
@@ -142,9 +143,9 @@ impl Connections {
     pub async fn send(&self, call: Call) -> io::Result<Answer> {
         with_timeout(call.timeout, async {
             let (checked_out, response) = self.start_request(&call).await?;
-            let result = call.read_response(response).await?;
+            let http_response = call.read_response(response).await?;
             checked_out.release();
-            Ok(result)
+            Ok(http_response)
         })
         .await
     }
@@ -155,7 +156,8 @@ impl Connections {
         call: &Call,
     ) -> io::Result<(CheckedOut, Response<Incoming>)> {
         let pool = self.pool(&call.url);
-        let permit = Arc::clone(&pool.requests).acquire_owned().await.map_err(io::Error::other)?;
+        let permit =
+            Arc::clone(&pool.request_permits).acquire_owned().await.map_err(io::Error::other)?;
         let (pooled, response) = pool.send_request(call).await?;
         Ok((CheckedOut { pooled, pool, _permit: permit }, response))
     }
@@ -169,8 +171,12 @@ impl Connections {
         let pool = Arc::new(Pool {
             url: url.clone(),
             options: self.options.clone(),
-            state: Mutex::new(PoolState { idle: Vec::new(), replaced_at: now, used_at: now }),
-            requests: Arc::new(Semaphore::new(self.options.requests_max)),
+            state: Mutex::new(PoolState {
+                idle_connections: Vec::new(),
+                replaced_at: now,
+                used_at: now,
+            }),
+            request_permits: Arc::new(Semaphore::new(self.options.requests_max)),
             hedge_permits: Semaphore::new(HEDGED_CONNECTIONS_MAX),
         });
         pools.insert(url.clone(), Arc::clone(&pool));
@@ -242,7 +248,7 @@ impl Pool {
         opened_at: Instant,
         call: &Call,
     ) -> io::Result<Option<PendingResponse>> {
-        sleep(self.options.round_trip * 3 / 2).await;
+        sleep(self.options.rtt_max * 3 / 2).await;
         let _permit = self.hedge_permits.acquire().await.map_err(io::Error::other)?;
         if opened_at < self.state.lock().replaced_at {
             return Ok(None);
@@ -255,9 +261,9 @@ impl Pool {
 
     async fn open(&self, timeout: Duration) -> io::Result<PooledConnection> {
         let opened_at = Instant::now();
-        let Options { tls, open, .. } = &self.options;
-        open.fetch_add(1, Ordering::Relaxed);
-        let count_guard = CountGuard(Arc::clone(open));
+        let Options { tls, open_connections, .. } = &self.options;
+        open_connections.fetch_add(1, Ordering::Relaxed);
+        let count_guard = CountGuard(Arc::clone(open_connections));
         // The state of a handshake is large, and most requests need none.
         let opening = Box::pin(ClientConnection::open(&self.url, tls.as_ref(), timeout, timeout));
         Ok(PooledConnection { connection: opening.await?, opened_at, _count_guard: count_guard })
@@ -265,13 +271,14 @@ impl Pool {
 
     fn take_idle(&self) -> Option<PooledConnection> {
         let mut state = self.state.lock();
-        std::iter::from_fn(|| state.idle.pop()).find(|pooled| pooled.connection.is_usable())
+        std::iter::from_fn(|| state.idle_connections.pop())
+            .find(|pooled| pooled.connection.is_usable())
     }
 
     /// Polls for an idle connection, in case dialling a new one hangs.
     async fn wait_for_idle(&self) -> PooledConnection {
         loop {
-            sleep(self.options.round_trip / 2).await;
+            sleep(self.options.rtt_max / 2).await;
             if let Some(pooled) = self.take_idle() {
                 return pooled;
             }
@@ -280,7 +287,7 @@ impl Pool {
 
     /// Whether the pool has been unused for the length of a peer's idle timeout.
     fn is_unused(&self) -> bool {
-        self.requests.available_permits() == self.options.requests_max
+        self.request_permits.available_permits() == self.options.requests_max
             && self.state.lock().used_at.elapsed() >= DEFAULT_IO_TIMEOUT
     }
 
@@ -288,8 +295,8 @@ impl Pool {
     /// that a DNS outage does not make leases expire. They are not kept after a TLS rejection.
     async fn replace_connections(&self) {
         let started_at = Instant::now();
-        match self.open(DEFAULT_IO_TIMEOUT.max(self.options.round_trip * 2)).await {
-            Ok(pooled) => self.state.lock().idle.push(pooled),
+        match self.open(DEFAULT_IO_TIMEOUT.max(self.options.rtt_max * 2)).await {
+            Ok(pooled) => self.state.lock().idle_connections.push(pooled),
             Err(error) if error.kind() == io::ErrorKind::InvalidData => {}
             Err(_) => return,
         }
@@ -299,7 +306,7 @@ impl Pool {
     fn retire_before(&self, time: Instant) {
         let mut state = self.state.lock();
         state.replaced_at = state.replaced_at.max(time);
-        state.idle.retain(|pooled| pooled.opened_at >= time);
+        state.idle_connections.retain(|pooled| pooled.opened_at >= time);
     }
 }
 
@@ -316,7 +323,7 @@ impl CheckedOut {
         let mut state = self.pool.state.lock();
         state.used_at = Instant::now();
         if self.pooled.opened_at >= state.replaced_at {
-            state.idle.push(self.pooled);
+            state.idle_connections.push(self.pooled);
         }
     }
 }

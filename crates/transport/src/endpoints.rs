@@ -23,7 +23,8 @@ use crate::hex;
 use crate::incoming::{BodyError, read_body};
 use crate::keep_alive_batch::{self, LeaseIds, RENEWALS_PER_REQUEST_MAX};
 use crate::response::{
-    EarlyResponse, HttpResponse, TEXT, content, early, error, json, with_cluster_id, wrong_method,
+    ErrorResponse, HttpResponse, TEXT, boxed_error, content, error, json, with_cluster_id,
+    wrong_method,
 };
 use crate::shared::Shared;
 use crate::times_to_live::{self, TtlRequests};
@@ -32,23 +33,25 @@ use crate::times_to_live::{self, TtlRequests};
 const REQUEST_BYTES_MAX: usize = 64 << 10;
 const PROTOBUF: HeaderValue = HeaderValue::from_static("application/protobuf");
 
-/// Sends a request to the server, and waits for its response. `make` gets the channel for the
-/// response.
+/// Sends a request to the server, and waits for its response. `make_request` gets the channel for
+/// the response.
 async fn query_owner<T>(
     shared: &Shared,
-    make: impl FnOnce(oneshot::Sender<T>) -> Request,
-) -> Result<T, EarlyResponse> {
+    make_request: impl FnOnce(oneshot::Sender<T>) -> Request,
+) -> Result<T, ErrorResponse> {
     let (sender, reply) = oneshot::channel();
-    shared.owner.request(make(sender));
+    shared.owner.request(make_request(sender));
     await_reply(reply).await
 }
 
-async fn await_reply<T>(reply: oneshot::Receiver<T>) -> Result<T, EarlyResponse> {
-    reply.await.map_err(|_| early(StatusCode::INTERNAL_SERVER_ERROR, "etcdserver: server stopped"))
+async fn await_reply<T>(reply: oneshot::Receiver<T>) -> Result<T, ErrorResponse> {
+    reply
+        .await
+        .map_err(|_| boxed_error(StatusCode::INTERNAL_SERVER_ERROR, "etcdserver: server stopped"))
 }
 
 /// Converts a result to a response, whether it is a success or an error.
-fn into_response(result: Result<HttpResponse, EarlyResponse>) -> HttpResponse {
+fn into_response(result: Result<HttpResponse, ErrorResponse>) -> HttpResponse {
     result.unwrap_or_else(|response| *response)
 }
 
@@ -110,12 +113,12 @@ async fn promote_id(
     id_text: &str,
     token: Option<&HeaderValue>,
     caller: &Caller,
-) -> Result<HttpResponse, EarlyResponse> {
+) -> Result<HttpResponse, ErrorResponse> {
     let is_number = !id_text.is_empty() && id_text.bytes().all(|b| b.is_ascii_digit());
     let id = if is_number { id_text.parse::<u64>().ok() } else { None };
     let Some(id) = id else {
         let text = format!("member {id_text} not found in cluster");
-        return Err(early(StatusCode::NOT_FOUND, &text));
+        return Err(boxed_error(StatusCode::NOT_FOUND, &text));
     };
     let token = token.and_then(|token| token.to_str().ok()).map(str::to_owned);
     let (reply, receiver) = oneshot::channel();
@@ -125,7 +128,7 @@ async fn promote_id(
         Err(rejection) => {
             warn!("member-id" = hex(id), error = rejection.text, "failed to promote a member");
             let status = StatusCode::from_u16(rejection.status);
-            Err(early(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), &rejection.text))
+            Err(boxed_error(status.unwrap_or(StatusCode::INTERNAL_SERVER_ERROR), &rejection.text))
         }
     }
 }
@@ -200,33 +203,33 @@ pub(crate) async fn hash_kv(
 }
 
 /// Checks the cluster ID in the headers, if there is one.
-fn check_optional_cluster_id(shared: &Shared, headers: &HeaderMap) -> Result<(), EarlyResponse> {
+fn check_optional_cluster_id(shared: &Shared, headers: &HeaderMap) -> Result<(), ErrorResponse> {
     let id = headers::text(headers, &headers::CLUSTER_ID);
     if id.is_empty() || id == hex(shared.config.cluster_id) {
         return Ok(());
     }
-    Err(early(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH))
+    Err(boxed_error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH))
 }
 
 async fn hash_kv_at(
     shared: &Shared,
     headers: &HeaderMap,
     body: &mut Incoming,
-) -> Result<HttpResponse, EarlyResponse> {
+) -> Result<HttpResponse, ErrorResponse> {
     check_optional_cluster_id(shared, headers)?;
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts())
         .await
-        .map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
+        .map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error reading body"))?;
     let request: HashKvRequest = serde_json::from_slice(&bytes).map_err(|err| {
         warn!(error = %err, "failed to unmarshal request");
-        early(StatusCode::BAD_REQUEST, "error unmarshalling request")
+        boxed_error(StatusCode::BAD_REQUEST, "error unmarshalling request")
     })?;
     let revision = request.revision;
     match query_owner(shared, |reply| Request::HashKv { revision, reply }).await? {
         Ok(hash) => Ok(with_cluster_id(shared, json(hash.to_json()))),
         Err(text) => {
             warn!("requested-revision" = revision, error = text, "failed to get hashKV");
-            Err(early(StatusCode::BAD_REQUEST, &text))
+            Err(boxed_error(StatusCode::BAD_REQUEST, &text))
         }
     }
 }
@@ -268,22 +271,25 @@ async fn lease_request<M: prost::Message + Default>(
     shared: &Shared,
     method: &Method,
     body: &mut Incoming,
-) -> Result<M, EarlyResponse> {
+) -> Result<M, ErrorResponse> {
     if method != Method::POST {
         return Err(Box::new(wrong_method(None)));
     }
     let bytes = read_body(body, REQUEST_BYTES_MAX, shared.config.read_timeouts()).await;
     let bytes = bytes.map_err(|err| match err {
-        BodyError::TooLong(_) => early(StatusCode::PAYLOAD_TOO_LARGE, "request body too large"),
-        BodyError::Io(_) => early(StatusCode::BAD_REQUEST, "error reading body"),
+        BodyError::TooLong(_) => {
+            boxed_error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
+        }
+        BodyError::Io(_) => boxed_error(StatusCode::BAD_REQUEST, "error reading body"),
     })?;
-    M::decode(bytes).map_err(|_| early(StatusCode::BAD_REQUEST, "error unmarshalling request"))
+    M::decode(bytes)
+        .map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error unmarshalling request"))
 }
 
-fn lease_error_response(rejection: LeaseRefusal, not_primary: StatusCode) -> HttpResponse {
+fn lease_error_response(rejection: LeaseRefusal, not_primary_status: StatusCode) -> HttpResponse {
     let status = match rejection {
         LeaseRefusal::NotFound => StatusCode::NOT_FOUND,
-        LeaseRefusal::NotPrimary => not_primary,
+        LeaseRefusal::NotPrimary => not_primary_status,
         LeaseRefusal::Timeout => StatusCode::REQUEST_TIMEOUT,
     };
     error(status, &rejection.to_string())
@@ -362,10 +368,10 @@ pub(crate) async fn lease_time_to_live_many(
     body: &mut Incoming,
 ) -> HttpResponse {
     match lease_request(shared, method, body).await {
-        Ok(TtlRequests { all }) if all.len() > RENEWALS_PER_REQUEST_MAX => {
+        Ok(TtlRequests { requests }) if requests.len() > RENEWALS_PER_REQUEST_MAX => {
             error(StatusCode::PAYLOAD_TOO_LARGE, "request body too large")
         }
-        Ok(TtlRequests { all }) => times_to_live::serve(&shared.owner, all),
+        Ok(TtlRequests { requests }) => times_to_live::serve(&shared.owner, requests),
         Err(response) => *response,
     }
 }

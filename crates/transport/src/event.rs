@@ -65,14 +65,14 @@ pub trait Owner: Send + Sync + 'static {
     }
 
     /// Whether a message of the member `from` is accepted, given that member's
-    /// [`Owner::introduction`]. This is not called for members whose introduction is empty.
-    fn admits(&self, _from: u64, _introduction: &[u8]) -> bool {
+    /// handshake metadata ([`Owner::introduction`]). This is not called if the metadata is empty.
+    fn admits(&self, _from: u64, _handshake_metadata: &[u8]) -> bool {
         true
     }
 
-    /// Takes the [`Owner::introduction`] of a member whose snapshot begins to arrive. It is empty
-    /// if the member has none.
-    fn expect_snapshot(&self, _introduction: &[u8]) {}
+    /// Takes the handshake metadata ([`Owner::introduction`]) of a member whose snapshot begins to
+    /// arrive. It is empty if the member has none.
+    fn expect_snapshot(&self, _handshake_metadata: &[u8]) {}
 
     /// Called when there was not enough disk space for an incoming snapshot. The leader sends it
     /// again.

@@ -47,23 +47,29 @@ pub(crate) async fn serve(
     caller: Caller,
     keep_alive: bool,
 ) {
-    let (has_snapshot, mut changes) = watch::channel(false);
+    let (has_snapshot, mut has_snapshot_receiver) = watch::channel(false);
     let mut serving =
         Box::pin(serve_requests(Arc::clone(&shared), connection, caller, keep_alive, has_snapshot));
-    let stream = loop {
-        if let Some(stream) = run_until(&mut serving, &mut changes, true).await {
-            break stream;
+    let accepted_stream = loop {
+        if let Some(accepted_stream) =
+            run_until(&mut serving, &mut has_snapshot_receiver, true).await
+        {
+            break accepted_stream;
         }
-        let moved = shared.snapshots.spawn(async move {
-            (run_until(&mut serving, &mut changes, false).await, serving, changes)
+        let snapshot_task = shared.snapshot_runtime.spawn(async move {
+            (
+                run_until(&mut serving, &mut has_snapshot_receiver, false).await,
+                serving,
+                has_snapshot_receiver,
+            )
         });
-        match moved.await {
-            Ok((Some(stream), ..)) => break stream,
-            Ok((None, future, receiver)) => (serving, changes) = (future, receiver),
+        match snapshot_task.await {
+            Ok((Some(accepted_stream), ..)) => break accepted_stream,
+            Ok((None, future, receiver)) => (serving, has_snapshot_receiver) = (future, receiver),
             Err(_) => return,
         }
     };
-    if let Some((stream_request, connection)) = stream
+    if let Some((stream_request, connection)) = accepted_stream
         && let Err(err) = stream_request.serve(connection).await
     {
         debug!(error = %err, "a connection of a peer ended");
@@ -94,11 +100,11 @@ async fn serve_requests(
 ) -> Option<(StreamRequest, WriteTimeoutIo)> {
     let io = TokioIo::new(WriteTimeoutIo::new(connection, shared.config.write_timeout));
     let mut stopped = shared.stopped.subscribe();
-    let stream = Mutex::new(None);
+    let accepted_stream = Mutex::new(None);
     let service = service_fn(|request: Request<Incoming>| {
         let shared = Arc::clone(&shared);
         let caller = &caller;
-        let stream = &stream;
+        let accepted_stream = &accepted_stream;
         let path = request.uri().path();
         let is_snapshot = path.starts_with(snapshot::PATH) || path == PeerPage::Database.path();
         has_snapshot.send_if_modified(|value| {
@@ -106,7 +112,9 @@ async fn serve_requests(
             *value = is_snapshot;
             has_changed
         });
-        async move { Ok::<_, Infallible>(handle_request(&shared, request, caller, stream).await) }
+        async move {
+            Ok::<_, Infallible>(handle_request(&shared, request, caller, accepted_stream).await)
+        }
     });
     let mut serving = http1::Builder::new()
         .timer(TokioTimer::new())
@@ -125,7 +133,7 @@ async fn serve_requests(
         }
         match Pin::new(&mut serving).poll(cx) {
             Poll::Ready(result) => Poll::Ready(result.map(|()| None)),
-            Poll::Pending => stream
+            Poll::Pending => accepted_stream
                 .lock()
                 .take()
                 .map_or(Poll::Pending, |stream_request| Poll::Ready(Ok(Some(stream_request)))),
@@ -133,7 +141,8 @@ async fn serve_requests(
     });
     let result =
         result.await.inspect_err(|err| debug!(error = %err, "a connection of a peer ended"));
-    Some((result.ok()??, serving.into_parts().io.into_inner()))
+    let Ok(Some(stream_request)) = result else { return None };
+    Some((stream_request, serving.into_parts().io.into_inner()))
 }
 
 async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
@@ -141,12 +150,12 @@ async fn until_stopped(stopped: &mut watch::Receiver<bool>) {
     let _ = stopped.wait_for(|stopped| *stopped).await;
 }
 
-/// For an accepted stream request, this stores the request in `stream` and never returns.
+/// For an accepted stream request, this stores the request in `accepted_stream` and never returns.
 async fn handle_request(
     shared: &Arc<Shared>,
     request: Request<Incoming>,
     caller: &Caller,
-    stream: &Mutex<Option<StreamRequest>>,
+    accepted_stream: &Mutex<Option<StreamRequest>>,
 ) -> HttpResponse {
     let (head, mut body) = request.into_parts();
     let method = &head.method;
@@ -161,7 +170,7 @@ async fn handle_request(
             None => error(StatusCode::NOT_FOUND, "404 page not found"),
         };
     };
-    let rest = path.strip_prefix(endpoint.path()).unwrap_or_default();
+    let path_suffix = path.strip_prefix(endpoint.path()).unwrap_or_default();
     match endpoint {
         PeerPage::Message => {
             if method != Method::POST {
@@ -169,9 +178,9 @@ async fn handle_request(
             }
             with_cluster_id(shared, raft_endpoints::message(shared, &head.headers, &mut body).await)
         }
-        PeerPage::Stream => match raft_endpoints::stream(shared, &head, rest) {
+        PeerPage::Stream => match raft_endpoints::stream(shared, &head, path_suffix) {
             Ok(stream_request) => {
-                *stream.lock() = Some(stream_request);
+                *accepted_stream.lock() = Some(stream_request);
                 pending().await
             }
             Err(response) => *response,
@@ -190,7 +199,8 @@ async fn handle_request(
         PeerPage::Version => endpoints::version(shared, method).await,
         PeerPage::Members => endpoints::members(shared, method).await,
         PeerPage::Promote => {
-            endpoints::promote(shared, method, rest, head.headers.get(AUTHORIZATION), caller).await
+            endpoints::promote(shared, method, path_suffix, head.headers.get(AUTHORIZATION), caller)
+                .await
         }
         PeerPage::HashKv => endpoints::hash_kv(shared, method, &head.headers, &mut body).await,
         PeerPage::History => endpoints::history(shared, method).await,

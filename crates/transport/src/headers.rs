@@ -9,7 +9,7 @@ use tracing::warn;
 
 use crate::Config;
 use crate::hex;
-use crate::mismatch::{Mismatch, Mismatches};
+use crate::mismatch::{Mismatch, MismatchLogLimiter};
 
 pub(crate) const SERVER_FROM: HeaderName = HeaderName::from_static("x-server-from");
 pub(crate) const SERVER_VERSION: HeaderName = HeaderName::from_static("x-server-version");
@@ -17,9 +17,9 @@ pub(crate) const MIN_CLUSTER_VERSION: HeaderName = HeaderName::from_static("x-mi
 pub(crate) const CLUSTER_ID: HeaderName = HeaderName::from_static("x-etcd-cluster-id");
 pub(crate) const RAFT_TO: HeaderName = HeaderName::from_static("x-raft-to");
 pub(crate) const PEER_URLS: HeaderName = HeaderName::from_static("x-peerurls");
-/// [`Owner::introduction`](crate::Owner::introduction) in a request with a message or a snapshot,
-/// in Base64.
-pub(crate) const INTRODUCTION: HeaderName = HeaderName::from_static("x-quorate-introduction");
+/// The handshake metadata ([`Owner::introduction`](crate::Owner::introduction)) in a request with
+/// a message or a snapshot, in Base64.
+pub(crate) const HANDSHAKE_METADATA: HeaderName = HeaderName::from_static("x-quorate-introduction");
 
 /// The version that is assumed for a member that sends none, as releases before 2.1 do.
 const DEFAULT_VERSION: Version = Version::new(2, 0, 0);
@@ -131,18 +131,21 @@ fn version(headers: &HeaderMap, name: &HeaderName) -> Option<Version> {
 /// Checks the sender of a request as etcd does: first its version, then its cluster.
 pub(crate) fn check(
     config: &Config,
-    mismatches: &Mismatches,
+    mismatch_log_limiter: &MismatchLogLimiter,
     headers: &HeaderMap,
 ) -> Result<(), Incompatible> {
-    let local = Version::parse(&config.version).unwrap_or_default();
-    let server = version(headers, &SERVER_VERSION);
-    let minimum = version(headers, &MIN_CLUSTER_VERSION);
-    let too_low = server.is_none_or(|server| server.cluster() < Version::CLUSTER_MIN);
-    let too_high = minimum.is_none_or(|minimum| minimum.cluster() > local.cluster());
-    if too_low || too_high {
+    let local_version = Version::parse(&config.version).unwrap_or_default();
+    let remote_version = version(headers, &SERVER_VERSION);
+    let remote_min_version = version(headers, &MIN_CLUSTER_VERSION);
+    let is_remote_too_old =
+        remote_version.is_none_or(|remote_version| remote_version.cluster() < Version::CLUSTER_MIN);
+    let is_local_too_old = remote_min_version
+        .is_none_or(|remote_min_version| remote_min_version.cluster() > local_version.cluster());
+    if is_remote_too_old || is_local_too_old {
         let remote = text(headers, &SERVER_FROM);
-        let server_version = server.map_or_else(String::new, |server| server.to_string());
-        let side = if too_low { "remote" } else { "local" };
+        let server_version =
+            remote_version.map_or_else(String::new, |remote_version| remote_version.to_string());
+        let side = if is_remote_too_old { "remote" } else { "local" };
         warn!(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),
@@ -159,19 +162,19 @@ pub(crate) fn check(
         );
         return Err(Incompatible::Version);
     }
-    let cluster = text(headers, &CLUSTER_ID);
-    if cluster == hex(config.cluster_id) {
+    let remote_cluster_id = text(headers, &CLUSTER_ID);
+    if remote_cluster_id == hex(config.cluster_id) {
         return Ok(());
     }
     let mismatch = Mismatch::Request { sender: parse_id(text(headers, &SERVER_FROM)) };
-    if mismatches.claim_log_line(mismatch, Instant::now()) {
+    if mismatch_log_limiter.try_acquire(mismatch, Instant::now()) {
         warn!(
             "local-member-id" = hex(config.id),
             "local-member-cluster-id" = hex(config.cluster_id),
             "local-member-server-version" = config.version,
             "remote-peer-server-name" = text(headers, &SERVER_FROM),
             "remote-peer-server-version" = text(headers, &SERVER_VERSION),
-            "remote-peer-cluster-id" = cluster,
+            "remote-peer-cluster-id" = remote_cluster_id,
             "remote-peer-urls" = text(headers, &PEER_URLS),
             "request cluster ID mismatch"
         );

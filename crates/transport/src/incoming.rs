@@ -44,7 +44,7 @@ pub(crate) struct ReadTimeouts {
 pub(crate) struct InBody<'a> {
     body: &'a mut Incoming,
     idle_timeout: Duration,
-    meter: Meter,
+    meter: ThroughputMeter,
 }
 
 impl<'a> InBody<'a> {
@@ -52,7 +52,7 @@ impl<'a> InBody<'a> {
         Self {
             body,
             idle_timeout: timeouts.idle_timeout,
-            meter: Meter::new(timeouts.min_throughput),
+            meter: ThroughputMeter::new(timeouts.min_throughput),
         }
     }
 
@@ -61,7 +61,7 @@ impl<'a> InBody<'a> {
         let started_at = Instant::now();
         let chunk = with_timeout(self.idle_timeout, next_chunk(self.body)).await?;
         if let Some(chunk) = &chunk {
-            self.meter.count(chunk.len(), started_at.elapsed())?;
+            self.meter.record_chunk(chunk.len(), started_at.elapsed())?;
         }
         Ok(chunk)
     }
@@ -70,27 +70,27 @@ impl<'a> InBody<'a> {
 /// Checks that a body arrives fast enough. Only time spent waiting for the peer counts, not the
 /// time to process a chunk.
 #[derive(Debug)]
-pub(crate) struct Meter {
-    min: MinThroughput,
+pub(crate) struct ThroughputMeter {
+    min_throughput: MinThroughput,
     bytes: usize,
-    waited: Duration,
+    wait_time: Duration,
 }
 
-impl Meter {
-    pub(crate) const fn new(min: MinThroughput) -> Self {
-        Self { min, bytes: 0, waited: Duration::ZERO }
+impl ThroughputMeter {
+    pub(crate) const fn new(min_throughput: MinThroughput) -> Self {
+        Self { min_throughput, bytes: 0, wait_time: Duration::ZERO }
     }
 
-    pub(crate) fn count(&mut self, bytes: usize, waited: Duration) -> io::Result<()> {
+    pub(crate) fn record_chunk(&mut self, bytes: usize, waited: Duration) -> io::Result<()> {
         self.bytes = self.bytes.saturating_add(bytes);
-        self.waited = self.waited.saturating_add(waited);
-        if self.waited < self.min.window {
+        self.wait_time = self.wait_time.saturating_add(waited);
+        if self.wait_time < self.min_throughput.window {
             return Ok(());
         }
-        if self.bytes < self.min.bytes {
+        if self.bytes < self.min_throughput.bytes {
             return Err(io::Error::new(io::ErrorKind::TimedOut, "the body comes too slowly"));
         }
-        *self = Self::new(self.min);
+        *self = Self::new(self.min_throughput);
         Ok(())
     }
 }
@@ -153,8 +153,8 @@ mod tests {
     fn a_body_that_arrives_at_one_byte_a_second_times_out() {
         let second = Duration::from_secs(1);
         let last_second = |bytes_a_second: usize| {
-            let mut meter = Meter::new(MinThroughput::default());
-            (1..=300).find(|_| meter.count(bytes_a_second, second).is_err())
+            let mut meter = ThroughputMeter::new(MinThroughput::default());
+            (1..=300).find(|_| meter.record_chunk(bytes_a_second, second).is_err())
         };
         let enough = MinThroughput::default().bytes / 60 + 1;
         assert_eq!(last_second(1), Some(60));
@@ -165,11 +165,12 @@ mod tests {
 
     #[test]
     fn each_window_counts_for_itself() {
-        let mut meter = Meter::new(MinThroughput { bytes: 10, window: Duration::from_secs(2) });
+        let mut meter =
+            ThroughputMeter::new(MinThroughput { bytes: 10, window: Duration::from_secs(2) });
         let second = Duration::from_secs(1);
         // Fast data in one window does not make up for slow data in the next.
-        assert!(meter.count(1000, 3 * second).is_ok());
-        assert!(meter.count(1, second).is_ok());
-        assert!(meter.count(1, second).is_err());
+        assert!(meter.record_chunk(1000, 3 * second).is_ok());
+        assert!(meter.record_chunk(1, second).is_ok());
+        assert!(meter.record_chunk(1, second).is_err());
     }
 }

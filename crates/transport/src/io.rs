@@ -38,7 +38,11 @@ impl WriteTimeoutIo {
     }
 
     /// Fails a write that has been pending for too long.
-    fn guard<T>(&mut self, cx: &mut Context<'_>, poll: Poll<io::Result<T>>) -> Poll<io::Result<T>> {
+    fn apply_write_timeout<T>(
+        &mut self,
+        cx: &mut Context<'_>,
+        poll: Poll<io::Result<T>>,
+    ) -> Poll<io::Result<T>> {
         if poll.is_ready() {
             self.write_deadline = None;
             return poll;
@@ -72,7 +76,7 @@ impl AsyncWrite for WriteTimeoutIo {
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.connection).poll_write(cx, bytes);
-        self.guard(cx, poll)
+        self.apply_write_timeout(cx, poll)
     }
 
     fn poll_write_vectored(
@@ -81,7 +85,7 @@ impl AsyncWrite for WriteTimeoutIo {
         buffers: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let poll = Pin::new(&mut self.connection).poll_write_vectored(cx, buffers);
-        self.guard(cx, poll)
+        self.apply_write_timeout(cx, poll)
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -90,11 +94,11 @@ impl AsyncWrite for WriteTimeoutIo {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.connection).poll_flush(cx);
-        self.guard(cx, poll)
+        self.apply_write_timeout(cx, poll)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let poll = Pin::new(&mut self.connection).poll_shutdown(cx);
-        self.guard(cx, poll)
+        self.apply_write_timeout(cx, poll)
     }
 }

@@ -98,9 +98,9 @@ impl Connections {
                 checked_out.release();
                 return Ok(LeasesPerRequest::Many);
             }
-            let single = call.read_response(response).await?;
+            let single_response = call.read_response(response).await?;
             checked_out.release();
-            on_responses(vec![read_single(&single, ids)?]);
+            on_responses(vec![parse_unbatched_response(&single_response, ids)?]);
             Ok(LeasesPerRequest::One)
         })
         .await
@@ -108,7 +108,7 @@ impl Connections {
 }
 
 /// Reads etcd's response, which is about the last of `ids`.
-fn read_single(http_response: &Answer, ids: &[i64]) -> io::Result<Renewed> {
+fn parse_unbatched_response(http_response: &Answer, ids: &[i64]) -> io::Result<Renewed> {
     let position = ids.len().saturating_sub(1);
     match http_response.status {
         404 => Ok(Renewed { position, ttl: None }),
@@ -129,19 +129,19 @@ async fn read_records(
     count: usize,
     mut on_responses: impl FnMut(Vec<Renewed>),
 ) -> io::Result<()> {
-    let mut unread = BytesMut::new();
+    let mut buffer = BytesMut::new();
     let mut bytes_left = count * RECORD_BYTES;
     while let Some(chunk) = next_chunk(&mut body).await? {
         let too_long = || io::Error::other("more answers than leases");
         bytes_left = bytes_left.checked_sub(chunk.len()).ok_or_else(too_long)?;
-        unread.extend_from_slice(&chunk);
-        let mut responses = Vec::with_capacity(unread.len() / RECORD_BYTES);
-        while unread.len() >= RECORD_BYTES {
-            let position = usize::from(unread.get_u16());
+        buffer.extend_from_slice(&chunk);
+        let mut responses = Vec::with_capacity(buffer.len() / RECORD_BYTES);
+        while buffer.len() >= RECORD_BYTES {
+            let position = usize::from(buffer.get_u16());
             if position >= count {
                 return Err(io::Error::other("the answer is about another lease"));
             }
-            match unread.get_i64() {
+            match buffer.get_i64() {
                 NOT_FOUND => responses.push(Renewed { position, ttl: None }),
                 ttl @ 0.. => responses.push(Renewed { position, ttl: Some(ttl) }),
                 _ => {}
@@ -195,10 +195,13 @@ pub(crate) async fn serve(owner: &dyn Owner, ids: Vec<i64>) -> HttpResponse {
         owner.request(Request::LeaseRenew { id, reply });
         (position, receiver)
     };
-    let mut rest = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(start).collect());
-    let first = std::future::poll_fn(|cx| rest.poll_chunk(cx)).await;
-    let body =
-        if rest.0.is_empty() { OutBody::Full(first) } else { OutBody::KeepAlives(first, rest) };
+    let mut pending = KeepAliveBody(ids.into_iter().zip(0..=u16::MAX).map(start).collect());
+    let first_chunk = std::future::poll_fn(|cx| pending.poll_chunk(cx)).await;
+    let body = if pending.0.is_empty() {
+        OutBody::Full(first_chunk)
+    } else {
+        OutBody::KeepAlives(first_chunk, pending)
+    };
     let mut response = Response::new(body);
     response.headers_mut().insert(BATCH_HEADER, BATCH_HEADER_VALUE);
     response

@@ -55,8 +55,8 @@ macro_rules! collectors {
             }
 
             /// Removes the series of the peers with the selected IDs.
-            pub(crate) fn remove_peers(&self, selects: &dyn Fn(u64) -> bool) {
-                $($(collectors!(@remove $kind, &self.$field, selects);)+)+
+            pub(crate) fn remove_peers(&self, should_remove: &dyn Fn(u64) -> bool) {
+                $($(collectors!(@remove $kind, &self.$field, should_remove);)+)+
             }
         }
     };
@@ -108,13 +108,13 @@ collectors! {
     }
 }
 
-fn remove_series<T: MetricVecBuilder>(vector: &MetricVec<T>, selects: &dyn Fn(u64) -> bool) {
+fn remove_series<T: MetricVecBuilder>(vector: &MetricVec<T>, should_remove: &dyn Fn(u64) -> bool) {
     for family in vector.collect() {
         for series in family.get_metric() {
             let labels: HashMap<&str, &str> =
                 series.get_label().iter().map(|label| (label.name(), label.value())).collect();
             let peer = ["Remote", "To", "From"].iter().find_map(|name| labels.get(name));
-            if peer.is_some_and(|id| u64::from_str_radix(id, 16).is_ok_and(selects)) {
+            if peer.is_some_and(|id| u64::from_str_radix(id, 16).is_ok_and(should_remove)) {
                 // This fails only if the series is gone already.
                 let _ = vector.remove(&labels);
             }

@@ -31,11 +31,11 @@ pub(crate) enum Mismatch {
 
 /// The mismatches that were logged lately, with the time of each.
 #[derive(Debug, Default)]
-pub(crate) struct Mismatches(Mutex<BTreeMap<Mismatch, Instant>>);
+pub(crate) struct MismatchLogLimiter(Mutex<BTreeMap<Mismatch, Instant>>);
 
-impl Mismatches {
+impl MismatchLogLimiter {
     /// Whether the caller is to log this mismatch. If so, it counts as logged from now on.
-    pub(crate) fn claim_log_line(&self, mismatch: Mismatch, now: Instant) -> bool {
+    pub(crate) fn try_acquire(&self, mismatch: Mismatch, now: Instant) -> bool {
         let mut logged = self.0.lock();
         logged.retain(|_, at| now.duration_since(*at) < REPEAT_INTERVAL);
         let is_due = logged.len() < LOGGED_MAX && !logged.contains_key(&mismatch);
@@ -108,11 +108,11 @@ mod tests {
 
     #[test]
     fn a_mismatch_is_logged_once_in_a_while_and_many_cannot_flood_the_log() {
-        let mismatches = Mismatches::default();
+        let mismatch_log_limiter = MismatchLogLimiter::default();
         let started_at = Instant::now();
         let logged = |now| {
             let senders = (0..1000).map(|id| Mismatch::Request { sender: Some(id / 2) });
-            senders.filter(|mismatch| mismatches.claim_log_line(*mismatch, now)).count()
+            senders.filter(|mismatch| mismatch_log_limiter.try_acquire(*mismatch, now)).count()
         };
         assert_eq!(logged(started_at), LOGGED_MAX);
         assert_eq!(logged(started_at + REPEAT_INTERVAL / 2), 0);

@@ -38,7 +38,7 @@ impl Call {
     }
 }
 
-/// A request that was declined, as its headers describe it.
+/// A request that was rejected with the status 503, as its headers describe it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Declined {
@@ -73,7 +73,10 @@ pub async fn decline_or_donate(
         let id = |name| headers::parse_id(headers::text(request.headers(), &name));
         declined.get_or_init(|| Declined {
             peer_urls: headers::peer_urls(request.headers()),
-            ids: id(SERVER_FROM).zip(id(RAFT_TO)),
+            ids: match (id(SERVER_FROM), id(RAFT_TO)) {
+                (Some(from), Some(to)) => Some((from, to)),
+                _ => None,
+            },
         });
         let (head, mut body) = request.into_parts();
         let donor = if head.uri.path() == PeerPage::Rows.path() { donor.clone() } else { None };

@@ -20,23 +20,23 @@ use crate::shared::Shared;
 use crate::status::{Failure, Status};
 use crate::stream_reader::Reader;
 use crate::stream_writer::{SendOutcome, StreamType, Writer};
-use crate::url::{PeerUrl, Picker};
+use crate::url::{PeerUrl, UrlPicker};
 
 /// Another member of the cluster.
 #[derive(Debug)]
 pub(crate) struct Peer {
     pub(crate) id: u64,
-    pub(crate) picker: Arc<Picker>,
+    pub(crate) url_picker: Arc<UrlPicker>,
     pub(crate) status: Arc<Status>,
     shared: Arc<Shared>,
-    appends: Writer,
-    messages: Writer,
+    append_writer: Writer,
+    message_writer: Writer,
     /// `None` once stopped.
     pipeline: Mutex<Option<mpsc::Sender<Message>>>,
     tasks: Mutex<Vec<AbortHandle>>,
     /// The tasks that probe the peer's URLs; they are restarted when the URLs change.
-    probes: Mutex<Vec<AbortHandle>>,
-    port: Mutex<PortState>,
+    probe_tasks: Mutex<Vec<AbortHandle>>,
+    port_state: Mutex<PortState>,
 }
 
 /// The observed state of the peer's port since [`Event::Gone`] was last reported.
@@ -52,25 +52,25 @@ enum PortState {
 impl Peer {
     pub(crate) fn start(shared: &Arc<Shared>, id: u64, urls: Vec<PeerUrl>) -> Arc<Self> {
         info!("remote-peer-id" = hex(id), "starting remote peer");
-        let picker = Arc::new(Picker::new(urls));
+        let url_picker = Arc::new(UrlPicker::new(urls));
         let status = Arc::new(Status::new(shared.config.id, id, shared.metrics.clone()));
         let pipeline = Pipeline {
             shared: Arc::clone(shared),
             to: id,
-            picker: Arc::clone(&picker),
+            url_picker: Arc::clone(&url_picker),
             status: Arc::clone(&status),
         };
         let peer = Arc::new(Self {
             id,
-            picker,
+            url_picker,
             status,
             shared: Arc::clone(shared),
-            appends: Writer::default(),
-            messages: Writer::default(),
+            append_writer: Writer::default(),
+            message_writer: Writer::default(),
             pipeline: Mutex::new(Some(pipeline.start())),
             tasks: Mutex::default(),
-            probes: Mutex::default(),
-            port: Mutex::new(PortState::Unknown),
+            probe_tasks: Mutex::default(),
+            port_state: Mutex::new(PortState::Unknown),
         });
         for stream in [StreamType::Append, StreamType::Message] {
             info!(
@@ -82,20 +82,20 @@ impl Peer {
             let reader = Reader::new(Arc::clone(&peer), stream);
             peer.tasks.lock().push(shared.handle.spawn(reader.run()).abort_handle());
         }
-        peer.probe();
+        peer.restart_probes();
         info!("remote-peer-id" = hex(id), "started remote peer");
         peer
     }
 
-    fn probe(&self) {
-        let mut probes = self.probes.lock();
+    fn restart_probes(&self) {
+        let mut probes = self.probe_tasks.lock();
         probes.drain(..).for_each(|probe| probe.abort());
-        *probes = probe::start(&self.shared, self.id, &self.picker.all());
+        *probes = probe::start(&self.shared, self.id, &self.url_picker.all());
     }
 
     pub(crate) fn update(&self, urls: Vec<PeerUrl>) {
-        self.picker.update(urls);
-        self.probe();
+        self.url_picker.update(urls);
+        self.restart_probes();
     }
 
     pub(crate) fn stop(&self) {
@@ -103,7 +103,7 @@ impl Peer {
         self.tasks
             .lock()
             .drain(..)
-            .chain(self.probes.lock().drain(..))
+            .chain(self.probe_tasks.lock().drain(..))
             .for_each(|task| task.abort());
         let local = hex(self.local_id());
         let remote = hex(self.id);
@@ -128,7 +128,7 @@ impl Peer {
             "remote-peer-id" = remote,
             "stopped HTTP pipelining with remote peer"
         );
-        self.status.forget();
+        self.status.on_peer_stopped();
         info!("remote-peer-id" = hex(self.id), "stopped remote peer");
     }
 
@@ -157,13 +157,14 @@ impl Peer {
 
     pub(crate) const fn writer(&self, stream: StreamType) -> &Writer {
         match stream {
-            StreamType::Append => &self.appends,
-            StreamType::Message => &self.messages,
+            StreamType::Append => &self.append_writer,
+            StreamType::Message => &self.message_writer,
         }
     }
 
     pub(crate) fn open_streams(&self) -> usize {
-        usize::from(self.appends.is_attached()) + usize::from(self.messages.is_attached())
+        usize::from(self.append_writer.is_attached())
+            + usize::from(self.message_writer.is_attached())
     }
 
     /// Queues a message for a stream or for the pipeline. If the queue is full, the message is
@@ -171,23 +172,23 @@ impl Peer {
     pub(crate) fn send(&self, message: Message) {
         let msg_type = message.msg_type;
         let from = message.from;
-        let mut name = "pipeline";
+        let mut channel_name = "pipeline";
         let mut outcome = SendOutcome::NotAttached(message);
         // A snapshot would delay the messages after it in a stream.
         if msg_type != MessageType::Snap {
             if msg_type == MessageType::App
                 && let SendOutcome::NotAttached(message) = outcome
             {
-                name = "streamMsgAppV2";
-                outcome = self.appends.send(message);
+                channel_name = "streamMsgAppV2";
+                outcome = self.append_writer.send(message);
             }
             if let SendOutcome::NotAttached(message) = outcome {
-                name = "streamMsg";
-                outcome = self.messages.send(message);
+                channel_name = "streamMsg";
+                outcome = self.message_writer.send(message);
             }
         }
         if let SendOutcome::NotAttached(message) = outcome {
-            name = "pipeline";
+            channel_name = "pipeline";
             let pipeline = self.pipeline.lock();
             let Some(pipeline) = &*pipeline else { return };
             outcome = match pipeline.try_send(message) {
@@ -209,7 +210,7 @@ impl Peer {
             "local-member-id" = hex(self.local_id()),
             from = hex(from),
             "remote-peer-id" = to,
-            "remote-peer-name" = name,
+            "remote-peer-name" = channel_name,
             "remote-peer-active" = self.status.is_active(),
             "dropped internal Raft message since sending buffer is full"
         );
@@ -218,8 +219,8 @@ impl Peer {
 
     /// Writes the messages that were queued for the streams.
     pub(crate) fn flush(&self) {
-        self.appends.flush(&self.shared);
-        self.messages.flush(&self.shared);
+        self.append_writer.flush(&self.shared);
+        self.message_writer.flush(&self.shared);
     }
 
     pub(crate) fn deactivate(&self, failure: Failure, reason: &dyn Display) {
@@ -228,12 +229,12 @@ impl Peer {
 
     /// Records that a stream from the peer was opened.
     pub(crate) fn on_stream_opened(&self) {
-        *self.port.lock() = PortState::Open;
+        *self.port_state.lock() = PortState::Open;
     }
 
     /// Handles a connection that could not be opened.
     pub(crate) fn on_dial_failed(&self, err: &io::Error) {
-        let mut port = self.port.lock();
+        let mut port = self.port_state.lock();
         if *port != PortState::Unknown {
             let is_refused = err.kind() == io::ErrorKind::ConnectionRefused;
             *port = if is_refused { PortState::Closed } else { PortState::Open };
@@ -246,10 +247,10 @@ impl Peer {
     /// peer must also have closed the streams that it has requested from this member. Either can be
     /// noticed first.
     pub(crate) fn report_if_gone(&self) {
-        if self.appends.has_reader() || self.messages.has_reader() {
+        if self.append_writer.has_reader() || self.message_writer.has_reader() {
             return;
         }
-        let mut port = self.port.lock();
+        let mut port = self.port_state.lock();
         if *port == PortState::Closed {
             *port = PortState::Unknown;
             drop(port);
@@ -273,7 +274,7 @@ impl Remote {
         let pipeline = Pipeline {
             shared: Arc::clone(shared),
             to: id,
-            picker: Arc::new(Picker::new(urls)),
+            url_picker: Arc::new(UrlPicker::new(urls)),
             status: Arc::clone(&status),
         };
         Self { id, status, pipeline: pipeline.start() }

@@ -22,7 +22,7 @@ use crate::incoming::read_response;
 use crate::mismatch::Mismatch;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};
-use crate::url::{PeerUrl, Picker};
+use crate::url::{PeerUrl, UrlPicker};
 
 /// How many requests to one peer can be in flight at a time.
 const CONNECTIONS: usize = 4;
@@ -60,7 +60,7 @@ impl From<SendError> for PostError {
 pub(crate) struct Pipeline {
     pub(crate) shared: Arc<Shared>,
     pub(crate) to: u64,
-    pub(crate) picker: Arc<Picker>,
+    pub(crate) url_picker: Arc<UrlPicker>,
     pub(crate) status: Arc<Status>,
 }
 
@@ -115,7 +115,7 @@ impl Pipeline {
         connection: &mut Option<ClientConnection>,
         body: Bytes,
     ) -> Result<(), PostError> {
-        let url = self.picker.pick();
+        let url = self.url_picker.pick();
         let mut result = self.try_post(connection, &url, body.clone()).await;
         if matches!(result, Err(PostError::Unsent(_))) {
             // The peer closes idle connections, and may have done so just now. Only a request that
@@ -124,7 +124,7 @@ impl Pipeline {
             result = self.try_post(connection, &url, body).await;
         }
         if let Err(err) = &result {
-            self.picker.unreachable(&url);
+            self.url_picker.unreachable(&url);
             if matches!(err, PostError::Rejected(RejectedByPeer::Removed)) {
                 self.shared.report(Event::Removed);
             }
@@ -142,15 +142,24 @@ impl Pipeline {
         let request =
             post_request(&self.shared, "/raft", "application/protobuf", OutBody::full(body))?;
         let opened = match connection.take().filter(ClientConnection::is_usable) {
-            Some(open) => open,
+            Some(open_connection) => open_connection,
             None => ClientConnection::open_for_raft(url, config).await?,
         };
-        let open = connection.insert(opened);
+        let open_connection = connection.insert(opened);
         let response =
-            with_timeout(POST_TIMEOUT, async { Ok(open.try_send(request).await) }).await??;
+            with_timeout(POST_TIMEOUT, async { Ok(open_connection.try_send(request).await) })
+                .await??;
         let (head, mut body) = response.into_parts();
-        let text = read_response(&mut body, config).await?;
-        check_response(&self.shared, self.to, url, "/raft", head.status, &head.headers, &text)
+        let response_body = read_response(&mut body, config).await?;
+        check_response(
+            &self.shared,
+            self.to,
+            url,
+            "/raft",
+            head.status,
+            &head.headers,
+            &response_body,
+        )
     }
 }
 
@@ -166,10 +175,11 @@ pub(crate) fn post_request(
     *request.uri_mut() = path.parse().map_err(io::Error::other)?;
     request.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static(content_type));
     headers::identify(&shared.config, request.headers_mut());
-    let introduction = shared.owner.introduction();
-    if !introduction.is_empty() {
-        let text = HeaderValue::try_from(BASE64.encode(&introduction)).map_err(io::Error::other)?;
-        request.headers_mut().insert(headers::INTRODUCTION, text);
+    let handshake_metadata = shared.owner.introduction();
+    if !handshake_metadata.is_empty() {
+        let text =
+            HeaderValue::try_from(BASE64.encode(&handshake_metadata)).map_err(io::Error::other)?;
+        request.headers_mut().insert(headers::HANDSHAKE_METADATA, text);
     }
     Ok(request)
 }
@@ -182,17 +192,17 @@ pub(crate) fn check_response(
     path: &str,
     status: StatusCode,
     response_headers: &HeaderMap,
-    text: &[u8],
+    response_body: &[u8],
 ) -> Result<(), PostError> {
     match status {
         StatusCode::NO_CONTENT => Ok(()),
         // DIFF(etcd): etcd takes any 403 as a sign that it was removed, even one from a wrong
         // address.
-        StatusCode::FORBIDDEN if contains(text, b"removed member") => {
+        StatusCode::FORBIDDEN if contains(response_body, b"removed member") => {
             Err(RejectedByPeer::Removed.into())
         }
         StatusCode::PRECONDITION_FAILED => {
-            let rejection = RejectedByPeer::from_precondition(text);
+            let rejection = RejectedByPeer::from_precondition(response_body);
             let cluster = headers::text(response_headers, &headers::CLUSTER_ID);
             let mismatch = Mismatch::Post { cluster: headers::parse_id(cluster) };
             match rejection {
@@ -200,7 +210,7 @@ pub(crate) fn check_response(
                     error!("remote-peer-id" = hex(to), "request sent was ignored by peer");
                 }
                 RejectedByPeer::ClusterIdMismatch
-                    if shared.mismatches.claim_log_line(mismatch, Instant::now()) =>
+                    if shared.mismatch_log_limiter.try_acquire(mismatch, Instant::now()) =>
                 {
                     error!(
                         "remote-peer-id" = hex(to),

@@ -41,10 +41,10 @@ impl Health {
     /// Records a successful probe. The round-trip time is smoothed as in TCP: a new value has a
     /// weight of one eighth.
     fn record(&mut self, rtt: Duration, remote_time: Timestamp, local_time: Timestamp) {
-        let last = if self.smoothed_rtt.is_zero() { rtt } else { self.smoothed_rtt };
-        self.smoothed_rtt = (last * 7 + rtt) / 8;
-        let one_way = (self.smoothed_rtt / 2).as_nanos() as i128;
-        self.clock_drift = local_time.as_nanosecond() - remote_time.as_nanosecond() - one_way;
+        let previous_rtt = if self.smoothed_rtt.is_zero() { rtt } else { self.smoothed_rtt };
+        self.smoothed_rtt = (previous_rtt * 7 + rtt) / 8;
+        let one_way_delay = (self.smoothed_rtt / 2).as_nanos() as i128;
+        self.clock_drift = local_time.as_nanosecond() - remote_time.as_nanosecond() - one_way_delay;
         self.is_healthy = true;
         self.error.clear();
     }
@@ -79,7 +79,7 @@ async fn probe(shared: Arc<Shared>, urls: Vec<PeerUrl>, health: Arc<Mutex<Health
     let mut url_index = 0;
     let mut started_at = Instant::now();
     loop {
-        sleep_until(shared.probes.after(started_at)).await;
+        sleep_until(shared.probe_schedule.after(started_at)).await;
         started_at = Instant::now();
         match send_probe(&connections, &urls[url_index], shared.config.read_timeout).await {
             Ok(remote_time) => {
@@ -145,7 +145,7 @@ async fn monitor(
         let health = health.lock();
         if !health.is_healthy {
             // There is no error yet if the first probe has not ended.
-            let error = Some(health.error.as_str()).filter(|error| !error.is_empty());
+            let error = if health.error.is_empty() { None } else { Some(health.error.as_str()) };
             warn!(
                 "round-tripper-name" = round_tripper,
                 "remote-peer-id" = hex(id),

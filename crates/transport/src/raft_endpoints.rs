@@ -21,30 +21,36 @@ use crate::hex;
 use crate::incoming::read_body;
 use crate::peer::Peer;
 use crate::response::{
-    EarlyResponse, HttpResponse, early, error, no_content, with_cluster_id, wrong_method,
+    ErrorResponse, HttpResponse, boxed_error, error, no_content, with_cluster_id, wrong_method,
 };
 use crate::shared::{MessageOutcome, Shared};
 use crate::snapshot::receive;
 use crate::snapshot::resume::{self, Transfer, TransferState};
 use crate::stream_writer::{StreamRequest, StreamType};
 
-/// Checks the version, the cluster and the introduction of the sender. Remembers the URLs of a
-/// sender that is not known yet. Returns the introduction.
-fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, EarlyResponse> {
-    headers::check(&shared.config, &shared.mismatches, headers)
-        .map_err(|reason| early(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
+/// Checks the version, the cluster and the handshake metadata of the sender. Records the URLs of a
+/// sender that is not known yet. Returns the handshake metadata.
+fn check(shared: &Arc<Shared>, headers: &HeaderMap) -> Result<Vec<u8>, ErrorResponse> {
+    headers::check(&shared.config, &shared.mismatch_log_limiter, headers)
+        .map_err(|reason| boxed_error(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
     let Some(id) = headers::parse_id(headers::text(headers, &headers::SERVER_FROM)) else {
         return Ok(Vec::new());
     };
-    let introduction = BASE64.decode(headers::text(headers, &headers::INTRODUCTION).as_bytes());
-    let Some(introduction) = introduction.ok().filter(|metadata| shared.admits(id, metadata))
-    else {
-        return Err(early(StatusCode::CONFLICT, "the two members have different histories"));
+    let handshake_metadata =
+        BASE64.decode(headers::text(headers, &headers::HANDSHAKE_METADATA).as_bytes());
+    let handshake_metadata = match handshake_metadata {
+        Ok(metadata) if shared.admits(id, &metadata) => metadata,
+        _ => {
+            return Err(boxed_error(
+                StatusCode::CONFLICT,
+                "the two members have different histories",
+            ));
+        }
     };
     if let Some(urls) = headers::peer_urls(headers) {
         shared.add_remote(id, &urls);
     }
-    Ok(introduction)
+    Ok(handshake_metadata)
 }
 
 /// `/raft`: a message that was sent through the pipeline.
@@ -77,14 +83,14 @@ pub(crate) async fn message(
     shared.metrics.peer_received_bytes_total.with_label_values(&[&label]).inc_by(len);
     match shared.deliver(message) {
         MessageOutcome::Delivered => no_content(),
-        MessageOutcome::Rejected(reason) => not_processed(shared, &reason.to_string()),
-        MessageOutcome::Full => not_processed(shared, "receiving buffer is full"),
+        MessageOutcome::Rejected(reason) => processing_error(shared, &reason.to_string()),
+        MessageOutcome::Full => processing_error(shared, "receiving buffer is full"),
     }
 }
 
 /// etcd intends to return 403 if the sender was removed or the message is for another member, but
 /// it returns 500 then too.
-fn not_processed(shared: &Shared, reason: &str) -> HttpResponse {
+fn processing_error(shared: &Shared, reason: &str) -> HttpResponse {
     warn!(
         "local-member-id" = hex(shared.config.id),
         error = reason,
@@ -105,7 +111,7 @@ pub(crate) async fn snapshot(
     body: Incoming,
 ) -> HttpResponse {
     match check(shared, headers) {
-        Ok(introduction) => shared.owner.expect_snapshot(&introduction),
+        Ok(handshake_metadata) => shared.owner.expect_snapshot(&handshake_metadata),
         Err(response) => {
             count_unknown_snapshot(shared);
             return *response;
@@ -122,10 +128,11 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Http
     if let Err(response) = check(shared, headers) {
         return *response;
     }
-    let transfer = Transfer::from_headers(headers);
-    match transfer
-        .map_or(TransferState::Unknown, |transfer| shared.latest_transfer.state_of(transfer))
-    {
+    let state = match Transfer::from_headers(headers) {
+        Some(transfer) => shared.latest_transfer.state_of(transfer),
+        None => TransferState::Unknown,
+    };
+    match state {
         TransferState::Unknown => error(StatusCode::NOT_FOUND, "unknown transfer"),
         TransferState::Busy => error(StatusCode::CONFLICT, "the previous connection is still open"),
         TransferState::At(offset) => {
@@ -140,8 +147,8 @@ pub(crate) fn snapshot_offset(shared: &Arc<Shared>, headers: &HeaderMap) -> Http
 pub(crate) fn stream(
     shared: &Arc<Shared>,
     request: &Parts,
-    rest: &str,
-) -> Result<StreamRequest, EarlyResponse> {
+    path_suffix: &str,
+) -> Result<StreamRequest, ErrorResponse> {
     if request.method != Method::GET {
         return Err(Box::new(wrong_method(Some("GET"))));
     }
@@ -151,7 +158,7 @@ pub(crate) fn stream(
         }
         with_cluster_id(shared, response)
     };
-    let (peer, stream) = find_stream(shared, &request.headers, rest)
+    let (peer, stream) = find_stream(shared, &request.headers, path_suffix)
         .map_err(|response| Box::new(with_identity(*response)))?;
     let mut response = with_identity(Response::new(OutBody::empty()));
     let response_headers = response.headers_mut();
@@ -178,26 +185,26 @@ pub(crate) fn stream(
 fn find_stream(
     shared: &Arc<Shared>,
     headers: &HeaderMap,
-    rest: &str,
-) -> Result<(Arc<Peer>, StreamType), EarlyResponse> {
+    path_suffix: &str,
+) -> Result<(Arc<Peer>, StreamType), ErrorResponse> {
     let local = hex(shared.config.id);
-    headers::check(&shared.config, &shared.mismatches, headers)
-        .map_err(|reason| early(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
-    let (stream, from) = match rest.split_once('/') {
+    headers::check(&shared.config, &shared.mismatch_log_limiter, headers)
+        .map_err(|reason| boxed_error(StatusCode::PRECONDITION_FAILED, &reason.to_string()))?;
+    let (stream, from) = match path_suffix.split_once('/') {
         Some(("msgapp", from)) if !from.contains('/') => (StreamType::Append, from),
         Some(("message", from)) if !from.contains('/') => (StreamType::Message, from),
         _ => {
             debug!(
                 "local-member-id" = local,
-                path = rest,
+                path = path_suffix,
                 "ignored unexpected streaming request path"
             );
-            return Err(early(StatusCode::NOT_FOUND, "invalid path"));
+            return Err(boxed_error(StatusCode::NOT_FOUND, "invalid path"));
         }
     };
     let Some(id) = headers::parse_id(from) else {
         warn!("local-member-id" = local, path = from, "failed to parse path into ID");
-        return Err(early(StatusCode::NOT_FOUND, "invalid from"));
+        return Err(boxed_error(StatusCode::NOT_FOUND, "invalid from"));
     };
     if shared.is_removed(id) {
         warn!(
@@ -206,7 +213,7 @@ fn find_stream(
             "remote-peer-id-from" = hex(id),
             "rejected stream from remote peer because it was removed"
         );
-        return Err(early(StatusCode::GONE, "removed member"));
+        return Err(boxed_error(StatusCode::GONE, "removed member"));
     }
     let Some(peer) = shared.peer(id) else {
         // The member may have been added by an entry that this one has not applied yet.
@@ -220,7 +227,7 @@ fn find_stream(
             "cluster-id" = hex(shared.config.cluster_id),
             "failed to find remote peer in cluster"
         );
-        return Err(early(StatusCode::NOT_FOUND, "error sender not found"));
+        return Err(boxed_error(StatusCode::NOT_FOUND, "error sender not found"));
     };
     let to = headers::text(headers, &headers::RAFT_TO);
     if to != local {
@@ -232,7 +239,7 @@ fn find_stream(
             "cluster-id" = hex(shared.config.cluster_id),
             "ignored streaming request; ID mismatch"
         );
-        return Err(early(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
+        return Err(boxed_error(StatusCode::PRECONDITION_FAILED, "to field mismatch"));
     }
     Ok((peer, stream))
 }

@@ -19,20 +19,20 @@ use crate::client::{ClientConnection, with_timeout};
 use crate::codec::MESSAGE_BYTES_MAX;
 use crate::headers::{self, CLUSTER_ID, CLUSTER_ID_MISMATCH};
 use crate::incoming::{InBody, ReadTimeouts, read_body};
-use crate::response::{EarlyResponse, HttpResponse, content, early, error, wrong_method};
+use crate::response::{ErrorResponse, HttpResponse, boxed_error, content, error, wrong_method};
 use crate::snapshot::{CHUNK_BYTES, CHUNKS_MAX};
 use crate::{Call, DEFAULT_IO_TIMEOUT, MinThroughput, PeerUrl, SnapshotDb, hex};
 
-const BINARY: &str = "application/octet-stream";
-const REVISION: HeaderName = HeaderName::from_static("x-quorate-revision");
-const BYTES: HeaderName = HeaderName::from_static("x-quorate-bytes");
+const OCTET_STREAM: &str = "application/octet-stream";
+const REVISION_HEADER: HeaderName = HeaderName::from_static("x-quorate-revision");
+const SIZE_HEADER: HeaderName = HeaderName::from_static("x-quorate-bytes");
 /// A request contains two database keys.
 const REQUEST_BYTES_MAX: usize = 128 << 10;
 /// How long a database download may stall. The sender verifies the database pages as it sends them.
-const STALL_MAX: Duration = Duration::from_secs(30);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The data that a member serves to repair corrupted members. The methods are called on a thread
-/// that may block.
+/// A repair source: the data that a member serves to repair corrupted members. The methods are
+/// called on a thread that may block.
 pub trait Donor: Send + Sync + 'static {
     /// The ID of its cluster.
     fn cluster_id(&self) -> u64;
@@ -52,13 +52,18 @@ impl Call {
     #[must_use]
     pub fn rows(url: PeerUrl, cluster_id: u64, request: Bytes, timeout: Duration) -> Self {
         Self {
-            content: Some((BINARY, request)),
+            content: Some((OCTET_STREAM, request)),
             answer_bytes_max: MESSAGE_BYTES_MAX as usize,
-            ..Self::to_donor(url, PeerPage::Rows, cluster_id, timeout)
+            ..Self::to_repair_source(url, PeerPage::Rows, cluster_id, timeout)
         }
     }
 
-    fn to_donor(url: PeerUrl, endpoint: PeerPage, cluster_id: u64, timeout: Duration) -> Self {
+    fn to_repair_source(
+        url: PeerUrl,
+        endpoint: PeerPage,
+        cluster_id: u64,
+        timeout: Duration,
+    ) -> Self {
         let id = HeaderValue::try_from(hex(cluster_id)).expect("an id is ASCII");
         let headers = vec![(CLUSTER_ID, id)];
         Self { method: Method::POST, headers, ..Self::get(url, endpoint.path(), timeout) }
@@ -89,10 +94,11 @@ impl Download {
         timeout: Duration,
     ) -> io::Result<Self> {
         let mut connection = ClientConnection::open(&url, tls, timeout, timeout).await?;
-        let request = Call::to_donor(url, PeerPage::Database, cluster_id, timeout).request()?;
+        let request =
+            Call::to_repair_source(url, PeerPage::Database, cluster_id, timeout).request()?;
         let (head, body) = with_timeout(timeout, connection.send(request)).await?.into_parts();
-        let revision = headers::text(&head.headers, &REVISION).parse().ok();
-        let bytes = headers::text(&head.headers, &BYTES).parse().ok();
+        let revision = headers::text(&head.headers, &REVISION_HEADER).parse().ok();
+        let bytes = headers::text(&head.headers, &SIZE_HEADER).parse().ok();
         match (revision, bytes) {
             (Some(revision), Some(bytes)) => {
                 Ok(Self { revision, bytes, body, _connection: connection })
@@ -109,7 +115,7 @@ impl Download {
         mut self,
         mut write: impl FnMut(&[u8], u64) -> io::Result<()>,
     ) -> io::Result<()> {
-        let mut body = InBody::new(&mut self.body, timeouts(STALL_MAX));
+        let mut body = InBody::new(&mut self.body, timeouts(DOWNLOAD_IDLE_TIMEOUT));
         let mut offset = 0;
         while let Some(chunk) = body.next().await?
             && chunk.len() as u64 <= self.bytes - offset
@@ -130,43 +136,50 @@ fn timeouts(idle: Duration) -> ReadTimeouts {
 
 /// Handles a request for [`PeerPage::Rows`] or [`PeerPage::Database`].
 pub(crate) async fn serve(
-    donor: Option<Arc<dyn Donor>>,
+    source: Option<Arc<dyn Donor>>,
     endpoint: PeerPage,
     method: &Method,
     headers: &HeaderMap,
     body: &mut Incoming,
 ) -> HttpResponse {
-    let Some(donor) = donor else { return error(StatusCode::NOT_FOUND, "404 page not found") };
+    let Some(source) = source else { return error(StatusCode::NOT_FOUND, "404 page not found") };
     if method != Method::POST {
         return wrong_method(Some("POST"));
     }
-    if headers::text(headers, &CLUSTER_ID) != hex(donor.cluster_id()) {
+    if headers::text(headers, &CLUSTER_ID) != hex(source.cluster_id()) {
         return error(StatusCode::PRECONDITION_FAILED, CLUSTER_ID_MISMATCH);
     }
     let result = match endpoint {
-        PeerPage::Rows => rows(donor, body).await,
-        _ => database(donor).await,
+        PeerPage::Rows => serve_key_values(source, body).await,
+        _ => serve_database(source).await,
     };
-    result.unwrap_or_else(|early| *early)
+    result.unwrap_or_else(|response| *response)
 }
 
-fn unavailable() -> EarlyResponse {
-    early(StatusCode::SERVICE_UNAVAILABLE, "this member has no sound data to give")
+fn unavailable() -> ErrorResponse {
+    boxed_error(StatusCode::SERVICE_UNAVAILABLE, "this member has no sound data to give")
 }
 
-async fn rows(donor: Arc<dyn Donor>, body: &mut Incoming) -> Result<HttpResponse, EarlyResponse> {
+async fn serve_key_values(
+    source: Arc<dyn Donor>,
+    body: &mut Incoming,
+) -> Result<HttpResponse, ErrorResponse> {
     let request = read_body(body, REQUEST_BYTES_MAX, timeouts(DEFAULT_IO_TIMEOUT)).await;
-    let request = request.map_err(|_| early(StatusCode::BAD_REQUEST, "error reading body"))?;
-    let rows = spawn_blocking(move || donor.rows(&request)).await.map_err(|_| unavailable())?;
-    Ok(content(HeaderValue::from_static(BINARY), rows))
+    let request =
+        request.map_err(|_| boxed_error(StatusCode::BAD_REQUEST, "error reading body"))?;
+    let key_values =
+        spawn_blocking(move || source.rows(&request)).await.map_err(|_| unavailable())?;
+    Ok(content(HeaderValue::from_static(OCTET_STREAM), key_values))
 }
 
-async fn database(donor: Arc<dyn Donor>) -> Result<HttpResponse, EarlyResponse> {
-    let offered = spawn_blocking(move || donor.database()).await.ok().flatten();
+async fn serve_database(source: Arc<dyn Donor>) -> Result<HttpResponse, ErrorResponse> {
+    let offered = spawn_blocking(move || source.database()).await.ok().flatten();
     let (mut database, revision) = offered.ok_or_else(unavailable)?;
     let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
     let mut response = Response::new(OutBody::Chunks(chunks));
-    response.headers_mut().extend([(REVISION, revision.into()), (BYTES, database.size().into())]);
+    response
+        .headers_mut()
+        .extend([(REVISION_HEADER, revision.into()), (SIZE_HEADER, database.size().into())]);
     spawn_blocking(move || {
         let mut offset = 0;
         loop {

@@ -10,8 +10,8 @@ use crate::hex;
 use crate::shared::Shared;
 
 pub(crate) type HttpResponse = Response<OutBody>;
-/// A response that ends the handling of a request early.
-pub(crate) type EarlyResponse = Box<HttpResponse>;
+/// An error response, boxed so that a `Result` with it stays small.
+pub(crate) type ErrorResponse = Box<HttpResponse>;
 
 pub(crate) const TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 const HTML: HeaderValue = HeaderValue::from_static("text/html; charset=utf-8");
@@ -27,8 +27,8 @@ pub(crate) fn error(status: StatusCode, text: &str) -> HttpResponse {
     response
 }
 
-/// Like [`error`], for returning early.
-pub(crate) fn early(status: StatusCode, text: &str) -> EarlyResponse {
+/// Like [`error`], boxed for use as the error of a `Result`.
+pub(crate) fn boxed_error(status: StatusCode, text: &str) -> ErrorResponse {
     Box::new(error(status, text))
 }
 

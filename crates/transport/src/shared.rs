@@ -14,7 +14,7 @@ use crate::Config;
 use crate::event::{Event, Owner};
 use crate::hex;
 use crate::metrics::{Metrics, RECENTLY_REMOVED_MAX};
-use crate::mismatch::Mismatches;
+use crate::mismatch::MismatchLogLimiter;
 use crate::peer::{Peer, Remote};
 use crate::schedule::AlignedSchedule;
 use crate::snapshot::Store;
@@ -32,18 +32,18 @@ const REMOTES_MAX: usize = 64;
 pub(crate) struct Shared {
     pub(crate) config: Config,
     pub(crate) owner: Arc<dyn Owner>,
-    pub(crate) store: Arc<dyn Store>,
+    pub(crate) snapshot_store: Arc<dyn Store>,
     pub(crate) metrics: Metrics,
     pub(crate) handle: Handle,
     /// The runtime of the thread `snapshots`.
-    pub(crate) snapshots: Handle,
+    pub(crate) snapshot_runtime: Handle,
     /// When streams send link heartbeats and check their read timeouts.
-    pub(crate) heartbeats: AlignedSchedule,
+    pub(crate) heartbeat_schedule: AlignedSchedule,
     /// When the peers are probed.
-    pub(crate) probes: AlignedSchedule,
+    pub(crate) probe_schedule: AlignedSchedule,
     pub(crate) latest_transfer: LatestTransfer,
     pub(crate) members: RwLock<Members>,
-    pub(crate) mismatches: Mismatches,
+    pub(crate) mismatch_log_limiter: MismatchLogLimiter,
     /// Becomes true at shutdown.
     pub(crate) stopped: watch::Sender<bool>,
 }
@@ -116,9 +116,9 @@ impl Shared {
         }
     }
 
-    /// Whether the owner accepts messages from a member with this introduction.
-    pub(crate) fn admits(&self, from: u64, introduction: &[u8]) -> bool {
-        introduction.is_empty() || self.owner.admits(from, introduction)
+    /// Whether the owner accepts messages from a member with this handshake metadata.
+    pub(crate) fn admits(&self, from: u64, handshake_metadata: &[u8]) -> bool {
+        handshake_metadata.is_empty() || self.owner.admits(from, handshake_metadata)
     }
 
     /// Reports an event that must not be lost: it is retried until the owner accepts it.

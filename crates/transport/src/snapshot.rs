@@ -41,20 +41,20 @@ pub(crate) trait PartialFile: Send {
 #[derive(Debug)]
 pub(crate) struct SnapshotDir<D: platform::Disk> {
     snapshotter: Snapshotter<D>,
-    received: AtomicU64,
+    next_file_id: AtomicU64,
 }
 
 impl<D: platform::Disk> SnapshotDir<D> {
     pub(crate) fn new(snapshotter: Snapshotter<D>) -> Self {
-        Self { snapshotter, received: AtomicU64::new(0) }
+        Self { snapshotter, next_file_id: AtomicU64::new(0) }
     }
 }
 
 impl<D: platform::Disk> Store for SnapshotDir<D> {
     fn create(&self, index: u64, bytes: u64) -> Result<Box<dyn PartialFile>, wal::Error> {
         self.snapshotter.check_room(bytes)?;
-        let unique = self.received.fetch_add(1, Ordering::Relaxed);
-        Ok(Box::new(self.snapshotter.receive_db(index, unique)?))
+        let file_id = self.next_file_id.fetch_add(1, Ordering::Relaxed);
+        Ok(Box::new(self.snapshotter.receive_db(index, file_id)?))
     }
 }
 

@@ -19,35 +19,38 @@ pub(crate) struct Failure {
 /// Whether a peer is active, which it is from the first success to the next failure.
 #[derive(Debug)]
 pub(crate) struct Status {
-    local: u64,
-    peer: u64,
-    since: Mutex<Option<Instant>>,
+    local_id: u64,
+    peer_id: u64,
+    active_since: Mutex<Option<Instant>>,
     metrics: Metrics,
 }
 
 impl Status {
-    pub(crate) fn new(local: u64, peer: u64, metrics: Metrics) -> Self {
-        Self { local, peer, since: Mutex::new(None), metrics }
+    pub(crate) fn new(local_id: u64, peer_id: u64, metrics: Metrics) -> Self {
+        Self { local_id, peer_id, active_since: Mutex::new(None), metrics }
     }
 
     pub(crate) fn activate(&self) {
-        let mut since = self.since.lock();
+        let mut since = self.active_since.lock();
         if since.is_none() {
-            info!("peer-id" = hex(self.peer), "peer became active");
+            info!("peer-id" = hex(self.peer_id), "peer became active");
             *since = Some(Instant::now());
-            self.metrics.active_peers.with_label_values(&[&hex(self.local), &hex(self.peer)]).inc();
+            self.metrics
+                .active_peers
+                .with_label_values(&[&hex(self.local_id), &hex(self.peer_id)])
+                .inc();
         }
     }
 
     /// Marks the peer as inactive. Returns whether it was active.
     pub(crate) fn deactivate(&self, failure: Failure, reason: &dyn std::fmt::Display) -> bool {
         let Failure { action, source } = failure;
-        let peer = hex(self.peer);
+        let peer = hex(self.peer_id);
         let error = format!("failed to {action} {peer} on {source} ({reason})");
-        let was_active = self.since.lock().take().is_some();
+        let was_active = self.active_since.lock().take().is_some();
         if was_active {
             warn!("peer-id" = peer, error, "peer became inactive (message send to peer failed)");
-            let labels = [hex(self.local), peer];
+            let labels = [hex(self.local_id), peer];
             let labels = [labels[0].as_str(), labels[1].as_str()];
             self.metrics.active_peers.with_label_values(&labels).dec();
             self.metrics.disconnected_peers_total.with_label_values(&labels).inc();
@@ -59,16 +62,16 @@ impl Status {
 
     /// Called when the peer is removed or this member stops. That counts as a disconnection, as in
     /// etcd.
-    pub(crate) fn forget(&self) {
-        if self.since.lock().take().is_some() {
-            let labels = [hex(self.local), hex(self.peer)];
+    pub(crate) fn on_peer_stopped(&self) {
+        if self.active_since.lock().take().is_some() {
+            let labels = [hex(self.local_id), hex(self.peer_id)];
             self.metrics.active_peers.with_label_values(&labels).dec();
             self.metrics.disconnected_peers_total.with_label_values(&labels).inc();
         }
     }
 
     pub(crate) fn active_since(&self) -> Option<Instant> {
-        *self.since.lock()
+        *self.active_since.lock()
     }
 
     pub(crate) fn is_active(&self) -> bool {

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep_until};
 use tracing::{debug, info, warn};
 
 use self::response::Response;
-use crate::client::{AGENT, host};
+use crate::client::{GO_USER_AGENT, host};
 use crate::codec::{AppendDecoder, CodecError, MessageDecoder, is_link_heartbeat};
 use crate::connect::connect;
 use crate::event::Event;
@@ -57,7 +57,7 @@ enum ReadError {
 impl ReadError {
     /// Whether the peer has closed the stream gracefully, which does not mean that the peer is
     /// unhealthy.
-    fn is_end(&self) -> bool {
+    fn is_eof(&self) -> bool {
         matches!(self, Self::Io(err) if err.kind() == io::ErrorKind::UnexpectedEof)
     }
 }
@@ -122,10 +122,10 @@ impl Reader {
     }
 
     async fn dial(&self) -> Result<Response, DialError> {
-        let url = self.peer.picker.pick();
+        let url = self.peer.url_picker.pick();
         let result = self.request(&url).await;
         if result.is_err() {
-            self.peer.picker.unreachable(&url);
+            self.peer.url_picker.unreachable(&url);
         }
         result
     }
@@ -145,12 +145,12 @@ impl Reader {
         request_headers
             .insert(headers::RAFT_TO, hex(self.peer.id).parse().map_err(io::Error::other)?);
         request_headers.insert(HOST, host(url)?);
-        request_headers.insert(USER_AGENT, AGENT);
+        request_headers.insert(USER_AGENT, GO_USER_AGENT);
         let request = headers::head(&format!("GET {path} HTTP/1.1"), &request_headers);
-        let checks = self.peer.shared().heartbeats;
+        let check_schedule = self.peer.shared().heartbeat_schedule;
         let mut response =
-            Response::request(connection, &request, config.read_timeout, checks).await?;
-        if !headers::has_streams(&response.fields) {
+            Response::request(connection, &request, config.read_timeout, check_schedule).await?;
+        if !headers::has_streams(&response.headers) {
             return Err(DialError::UnsupportedStreamType);
         }
         match response.status {
@@ -167,7 +167,7 @@ impl Reader {
             StatusCode::PRECONDITION_FAILED => {
                 let text = response.text(config.pace).await.map_err(io::Error::other)?;
                 let rejection = RejectedByPeer::from_precondition(&text);
-                let remote_cluster_id = headers::text(&response.fields, &headers::CLUSTER_ID);
+                let remote_cluster_id = headers::text(&response.headers, &headers::CLUSTER_ID);
                 self.log_rejection(&rejection, url, remote_cluster_id).await;
                 Err(rejection.into())
             }
@@ -182,7 +182,7 @@ impl Reader {
         remote_cluster_id: &str,
     ) {
         let config = self.peer.config();
-        let mismatches = &self.peer.shared().mismatches;
+        let mismatch_log_limiter = &self.peer.shared().mismatch_log_limiter;
         let mismatch = Mismatch::Stream { cluster: headers::parse_id(remote_cluster_id) };
         match rejection {
             RejectedByPeer::IncompatibleVersion => warn!(
@@ -192,7 +192,7 @@ impl Reader {
                 "request sent was ignored by remote peer due to server version incompatibility"
             ),
             RejectedByPeer::ClusterIdMismatch
-                if mismatches.claim_log_line(mismatch, Instant::now().into_std()) =>
+                if mismatch_log_limiter.try_acquire(mismatch, Instant::now().into_std()) =>
             {
                 let advice = mismatch::advice(config, url).await;
                 warn!(
@@ -227,7 +227,7 @@ impl Reader {
             error = %err,
             "lost TCP streaming connection with remote peer"
         );
-        if !err.is_end() {
+        if !err.is_eof() {
             let failure = Failure { source: self.stream.name(), action: "read" };
             self.peer.deactivate(failure, &err);
         }
@@ -241,21 +241,22 @@ impl Reader {
             StreamType::Message => Decoder::Message(MessageDecoder::stream()),
         };
         let from = hex(self.peer.id);
-        let received = self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
-        let mut introduction = Vec::new();
+        let received_bytes_counter =
+            self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
+        let mut handshake_metadata = Vec::new();
         loop {
             let Some(chunk) = response.next_chunk().await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
             };
-            received.inc_by(chunk.len() as u64);
+            received_bytes_counter.inc_by(chunk.len() as u64);
             decoder.push(chunk);
             while let Some(message) = decoder.next_message()? {
                 if !is_link_heartbeat(&message) {
-                    if self.peer.shared().admits(self.peer.id, &introduction) {
+                    if self.peer.shared().admits(self.peer.id, &handshake_metadata) {
                         self.deliver(message);
                     }
                 } else if !message.context.is_empty() {
-                    introduction = message.context.to_vec();
+                    handshake_metadata = message.context.to_vec();
                 }
             }
         }

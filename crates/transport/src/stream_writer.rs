@@ -97,7 +97,8 @@ impl StreamRequest {
     /// is still open is closed.
     pub(crate) async fn serve(self, connection: WriteTimeoutIo) -> io::Result<()> {
         let task = Task::attach(self, connection);
-        let mut heartbeat = pin!(sleep_until(task.peer.shared().heartbeats.after(Instant::now())));
+        let mut heartbeat =
+            pin!(sleep_until(task.peer.shared().heartbeat_schedule.after(Instant::now())));
         poll_fn(|cx| task.poll(cx, heartbeat.as_mut())).await
     }
 }
@@ -114,13 +115,13 @@ pub(crate) enum SendOutcome {
 /// Takes the messages for one kind of stream, while the peer has such a stream open.
 #[derive(Debug, Default)]
 pub(crate) struct Writer {
-    slot: Mutex<Slot>,
+    writer_state: Mutex<WriterState>,
     /// Whether a message was queued since the last [`Writer::flush`].
     is_dirty: AtomicBool,
 }
 
 #[derive(Debug, Default)]
-struct Slot {
+struct WriterState {
     attached: Option<Arc<Stream>>,
     is_finished: bool,
 }
@@ -128,8 +129,8 @@ struct Slot {
 impl Writer {
     /// Queues a message. [`Writer::flush`] must follow.
     pub(crate) fn send(&self, message: Message) -> SendOutcome {
-        let slot = self.slot.lock();
-        let Some(stream) = &slot.attached else { return SendOutcome::NotAttached(message) };
+        let writer_state = self.writer_state.lock();
+        let Some(stream) = &writer_state.attached else { return SendOutcome::NotAttached(message) };
         let mut state = stream.0.lock();
         if state.messages.len() >= STREAM_MESSAGES_MAX {
             return SendOutcome::Full;
@@ -145,44 +146,47 @@ impl Writer {
         if !self.is_dirty.swap(false, Ordering::AcqRel) {
             return;
         }
-        let stream = self.slot.lock().attached.clone();
+        let stream = self.writer_state.lock().attached.clone();
         if let Some(stream) = stream {
             stream.flush(shared);
         }
     }
 
     pub(crate) fn is_attached(&self) -> bool {
-        self.slot.lock().attached.is_some()
+        self.writer_state.lock().attached.is_some()
     }
 
     /// Whether the peer has the stream open, and is not suspected of having closed it.
     pub(crate) fn has_reader(&self) -> bool {
-        let slot = self.slot.lock();
-        slot.attached.as_ref().is_some_and(|stream| stream.0.lock().probing_for().is_none())
+        let writer_state = self.writer_state.lock();
+        writer_state
+            .attached
+            .as_ref()
+            .is_some_and(|stream| stream.0.lock().probe_elapsed().is_none())
     }
 
     /// Ends the stream after the messages in its queue, and any later stream at once. Returns
     /// whether a stream was open.
     pub(crate) fn finish(&self) -> bool {
-        let mut slot = self.slot.lock();
-        slot.is_finished = true;
-        slot.attached.take().inspect(|stream| stream.end(CloseMode::Drain)).is_some()
+        let mut writer_state = self.writer_state.lock();
+        writer_state.is_finished = true;
+        writer_state.attached.take().inspect(|stream| stream.end(CloseMode::Drain)).is_some()
     }
 
     /// Lets `stream` take the next messages. Returns whether it replaces another stream.
     fn attach(&self, stream: &Arc<Stream>) -> bool {
-        let mut slot = self.slot.lock();
-        if slot.is_finished {
+        let mut writer_state = self.writer_state.lock();
+        if writer_state.is_finished {
             stream.end(CloseMode::Drain);
             return false;
         }
-        let previous = slot.attached.replace(Arc::clone(stream));
+        let previous = writer_state.attached.replace(Arc::clone(stream));
         previous.inspect(|previous| previous.end(CloseMode::Abort)).is_some()
     }
 
     /// Forgets a stream that has ended, unless a new stream has replaced it.
     fn detach(&self, stream: &Arc<Stream>) {
-        self.slot.lock().attached.take_if(|attached| Arc::ptr_eq(attached, stream));
+        self.writer_state.lock().attached.take_if(|attached| Arc::ptr_eq(attached, stream));
     }
 }
 
@@ -205,7 +209,7 @@ struct State {
     close_mode: Option<CloseMode>,
     /// `None` while a thread uses it.
     chunk_writer: Option<Box<ChunkWriter>>,
-    task: Waker,
+    task_waker: Waker,
     /// Whether the task has found the chunk writer in use, and waits for it.
     is_task_waiting: bool,
     /// When the peer half-closed the connection.
@@ -215,7 +219,7 @@ struct State {
 impl State {
     /// How long the stream has been probed since the peer half-closed it; `None` if it is not being
     /// probed.
-    fn probing_for(&self) -> Option<Duration> {
+    fn probe_elapsed(&self) -> Option<Duration> {
         self.half_closed_at.map(|at| at.elapsed()).filter(|time| *time < HALF_CLOSE_PROBE_PERIOD)
     }
 }
@@ -224,7 +228,7 @@ impl Stream {
     fn end(&self, mode: CloseMode) {
         let mut state = self.0.lock();
         state.close_mode = Some(mode);
-        state.task.wake_by_ref();
+        state.task_waker.wake_by_ref();
     }
 
     fn flush(&self, shared: &Shared) {
@@ -253,8 +257,8 @@ impl Stream {
     /// Builds a chunk from the first `count` messages, or as many of them as fit. It ends before a
     /// message that `accepts` rejects.
     ///
-    /// The messages are counted before the introduction is read, so none travels with an
-    /// introduction older than itself.
+    /// The messages are counted before the handshake metadata is read, so none is sent with
+    /// metadata older than itself.
     fn fill(
         &self,
         chunk_writer: &mut ChunkWriter,
@@ -265,7 +269,7 @@ impl Stream {
         for index in 0..count {
             let Some(message) = self.pop_if(accepts) else { break };
             if index == 0 {
-                chunk_writer.push_introduction(shared.owner.introduction());
+                chunk_writer.push_handshake_metadata(shared.owner.introduction());
             }
             chunk_writer.push(&message);
             if chunk_writer.chunk_len() >= CHUNK_BYTES {
@@ -291,7 +295,7 @@ impl Stream {
         }
         let was_task_waiting = std::mem::take(&mut state.is_task_waiting);
         if was_task_waiting || has_work || needs_task {
-            let task = state.task.clone();
+            let task = state.task_waker.clone();
             drop(state);
             task.wake();
         }
@@ -318,7 +322,7 @@ impl Task {
             chunk_writer: Some(Box::new(ChunkWriter::new(
                 connection, kind, head, is_chunked, sent_bytes,
             ))),
-            task: Waker::noop().clone(),
+            task_waker: Waker::noop().clone(),
             is_task_waiting: false,
             half_closed_at: None,
         })));
@@ -344,17 +348,17 @@ impl Task {
     /// Writes at most one chunk, so that the other tasks of the thread are not starved.
     fn poll(&self, cx: &mut Context<'_>, mut heartbeat: Pin<&mut Sleep>) -> Poll<io::Result<()>> {
         let mut state = self.stream.0.lock();
-        state.task.clone_from(cx.waker());
+        state.task_waker.clone_from(cx.waker());
         let Some(mut chunk_writer) = state.chunk_writer.take() else {
             state.is_task_waiting = true;
             return Poll::Pending;
         };
         let count = state.messages.len();
         let close_mode = state.close_mode;
-        let probing_for = state.probing_for();
+        let probe_elapsed = state.probe_elapsed();
         drop(state);
         let needs_heartbeat =
-            self.poll_heartbeat(cx, heartbeat.as_mut(), chunk_writer.written_at(), probing_for);
+            self.poll_heartbeat(cx, heartbeat.as_mut(), chunk_writer.written_at(), probe_elapsed);
         if chunk_writer.is_idle() {
             match (close_mode, count) {
                 (Some(CloseMode::Abort), _) | (Some(CloseMode::Drain), 0) => chunk_writer.close(),
@@ -390,16 +394,18 @@ impl Task {
         cx: &mut Context<'_>,
         mut timer: Pin<&mut Sleep>,
         written_at: Instant,
-        probing_for: Option<Duration>,
+        probe_elapsed: Option<Duration>,
     ) -> bool {
         let mut is_due = false;
         while timer.as_mut().poll(cx).is_ready() {
             let now = Instant::now();
-            let next = self.peer.shared().heartbeats.after(now);
-            let probe = probing_for.map(|time| now + time.max(PROBE_INTERVAL_MIN));
-            timer.as_mut().reset(probe.map_or(next, |probe| probe.min(next)));
+            let next_heartbeat = self.peer.shared().heartbeat_schedule.after(now);
+            let next_probe = probe_elapsed.map(|time| now + time.max(PROBE_INTERVAL_MIN));
+            timer.as_mut().reset(
+                next_probe.map_or(next_heartbeat, |next_probe| next_probe.min(next_heartbeat)),
+            );
             let idle_max = self.peer.config().read_timeout.min(DEFAULT_IO_TIMEOUT) / 2;
-            is_due = probe.is_some() || next.duration_since(written_at) > idle_max;
+            is_due = next_probe.is_some() || next_heartbeat.duration_since(written_at) > idle_max;
         }
         is_due
     }

@@ -46,7 +46,7 @@ const KEY_LISTS_MAX: usize = 32;
 #[derive(prost::Message)]
 pub(crate) struct TtlRequests {
     #[prost(message, repeated, tag = "1")]
-    pub(crate) all: Vec<TtlRequest>,
+    pub(crate) requests: Vec<TtlRequest>,
 }
 
 /// etcd's `LeaseTimeToLiveRequest`. Zeros are sent too, so that they replace the values of the
@@ -75,11 +75,14 @@ impl Connections {
         timeout: Duration,
         mut on_response: impl FnMut(usize, Option<LeaseTtl>),
     ) -> io::Result<LeasesPerRequest> {
-        let all = leases.iter().map(|&(id, keys)| TtlRequest { id, keys }).collect();
+        let requests = leases.iter().map(|&(id, keys)| TtlRequest { id, keys }).collect();
         let call = Call {
             method: Method::POST,
             headers: vec![(BATCH_HEADER, BATCH_HEADER_VALUE)],
-            content: Some(("application/protobuf", TtlRequests { all }.encode_to_vec().into())),
+            content: Some((
+                "application/protobuf",
+                TtlRequests { requests }.encode_to_vec().into(),
+            )),
             answer_bytes_max: RESPONSE_BYTES_MAX,
             ..Call::get(url, PeerPage::LeaseTimeToLive.path(), timeout)
         };
@@ -90,11 +93,13 @@ impl Connections {
                 checked_out.release();
                 return Ok(LeasesPerRequest::Many);
             }
-            let single = call.read_response(response).await?;
+            let single_response = call.read_response(response).await?;
             checked_out.release();
             let position = leases.len().saturating_sub(1);
-            let lease = match single.status {
-                200 => Some(read_lease(single.body, leases.get(position).map(|(id, _)| *id))?),
+            let lease = match single_response.status {
+                200 => {
+                    Some(read_lease(single_response.body, leases.get(position).map(|(id, _)| *id))?)
+                }
                 404 => None,
                 status => return Err(io::Error::other(format!("status {status}"))),
             };
@@ -122,22 +127,22 @@ async fn read_records(
     leases: &[(i64, bool)],
     mut on_response: impl FnMut(usize, Option<LeaseTtl>),
 ) -> io::Result<()> {
-    let mut unread = BytesMut::new();
+    let mut buffer = BytesMut::new();
     let mut is_pending = vec![true; leases.len()];
     while let Some(chunk) = next_chunk(&mut body).await? {
-        unread.extend_from_slice(&chunk);
-        while let Some(mut head) = unread.get(..RECORD_HEADER_BYTES) {
+        buffer.extend_from_slice(&chunk);
+        while let Some(mut head) = buffer.get(..RECORD_HEADER_BYTES) {
             let position = usize::from(head.get_u16());
             let length = head.get_u32() as usize;
             if is_pending.get(position) != Some(&true) || length > RESPONSE_BYTES_MAX {
                 return Err(io::Error::other("the answer has an invalid record"));
             }
-            if unread.len() < RECORD_HEADER_BYTES + length {
+            if buffer.len() < RECORD_HEADER_BYTES + length {
                 break;
             }
             is_pending[position] = false;
-            unread.advance(RECORD_HEADER_BYTES);
-            let record = unread.split_to(length).freeze();
+            buffer.advance(RECORD_HEADER_BYTES);
+            let record = buffer.split_to(length).freeze();
             let requested_id = leases.get(position).map(|(id, _)| *id);
             let lease = if length > 0 { Some(read_lease(record, requested_id)?) } else { None };
             on_response(position, lease);
@@ -150,7 +155,7 @@ async fn read_records(
 struct Responder {
     owner: Arc<dyn Owner>,
     records: mpsc::Sender<io::Result<Bytes>>,
-    key_lists: Semaphore,
+    key_list_permits: Semaphore,
     /// Whether more lists of keys are requested than may be read at once.
     is_oversubscribed: bool,
 }
@@ -167,7 +172,7 @@ impl Responder {
         let mut lease =
             if queries_without_keys { self.query_owner(id, false).await? } else { None };
         let reads_keys = keys && (lease.is_some() || !queries_without_keys);
-        let _permit = if reads_keys { self.key_lists.acquire().await.ok() } else { None };
+        let _permit = if reads_keys { self.key_list_permits.acquire().await.ok() } else { None };
         if self.records.is_closed() {
             return None;
         }
@@ -201,7 +206,7 @@ pub(crate) fn serve(owner: &Arc<dyn Owner>, ttl_requests: Vec<TtlRequest>) -> Ht
     let responder = Arc::new(Responder {
         owner: Arc::clone(owner),
         records,
-        key_lists: Semaphore::new(KEY_LISTS_MAX),
+        key_list_permits: Semaphore::new(KEY_LISTS_MAX),
         is_oversubscribed: ttl_requests.iter().filter(|request| request.keys).count()
             > KEY_LISTS_MAX,
     });

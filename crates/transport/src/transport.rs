@@ -21,13 +21,13 @@ use crate::handler;
 use crate::hex;
 use crate::io::Connection;
 use crate::metrics::Metrics;
-use crate::mismatch::Mismatches;
+use crate::mismatch::MismatchLogLimiter;
 use crate::peer::Peer;
 use crate::probe;
 use crate::schedule::AlignedSchedule;
 use crate::shared::{Members, Shared};
 use crate::snapshot::resume::LatestTransfer;
-use crate::snapshot::send::{self, Outgoing};
+use crate::snapshot::send::{self, OutgoingSnapshot};
 use crate::snapshot::thread::SnapshotThread;
 use crate::snapshot::{OutSnapshot, SnapshotDb, SnapshotDir};
 use crate::url::PeerUrl;
@@ -43,7 +43,7 @@ const BLOCKING_THREADS: usize = 64;
 pub struct Transport {
     shared: Arc<Shared>,
     /// Every connection that is served holds a clone, so that shutdown can wait for them.
-    served: Option<mpsc::Sender<()>>,
+    connection_guard: Option<mpsc::Sender<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -66,33 +66,33 @@ impl Transport {
             .build()?;
         let snapshots = SnapshotThread::start()?;
         let shared = Arc::new(Shared {
-            heartbeats: AlignedSchedule::new(origin, config.read_timeout / 3),
-            probes: AlignedSchedule::new(origin, probe::period(&config)),
+            heartbeat_schedule: AlignedSchedule::new(origin, config.read_timeout / 3),
+            probe_schedule: AlignedSchedule::new(origin, probe::period(&config)),
             config,
             owner,
-            store: Arc::new(SnapshotDir::new(snapshotter)),
+            snapshot_store: Arc::new(SnapshotDir::new(snapshotter)),
             metrics,
             handle: runtime.handle().clone(),
-            snapshots: snapshots.handle().clone(),
+            snapshot_runtime: snapshots.handle().clone(),
             latest_transfer: LatestTransfer::default(),
             members: RwLock::new(Members::default()),
-            mismatches: Mismatches::default(),
+            mismatch_log_limiter: MismatchLogLimiter::default(),
             stopped: watch::Sender::new(false),
         });
-        let (served, mut ended) = mpsc::channel(1);
+        let (connection_guard, mut connections_closed) = mpsc::channel(1);
         let mut stopped = shared.stopped.subscribe();
         let thread = std::thread::Builder::new().name("peers".to_owned()).spawn(move || {
             runtime.block_on(async {
                 // The sender lives as long as the transport.
                 let _ = stopped.wait_for(|stopped| *stopped).await;
-                let _ = tokio::time::timeout(STOP_TIMEOUT, ended.recv()).await;
+                let _ = tokio::time::timeout(STOP_TIMEOUT, connections_closed.recv()).await;
             });
             // A connection on that thread may still use the timers of this one.
             snapshots.stop();
             // Does not wait for threads that block, because they may be waiting for a disk.
             runtime.shutdown_background();
         })?;
-        Ok(Self { shared, served: Some(served), thread: Some(thread) })
+        Ok(Self { shared, connection_guard: Some(connection_guard), thread: Some(thread) })
     }
 
     /// Sends messages, each to its receiver. Never blocks: a message that does not fit into its
@@ -130,16 +130,16 @@ impl Transport {
     /// Like [`Transport::send_snapshot`], but after a broken connection the transfer continues
     /// where it stopped, if the receiver supports that. `message` is the `MsgSnap`.
     pub fn send_resumable_snapshot(&self, message: Message, db: impl SnapshotDb) {
-        self.start_sending(Outgoing::resumable(message, Box::new(db)));
+        self.start_sending(OutgoingSnapshot::resumable(message, Box::new(db)));
     }
 
-    fn start_sending(&self, snapshot: Outgoing) {
+    fn start_sending(&self, snapshot: OutgoingSnapshot) {
         let to = snapshot.message.to;
         let Some(peer) = self.shared.peer(to) else {
             self.shared.report(Event::Snapshot { to, status: SnapshotStatus::Failure });
             return;
         };
-        let task = self.shared.snapshots.spawn(send::send(Arc::clone(&peer), snapshot));
+        let task = self.shared.snapshot_runtime.spawn(send::send(Arc::clone(&peer), snapshot));
         peer.register_task(task.abort_handle());
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
@@ -175,7 +175,7 @@ impl Transport {
         keep_alive: bool,
         guard: impl Send + 'static,
     ) {
-        let served = self.served.clone();
+        let connection_guard = self.connection_guard.clone();
         let shared = Arc::clone(&self.shared);
         self.shared.handle.spawn(async move {
             if let Some((connection, caller)) =
@@ -183,18 +183,18 @@ impl Transport {
             {
                 handler::serve(shared, connection, caller, keep_alive).await;
             }
-            drop((served, guard));
+            drop((connection_guard, guard));
         });
     }
 
     /// Like [`Transport::serve`], for a connection that the caller has already prepared, for
     /// example with TLS.
     pub fn serve_connection(&self, connection: Box<dyn Connection>) {
-        let served = self.served.clone();
+        let connection_guard = self.connection_guard.clone();
         let serving = handler::serve(Arc::clone(&self.shared), connection, Caller::default(), true);
         self.shared.handle.spawn(async move {
             serving.await;
-            drop(served);
+            drop(connection_guard);
         });
     }
 
@@ -268,11 +268,12 @@ impl Transport {
             members.removed.insert(id);
             members.remotes.remove(&id);
         }
-        let departed: Vec<u64> =
+        let removed_peers: Vec<u64> =
             members.peers.keys().filter(|id| !ids.contains(id)).copied().collect();
-        let departed: Vec<_> = departed.iter().filter_map(|id| members.peers.remove(id)).collect();
+        let removed_peers: Vec<_> =
+            removed_peers.iter().filter_map(|id| members.peers.remove(id)).collect();
         drop(members);
-        departed.iter().for_each(|peer| self.shared.retire(peer));
+        removed_peers.iter().for_each(|peer| self.shared.retire(peer));
         for (id, urls) in peers {
             self.add_peer(*id, urls)?;
             self.update_peer(*id, urls)?;
@@ -287,7 +288,7 @@ impl Transport {
     pub fn update_peer(&self, id: u64, urls: &[String]) -> Result<(), cluster::InitialError> {
         let parsed = PeerUrl::parse_all(urls)?;
         let Some(peer) = self.shared.peer(id) else { return Ok(()) };
-        if peer.picker.all() == parsed {
+        if peer.url_picker.all() == parsed {
             return Ok(());
         }
         peer.update(parsed);
@@ -345,7 +346,7 @@ impl Transport {
         let peers = std::mem::take(&mut members.peers);
         drop(members);
         peers.values().for_each(|peer| peer.stop());
-        self.served = None;
+        self.connection_guard = None;
         self.shared.stopped.send_replace(true);
         let Some(thread) = self.thread.take() else { return };
         // The last handle may be dropped by a task on this very thread, which can't wait for

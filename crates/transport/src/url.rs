@@ -7,19 +7,19 @@ pub use cluster::Url as PeerUrl;
 
 /// The URLs of one peer. One is used until it fails, then the next.
 #[derive(Debug)]
-pub(crate) struct Picker(Mutex<PickerState>);
+pub(crate) struct UrlPicker(Mutex<UrlPickerState>);
 
 #[derive(Debug)]
-struct PickerState {
+struct UrlPickerState {
     urls: Vec<PeerUrl>,
     index: usize,
 }
 
-impl Picker {
+impl UrlPicker {
     /// `urls` must not be empty.
     pub(crate) fn new(urls: Vec<PeerUrl>) -> Self {
         assert!(!urls.is_empty(), "a peer without URLs");
-        Self(Mutex::new(PickerState { urls, index: 0 }))
+        Self(Mutex::new(UrlPickerState { urls, index: 0 }))
     }
 
     pub(crate) fn pick(&self) -> PeerUrl {
@@ -37,7 +37,7 @@ impl Picker {
 
     pub(crate) fn update(&self, urls: Vec<PeerUrl>) {
         assert!(!urls.is_empty(), "a peer without URLs");
-        *self.0.lock() = PickerState { urls, index: 0 };
+        *self.0.lock() = UrlPickerState { urls, index: 0 };
     }
 
     pub(crate) fn all(&self) -> Vec<PeerUrl> {

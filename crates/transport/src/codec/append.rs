@@ -21,18 +21,18 @@ const APP: u8 = 2;
 
 /// The term and the index of the last entry that was sent on the stream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Context {
+struct LogPosition {
     term: u64,
     index: u64,
 }
 
-impl Context {
+impl LogPosition {
     fn after(message: &Message) -> Self {
         let index = message.entries.last().map_or(message.index, |entry| entry.index);
         Self { term: message.term, index }
     }
 
-    const fn continues(self, message: &Message) -> bool {
+    const fn is_continued_by(self, message: &Message) -> bool {
         matches!(message.msg_type, MessageType::App)
             && self.index == message.index
             && self.term == message.log_term
@@ -43,7 +43,7 @@ impl Context {
 /// Writes messages to a stream.
 #[derive(Debug, Default)]
 pub struct AppendEncoder {
-    context: Context,
+    last_position: LogPosition,
 }
 
 impl AppendEncoder {
@@ -51,7 +51,7 @@ impl AppendEncoder {
     pub fn encode(&mut self, message: &Message, buf: &mut Vec<u8>) {
         if is_link_heartbeat(message) && message.context.is_empty() {
             buf.push(LINK_HEARTBEAT);
-        } else if self.context.continues(message) {
+        } else if self.last_position.is_continued_by(message) {
             buf.push(APP_ENTRIES);
             buf.extend_from_slice(&(message.entries.len() as u64).to_be_bytes());
             for entry in &message.entries {
@@ -60,7 +60,8 @@ impl AppendEncoder {
                 buf.extend_from_slice(&(len as u64).to_be_bytes());
                 entry.encode(buf);
             }
-            self.context.index = self.context.index.wrapping_add(message.entries.len() as u64);
+            self.last_position.index =
+                self.last_position.index.wrapping_add(message.entries.len() as u64);
             buf.extend_from_slice(&message.commit.to_be_bytes());
         } else {
             let len = message.encoded_len();
@@ -68,22 +69,22 @@ impl AppendEncoder {
             buf.push(APP);
             buf.extend_from_slice(&(len as u64).to_be_bytes());
             message.encode(buf);
-            self.context = Context::after(message);
+            self.last_position = LogPosition::after(message);
         }
     }
 }
 
 /// How far the next message is decoded.
 #[derive(Debug, Default)]
-enum Step {
+enum DecodeState {
     #[default]
     Type,
     Count,
     Entries {
         entries: Vec<Entry>,
-        remaining: u64,
+        remaining_entries: u64,
         /// How many bytes the remaining entries may have.
-        bytes_left: u64,
+        remaining_bytes: u64,
     },
     Message,
 }
@@ -92,23 +93,23 @@ enum Step {
 #[derive(Debug)]
 pub struct AppendDecoder {
     buffer: ReadBuffer,
-    step: Step,
-    context: Context,
-    local: u64,
-    remote: u64,
+    state: DecodeState,
+    last_position: LogPosition,
+    local_id: u64,
+    remote_id: u64,
 }
 
 impl AppendDecoder {
-    /// Creates a decoder for a stream from `remote` to `local`. Messages in the short form do not
-    /// contain these IDs.
+    /// Creates a decoder for a stream from `remote_id` to `local_id`. Messages in the short form do
+    /// not contain these IDs.
     #[must_use]
-    pub fn new(local: u64, remote: u64) -> Self {
+    pub fn new(local_id: u64, remote_id: u64) -> Self {
         Self {
             buffer: ReadBuffer::default(),
-            step: Step::Type,
-            context: Context::default(),
-            local,
-            remote,
+            state: DecodeState::Type,
+            last_position: LogPosition::default(),
+            local_id,
+            remote_id,
         }
     }
 
@@ -123,43 +124,47 @@ impl AppendDecoder {
     /// See [`CodecError`]. The stream can't be decoded any further then.
     pub fn next_message(&mut self) -> Result<Option<Message>, CodecError> {
         loop {
-            match &mut self.step {
-                Step::Type => match self.buffer.read_u8() {
+            match &mut self.state {
+                DecodeState::Type => match self.buffer.read_u8() {
                     None => return Ok(None),
                     Some(LINK_HEARTBEAT) => return Ok(Some(link_heartbeat())),
-                    Some(APP_ENTRIES) => self.step = Step::Count,
-                    Some(APP) => self.step = Step::Message,
+                    Some(APP_ENTRIES) => self.state = DecodeState::Count,
+                    Some(APP) => self.state = DecodeState::Message,
                     Some(other) => return Err(CodecError::UnknownType(other)),
                 },
-                Step::Count => {
-                    let Some(remaining) = self.buffer.read_u64() else { return Ok(None) };
-                    if remaining > ENTRIES_MAX {
+                DecodeState::Count => {
+                    let Some(remaining_entries) = self.buffer.read_u64() else { return Ok(None) };
+                    if remaining_entries > ENTRIES_MAX {
                         return Err(CodecError::LimitExceeded);
                     }
                     let entries = Vec::new();
-                    self.step = Step::Entries { entries, remaining, bytes_left: MESSAGE_BYTES_MAX };
+                    self.state = DecodeState::Entries {
+                        entries,
+                        remaining_entries,
+                        remaining_bytes: MESSAGE_BYTES_MAX,
+                    };
                 }
-                Step::Entries { remaining: 0, entries, .. } => {
+                DecodeState::Entries { remaining_entries: 0, entries, .. } => {
                     let Some(commit) = self.buffer.read_u64() else { return Ok(None) };
                     let entries = std::mem::take(entries);
-                    self.step = Step::Type;
+                    self.state = DecodeState::Type;
                     return self.expand_short_form(entries, commit).map(Some);
                 }
-                Step::Entries { entries, remaining, bytes_left } => {
-                    let Some(bytes) = self.buffer.read_length_prefixed(*bytes_left)? else {
+                DecodeState::Entries { entries, remaining_entries, remaining_bytes } => {
+                    let Some(bytes) = self.buffer.read_length_prefixed(*remaining_bytes)? else {
                         return Ok(None);
                     };
-                    *bytes_left -= bytes.len() as u64;
-                    *remaining -= 1;
+                    *remaining_bytes -= bytes.len() as u64;
+                    *remaining_entries -= 1;
                     entries.push(Entry::decode(bytes)?);
                 }
-                Step::Message => {
+                DecodeState::Message => {
                     let Some(bytes) = self.buffer.read_length_prefixed(MESSAGE_BYTES_MAX)? else {
                         return Ok(None);
                     };
-                    self.step = Step::Type;
+                    self.state = DecodeState::Type;
                     let message = Message::decode(bytes)?;
-                    self.context = Context::after(&message);
+                    self.last_position = LogPosition::after(&message);
                     return Ok(Some(message));
                 }
             }
@@ -172,13 +177,13 @@ impl AppendDecoder {
         entries: Vec<Entry>,
         commit: u64,
     ) -> Result<Message, CodecError> {
-        let Context { term, index } = self.context;
+        let LogPosition { term, index } = self.last_position;
         let last = index.checked_add(entries.len() as u64).ok_or(CodecError::IndexOverflow)?;
-        self.context.index = last;
+        self.last_position.index = last;
         Ok(Message {
             msg_type: MessageType::App,
-            from: self.remote,
-            to: self.local,
+            from: self.remote_id,
+            to: self.local_id,
             term,
             log_term: term,
             index,

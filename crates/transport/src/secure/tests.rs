@@ -104,10 +104,10 @@ fn untrusted_certificates_are_rejected_on_both_sides() {
     let remote = Authority::new(AUTHORITY);
     let load = |files: &TlsFiles| Tls::load(files).expect("files that fit");
     let member = load(&issue(&local, &dir, "member", HERE, &local));
-    let stranger = load(&issue(&remote, &dir, "stranger", HERE, &local));
-    let (served, called) = exchange(&member, &stranger, "localhost");
+    let untrusted = load(&issue(&remote, &dir, "stranger", HERE, &local));
+    let (served, called) = exchange(&member, &untrusted, "localhost");
     assert!(served.is_err() && called.is_err(), "a client of another authority");
-    let (served, called) = exchange(&stranger, &member, "localhost");
+    let (served, called) = exchange(&untrusted, &member, "localhost");
     assert!(served.is_err() && called.is_err(), "a server of another authority");
     let elsewhere = ["elsewhere.invalid", "192.0.2.1"];
     let elsewhere = load(&issue(&local, &dir, "elsewhere", &elsewhere, &local));

@@ -68,14 +68,14 @@ pub(crate) async fn receive(
     let started_at = Instant::now();
     let metrics = &shared.metrics;
     let mut body = InBody::new(&mut body, shared.config.read_timeouts());
-    let (message, rest) =
+    let (message, first_chunk) =
         read_message(&mut body).await.inspect_err(|err| report_undecodable(shared, err))?;
     let from = shared.label(message.from);
-    let fail = || metrics.snapshot_receive_failures.with_label_values(&[&from]).inc();
+    let count_failure = || metrics.snapshot_receive_failures.with_label_values(&[&from]).inc();
     let message_bytes = message.encoded_len() as u64;
-    let received = metrics.peer_received_bytes_total.with_label_values(&[&from]);
-    received.inc_by(message_bytes);
-    let index = check_message(shared, &message).inspect_err(|_| fail())?;
+    let received_bytes_counter = metrics.peer_received_bytes_total.with_label_values(&[&from]);
+    received_bytes_counter.inc_by(message_bytes);
+    let index = check_message(shared, &message).inspect_err(|_| count_failure())?;
     let sender = hex(message.from);
     info!(
         "local-member-id" = hex(shared.config.id),
@@ -87,7 +87,7 @@ pub(crate) async fn receive(
     );
     let in_flight =
         InFlight::new(metrics.snapshot_receive_inflights_total.with_label_values(&[&from]));
-    let saved = save(shared, TransferHeader::new(&message, headers), rest, &mut body).await;
+    let saved = save(shared, TransferHeader::new(&message, headers), first_chunk, &mut body).await;
     drop(in_flight);
     let bytes = match saved {
         Ok(bytes) => bytes,
@@ -99,7 +99,7 @@ pub(crate) async fn receive(
                 error = %err,
                 "failed to save incoming database snapshot"
             );
-            fail();
+            count_failure();
             if matches!(err, SaveError::DiskFull(_)) {
                 shared.owner.snapshot_found_no_room();
                 tokio::time::sleep(DISK_FULL_DELAY).await;
@@ -107,7 +107,7 @@ pub(crate) async fn receive(
             return Err(ReceiveError::Save(Box::new(err)));
         }
     };
-    received.inc_by(bytes);
+    received_bytes_counter.inc_by(bytes);
     info!(
         "local-member-id" = hex(shared.config.id),
         "remote-snapshot-sender-id" = sender,

@@ -25,13 +25,13 @@ use crate::peer::Peer;
 use crate::url::PeerUrl;
 
 pub(crate) const PATH: &str = api::page::PeerPage::ResumeSnapshot.path();
-const ID: HeaderName = HeaderName::from_static("x-snapshot-id");
-const SIZE: HeaderName = HeaderName::from_static("x-snapshot-size");
+const ID_HEADER: HeaderName = HeaderName::from_static("x-snapshot-id");
+const SIZE_HEADER: HeaderName = HeaderName::from_static("x-snapshot-size");
 pub(crate) const OFFSET: HeaderName = HeaderName::from_static("x-snapshot-offset");
 
 /// How long the sender tries to resume without making progress. The leader can't compact its Raft
 /// log meanwhile.
-const RETRY_TIME: Duration = Duration::from_secs(60);
+const RESUME_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 /// How long the receiver keeps a partial file. The sender may notice a broken connection much later
 /// than the receiver.
@@ -57,13 +57,13 @@ pub(crate) enum TransferState {
 /// The transfer that the receiver began last. No other can be resumed, so at most one partial file
 /// waits on the disk. Files that the methods return are the caller's to continue or to remove.
 #[derive(Default)]
-pub(crate) struct LatestTransfer(Mutex<Slot>);
+pub(crate) struct LatestTransfer(Mutex<LatestTransferState>);
 
 #[derive(Default)]
-struct Slot {
+struct LatestTransferState {
     transfer: Option<Transfer>,
     /// The file of `transfer` while it has no connection, and since when.
-    parked: Option<(PartialSnapshot, Instant)>,
+    suspended: Option<(PartialSnapshot, Instant)>,
 }
 
 impl Transfer {
@@ -73,23 +73,29 @@ impl Transfer {
     }
 
     pub(crate) fn from_headers(headers: &HeaderMap) -> Option<Self> {
-        Some(Self { id: number(headers, &ID)?, size: number(headers, &SIZE)? })
+        Some(Self {
+            id: parse_u64_header(headers, &ID_HEADER)?,
+            size: parse_u64_header(headers, &SIZE_HEADER)?,
+        })
     }
 
     pub(super) fn headers(self) -> [(HeaderName, HeaderValue); 2] {
-        [(ID, self.id.into()), (SIZE, self.size.into())]
+        [(ID_HEADER, self.id.into()), (SIZE_HEADER, self.size.into())]
     }
 }
 
-pub(super) fn number(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
+pub(super) fn parse_u64_header(headers: &HeaderMap, name: &HeaderName) -> Option<u64> {
     headers::text(headers, name).parse().ok()
 }
 
 impl LatestTransfer {
     /// Records a new transfer; `None` if it can't be resumed. Returns the file of the previous one.
     pub(super) fn start(&self, transfer: Option<Transfer>) -> Option<PartialSnapshot> {
-        let previous = std::mem::replace(&mut *self.0.lock(), Slot { transfer, parked: None });
-        previous.parked.map(|(partial, _)| partial)
+        let previous = std::mem::replace(
+            &mut *self.0.lock(),
+            LatestTransferState { transfer, suspended: None },
+        );
+        previous.suspended.map(|(partial, _)| partial)
     }
 
     /// Records that a transfer has succeeded, or has failed permanently.
@@ -99,32 +105,32 @@ impl LatestTransfer {
 
     /// Keeps the file of a transfer whose connection broke, or returns it if the transfer can't be
     /// resumed.
-    pub(super) fn park(
+    pub(super) fn suspend(
         &self,
         transfer: Option<Transfer>,
         partial: PartialSnapshot,
     ) -> Option<PartialSnapshot> {
         let mut slot = self.0.lock();
-        if transfer.is_none() || slot.transfer != transfer || slot.parked.is_some() {
+        if transfer.is_none() || slot.transfer != transfer || slot.suspended.is_some() {
             return Some(partial);
         }
-        slot.parked = Some((partial, Instant::now()));
+        slot.suspended = Some((partial, Instant::now()));
         None
     }
 
-    /// Takes the parked file if `predicate` says so, given the file and how long it has waited.
+    /// Takes the suspended file if `predicate` says so, given the file and how long it has waited.
     pub(super) fn take_if(
         &self,
         predicate: impl FnOnce(&PartialSnapshot, Duration) -> bool,
     ) -> Option<PartialSnapshot> {
-        let parked =
-            self.0.lock().parked.take_if(|(partial, since)| predicate(partial, since.elapsed()));
-        parked.map(|(partial, _)| partial)
+        let suspended =
+            self.0.lock().suspended.take_if(|(partial, since)| predicate(partial, since.elapsed()));
+        suspended.map(|(partial, _)| partial)
     }
 
     pub(crate) fn state_of(&self, transfer: Transfer) -> TransferState {
         let slot = self.0.lock();
-        match &slot.parked {
+        match &slot.suspended {
             _ if slot.transfer != Some(transfer) => TransferState::Unknown,
             Some((partial, _)) => TransferState::At(partial.len()),
             None => TransferState::Busy,
@@ -139,16 +145,16 @@ pub(super) async fn find_offset(
     transfer: Transfer,
     stalled_since: Instant,
 ) -> Option<u64> {
-    while stalled_since.elapsed() < RETRY_TIME {
+    while stalled_since.elapsed() < RESUME_TIMEOUT {
         tokio::time::sleep(RETRY_INTERVAL).await;
-        let url = peer.picker.pick();
+        let url = peer.url_picker.pick();
         match query_state(peer, url.clone(), transfer).await {
             Ok(TransferState::At(offset)) if offset <= transfer.size => return Some(offset),
             Ok(TransferState::At(_) | TransferState::Unknown) => return None,
             Ok(TransferState::Busy) => {}
             // The receiver's process has exited, and its next startup removes the partial file.
             Err(err) if err.kind() == io::ErrorKind::ConnectionRefused => return None,
-            Err(_) => peer.picker.unreachable(&url),
+            Err(_) => peer.url_picker.unreachable(&url),
         }
     }
     None
@@ -162,7 +168,7 @@ async fn query_state(peer: &Peer, url: PeerUrl, transfer: Transfer) -> io::Resul
     let mut call = Call::get(url, PATH, timeout).with_tls(config.tls.as_ref());
     call.headers.extend(request_headers.iter().map(|(name, value)| (name.clone(), value.clone())));
     let response = call.send().await?;
-    Ok(match number(&response.headers, &OFFSET) {
+    Ok(match parse_u64_header(&response.headers, &OFFSET) {
         Some(offset) => TransferState::At(offset),
         None if response.status == StatusCode::CONFLICT => TransferState::Busy,
         None => TransferState::Unknown,

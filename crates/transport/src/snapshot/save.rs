@@ -18,7 +18,7 @@ use crate::shared::Shared;
 
 /// bbolt's magic number in a meta page, after the page's header.
 const DATABASE_MAGIC: [u8; 4] = 0xED0C_DAED_u32.to_le_bytes();
-const DATABASE_HEAD: usize = 20;
+const DATABASE_HEAD_BYTES: usize = 20;
 
 /// Why a database was not saved.
 #[derive(Debug, thiserror::Error)]
@@ -58,7 +58,7 @@ pub(super) struct TransferHeader {
 
 impl TransferHeader {
     pub(super) fn new(message: &Message, headers: &HeaderMap) -> Self {
-        let offset = resume::number(headers, &resume::OFFSET);
+        let offset = resume::parse_u64_header(headers, &resume::OFFSET);
         Self { message: message.clone(), transfer: Transfer::from_headers(headers), offset }
     }
 }
@@ -69,7 +69,7 @@ pub(super) struct PartialSnapshot {
     transfer: Option<Transfer>,
     file: Box<dyn PartialFile>,
     len: u64,
-    /// The first [`DATABASE_HEAD`] bytes.
+    /// The first [`DATABASE_HEAD_BYTES`] bytes.
     head: Vec<u8>,
     started_at: Instant,
 }
@@ -85,11 +85,13 @@ pub(super) async fn save(
     mut chunk: Bytes,
     body: &mut InBody<'_>,
 ) -> Result<u64, SaveError> {
-    let (chunks, received) = mpsc::channel(CHUNKS_MAX);
+    let (chunks, chunk_receiver) = mpsc::channel(CHUNKS_MAX);
     let writer_shared = Arc::clone(shared);
     // The writer also finishes cleanly if this future is dropped with its connection.
-    let writer = shared.snapshots.spawn_blocking(move || write(&writer_shared, header, received));
-    let read = loop {
+    let writer = shared
+        .snapshot_runtime
+        .spawn_blocking(move || write(&writer_shared, header, chunk_receiver));
+    let read_result = loop {
         // Sending fails if the disk has failed; the writer has the error.
         if !chunk.is_empty() && chunks.send(Some(chunk)).await.is_err() {
             break Ok(());
@@ -104,10 +106,10 @@ pub(super) async fn save(
         }
     };
     drop(chunks);
-    read.and(writer.await.unwrap_or(Err(SaveError::Stopped)))
+    read_result.and(writer.await.unwrap_or(Err(SaveError::Stopped)))
 }
 
-/// Writes the chunks of one request. Afterwards the file is complete, parked or removed.
+/// Writes the chunks of one request. Afterwards the file is complete, suspended or removed.
 fn write(shared: &Arc<Shared>, header: TransferHeader, chunks: Chunks) -> Result<u64, SaveError> {
     let mut partial = PartialSnapshot::open(shared, header)?;
     match partial.append(chunks).and_then(|()| partial.check()) {
@@ -116,7 +118,7 @@ fn write(shared: &Arc<Shared>, header: TransferHeader, chunks: Chunks) -> Result
             partial.finish(&shared.metrics)
         }
         Err(SaveError::Stopped) => {
-            partial.park(shared);
+            partial.suspend(shared);
             Err(SaveError::Stopped)
         }
         Err(err) => {
@@ -137,17 +139,17 @@ impl PartialSnapshot {
         let latest = &shared.latest_transfer;
         if let Some(offset) = offset {
             let expected = (transfer, offset, &message);
-            let parked = latest.take_if(|partial, _| {
+            let suspended = latest.take_if(|partial, _| {
                 (partial.transfer, partial.len, &partial.message) == expected
             });
-            return parked.ok_or(SaveError::NotResumable);
+            return suspended.ok_or(SaveError::NotResumable);
         }
         if let Some(previous) = latest.start(transfer) {
             previous.file.abort();
         }
         let size = transfer.map_or(0, |transfer| transfer.size);
         let file = shared
-            .store
+            .snapshot_store
             .create(index_of(&message), size)
             .inspect_err(|_| latest.finish(transfer))?;
         Ok(Self { message, transfer, file, len: 0, head: Vec::new(), started_at: Instant::now() })
@@ -161,17 +163,17 @@ impl PartialSnapshot {
             if size.is_some_and(|size| self.len > size) {
                 return Err(SaveError::WrongSize);
             }
-            self.head.extend(chunk.iter().take(DATABASE_HEAD - self.head.len()));
+            self.head.extend(chunk.iter().take(DATABASE_HEAD_BYTES - self.head.len()));
             self.file.write(&chunk)?;
             progress.update(self.len);
         }
         Ok(())
     }
 
-    /// Checks that the file is whole, and begins with the meta page of a database. DIFF(etcd): etcd
-    /// accepts any file, and stops when it can't open it.
+    /// Checks that the file is complete, and begins with the meta page of a database. DIFF(etcd):
+    /// etcd accepts any file, and stops when it can't open it.
     fn check(&self) -> Result<(), SaveError> {
-        if self.head.get(DATABASE_HEAD - DATABASE_MAGIC.len()..) != Some(&DATABASE_MAGIC) {
+        if self.head.get(DATABASE_HEAD_BYTES - DATABASE_MAGIC.len()..) != Some(&DATABASE_MAGIC) {
             return Err(SaveError::Invalid);
         }
         if self.transfer.is_some_and(|transfer| transfer.size != self.len) {
@@ -192,11 +194,11 @@ impl PartialSnapshot {
 
     /// Keeps the file for [`PARTIAL_RETENTION`] if its transfer can be resumed, and removes it
     /// otherwise.
-    fn park(self, shared: &Arc<Shared>) {
-        if let Some(unresumable) = shared.latest_transfer.park(self.transfer, self) {
+    fn suspend(self, shared: &Arc<Shared>) {
+        if let Some(unresumable) = shared.latest_transfer.suspend(self.transfer, self) {
             return unresumable.discard(shared);
         }
-        shared.snapshots.spawn(expire(Arc::clone(shared)));
+        shared.snapshot_runtime.spawn(expire(Arc::clone(shared)));
     }
 
     fn discard(self, shared: &Shared) {
@@ -205,7 +207,7 @@ impl PartialSnapshot {
     }
 }
 
-/// Removes the file that was just parked, unless its sender comes back in time.
+/// Removes the file that was just suspended, unless its sender resumes the transfer in time.
 async fn expire(shared: Arc<Shared>) {
     tokio::time::sleep(PARTIAL_RETENTION).await;
     if let Some(partial) = shared.latest_transfer.take_if(|_, waited| waited >= PARTIAL_RETENTION) {

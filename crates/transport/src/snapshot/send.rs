@@ -58,24 +58,24 @@ pub trait SnapshotDb: Send + 'static {
 }
 
 /// A snapshot that is being sent.
-pub(crate) struct Outgoing {
+pub(crate) struct OutgoingSnapshot {
     pub(crate) message: Message,
     db_bytes: u64,
     db: Source,
 }
 
 enum Source {
-    Once(Box<dyn Read + Send>),
+    Sequential(Box<dyn Read + Send>),
     Resumable(Box<dyn SnapshotDb>, Transfer),
 }
 
-impl From<OutSnapshot> for Outgoing {
+impl From<OutSnapshot> for OutgoingSnapshot {
     fn from(OutSnapshot { message, db, db_bytes }: OutSnapshot) -> Self {
-        Self { message, db_bytes, db: Source::Once(db) }
+        Self { message, db_bytes, db: Source::Sequential(db) }
     }
 }
 
-impl Outgoing {
+impl OutgoingSnapshot {
     pub(crate) fn resumable(message: Message, db: Box<dyn SnapshotDb>) -> Self {
         let db_bytes = db.size();
         Self { message, db_bytes, db: Source::Resumable(db, Transfer::new(db_bytes)) }
@@ -83,7 +83,7 @@ impl Outgoing {
 
     fn transfer(&self) -> Option<Transfer> {
         match self.db {
-            Source::Once(_) => None,
+            Source::Sequential(_) => None,
             Source::Resumable(_, transfer) => Some(transfer),
         }
     }
@@ -110,7 +110,7 @@ impl Outgoing {
         let mut chunk = vec![0; CHUNK_BYTES];
         loop {
             let read = match &mut self.db {
-                Source::Once(db) => db.read(&mut chunk),
+                Source::Sequential(db) => db.read(&mut chunk),
                 Source::Resumable(db, _) => db.read_at(&mut chunk, offset),
             };
             if !read.as_ref().is_err_and(|err| err.kind() == io::ErrorKind::Interrupted) {
@@ -122,7 +122,7 @@ impl Outgoing {
 }
 
 /// Sends a snapshot, and returns whether the receiver has it.
-pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus {
+pub(crate) async fn send(peer: Arc<Peer>, snapshot: OutgoingSnapshot) -> SnapshotStatus {
     let started_at = Instant::now();
     let index = index_of(&snapshot.message);
     let to = hex(peer.id);
@@ -180,7 +180,7 @@ pub(crate) async fn send(peer: Arc<Peer>, snapshot: Outgoing) -> SnapshotStatus 
 
 /// Posts the snapshot, and after each broken connection the rest of it, for as long as that makes
 /// progress.
-async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), PostError> {
+async fn post_and_resume(peer: &Peer, mut snapshot: OutgoingSnapshot) -> Result<(), PostError> {
     let transfer = snapshot.transfer();
     let mut offset = None;
     let mut stalled_since = None;
@@ -188,11 +188,11 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
         let (sender, chunks) = mpsc::channel(CHUNKS_MAX);
         let read_task =
             tokio::task::spawn_blocking(move || snapshot.read_chunks(offset.unwrap_or(0), &sender));
-        let url = peer.picker.pick();
+        let url = peer.url_picker.pick();
         let Err(err) = post(peer, &url, transfer, offset, OutBody::Chunks(chunks)).await else {
             return Ok(());
         };
-        peer.picker.unreachable(&url);
+        peer.url_picker.unreachable(&url);
         let may_be_resumable = match err {
             PostError::Rejected(_) => false,
             PostError::Unsent(_) => offset.is_some(),
@@ -204,18 +204,20 @@ async fn post_and_resume(peer: &Peer, mut snapshot: Outgoing) -> Result<(), Post
             return Err(err);
         }
         let Some(transfer) = transfer else { return Err(err) };
-        let Ok(Some(readable)) = read_task.await else { return Err(err) };
+        let Ok(Some(returned_snapshot)) = read_task.await else { return Err(err) };
         let since = *stalled_since.get_or_insert_with(Instant::now);
-        let Some(next) = resume::find_offset(peer, transfer, since).await else { return Err(err) };
-        if Some(next) > offset {
+        let Some(resume_offset) = resume::find_offset(peer, transfer, since).await else {
+            return Err(err);
+        };
+        if Some(resume_offset) > offset {
             stalled_since = None;
         }
-        snapshot = readable;
-        offset = Some(next);
+        snapshot = returned_snapshot;
+        offset = Some(resume_offset);
         info!(
             "snapshot-index" = index_of(&snapshot.message),
             "remote-peer-id" = hex(peer.id),
-            offset = next,
+            offset = resume_offset,
             error = %err,
             "resuming database snapshot"
         );

@@ -16,7 +16,7 @@ const DISK_THREADS_MAX: usize = 64;
 pub(crate) struct SnapshotThread {
     handle: Handle,
     /// The thread ends when this is dropped.
-    running: oneshot::Sender<()>,
+    shutdown_sender: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
@@ -28,14 +28,14 @@ impl SnapshotThread {
             .thread_name("snapshot-disk")
             .build()?;
         let handle = runtime.handle().clone();
-        let (running, stopped) = oneshot::channel();
+        let (shutdown_sender, stopped) = oneshot::channel();
         let thread = std::thread::Builder::new().name("snapshots".to_owned()).spawn(move || {
             let _ = runtime.block_on(stopped);
             // Does not wait for threads that read or write databases, because they may be waiting
             // for a disk.
             runtime.shutdown_background();
         })?;
-        Ok(Self { handle, running, thread })
+        Ok(Self { handle, shutdown_sender, thread })
     }
 
     pub(crate) const fn handle(&self) -> &Handle {
@@ -44,7 +44,7 @@ impl SnapshotThread {
 
     /// Ends all transfers, and waits for the thread.
     pub(crate) fn stop(self) {
-        drop(self.running);
+        drop(self.shutdown_sender);
         if self.thread.join().is_err() {
             warn!("the thread of the snapshots has panicked");
         }

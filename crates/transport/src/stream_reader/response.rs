@@ -13,7 +13,7 @@ use tokio::time::{Instant, Sleep, sleep_until};
 
 use super::framing::{Framing, invalid};
 use crate::client::{timed_out, with_timeout};
-use crate::incoming::{BodyError, Meter, MinThroughput, RESPONSE_BYTES_MAX};
+use crate::incoming::{BodyError, MinThroughput, RESPONSE_BYTES_MAX, ThroughputMeter};
 use crate::io::Connection;
 use crate::schedule::AlignedSchedule;
 
@@ -22,14 +22,14 @@ use crate::schedule::AlignedSchedule;
 const BUFFER_BYTES_MIN: usize = 4 << 10;
 const BUFFER_BYTES_MAX: usize = 64 << 10;
 /// The maximum number of headers in a response.
-const FIELDS_MAX: usize = 100;
+const HEADERS_MAX: usize = 100;
 
 /// The response to a request for a stream. Its connection is closed when it is dropped.
 pub(super) struct Response {
     pub(super) status: StatusCode,
-    pub(super) fields: HeaderMap,
+    pub(super) headers: HeaderMap,
     framing: Framing,
-    input: Input,
+    input: BufferedConnection,
 }
 
 impl Response {
@@ -49,9 +49,11 @@ impl Response {
         .await?;
         let timer = Box::pin(sleep_until(check_schedule.after(started_at)));
         let buffer = vec![0; BUFFER_BYTES_MIN];
-        let mut input = Input { connection, buffer, unread: 0..0, timeout, check_schedule, timer };
+        let mut input =
+            BufferedConnection { connection, buffer, unread: 0..0, timeout, check_schedule, timer };
         loop {
-            let Some((len, version, status, fields)) = parse_head(input.unread())? else {
+            let Some(ResponseHead { len, version, status, headers }) = parse_head(input.unread())?
+            else {
                 if input.unread.len() == BUFFER_BYTES_MAX {
                     return Err(invalid("message head is too large"));
                 }
@@ -62,8 +64,8 @@ impl Response {
             };
             input.unread.start += len;
             if !status.is_informational() || status == StatusCode::SWITCHING_PROTOCOLS {
-                let framing = Framing::new(version, &fields)?;
-                return Ok(Self { status, fields, framing, input });
+                let framing = Framing::new(version, &headers)?;
+                return Ok(Self { status, headers, framing, input });
             }
             if started_at.elapsed() >= timeout {
                 return Err(timed_out());
@@ -99,11 +101,11 @@ impl Response {
         min_throughput: MinThroughput,
     ) -> Result<Vec<u8>, BodyError> {
         let mut text = Vec::new();
-        let mut meter = Meter::new(min_throughput);
+        let mut meter = ThroughputMeter::new(min_throughput);
         loop {
             let started_at = Instant::now();
             let Some(chunk) = self.next_chunk().await? else { return Ok(text) };
-            meter.count(chunk.len(), started_at.elapsed())?;
+            meter.record_chunk(chunk.len(), started_at.elapsed())?;
             if text.len() + chunk.len() > RESPONSE_BYTES_MAX {
                 return Err(BodyError::TooLong(RESPONSE_BYTES_MAX));
             }
@@ -112,26 +114,34 @@ impl Response {
     }
 }
 
-/// Parses the status line and headers at the start of `bytes`, and returns them with their length;
-/// `None` while they are incomplete.
-fn parse_head(bytes: &[u8]) -> io::Result<Option<(usize, Version, StatusCode, HeaderMap)>> {
-    let mut fields = [httparse::EMPTY_HEADER; FIELDS_MAX];
-    let mut head = httparse::Response::new(&mut fields);
+/// The status line and headers of a response.
+struct ResponseHead {
+    /// Their encoded length in bytes.
+    len: usize,
+    version: Version,
+    status: StatusCode,
+    headers: HeaderMap,
+}
+
+/// Parses the status line and headers at the start of `bytes`; `None` while they are incomplete.
+fn parse_head(bytes: &[u8]) -> io::Result<Option<ResponseHead>> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(len) = head.parse(bytes).map_err(io::Error::other)? else {
         return Ok(None);
     };
     let version = if head.version == Some(0) { Version::HTTP_10 } else { Version::HTTP_11 };
     let status = StatusCode::from_u16(head.code.unwrap_or(0)).map_err(io::Error::other)?;
-    let mut fields = HeaderMap::new();
+    let mut headers = HeaderMap::new();
     for field in head.headers {
         let name = HeaderName::try_from(field.name).map_err(io::Error::other)?;
-        fields.append(name, HeaderValue::from_bytes(field.value).map_err(io::Error::other)?);
+        headers.append(name, HeaderValue::from_bytes(field.value).map_err(io::Error::other)?);
     }
-    Ok(Some((len, version, status, fields)))
+    Ok(Some(ResponseHead { len, version, status, headers }))
 }
 
 /// A connection with its buffer and its read timeout.
-struct Input {
+struct BufferedConnection {
     connection: Box<dyn Connection>,
     buffer: Vec<u8>,
     unread: Range<usize>,
@@ -142,7 +152,7 @@ struct Input {
     timer: Pin<Box<Sleep>>,
 }
 
-impl Input {
+impl BufferedConnection {
     fn unread(&self) -> &[u8] {
         &self.buffer[self.unread.clone()]
     }

@@ -44,11 +44,11 @@ pub(super) struct ChunkWriter {
     connection: WriteTimeoutIo,
     is_chunked: bool,
     encoder: Encoder,
-    /// The introduction that was sent last.
-    introduction: Bytes,
+    /// The handshake metadata that was sent last.
+    handshake_metadata: Bytes,
     buffer: Vec<u8>,
     /// The offset of the first unwritten byte in `buffer`.
-    unsent: usize,
+    write_offset: usize,
     phase: Phase,
     written_at: Instant,
     is_half_closed: bool,
@@ -71,9 +71,9 @@ impl ChunkWriter {
                 StreamType::Append => Encoder::Append(AppendEncoder::default()),
                 StreamType::Message => Encoder::Message,
             },
-            introduction: Bytes::new(),
+            handshake_metadata: Bytes::new(),
             buffer: head,
-            unsent: 0,
+            write_offset: 0,
             phase: Phase::Writing,
             written_at: Instant::now(),
             is_half_closed: false,
@@ -112,11 +112,11 @@ impl ChunkWriter {
         }
     }
 
-    /// Adds the owner's introduction if it has changed. It travels in a link heartbeat, which etcd
-    /// drops unread.
-    pub(super) fn push_introduction(&mut self, context: Bytes) {
-        if context != self.introduction {
-            self.introduction = context.clone();
+    /// Adds the owner's handshake metadata if it has changed. It is sent in a link heartbeat, which
+    /// etcd drops unread.
+    pub(super) fn push_handshake_metadata(&mut self, context: Bytes) {
+        if context != self.handshake_metadata {
+            self.handshake_metadata = context.clone();
             self.push(&Message { context, ..link_heartbeat() });
         }
     }
@@ -129,15 +129,15 @@ impl ChunkWriter {
         }
         self.sent_bytes.inc_by(len as u64);
         self.phase = Phase::Writing;
-        self.unsent = SIZE_LINE_BYTES;
+        self.write_offset = SIZE_LINE_BYTES;
         if !self.is_chunked {
             return;
         }
-        self.unsent -= 2;
-        self.buffer[self.unsent..SIZE_LINE_BYTES].copy_from_slice(b"\r\n");
+        self.write_offset -= 2;
+        self.buffer[self.write_offset..SIZE_LINE_BYTES].copy_from_slice(b"\r\n");
         for digit in 0..=len.ilog2() / 4 {
-            self.unsent -= 1;
-            self.buffer[self.unsent] = b"0123456789abcdef"[len >> (4 * digit) & 0xf];
+            self.write_offset -= 1;
+            self.buffer[self.write_offset] = b"0123456789abcdef"[len >> (4 * digit) & 0xf];
         }
         self.buffer.extend_from_slice(b"\r\n");
     }
@@ -166,14 +166,14 @@ impl ChunkWriter {
     }
 
     fn poll_write(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        while self.unsent < self.buffer.len() {
-            let rest = &self.buffer[self.unsent..];
+        while self.write_offset < self.buffer.len() {
+            let rest = &self.buffer[self.write_offset..];
             match ready!(Pin::new(&mut self.connection).poll_write(cx, rest))? {
                 0 => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                len => self.unsent += len,
+                len => self.write_offset += len,
             }
         }
-        self.unsent = 0;
+        self.write_offset = 0;
         self.buffer.clear();
         if self.buffer.capacity() > RETAINED_BYTES_MAX {
             self.buffer = Vec::new();

@@ -4,9 +4,9 @@
 use raft::{Message, MessageType, Snapshot};
 use transport::codec::{AppendDecoder, AppendEncoder, MessageDecoder, MessageEncoder};
 
-const OURS_37: u64 = 0xa55f_98b2_b459_f2a9;
+const LOCAL_37: u64 = 0xa55f_98b2_b459_f2a9;
 const ETCD_37: u64 = 0xdb12_e543_35a4_3328;
-const OURS_35: u64 = 0x2977_ed3d_362d_878f;
+const LOCAL_35: u64 = 0x2977_ed3d_362d_878f;
 const ETCD_35: u64 = 0x6598_87a3_073a_ed13;
 
 const APPENDS_37: &[&str] = &[
@@ -132,8 +132,8 @@ fn check_appends(messages: &[Message], local: u64, etcd: u64) {
 
 #[test]
 fn appends_of_3_7_are_read_and_written_back() {
-    let messages = appends(APPENDS_37, OURS_37, ETCD_37);
-    check_appends(&messages, OURS_37, ETCD_37);
+    let messages = appends(APPENDS_37, LOCAL_37, ETCD_37);
+    check_appends(&messages, LOCAL_37, ETCD_37);
     let mut encoder = AppendEncoder::default();
     for (message, captured) in messages.iter().zip(APPENDS_37) {
         let mut bytes = Vec::new();
@@ -144,8 +144,8 @@ fn appends_of_3_7_are_read_and_written_back() {
 
 #[test]
 fn appends_of_3_5_are_read() {
-    let messages = appends(APPENDS_35, OURS_35, ETCD_35);
-    check_appends(&messages, OURS_35, ETCD_35);
+    let messages = appends(APPENDS_35, LOCAL_35, ETCD_35);
+    check_appends(&messages, LOCAL_35, ETCD_35);
     // etcd 3.5 also encodes fields that are zero, in messages and in entries.
     let commits: Vec<u64> = messages.iter().map(|message| message.commit).collect();
     assert_eq!(commits, [5125, 5125, 5126, 5127, 5127, 5128]);
@@ -156,7 +156,7 @@ fn messages_of_3_7_are_read_and_written_back() {
     let mut types = Vec::new();
     for captured in MESSAGES_37 {
         let message = message(captured);
-        assert_eq!((message.from, message.to), (ETCD_37, OURS_37));
+        assert_eq!((message.from, message.to), (ETCD_37, LOCAL_37));
         let mut bytes = Vec::new();
         MessageEncoder::encode(&message, &mut bytes);
         assert_eq!(bytes, unhex(captured), "{message:?}");
@@ -179,7 +179,7 @@ fn messages_of_3_7_are_read_and_written_back() {
 fn messages_of_3_5_are_those_of_3_7_with_zeros() {
     for captured in MESSAGES_35 {
         let old = message(captured);
-        assert_eq!((old.from, old.to), (ETCD_35, OURS_35));
+        assert_eq!((old.from, old.to), (ETCD_35, LOCAL_35));
         // Each has an empty snapshot.
         assert!(old.snapshot.as_deref().is_some_and(Snapshot::is_empty));
         let mut bytes = Vec::new();

@@ -1,7 +1,7 @@
 //! Tests of transports that are connected over the loopback address.
 
 mod connections;
-mod introductions;
+mod handshake_metadata;
 mod node;
 mod requests;
 mod resume;
@@ -20,7 +20,9 @@ use bytes::Bytes;
 use raft::{Entry, Message, MessageType, SnapshotStatus};
 use transport::{Event, MinThroughput, OutSnapshot};
 
-use self::node::{CLUSTER, LIMIT, Node, database, listen, message, outgoing, pair, read, snapshot};
+use self::node::{
+    CLUSTER, Node, TIMEOUT, database, listen, message, outgoing, pair, read, snapshot,
+};
 
 #[test]
 fn all_kinds_of_messages_arrive_in_order() {
@@ -101,9 +103,9 @@ fn a_snapshot_arrives_with_its_database() {
 }
 
 /// A database that can't be read to its end.
-struct Broken(usize);
+struct FailingReader(usize);
 
-impl Read for Broken {
+impl Read for FailingReader {
     fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
         if self.0 == 0 {
             return Err(std::io::Error::other("the disk has failed"));
@@ -122,7 +124,7 @@ fn a_broken_snapshot_leaves_nothing() {
         one.transport.send_snapshot(OutSnapshot { message: snapshot(1, to, 7), db, db_bytes: 0 });
         one.wait_snapshot()
     };
-    assert_eq!(send(Box::new(Broken(5)), 2), SnapshotStatus::Failure);
+    assert_eq!(send(Box::new(FailingReader(5)), 2), SnapshotStatus::Failure);
     assert_eq!(send(Box::new(std::io::Cursor::new(vec![1; 9000])), 2), SnapshotStatus::Failure);
     assert_eq!(send(Box::new(std::io::empty()), 2), SnapshotStatus::Failure);
     assert_eq!(send(Box::new(std::io::empty()), 99), SnapshotStatus::Failure);
@@ -224,12 +226,12 @@ fn an_owner_with_a_full_queue_gets_the_snapshot_event_later() {
 }
 
 /// A peer that responds to requests for streams with `stream`, and then sends nothing more.
-struct Fake {
+struct FakePeer {
     url: String,
     requests: Receiver<String>,
 }
 
-impl Fake {
+impl FakePeer {
     fn start(stream: &'static [u8]) -> Self {
         let (listener, url) = listen();
         let (sender, requests) = channel();
@@ -255,7 +257,7 @@ impl Fake {
     /// Waits for `count` requests for the stream `name`.
     fn wait(&self, name: &str, mut count: usize) {
         while count > 0 {
-            let line = self.requests.recv_timeout(LIMIT).expect("a request");
+            let line = self.requests.recv_timeout(TIMEOUT).expect("a request");
             count -= usize::from(line.contains(name));
         }
     }
@@ -263,7 +265,7 @@ impl Fake {
 
 #[test]
 fn an_unresponsive_stream_is_closed_and_redialled() {
-    let fake = Fake::start(b"");
+    let fake = FakePeer::start(b"");
     let one = Node::start_with(1, CLUSTER, Duration::from_millis(300), MinThroughput::default());
     one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
     fake.wait("GET /raft/stream/msgapp/1 ", 3);
@@ -274,7 +276,7 @@ fn a_stream_of_garbage_is_closed_and_redialled() {
     // An unknown message type; bytes that are an unknown type on one stream and a length of 2^63 on
     // the other; and a body that is not chunked.
     for stream in [b"1\r\n\x09\r\n".as_slice(), b"9\r\n\x80\0\0\0\0\0\0\0\0\r\n", b"junk"] {
-        let fake = Fake::start(stream);
+        let fake = FakePeer::start(stream);
         let one = Node::start(1);
         one.transport.add_peer(2, std::slice::from_ref(&fake.url)).expect("a URL");
         fake.wait("GET /raft/stream/msgapp/1 ", 2);
@@ -329,7 +331,7 @@ fn what_may_have_arrived_is_not_sent_again() {
     for index in 1..=16 {
         let message = Message { index, ..message(MessageType::Prop, 1, 2) };
         one.transport.send(vec![message]);
-        let (found, is_answered) = arrived.recv_timeout(LIMIT).expect("a message");
+        let (found, is_answered) = arrived.recv_timeout(TIMEOUT).expect("a message");
         assert_eq!(found, index);
         if !is_answered {
             lost += 1;
@@ -356,7 +358,7 @@ fn many_messages_at_once_arrive_or_are_said_to_be_lost() {
     // Then sends one more message until it arrives, which it does when there is capacity again.
     let mut last = 0;
     let mut received = 0;
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + TIMEOUT;
     let mut is_over = false;
     while !is_over {
         assert!(Instant::now() < deadline, "{received} of {sent}");

@@ -12,14 +12,14 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
 use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX, Socket};
 
-use super::node::{LIMIT, Node, SLOW_LEASE};
+use super::node::{Node, SLOW_LEASE, TIMEOUT};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 
 /// What a [`Peer`] does with a request.
 #[derive(Clone, Copy)]
 enum Reaction {
-    Answer(&'static [u8]),
+    Respond(&'static [u8]),
     Close,
     Ignore,
 }
@@ -55,7 +55,7 @@ impl Peer {
     }
 
     fn call(&self) -> Call {
-        Call::get(self.url.clone(), "/version", LIMIT)
+        Call::get(self.url.clone(), "/version", TIMEOUT)
     }
 
     fn accepted(&self) -> usize {
@@ -63,7 +63,7 @@ impl Peer {
     }
 
     async fn wait_for_end(&mut self) {
-        timeout(LIMIT, self.ended.recv()).await.expect("a closed connection");
+        timeout(TIMEOUT, self.ended.recv()).await.expect("a closed connection");
     }
 }
 
@@ -81,7 +81,7 @@ async fn serve(socket: TcpStream, react: impl Fn(usize) -> Reaction) -> Option<(
         }
         socket.read_exact(&mut vec![0; length]).await.ok()?;
         match react(number) {
-            Reaction::Answer(response) => socket.write_all(response).await.ok()?,
+            Reaction::Respond(response) => socket.write_all(response).await.ok()?,
             Reaction::Close => break,
             Reaction::Ignore => {}
         }
@@ -98,7 +98,7 @@ async fn renew(
     let on_responses = |new: Vec<transport::Renewed>| {
         responses.extend(new.iter().map(|response| (response.position, response.ttl)));
     };
-    let result = Connections::new(None).renew(url.clone(), ids, LIMIT, on_responses).await;
+    let result = Connections::new(None).renew(url.clone(), ids, TIMEOUT, on_responses).await;
     (result.ok(), responses)
 }
 
@@ -113,14 +113,14 @@ async fn times_to_live(
         responses.push((position, lease.map(|lease| lease.keys.len())));
     };
     let result =
-        Connections::new(None).times_to_live(url.clone(), leases, LIMIT, on_response).await;
+        Connections::new(None).times_to_live(url.clone(), leases, TIMEOUT, on_response).await;
     responses.sort_unstable();
     (result.ok(), responses)
 }
 
 #[tokio::test]
 async fn a_connection_is_used_again_and_closed_when_it_is_not() {
-    let mut peer = Peer::start(|_| Reaction::Answer(OK)).await;
+    let mut peer = Peer::start(|_| Reaction::Respond(OK)).await;
     let connections = Connections::new(None);
     for _ in 0..10 {
         connections.send(peer.call()).await.expect("an answer");
@@ -133,8 +133,8 @@ async fn a_connection_is_used_again_and_closed_when_it_is_not() {
 
 #[tokio::test]
 async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
-    let mut reachable = Peer::start(|_| Reaction::Answer(OK)).await;
-    let unreachable = Peer::start(|_| Reaction::Answer(OK)).await;
+    let mut reachable = Peer::start(|_| Reaction::Respond(OK)).await;
+    let unreachable = Peer::start(|_| Reaction::Respond(OK)).await;
     let connections = Connections::new(None);
     connections.send(unreachable.call()).await.expect("an answer");
     unreachable.acceptor.abort();
@@ -146,7 +146,7 @@ async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
             connections.send(unreachable.call()).await.expect("an answer");
         }
     };
-    timeout(LIMIT, request_task).await.expect("a closed connection");
+    timeout(TIMEOUT, request_task).await.expect("a closed connection");
     connections.send(unreachable.call()).await.expect("an answer");
     assert_eq!(unreachable.accepted(), 1);
 }
@@ -154,7 +154,7 @@ async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
 #[tokio::test]
 async fn a_pooled_connection_that_is_closed_or_unresponsive_costs_no_error() {
     for failure in [Reaction::Close, Reaction::Ignore] {
-        let react = move |number| if number == 0 { Reaction::Answer(OK) } else { failure };
+        let react = move |number| if number == 0 { Reaction::Respond(OK) } else { failure };
         let mut peer = Peer::start(react).await;
         let connections = Connections::new(None);
         for _ in 0..2 {
@@ -175,7 +175,7 @@ async fn a_request_that_fails_on_a_new_connection_is_not_repeated() {
 #[tokio::test]
 async fn an_unresponsive_peer_gets_few_connections_and_holds_up_no_other() {
     let unresponsive = Peer::start(|_| Reaction::Ignore).await;
-    let healthy = Peer::start(|_| Reaction::Answer(OK)).await;
+    let healthy = Peer::start(|_| Reaction::Respond(OK)).await;
     let connections = Connections::new(None);
     let mut waiting = JoinSet::new();
     for _ in 0..200 {
@@ -207,7 +207,7 @@ async fn counted_connections_make_no_request_wait() {
             tokio::task::yield_now().await;
         }
     };
-    timeout(LIMIT / 2, accepting).await.expect("a connection for each request");
+    timeout(TIMEOUT / 2, accepting).await.expect("a connection for each request");
     assert_eq!(open.load(Ordering::Relaxed), REQUESTS);
     waiting.shutdown().await;
     assert_eq!(open.load(Ordering::Relaxed), 0);
@@ -237,10 +237,10 @@ async fn one_request_queries_many_ttls() {
     // The node rejects the third.
     let leases = [(8, true), (0, true), (1, false), (8, false)];
     for count in [leases.len(), RENEWALS_PER_REQUEST_MAX] {
-        let asked: Vec<_> = leases.into_iter().cycle().take(count).collect();
+        let queries: Vec<_> = leases.into_iter().cycle().take(count).collect();
         let keys = [Some(Some(1)), Some(None), None, Some(Some(0))];
         let expected: Vec<_> = (0..count).filter_map(|at| Some((at, keys[at % 4]?))).collect();
-        assert_eq!(times_to_live(&url, &asked).await, (Some(LeasesPerRequest::Many), expected));
+        assert_eq!(times_to_live(&url, &queries).await, (Some(LeasesPerRequest::Many), expected));
     }
     let too_many = [(8, false); RENEWALS_PER_REQUEST_MAX + 1];
     assert_eq!(times_to_live(&url, &too_many).await, (None, vec![]));
@@ -260,7 +260,7 @@ async fn the_time_to_live_from_etcd_is_about_the_last_lease_and_wrong_responses_
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Times-To-Live: 1\r\nContent-Length: 12\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0", None, &[(0, None)]),
     ];
     for (response, result, responses) in cases {
-        let peer = Peer::start(move |_| Reaction::Answer(response)).await;
+        let peer = Peer::start(move |_| Reaction::Respond(response)).await;
         let leases = [(7, true), (8, false)];
         assert_eq!(times_to_live(&peer.url, &leases).await, (result, responses.to_vec()));
     }
@@ -295,7 +295,7 @@ async fn a_slow_keep_alive_does_not_delay_the_others_of_its_request() {
         }
     };
     let ids = [SLOW_LEASE, 1, SLOW_LEASE];
-    Connections::new(None).renew(url, &ids, LIMIT, on_responses).await.expect("an answer");
+    Connections::new(None).renew(url, &ids, TIMEOUT, on_responses).await.expect("an answer");
     assert_eq!(parts, [[(1, Some(60))], [(2, Some(5))]]);
 }
 
@@ -313,7 +313,7 @@ async fn the_response_of_etcd_is_about_the_last_lease_and_wrong_responses_are_er
         (b"HTTP/1.1 200 OK\r\nX-Quorate-Renewals: 1\r\nContent-Length: 21\r\n\r\n\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0\0", None, &[]),
     ];
     for (response, result, responses) in cases {
-        let peer = Peer::start(move |_| Reaction::Answer(response)).await;
+        let peer = Peer::start(move |_| Reaction::Respond(response)).await;
         assert_eq!(renew(&peer.url, &[7, 8]).await, (result, responses.to_vec()));
     }
 }

@@ -22,7 +22,7 @@ use transport::{
 use wal::snap::Snapshotter;
 
 pub(crate) const CLUSTER: u64 = 0xc1;
-pub(crate) const LIMIT: Duration = Duration::from_secs(30);
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
 pub(crate) const SNAP: &str = "/member/snap";
 /// The lease whose keep-alives the test answers itself.
 pub(crate) const SLOW_LEASE: i64 = 3;
@@ -222,7 +222,7 @@ impl Node {
 
     /// Waits for the next event for which `pick` returns a value.
     pub(crate) fn wait<T>(&self, mut pick: impl FnMut(Event) -> Option<T>) -> T {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
             let event = self.events.recv_timeout(left).expect("an event in time");
@@ -262,8 +262,8 @@ impl Node {
     }
 
     /// Waits until both streams to the other node are open.
-    pub(crate) fn reach(&self, other: &Self) {
-        let deadline = Instant::now() + LIMIT;
+    pub(crate) fn wait_for_streams(&self, other: &Self) {
+        let deadline = Instant::now() + TIMEOUT;
         while self.streams_to(other) < 2 {
             assert!(Instant::now() < deadline, "no streams from {} to {}", self.id, other.id);
             thread::sleep(Duration::from_millis(2));
@@ -272,7 +272,7 @@ impl Node {
 
     /// Waits until the snapshot directory has these files and no others.
     pub(crate) fn wait_files(&self, names: &[&str]) {
-        let deadline = Instant::now() + LIMIT;
+        let deadline = Instant::now() + TIMEOUT;
         loop {
             let found = self.disk.list(Path::new(SNAP)).expect("a folder");
             if found == names {
@@ -289,7 +289,7 @@ impl Node {
     }
 
     /// Sends a raw request and returns the response, headers and body.
-    pub(crate) fn ask(&self, request: &str) -> String {
+    pub(crate) fn send_raw_request(&self, request: &str) -> String {
         let mut stream = TcpStream::connect(&self.address).expect("a connection");
         stream.write_all(request.as_bytes()).expect("a request");
         let mut response = Vec::new();
@@ -318,8 +318,8 @@ pub(crate) fn pair() -> (Node, Node) {
 pub(crate) fn join(one: &Node, two: &Node) {
     one.add(two);
     two.add(one);
-    one.reach(two);
-    two.reach(one);
+    one.wait_for_streams(two);
+    two.wait_for_streams(one);
 }
 
 pub(crate) fn database(len: usize) -> Vec<u8> {
@@ -361,4 +361,4 @@ pub(crate) fn read(disk: &MemDisk, path: &str) -> Vec<u8> {
 }
 
 /// The headers of an honest member 2 of the cluster.
-pub(crate) const HONEST: &str = "X-Server-From: 2\r\nX-Server-Version: 3.6.0\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n";
+pub(crate) const VALID_HEADERS: &str = "X-Server-From: 2\r\nX-Server-Version: 3.6.0\r\nX-Min-Cluster-Version: 3.0.0\r\nX-Etcd-Cluster-ID: c1\r\n";

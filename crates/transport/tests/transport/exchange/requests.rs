@@ -1,6 +1,6 @@
 //! Requests to the peer port, most of which no honest member makes, and etcd's responses.
 
-use super::node::{HONEST, Node};
+use super::node::{Node, VALID_HEADERS};
 
 /// A request's first line, its headers and its body, and texts that the response must contain.
 type Case = (&'static str, &'static str, &'static str, &'static [&'static str]);
@@ -15,24 +15,24 @@ const CASES: &[Case] = &[
     ("POST /raft", "X-Server-Version: 2.3.8\r\nX-Min-Cluster-Version: 2.1.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "\r\n\r\nincompatible version\n"]),
     ("POST /raft", "X-Server-Version: 4.0.0\r\nX-Min-Cluster-Version: 3.8.0\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 ", "\r\n\r\nincompatible version\n"]),
     ("POST /raft", "X-Server-Version: junk\r\nX-Etcd-Cluster-ID: c1\r\n", "", &["HTTP/1.1 412 "]),
-    ("POST /raft", HONEST, "\x0f", &["HTTP/1.1 400 ", "\r\n\r\nerror unmarshalling raft message\n"]),
+    ("POST /raft", VALID_HEADERS, "\x0f", &["HTTP/1.1 400 ", "\r\n\r\nerror unmarshalling raft message\n"]),
     // A MsgVote to member 9, and one from member 5, which was removed.
-    ("POST /raft", HONEST, "\x08\x05\x10\x09\x18\x02", &["HTTP/1.1 500 ", "\r\n\r\nerror processing raft message\n"]),
-    ("POST /raft", HONEST, "\x08\x05\x10\x01\x18\x05", &["HTTP/1.1 500 "]),
-    ("POST /raft", HONEST, "\x08\x05\x10\x01\x18\x02", &["HTTP/1.1 204 "]),
+    ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x09\x18\x02", &["HTTP/1.1 500 ", "\r\n\r\nerror processing raft message\n"]),
+    ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x01\x18\x05", &["HTTP/1.1 500 "]),
+    ("POST /raft", VALID_HEADERS, "\x08\x05\x10\x01\x18\x02", &["HTTP/1.1 204 "]),
     ("GET /raft/stream/msgapp/2", "", "", &["HTTP/1.1 412 ", "x-server-version: 3.7.5\r\n", "incompatible version\n"]),
-    ("GET /raft/stream/other/2", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
-    ("GET /raft/stream/msgapp", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
-    ("GET /raft/stream/msgapp/2/3", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
-    ("GET /raft/stream/msgapp/xyz", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid from\n"]),
-    ("GET /raft/stream/msgapp/+2", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid from\n"]),
-    ("GET /raft/stream/msgapp/5", HONEST, "", &["HTTP/1.1 410 ", "\r\n\r\nremoved member\n"]),
-    ("GET /raft/stream/msgapp/6", HONEST, "", &["HTTP/1.1 404 ", "\r\n\r\nerror sender not found\n"]),
-    ("GET /raft/stream/message/2", HONEST, "", &["HTTP/1.1 412 ", "\r\n\r\nto field mismatch\n"]),
-    ("POST /raft/snapshot", HONEST, "\0\0\0\0\x7f\0\0\0", &["HTTP/1.1 400 ", "\r\n\r\nfailed to decode raft message (rafthttp: error limit exceeded)\n"]),
-    ("POST /raft/snapshot", HONEST, "\0\0\0\0\0\0\0\x09\x08", &["HTTP/1.1 400 ", "\r\n\r\nfailed to decode raft message (unexpected EOF)\n"]),
-    ("POST /raft/snapshot", HONEST, "\0\0\0\0\0\0\0\x02\x08\x05", &["HTTP/1.1 400 ", "\r\n\r\nwrong raft message type\n"]),
-    ("POST /raft/snapshot", HONEST, "\0\0\0\0\0\0\0\x02\x08\x07", &["HTTP/1.1 400 ", "failed to decode raft message"]),
+    ("GET /raft/stream/other/2", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
+    ("GET /raft/stream/msgapp", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
+    ("GET /raft/stream/msgapp/2/3", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid path\n"]),
+    ("GET /raft/stream/msgapp/xyz", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid from\n"]),
+    ("GET /raft/stream/msgapp/+2", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\ninvalid from\n"]),
+    ("GET /raft/stream/msgapp/5", VALID_HEADERS, "", &["HTTP/1.1 410 ", "\r\n\r\nremoved member\n"]),
+    ("GET /raft/stream/msgapp/6", VALID_HEADERS, "", &["HTTP/1.1 404 ", "\r\n\r\nerror sender not found\n"]),
+    ("GET /raft/stream/message/2", VALID_HEADERS, "", &["HTTP/1.1 412 ", "\r\n\r\nto field mismatch\n"]),
+    ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\x7f\0\0\0", &["HTTP/1.1 400 ", "\r\n\r\nfailed to decode raft message (rafthttp: error limit exceeded)\n"]),
+    ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x09\x08", &["HTTP/1.1 400 ", "\r\n\r\nfailed to decode raft message (unexpected EOF)\n"]),
+    ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x02\x08\x05", &["HTTP/1.1 400 ", "\r\n\r\nwrong raft message type\n"]),
+    ("POST /raft/snapshot", VALID_HEADERS, "\0\0\0\0\0\0\0\x02\x08\x07", &["HTTP/1.1 400 ", "failed to decode raft message"]),
     ("GET /raft/probing", "", "", &["HTTP/1.1 200 ", "\r\n\r\n{\"OK\":true,\"Now\":\"20"]),
     ("GET /version", "", "", &["HTTP/1.1 200 ", "content-type: application/json\r\n", "\r\n\r\n{\"etcdserver\":\"3.7.5\",\"etcdcluster\":\"3.7.0\",\"storage\":\"unknown\"}"]),
     ("GET /members", "", "", &["HTTP/1.1 200 ", "x-etcd-cluster-id: c1\r\n", "\r\n\r\n[]\n"]),
@@ -67,7 +67,7 @@ fn requests_are_answered_as_by_etcd() {
         let request = format!(
             "{line} HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n{headers}\r\n{body}"
         );
-        let got = one.ask(&request);
+        let got = one.send_raw_request(&request);
         for part in *response {
             assert!(got.contains(part), "{line} {headers:?} {body:?}\nwithout {part:?}:\n{got}");
         }

@@ -11,7 +11,7 @@ use raft::SnapshotStatus;
 use transport::codec::MessageEncoder;
 use transport::{MinThroughput, SnapshotDb};
 
-use super::node::{CLUSTER, HONEST, LIMIT, Node, database, listen, read, snapshot};
+use super::node::{CLUSTER, Node, TIMEOUT, VALID_HEADERS, database, listen, read, snapshot};
 
 const SAVED: &str = "0000000000000007.snap.db";
 
@@ -29,7 +29,7 @@ impl SnapshotDb for InMemory {
 
 /// A receiver whose read timeout is too long to fire.
 fn receiver() -> Node {
-    Node::start_with(2, CLUSTER, 2 * LIMIT, MinThroughput::default())
+    Node::start_with(2, CLUSTER, 2 * TIMEOUT, MinThroughput::default())
 }
 
 /// A member that sends `db` to member 2 at `url`.
@@ -115,7 +115,7 @@ impl<'a> Post<'a> {
         let len = body.len() + usize::from(self.breaks);
         let head = format!(
             "POST /raft/snapshot{line}\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n\
-             X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {size}\r\n{HONEST}\r\n"
+             X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {size}\r\n{VALID_HEADERS}\r\n"
         );
         let mut stream = TcpStream::connect(&node.address).expect("a connection");
         stream.write_all(&[head.as_bytes(), &body].concat()).expect("a request");

@@ -18,7 +18,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use transport::codec::{MessageDecoder, is_link_heartbeat};
 use transport::{Config, Event, STREAM_MESSAGES_MAX, Tls, TlsFiles, TlsVersion};
 
-use super::node::{HONEST, LIMIT, Node, join, listen, message};
+use super::node::{Node, TIMEOUT, VALID_HEADERS, join, listen, message};
 
 /// A connection from member 2 that takes only as many bytes as the test allows.
 #[derive(Clone, Default)]
@@ -28,7 +28,7 @@ struct Pipe(Arc<Mutex<PipeState>>);
 struct PipeState {
     request: Vec<u8>,
     is_closed: bool,
-    room: usize,
+    capacity: usize,
     writes: Vec<(ThreadId, Vec<u8>)>,
     is_shut_down: bool,
     reader: Option<Waker>,
@@ -61,12 +61,12 @@ impl AsyncWrite for Pipe {
         if state.is_shut_down {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
-        let len = bytes.len().min(state.room);
+        let len = bytes.len().min(state.capacity);
         if len == 0 {
             state.writer = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        state.room -= len;
+        state.capacity -= len;
         state.writes.push((thread::current().id(), bytes[..len].to_vec()));
         Poll::Ready(Ok(len))
     }
@@ -89,7 +89,7 @@ impl Pipe {
 
     fn request(pipe: Self, node: &Node, version: &str) -> (Self, String) {
         let request =
-            format!("GET /raft/stream/message/2 {version}\r\n{HONEST}X-Raft-To: 1\r\n\r\n");
+            format!("GET /raft/stream/message/2 {version}\r\n{VALID_HEADERS}X-Raft-To: 1\r\n\r\n");
         pipe.0.lock().request = request.into_bytes();
         pipe.allow(usize::MAX);
         node.transport.serve_connection(Box::new(pipe.clone()));
@@ -105,7 +105,7 @@ impl Pipe {
 
     fn allow(&self, capacity: usize) {
         let mut state = self.0.lock();
-        state.room = capacity;
+        state.capacity = capacity;
         state.writer.take().into_iter().for_each(Waker::wake);
     }
 
@@ -160,7 +160,7 @@ impl Pipe {
 fn settle(node: &Node) {
     let (sender, done) = channel();
     node.transport.handle().spawn(async move { sender.send(()) });
-    done.recv_timeout(LIMIT).expect("a turn");
+    done.recv_timeout(TIMEOUT).expect("a turn");
 }
 
 /// Member 1 without timeouts or link heartbeats, and the port of its peer, which never responds.
@@ -258,7 +258,7 @@ fn a_stalled_reader_gets_a_full_queue_and_no_more() {
 #[test]
 fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
     let (node, _unresponsive) = sender(|config| config.write_timeout = Duration::from_millis(50));
-    let troubles: [fn(&Node, &Pipe); 3] = [
+    let faults: [fn(&Node, &Pipe); 3] = [
         |node, pipe| {
             pipe.allow(5);
             node.transport.send(numbered(1, 0));
@@ -269,8 +269,8 @@ fn a_stream_is_lost_when_it_stalls_fails_or_is_closed() {
         },
         |_, pipe| pipe.close(),
     ];
-    for (trouble, count) in troubles.into_iter().zip(1..) {
-        trouble(&node, &Pipe::open(&node));
+    for (fault, count) in faults.into_iter().zip(1..) {
+        fault(&node, &Pipe::open(&node));
         assert_eq!(node.wait_unreachable(), 2);
         settle(&node);
         assert_eq!((node.transport.open_streams(2), node.transport.active_peers()), (0, 0));
@@ -384,8 +384,8 @@ fn more_than_a_socket_takes_arrives_over_tls() {
     let [one, two] = [1, 2].map(|id| {
         Node::start_changed(id, |config| {
             config.tls = Some(tls.clone());
-            config.read_timeout = LIMIT;
-            config.write_timeout = LIMIT;
+            config.read_timeout = TIMEOUT;
+            config.write_timeout = TIMEOUT;
         })
     });
     join(&one, &two);

@@ -10,14 +10,15 @@ use transport::MinThroughput;
 use transport::codec::MessageEncoder;
 
 use super::node::{
-    CLUSTER, HONEST, LIMIT, Node, database, join, listen, message, outgoing, snapshot,
+    CLUSTER, Node, TIMEOUT, VALID_HEADERS, database, join, listen, message, outgoing, snapshot,
 };
 
 /// Sends a request, and then its body byte by byte until there is a response, which it returns.
 fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String> {
     let mut stream = TcpStream::connect(address).expect("a connection");
-    let head =
-        format!("POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n{HONEST}\r\n");
+    let head = format!(
+        "POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n{VALID_HEADERS}\r\n"
+    );
     stream.write_all(head.as_bytes()).expect("a request");
     stream.write_all(begin).expect("the begin of a body");
     let mut receiver = stream.try_clone().expect("a socket");
@@ -40,7 +41,7 @@ fn a_trickling_request_times_out() {
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
     // The read timeout is too long to end the requests.
     let one = Node::start(1);
-    let two = Node::start_with(2, CLUSTER, 2 * LIMIT, pace);
+    let two = Node::start_with(2, CLUSTER, 2 * TIMEOUT, pace);
     join(&one, &two);
     let mut database_head = Vec::new();
     MessageEncoder::encode(&snapshot(1, 2, 7), &mut database_head);
@@ -53,7 +54,7 @@ fn a_trickling_request_times_out() {
         ("/leases", b"\x08"),
     ];
     let slow = slow.map(|(path, begin)| trickle(&two.address, path, begin));
-    let deadline = Instant::now() + LIMIT;
+    let deadline = Instant::now() + TIMEOUT;
     let failures = two.metrics.snapshot_receive_failures.with_label_values(&["1"]);
     let arriving = two.metrics.snapshot_receive_inflights_total.with_label_values(&["1"]);
     while arriving.get() == 0 && failures.get() == 0 {
@@ -100,7 +101,7 @@ fn a_trickling_response_times_out() {
         }
     });
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
-    let one = Node::start_with(1, CLUSTER, 2 * LIMIT, pace);
+    let one = Node::start_with(1, CLUSTER, 2 * TIMEOUT, pace);
     one.transport.add_peer(2, &[url]).expect("a URL");
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);

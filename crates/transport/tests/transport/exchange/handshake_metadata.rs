@@ -7,17 +7,17 @@ use testkit::eventually;
 
 use super::node::{Node, database, message, outgoing, pair, snapshot};
 
-fn introduce(node: &Node, text: &'static str) {
+fn set_metadata(node: &Node, text: &'static str) {
     *node.owner.introduction.lock() = text.into();
 }
 
 /// Sends a message of each stream under the receiver's introduction, then under another one, and
 /// then under its own again.
 fn expect_only_admitted_messages(one: &Node, two: &Node) {
-    introduce(two, "ours");
+    set_metadata(two, "ours");
     for msg_type in [MessageType::App, MessageType::Vote] {
         for (index, text) in [(1, "ours"), (2, "theirs"), (3, "ours")] {
-            introduce(one, text);
+            set_metadata(one, text);
             let rejections = || two.owner.rejections.load(Ordering::Relaxed);
             let before = rejections();
             let sent = Message { term: 3, log_term: 3, index, ..message(msg_type, 1, 2) };
@@ -47,7 +47,7 @@ fn the_pipeline_has_the_introduction_in_each_request() {
 #[test]
 fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
     let (one, two) = pair();
-    [&one, &two].into_iter().for_each(|node| introduce(node, "ours"));
+    [&one, &two].into_iter().for_each(|node| set_metadata(node, "ours"));
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Finish);
     assert_eq!(*two.owner.expected.lock(), b"ours");
@@ -56,7 +56,7 @@ fn the_receiver_of_a_snapshot_learns_the_introduction_of_its_sender() {
 #[test]
 fn a_rejected_snapshot_leaves_no_database() {
     let (one, two) = pair();
-    introduce(&one, "theirs");
+    set_metadata(&one, "theirs");
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 9), &database(1000)));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
     two.wait_files(&[]);
