@@ -12,7 +12,7 @@ use std::fmt::{self, Write as _};
 const HTTP_OPTION: &str = "google.api.http";
 
 /// The message that is the data of a Raft log entry.
-const ENTRY: &str = "etcdserverpb.InternalRaftRequest";
+const ENTRY_MESSAGE: &str = "etcdserverpb.InternalRaftRequest";
 
 /// The routes, and all messages and enums that they need.
 #[derive(Default)]
@@ -25,32 +25,32 @@ struct Schema {
 /// The contents of `schema_table.rs`.
 pub(crate) fn generate(
     pool: &DescriptorPool,
-    variant: impl Fn(&str, &str) -> String,
+    variant_name: impl Fn(&str, &str) -> String,
 ) -> Result<String, fmt::Error> {
-    let option = pool.get_extension_by_name(HTTP_OPTION).expect("the option is compiled");
+    let http_option = pool.get_extension_by_name(HTTP_OPTION).expect("the option is compiled");
     let mut schema = Schema::default();
     for service in pool.services() {
         for method in service.methods() {
             let options = method.options();
-            if !options.has_extension(&option) {
+            if !options.has_extension(&http_option) {
                 continue;
             }
-            let rpc = variant(service.name(), method.name());
+            let rpc = variant_name(service.name(), method.name());
             let input = method.input();
             let output = method.output();
-            let rule = options.get_extension(&option);
+            let rule = options.get_extension(&http_option);
             for path in paths(rule.as_message().expect("a rule")) {
                 schema.routes.push(format!(
                     "    Route {{ path: {path:?}, rpc: Rpc::{rpc}, input: &{}, output: &{} }},",
-                    constant(input.full_name()),
-                    constant(output.full_name())
+                    constant_name(input.full_name()),
+                    constant_name(output.full_name())
                 ));
             }
             schema.collect(input);
             schema.collect(output);
         }
     }
-    schema.collect(pool.get_message_by_name(ENTRY).expect("the message is compiled"));
+    schema.collect(pool.get_message_by_name(ENTRY_MESSAGE).expect("the message is compiled"));
     schema.write()
 }
 
@@ -92,7 +92,7 @@ impl Schema {
         writeln!(out, "/// The paths of the JSON gateway, in the order of the services.")?;
         writeln!(out, "pub static ROUTES: [Route; {count}] = [\n{}\n];\n", self.routes.join("\n"))?;
         for (name, message) in &self.messages {
-            writeln!(out, "static {}: Message = Message {{", constant(name))?;
+            writeln!(out, "static {}: Message = Message {{", constant_name(name))?;
             writeln!(out, "    name: {name:?},\n    fields: &[")?;
             // The fields are in the order of their declaration, as in the JSON that is written.
             for declared in &message.descriptor_proto().field {
@@ -102,7 +102,7 @@ impl Schema {
             writeln!(out, "    ],\n}};\n")?;
         }
         for (name, values) in &self.enums {
-            writeln!(out, "static {}: Enum = Enum {{ values: &[", constant(name))?;
+            writeln!(out, "static {}: Enum = Enum {{ values: &[", constant_name(name))?;
             for value in values.values() {
                 writeln!(out, "    ({:?}, {}),", value.name(), value.number())?;
             }
@@ -122,8 +122,8 @@ fn write_field(out: &mut String, field: &FieldDescriptor) -> fmt::Result {
         Kind::Uint64 => "Uint64".to_owned(),
         Kind::String => "String".to_owned(),
         Kind::Bytes => "Bytes".to_owned(),
-        Kind::Enum(values) => format!("Enum(&{})", constant(values.full_name())),
-        Kind::Message(message) => format!("Message(&{})", constant(message.full_name())),
+        Kind::Enum(values) => format!("Enum(&{})", constant_name(values.full_name())),
+        Kind::Message(message) => format!("Message(&{})", constant_name(message.full_name())),
         other => panic!("{} is {other:?}", field.full_name()),
     };
     let oneof = field.containing_oneof().map(|oneof| oneof.full_name().to_owned());
@@ -140,6 +140,6 @@ fn write_field(out: &mut String, field: &FieldDescriptor) -> fmt::Result {
 
 /// Returns the name of a message's constant: `ETCDSERVERPB_PUTREQUEST` for
 /// `etcdserverpb.PutRequest`.
-fn constant(full_name: &str) -> String {
+fn constant_name(full_name: &str) -> String {
     full_name.replace('.', "_").to_uppercase()
 }

@@ -23,10 +23,10 @@ use crate::wire::{DecodeError, Encode as _};
 
 /// How deep transactions nest in an entry. A member may put a client's transaction inside another
 /// one.
-const TXNS_MAX: usize = TXN_DEPTH_MAX + 1;
+const ENTRY_TXN_DEPTH_MAX: usize = TXN_DEPTH_MAX + 1;
 /// How deep the messages of a request nest: each transaction has its operations, and the last of
 /// these has a request.
-const DEPTH_MAX: usize = 2 * TXNS_MAX + 1;
+const MESSAGE_DEPTH_MAX: usize = 2 * ENTRY_TXN_DEPTH_MAX + 1;
 
 /// The data of the Raft log entry for a request, with the operation in the canonical form.
 ///
@@ -52,7 +52,8 @@ fn rewrite(request: &InternalRequestRef<'_>, op: OpRef<'_>) -> Result<Vec<u8>, D
         OpRef::Put(message) => PutRequestRef::decode(message)?.encode_to_vec(),
         OpRef::DeleteRange(message) => DeleteRangeRequestRef::decode(message)?.encode_to_vec(),
         OpRef::Txn(message) => {
-            decode_to_depth(&Bytes::copy_from_slice(message), usize::MAX, TXNS_MAX)?.encode_to_vec()
+            decode_to_depth(&Bytes::copy_from_slice(message), usize::MAX, ENTRY_TXN_DEPTH_MAX)?
+                .encode_to_vec()
         }
         _ => {
             let entry = InternalRaftRequest::decode(request.encode_to_vec().as_slice());
@@ -72,7 +73,7 @@ fn is_canonical(op: OpRef<'_>) -> bool {
     let number = op.number();
     let field = INTERNAL_RAFT_REQUEST.fields.iter().find(|field| field.number == number);
     let Some(Field { kind: Kind::Message(message), .. }) = field else { return false };
-    check_message(message, op.message(), DEPTH_MAX).is_some()
+    check_message(message, op.message(), MESSAGE_DEPTH_MAX).is_some()
 }
 
 /// Whether a put has the most common shape: a short key and a value, both in canonical form.
@@ -92,17 +93,17 @@ fn is_key_and_value(put: &[u8]) -> bool {
 /// so one pass over both finds each. If they were not, the request would only be rewritten without
 /// need.
 fn check_message(message: &Message, mut rest: &[u8], depth: usize) -> Option<()> {
-    let mut declared = message.fields;
+    let mut remaining_fields = message.fields;
     let mut has_oneof = false;
     while !rest.is_empty() {
         let tag = shortest_varint(&mut rest)?;
         // An integer, or the length of a length-delimited field.
         let value = shortest_varint(&mut rest)?;
         let field = loop {
-            let (field, later) = declared.split_first()?;
+            let (field, following_fields) = remaining_fields.split_first()?;
             let is_found = u64::from(field.number) == tag >> 3;
             if !(is_found && field.is_list) {
-                declared = later;
+                remaining_fields = following_fields;
             }
             if is_found {
                 break field;

@@ -29,7 +29,7 @@ pub fn encode(out: &mut Vec<u8>, message: &impl Encode) -> Result<usize, TooLarg
     Ok(len)
 }
 
-/// As [`encode`], except that long runs of stored bytes are not copied, but added to `splices`.
+/// As [`encode`], except that long segments of stored bytes are not copied, but added to `splices`.
 ///
 /// # Errors
 ///

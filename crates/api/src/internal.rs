@@ -155,15 +155,15 @@ impl<'a> InternalRequestRef<'a> {
 impl Encode for InternalRequestRef<'_> {
     fn write(&self, sink: &mut impl Sink) {
         let header = Header { id: self.id, username: self.username, revision: self.auth_revision };
-        let (before, after) = match self.op {
+        let (op_before_header, op_after_header) = match self.op {
             Some(op) if op.number() < HEADER => (Some(op), None),
             op => (None, op),
         };
-        if let Some(op) = before {
+        if let Some(op) = op_before_header {
             sink.present_bytes(op.number(), op.message());
         }
         sink.message(HEADER, &header);
-        if let Some(op) = after {
+        if let Some(op) = op_after_header {
             sink.present_bytes(op.number(), op.message());
         }
     }

@@ -41,7 +41,7 @@ pub enum Error {
 impl std::fmt::Display for Error {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
-            Self::Invalid(what) => f.write_str(what),
+            Self::Invalid(message) => f.write_str(message),
             Self::UnexpectedEnd => f.write_str("unexpected EOF"),
             Self::TooLarge(max) => write!(f, "JSON value larger than max ({max})"),
             Self::TooDeep => f.write_str("proto: exceeded max recursion depth"),

@@ -49,9 +49,9 @@ pub mod wire;
 pub use error::{Code, Error, Status};
 pub use wire::DecodeError;
 
-#[cfg(test)]
-mod sample;
 mod secret;
+#[cfg(test)]
+mod strategies;
 
 /// The release of etcd whose API this is. The server and the tools report it as their version.
 pub const ETCD_VERSION: &str = "3.7.5";

@@ -30,12 +30,12 @@ const COMPARE_RANGE_END: u32 = 64;
 /// Formats the request of a Raft log entry.
 #[must_use]
 pub fn entry(data: &[u8]) -> String {
-    let field = |number| find(data, number);
-    let number = |message, number| match find(message, number) {
+    let field = |number| last_field(data, number);
+    let number = |message, number| match last_field(message, number) {
         Some(Value::Varint(value)) => value.cast_signed(),
         _ => 0,
     };
-    let name = |message| match find(message, 1) {
+    let name = |message| match last_field(message, 1) {
         Some(Value::Bytes(name)) => String::from_utf8_lossy(name).into_owned(),
         _ => String::new(),
     };
@@ -108,7 +108,7 @@ pub fn txn(message: &[u8]) -> String {
 fn nested_txn(message: &[u8], depth: usize) -> String {
     let Some(depth) = depth.checked_sub(1) else { return "...".to_owned() };
     let mut lists = [const { Vec::new() }; 3];
-    for (number, part) in messages(message) {
+    for (number, part) in message_fields(message) {
         match number {
             1 => lists[0].push(compare(part)),
             2 => lists[1].push(op(part, depth)),
@@ -121,7 +121,7 @@ fn nested_txn(message: &[u8], depth: usize) -> String {
 }
 
 fn op(message: &[u8], depth: usize) -> String {
-    match messages(message).last() {
+    match message_fields(message).last() {
         Some((2, inner)) => format!("request_put:<{}>", put(inner)),
         Some((4, inner)) => format!("request_txn:<{}>", nested_txn(inner, depth)),
         _ => text(schema::REQUEST_OP, message),
@@ -130,7 +130,7 @@ fn op(message: &[u8], depth: usize) -> String {
 
 /// Formats a condition. If it compares with a value, only the size of the value is written.
 fn compare(message: &[u8]) -> String {
-    let Some(Value::Bytes(value)) = find(message, COMPARE_VALUE) else {
+    let Some(Value::Bytes(value)) = last_field(message, COMPARE_VALUE) else {
         return text(schema::COMPARE, message);
     };
     let mut out = String::new();
@@ -139,7 +139,7 @@ fn compare(message: &[u8]) -> String {
         if field.number == COMPARE_RANGE_END {
             write_nonzero(&mut out, "value_size", value.len() as i64);
         }
-        if let Some(value) = find(message, field.number)
+        if let Some(value) = last_field(message, field.number)
             && !matches!(value, Value::Varint(0) | Value::Bytes([]))
         {
             let _ = write!(out, "{}:", field.name);
@@ -216,15 +216,15 @@ fn write_value(field: &Field, value: Value<'_>, is_octal: bool, out: &mut String
 fn quote(bytes: &[u8], is_octal: bool, out: &mut String) {
     out.push('"');
     for chunk in bytes.utf8_chunks() {
-        for letter in chunk.valid().chars() {
-            match letter {
+        for character in chunk.valid().chars() {
+            match character {
                 '\n' => out.push_str("\\n"),
                 '\r' => out.push_str("\\r"),
                 '\t' => out.push_str("\\t"),
-                '"' | '\\' => out.extend(['\\', letter]),
-                ' '..='~' => out.push(letter),
-                _ if !is_octal && !letter.is_control() => out.push(letter),
-                _ => escape(letter.encode_utf8(&mut [0; 4]).as_bytes(), is_octal, out),
+                '"' | '\\' => out.extend(['\\', character]),
+                ' '..='~' => out.push(character),
+                _ if !is_octal && !character.is_control() => out.push(character),
+                _ => escape(character.encode_utf8(&mut [0; 4]).as_bytes(), is_octal, out),
             }
         }
         escape(chunk.invalid(), is_octal, out);
@@ -239,7 +239,7 @@ fn escape(bytes: &[u8], is_octal: bool, out: &mut String) {
 }
 
 /// The last field with this number.
-fn find(message: &[u8], number: u32) -> Option<Value<'_>> {
+fn last_field(message: &[u8], number: u32) -> Option<Value<'_>> {
     let mut reader = Reader::new(message);
     let mut found = None;
     while let Ok(Some(field)) = reader.next_field() {
@@ -251,7 +251,7 @@ fn find(message: &[u8], number: u32) -> Option<Value<'_>> {
 }
 
 /// The fields that hold messages, in order, up to the first that can't be read.
-fn messages(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
+fn message_fields(message: &[u8]) -> impl Iterator<Item = (u32, &[u8])> {
     let mut reader = Reader::new(message);
     std::iter::from_fn(move || {
         loop {

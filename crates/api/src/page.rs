@@ -27,7 +27,7 @@ macro_rules! endpoints {
             /// The endpoint that has this path.
             #[must_use]
             pub fn find(path: &str) -> Option<Self> {
-                Self::ALL.iter().copied().find(|endpoint| covers(endpoint.path(), path))
+                Self::ALL.iter().copied().find(|endpoint| matches_path(endpoint.path(), path))
             }
         }
     };
@@ -86,7 +86,7 @@ endpoints! {
     }
 }
 
-fn covers(pattern: &str, path: &str) -> bool {
+fn matches_path(pattern: &str, path: &str) -> bool {
     if pattern.ends_with('/') { path.starts_with(pattern) } else { path == pattern }
 }
 

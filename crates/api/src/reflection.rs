@@ -52,14 +52,17 @@ mod tests {
     #[test]
     fn files_come_after_their_imports() {
         assert!(
-            FILES.iter().enumerate().all(|(place, file)| file.imports.iter().all(|i| *i < place))
+            FILES
+                .iter()
+                .enumerate()
+                .all(|(file_index, file)| file.imports.iter().all(|i| *i < file_index))
         );
         assert!(SYMBOLS.is_sorted_by_key(|(name, _)| *name));
     }
 
     #[test]
-    fn names_are_found_where_they_are() {
-        let name = |place: Option<usize>| place.map(|place| FILES[place].name);
+    fn symbols_resolve_to_their_files() {
+        let name = |file_index: Option<usize>| file_index.map(|file_index| FILES[file_index].name);
         for symbol in [
             "etcdserverpb.KV",
             "etcdserverpb.KV.Put",

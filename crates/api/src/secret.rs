@@ -37,12 +37,13 @@ mod tests {
     use crate::etcdserverpb as pb;
 
     #[test]
-    fn secrets_are_not_shown() {
+    fn debug_output_redacts_secrets() {
         const SECRET: &str = "swordfish";
         let name = "ann".to_owned();
         let password = SECRET.to_owned();
         let hashed_password = SECRET.to_owned();
-        let login = pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
+        let auth_request =
+            pb::AuthenticateRequest { name: name.clone(), password: password.clone() };
         let add = pb::AuthUserAddRequest {
             name: name.clone(),
             password: password.clone(),
@@ -61,15 +62,15 @@ mod tests {
         };
         let user =
             User { name: name.into(), password: password.into(), roles: Vec::new(), options: None };
-        let answer = pb::AuthenticateResponse { header: None, token: SECRET.to_owned() };
+        let response = pb::AuthenticateResponse { header: None, token: SECRET.to_owned() };
         let entry = pb::InternalRaftRequest {
             authenticate: Some(internal),
             auth_user_add: Some(add),
             auth_user_change_password: Some(change),
             ..pb::InternalRaftRequest::default()
         };
-        let shown = format!("{entry:?} {login:?} {user:?} {answer:?}");
-        assert!(!shown.contains(SECRET) && shown.contains("ann"), "{shown}");
-        assert!(!shown.contains(&format!("{:?}", SECRET.as_bytes())), "{shown}");
+        let debug_output = format!("{entry:?} {auth_request:?} {user:?} {response:?}");
+        assert!(!debug_output.contains(SECRET) && debug_output.contains("ann"), "{debug_output}");
+        assert!(!debug_output.contains(&format!("{:?}", SECRET.as_bytes())), "{debug_output}");
     }
 }

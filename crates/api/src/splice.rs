@@ -1,99 +1,101 @@
-//! Zero-copy encoding: long runs of stored bytes are referenced instead of copied into the message
-//! around them.
+//! Zero-copy encoding: long segments of stored bytes are referenced instead of copied into the
+//! message around them.
 
 use bytes::Bytes;
 
 use crate::wire::{Encode, Sink, Writer};
 
-/// The shortest run that is spliced. Shorter ones are copied, which costs less than writing them
-/// separately.
+/// The shortest segment that is spliced. Shorter ones are copied, which costs less than writing
+/// them separately.
 pub const SPLICE_MIN: usize = 4096;
 
-/// Runs of bytes that belong between the bytes of a buffer, each with the number of bytes in the
-/// buffer that come before it.
+/// Segments of bytes that belong between the bytes of a buffer, each with the number of bytes in
+/// the buffer that come before it.
 #[derive(Clone, Debug, Default)]
 pub struct Splices {
-    runs: Vec<(usize, Bytes)>,
+    segments: Vec<(usize, Bytes)>,
     bytes: usize,
 }
 
 impl Splices {
-    /// The number of bytes in all runs.
+    /// The number of bytes in all segments.
     #[must_use]
     pub fn bytes(&self) -> usize {
         self.bytes
     }
 
-    /// Whether there are no runs.
+    /// Whether there are no segments.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.runs.is_empty()
+        self.segments.is_empty()
     }
 
-    /// Removes all runs.
+    /// Removes all segments.
     pub fn clear(&mut self) {
-        self.runs.clear();
+        self.segments.clear();
         self.bytes = 0;
     }
 
-    /// Adds a run after the bytes that the buffer has now.
-    pub fn push(&mut self, buffer: &[u8], run: Bytes) {
-        self.bytes += run.len();
-        self.runs.push((buffer.len(), run));
+    /// Adds a segment after the bytes that the buffer has now.
+    pub fn push(&mut self, buffer: &[u8], segment: Bytes) {
+        self.bytes += segment.len();
+        self.segments.push((buffer.len(), segment));
     }
 
-    /// Replaces each run, in their order, with one that has the same bytes.
+    /// Replaces each segment, in their order, with one that has the same bytes.
     pub fn wrap_runs(&mut self, mut wrap: impl FnMut(Bytes) -> Bytes) {
-        for (_, run) in &mut self.runs {
-            *run = wrap(std::mem::take(run));
+        for (_, segment) in &mut self.segments {
+            *segment = wrap(std::mem::take(segment));
         }
     }
 
-    /// Turns the bytes of `buffer` from `start` on into runs, so that its owner can continue with a
-    /// new buffer of `start` bytes.
+    /// Turns the bytes of `buffer` from `start` on into segments, so that its owner can continue
+    /// with a new buffer of `start` bytes.
     pub fn absorb(&mut self, buffer: &Bytes, start: usize) {
-        let later = self.runs.split_off(self.runs.partition_point(|(offset, _)| *offset <= start));
+        let later_segments =
+            self.segments.split_off(self.segments.partition_point(|(offset, _)| *offset <= start));
         let mut from = start;
-        for (offset, run) in later {
-            self.runs.extend([(start, buffer.slice(from..offset)), (start, run)]);
+        for (offset, segment) in later_segments {
+            self.segments.extend([(start, buffer.slice(from..offset)), (start, segment)]);
             from = offset;
         }
-        self.runs.push((start, buffer.slice(from..)));
+        self.segments.push((start, buffer.slice(from..)));
         self.bytes += buffer.len() - start;
     }
 
-    /// Returns the buffer from `start` on as chunks, with the runs spliced in. There must be no run
-    /// before `start`.
+    /// Returns the buffer from `start` on as chunks, with the segments spliced in. There must be no
+    /// segment before `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
-        let starts = std::iter::once(start).chain(self.runs.iter().map(|(offset, _)| *offset));
-        let ends = self.runs.iter().map(|(offset, _)| *offset).chain([buffer.len()]);
-        let between = starts.zip(ends).map(|(from, to)| buffer.get(from..to).unwrap_or_default());
-        let runs = self.runs.iter().map(|(_, run)| run.as_ref()).chain([&[][..]]);
-        between.zip(runs).flat_map(|(between, run)| [between, run])
+        let starts = std::iter::once(start).chain(self.segments.iter().map(|(offset, _)| *offset));
+        let ends = self.segments.iter().map(|(offset, _)| *offset).chain([buffer.len()]);
+        let inline_bytes =
+            starts.zip(ends).map(|(from, to)| buffer.get(from..to).unwrap_or_default());
+        let segments = self.segments.iter().map(|(_, segment)| segment.as_ref()).chain([&[][..]]);
+        inline_bytes.zip(segments).flat_map(|(inline_bytes, segment)| [inline_bytes, segment])
     }
 
-    /// As [`Splices::pieces`], but returns `Bytes`, without a copy, and removes all runs.
+    /// As [`Splices::pieces`], but returns `Bytes`, without a copy, and removes all segments.
     pub fn take(&mut self, buffer: Bytes, start: usize) -> impl Iterator<Item = Bytes> + use<> {
         let mut rest = buffer;
         let mut offset = start.min(rest.len());
         let _ = rest.split_to(offset);
-        let runs = std::mem::take(&mut self.runs);
+        let segments = std::mem::take(&mut self.segments);
         self.bytes = 0;
         let last = (offset + rest.len(), Bytes::new());
-        runs.into_iter().chain([last]).flat_map(move |(end, run)| {
-            let between = rest.split_to(end.saturating_sub(offset).min(rest.len()));
+        segments.into_iter().chain([last]).flat_map(move |(end, segment)| {
+            let inline_bytes = rest.split_to(end.saturating_sub(offset).min(rest.len()));
             offset = end;
-            [between, run]
+            [inline_bytes, segment]
         })
     }
 
-    /// Appends a message to `buffer`, without its long runs.
+    /// Appends a message to `buffer`, without its long segments.
     pub(crate) fn encode(&mut self, buffer: &mut Vec<u8>, message: &impl Encode) {
         message.write(&mut Splicer { writer: Writer { out: buffer }, splices: self });
     }
 }
 
-/// Writes into a buffer, except for long runs, which it adds to `splices`.
+/// Writes into a buffer, except for long segments, which it adds to `splices`.
 struct Splicer<'a> {
     writer: Writer<'a>,
     splices: &'a mut Splices,
@@ -134,22 +136,22 @@ mod tests {
         ) {
             let mut buffer = vec![0; front];
             let mut splices = Splices::default();
-            let mut whole = Vec::new();
-            for (index, (between, run, absorbs)) in parts.into_iter().enumerate() {
-                buffer.resize(buffer.len() + between, 1 + index as u8);
-                whole.resize(whole.len() + between, 1 + index as u8);
-                splices.push(&buffer, vec![101 + index as u8; run].into());
-                whole.resize(whole.len() + run, 101 + index as u8);
+            let mut expected_bytes = Vec::new();
+            for (index, (inline_bytes, segment, absorbs)) in parts.into_iter().enumerate() {
+                buffer.resize(buffer.len() + inline_bytes, 1 + index as u8);
+                expected_bytes.resize(expected_bytes.len() + inline_bytes, 1 + index as u8);
+                splices.push(&buffer, vec![101 + index as u8; segment].into());
+                expected_bytes.resize(expected_bytes.len() + segment, 101 + index as u8);
                 if absorbs {
                     splices.absorb(&std::mem::replace(&mut buffer, vec![0; front]).into(), front);
                 }
             }
             buffer.push(99);
-            whole.push(99);
-            prop_assert_eq!(&splices.pieces(&buffer, front).collect::<Vec<_>>().concat(), &whole);
-            prop_assert_eq!(splices.bytes() + buffer.len() - front, whole.len());
+            expected_bytes.push(99);
+            prop_assert_eq!(&splices.pieces(&buffer, front).collect::<Vec<_>>().concat(), &expected_bytes);
+            prop_assert_eq!(splices.bytes() + buffer.len() - front, expected_bytes.len());
             let taken: Vec<Bytes> = splices.take(buffer.into(), front).collect();
-            prop_assert_eq!(taken.concat(), whole);
+            prop_assert_eq!(taken.concat(), expected_bytes);
             prop_assert!(splices.is_empty() && splices.bytes() == 0);
         }
     }

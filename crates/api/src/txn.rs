@@ -82,7 +82,7 @@ pub enum CommittedOp<'a> {
     Txn(usize),
 }
 
-/// Reads a transaction of any depth and length from `part` of `source`. The first in the list is
+/// Reads a transaction of any depth and length from `encoded` of `source`. The first in the list is
 /// the outermost.
 ///
 /// # Errors
@@ -91,28 +91,28 @@ pub enum CommittedOp<'a> {
 ///
 /// # Panics
 ///
-/// When `part` does not lie within `source`.
+/// When `encoded` does not lie within `source`.
 pub fn decode_committed<'a>(
     source: &Bytes,
-    part: &'a [u8],
+    encoded: &'a [u8],
 ) -> Result<Vec<CommittedTxn<'a>>, DecodeError> {
     let decoder = Decoder { source, ops_max: usize::MAX };
     let mut txns = vec![CommittedTxn::default()];
     // Parts of the same transaction are read in the order in which they were found, since they
     // merge.
-    let mut parts = VecDeque::from([(0, part)]);
-    while let Some((at, part)) = parts.pop_front() {
-        let mut reader = Reader::new(part);
+    let mut pending_txns = VecDeque::from([(0, encoded)]);
+    while let Some((txn_index, encoded)) = pending_txns.pop_front() {
+        let mut reader = Reader::new(encoded);
         while let Some(Field { number, value }) = reader.next_field()? {
-            let Value::Bytes(part) = value else { continue };
+            let Value::Bytes(encoded) = value else { continue };
             match number {
                 1 => {
-                    let compare = decoder.compare(part)?;
-                    txns[at].compare.push(compare);
+                    let compare = decoder.compare(encoded)?;
+                    txns[txn_index].compare.push(compare);
                 }
                 2 | 3 => {
-                    let op = committed_op(part, &mut txns, &mut parts)?;
-                    let txn = &mut txns[at];
+                    let op = committed_op(encoded, &mut txns, &mut pending_txns)?;
+                    let txn = &mut txns[txn_index];
                     if number == 2 { &mut txn.success } else { &mut txn.failure }.push(op);
                 }
                 _ => {}
@@ -125,38 +125,39 @@ pub fn decode_committed<'a>(
 /// Reads an operation. A nested transaction gets its index in `txns`, and is read later. As in
 /// every `oneof`, a request of the same kind is merged with the one before, any other replaces it.
 fn committed_op<'a>(
-    part: &'a [u8],
+    encoded: &'a [u8],
     txns: &mut Vec<CommittedTxn<'a>>,
-    parts: &mut VecDeque<(usize, &'a [u8])>,
+    pending_txns: &mut VecDeque<(usize, &'a [u8])>,
 ) -> Result<CommittedOp<'a>, DecodeError> {
     let mut op = CommittedOp::Empty;
-    let mut reader = Reader::new(part);
+    let mut reader = Reader::new(encoded);
     while let Some(Field { number, value }) = reader.next_field()? {
-        let Value::Bytes(part) = value else { continue };
+        let Value::Bytes(encoded) = value else { continue };
         op = match (number, op) {
             (1, op) => {
                 let mut range = if let CommittedOp::Range(range) = op { range } else { default() };
-                range.merge(part)?;
+                range.merge(encoded)?;
                 CommittedOp::Range(range)
             }
             (2, op) => {
                 let mut put = if let CommittedOp::Put(put) = op { put } else { default() };
-                put.merge(part)?;
+                put.merge(encoded)?;
                 CommittedOp::Put(put)
             }
             (3, op) => {
                 let mut delete =
                     if let CommittedOp::DeleteRange(delete) = op { delete } else { default() };
-                delete.merge(part)?;
+                delete.merge(encoded)?;
                 CommittedOp::DeleteRange(delete)
             }
             (4, op) => {
-                let at = if let CommittedOp::Txn(at) = op { at } else { txns.len() };
-                if at == txns.len() {
+                let txn_index =
+                    if let CommittedOp::Txn(txn_index) = op { txn_index } else { txns.len() };
+                if txn_index == txns.len() {
                     txns.push(CommittedTxn::default());
                 }
-                parts.push_back((at, part));
-                CommittedOp::Txn(at)
+                pending_txns.push_back((txn_index, encoded));
+                CommittedOp::Txn(txn_index)
             }
             (_, op) => op,
         };
@@ -174,22 +175,22 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn txn(&self, txn: &mut TxnRequest, part: &[u8], depth: usize) -> Result<(), DecodeError> {
+    fn txn(&self, txn: &mut TxnRequest, encoded: &[u8], depth: usize) -> Result<(), DecodeError> {
         let depth = depth.checked_sub(1).ok_or(DecodeError::TooDeep)?;
-        let mut reader = Reader::new(part);
+        let mut reader = Reader::new(encoded);
         while let Some(Field { number, value }) = reader.next_field()? {
             match (number, value) {
-                (1, Value::Bytes(part)) => {
+                (1, Value::Bytes(encoded)) => {
                     self.check_op_count(txn.compare.len())?;
-                    txn.compare.push(self.compare(part)?);
+                    txn.compare.push(self.compare(encoded)?);
                 }
-                (2, Value::Bytes(part)) => {
+                (2, Value::Bytes(encoded)) => {
                     self.check_op_count(txn.success.len())?;
-                    txn.success.push(self.request_op(part, depth)?);
+                    txn.success.push(self.request_op(encoded, depth)?);
                 }
-                (3, Value::Bytes(part)) => {
+                (3, Value::Bytes(encoded)) => {
                     self.check_op_count(txn.failure.len())?;
-                    txn.failure.push(self.request_op(part, depth)?);
+                    txn.failure.push(self.request_op(encoded, depth)?);
                 }
                 _ => {}
             }
@@ -201,10 +202,10 @@ impl Decoder<'_> {
         if len < self.ops_max { Ok(()) } else { Err(DecodeError::TooManyOps) }
     }
 
-    fn compare(&self, part: &[u8]) -> Result<Compare, DecodeError> {
+    fn compare(&self, encoded: &[u8]) -> Result<Compare, DecodeError> {
         use compare::TargetUnion;
         let mut compare = Compare::default();
-        let mut reader = Reader::new(part);
+        let mut reader = Reader::new(encoded);
         while let Some(Field { number, value }) = reader.next_field()? {
             let union = match (number, value) {
                 (4, Value::Varint(number)) => TargetUnion::Version(number.cast_signed()),
@@ -235,12 +236,12 @@ impl Decoder<'_> {
         Ok(compare)
     }
 
-    fn request_op(&self, part: &[u8], depth: usize) -> Result<RequestOp, DecodeError> {
+    fn request_op(&self, encoded: &[u8], depth: usize) -> Result<RequestOp, DecodeError> {
         let mut request = None;
-        let mut reader = Reader::new(part);
+        let mut reader = Reader::new(encoded);
         while let Some(Field { number, value }) = reader.next_field()? {
-            if let (1..=4, Value::Bytes(part)) = (number, value) {
-                request = Some(self.request(request.take(), number, part, depth)?);
+            if let (1..=4, Value::Bytes(encoded)) = (number, value) {
+                request = Some(self.request(request.take(), number, encoded, depth)?);
             }
         }
         Ok(RequestOp { request: request.map(|request| request.into_message(self.source)) })
@@ -250,40 +251,40 @@ impl Decoder<'_> {
     /// merged, any other is replaced.
     fn request<'a>(
         &self,
-        before: Option<Request<'a>>,
+        previous: Option<PartialRequest<'a>>,
         number: u32,
-        part: &'a [u8],
+        encoded: &'a [u8],
         depth: usize,
-    ) -> Result<Request<'a>, DecodeError> {
-        let mut request = match (number, before) {
-            (1, Some(before @ Request::Range(_)))
-            | (2, Some(before @ Request::Put(_)))
-            | (3, Some(before @ Request::DeleteRange(_)))
-            | (4, Some(before @ Request::Txn(_))) => before,
-            (1, _) => Request::Range(RangeRequestRef::default()),
-            (2, _) => Request::Put(PutRequestRef::default()),
-            (3, _) => Request::DeleteRange(DeleteRangeRequestRef::default()),
-            _ => Request::Txn(TxnRequest::default()),
+    ) -> Result<PartialRequest<'a>, DecodeError> {
+        let mut request = match (number, previous) {
+            (1, Some(previous @ PartialRequest::Range(_)))
+            | (2, Some(previous @ PartialRequest::Put(_)))
+            | (3, Some(previous @ PartialRequest::DeleteRange(_)))
+            | (4, Some(previous @ PartialRequest::Txn(_))) => previous,
+            (1, _) => PartialRequest::Range(RangeRequestRef::default()),
+            (2, _) => PartialRequest::Put(PutRequestRef::default()),
+            (3, _) => PartialRequest::DeleteRange(DeleteRangeRequestRef::default()),
+            _ => PartialRequest::Txn(TxnRequest::default()),
         };
         match &mut request {
-            Request::Range(range) => range.merge(part)?,
-            Request::Put(put) => put.merge(part)?,
-            Request::DeleteRange(delete) => delete.merge(part)?,
-            Request::Txn(txn) => self.txn(txn, part, depth)?,
+            PartialRequest::Range(range) => range.merge(encoded)?,
+            PartialRequest::Put(put) => put.merge(encoded)?,
+            PartialRequest::DeleteRange(delete) => delete.merge(encoded)?,
+            PartialRequest::Txn(txn) => self.txn(txn, encoded, depth)?,
         }
         Ok(request)
     }
 }
 
 /// An operation's request while it is read.
-enum Request<'a> {
+enum PartialRequest<'a> {
     Range(RangeRequestRef<'a>),
     Put(PutRequestRef<'a>),
     DeleteRange(DeleteRangeRequestRef<'a>),
     Txn(TxnRequest),
 }
 
-impl Request<'_> {
+impl PartialRequest<'_> {
     fn into_message(self, source: &Bytes) -> request_op::Request {
         match self {
             Self::Range(range) => request_op::Request::RequestRange(range.to_message(source)),

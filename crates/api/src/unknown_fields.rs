@@ -12,7 +12,7 @@ use crate::schema::{INTERNAL_RAFT_REQUEST, Kind};
 const VARINT: u64 = 0;
 const BYTES: u64 = 2;
 /// The tag of a varint in field 15, which no message of an entry uses.
-const FILLER: u8 = 15 << 3;
+const FILLER_TAG: u8 = 15 << 3;
 
 /// Returns the entry with filler fields in place of its unknown fields. The fillers have the same
 /// length, so the enclosing messages need no change. `None` if etcd cannot skip the fields either,
@@ -33,11 +33,11 @@ pub fn blank(entry: &[u8]) -> Option<Vec<u8>> {
                     messages.push((inner, field_end - content_len..field_end))
                 }
                 (Some(kind), actual) if actual == wire_type(kind) => {}
-                _ => fill(&mut blanked[field_start..field_end]),
+                _ => overwrite_with_filler(&mut blanked[field_start..field_end]),
             }
         }
     }
-    (blanked != entry).then_some(blanked)
+    if blanked == entry { None } else { Some(blanked) }
 }
 
 const fn wire_type(kind: Kind) -> u64 {
@@ -47,10 +47,10 @@ const fn wire_type(kind: Kind) -> u64 {
     }
 }
 
-/// Writes zeros in the field [`FILLER`] over a field, which has at least two bytes. If a byte is
-/// left over, the last zero is padded.
-fn fill(field: &mut [u8]) {
-    field.chunks_exact_mut(2).for_each(|pair| pair.copy_from_slice(&[FILLER, 0]));
+/// Writes zeros in the field [`FILLER_TAG`] over a field, which has at least two bytes. If a byte
+/// is left over, the last zero is padded.
+fn overwrite_with_filler(field: &mut [u8]) {
+    field.chunks_exact_mut(2).for_each(|pair| pair.copy_from_slice(&[FILLER_TAG, 0]));
     let len = field.len();
     if len % 2 == 1 {
         field[len - 2..].copy_from_slice(&[0x80, 0]);
@@ -96,7 +96,7 @@ mod tests {
 
     use super::*;
     use crate::etcdserverpb::InternalRaftRequest;
-    use crate::sample;
+    use crate::strategies;
 
     /// A field with these bytes in the first of these fields, in the second, and so on.
     fn nest(numbers: &[u32], bytes: &[u8]) -> Vec<u8> {
@@ -119,20 +119,24 @@ mod tests {
             b"\x9b\x06\xa4\x06",
             &deep_groups,
         ];
-        let places: [(&[u32], &[u8]); 5] = [
+        let locations: [(&[u32], &[u8]); 5] = [
             (&[8], b"\x08\x05"),
             (&[1200], b"\x0a\x01r"),
             (&[2, 1203], b"\x12\x01k"),
             (&[6], b"\x12\x00"),
             (&[2, 2, 4, 3, 6], b"\x0a\x01k"),
         ];
-        for (field, (place, known)) in
-            unknown.iter().flat_map(|fields| places.map(|at| (fields, at)))
+        for (field, (field_path, known_field)) in
+            unknown.iter().flat_map(|fields| locations.map(|at| (fields, at)))
         {
-            let entry = nest(place, &[field, known, field].concat());
+            let entry = nest(field_path, &[field, known_field, field].concat());
             assert!(InternalRaftRequest::decode(&entry[..]).is_err(), "{entry:x?}");
             let read = InternalRaftRequest::decode(&blank(&entry).expect("readable")[..]);
-            assert_eq!(read.map(|it| it.encode_to_vec()), Ok(nest(place, known)), "{entry:x?}");
+            assert_eq!(
+                read.map(|request| request.encode_to_vec()),
+                Ok(nest(field_path, known_field)),
+                "{entry:x?}"
+            );
         }
     }
 
@@ -145,7 +149,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_readable_entry_keeps_its_meaning(txn in sample::hostile(sample::txn_request())) {
+        fn a_readable_entry_keeps_its_meaning(txn in strategies::malformed(strategies::txn_request())) {
             let entry = nest(&[6], &txn);
             let blanked = blank(&entry).unwrap_or_else(|| entry.clone());
             if let Ok(read) = InternalRaftRequest::decode(&entry[..]) {

@@ -264,7 +264,7 @@ pub trait Sink: Sized {
         self.raw(bytes);
     }
 
-    /// Appends a field of stored bytes. A sink may reference a long run instead of copying it.
+    /// Appends a field of stored bytes. A sink may reference a long segment instead of copying it.
     fn stored(&mut self, number: u32, stored: &Bytes) {
         self.present_bytes(number, stored);
     }

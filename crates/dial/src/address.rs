@@ -18,7 +18,7 @@ pub(crate) fn split(address: &str) -> Result<(&str, u16), Error> {
 }
 
 /// Reads an IP address, which may have a zone: `fe80::1%eth0`. The port is 0.
-pub(crate) fn literal(text: &str) -> Option<SocketAddr> {
+pub(crate) fn parse_ip_literal(text: &str) -> Option<SocketAddr> {
     let Some((ip, _zone)) = text.split_once('%') else {
         return Some(SocketAddr::new(text.parse::<IpAddr>().ok()?.to_canonical(), 0));
     };
@@ -30,7 +30,7 @@ pub(crate) fn literal(text: &str) -> Option<SocketAddr> {
 /// Whether name servers are queried for this name: its labels are letters, digits, `_` and inner
 /// `-`, and it is not only numbers.
 pub(crate) fn is_domain_name(text: &str) -> bool {
-    let name = without_root(text);
+    let name = without_trailing_dot(text);
     let is_label = |label: &str| {
         (1..=LABEL_BYTES_MAX).contains(&label.len())
             && label.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
@@ -45,12 +45,12 @@ pub(crate) fn is_domain_name(text: &str) -> bool {
 /// Whether a name is below `localhost` or `invalid`. hickory's resolver answers for these by itself
 /// (RFC 6761), while Go queries the name servers, and private ones do have such zones.
 pub(crate) fn is_reserved(name: &str) -> bool {
-    let last = without_root(name).rsplit('.').next().unwrap_or_default();
+    let last = without_trailing_dot(name).rsplit('.').next().unwrap_or_default();
     ["localhost", "invalid"].iter().any(|zone| last.eq_ignore_ascii_case(zone))
 }
 
 /// A name without its final dot.
-pub(crate) fn without_root(name: &str) -> &str {
+pub(crate) fn without_trailing_dot(name: &str) -> &str {
     name.strip_suffix('.').unwrap_or(name)
 }
 
@@ -73,7 +73,7 @@ mod tests {
 
     #[test]
     fn literals_keep_their_zone() {
-        let read = |text| literal(text).map(|address| address.to_string());
+        let read = |text| parse_ip_literal(text).map(|address| address.to_string());
         assert_eq!(read("::ffff:10.0.0.1").as_deref(), Some("10.0.0.1:0"));
         assert_eq!(read("fe80::1%7").as_deref(), Some("[fe80::1%7]:0"));
         for text in ["a.test", "a.test%1", "10.0.0.1%1", "10.0.0.256", ""] {

@@ -20,14 +20,14 @@ use tracing::dispatcher::{self, Dispatch};
 use crate::Reason;
 
 /// How long a lookup is kept for a caller's next attempt, after the last caller has left.
-const GRACE: Duration = Duration::from_secs(1);
+const ABANDONED_LOOKUP_GRACE: Duration = Duration::from_secs(1);
 
 type ResultSender<A> = watch::Sender<Option<A>>;
 
 /// The lookups in flight, by query.
-pub(crate) struct Lookups<Q, A>(Mutex<Vec<(Q, Weak<ResultSender<A>>)>>);
+pub(crate) struct SingleFlight<Q, A>(Mutex<Vec<(Q, Weak<ResultSender<A>>)>>);
 
-impl<Q, A> Lookups<Q, A>
+impl<Q, A> SingleFlight<Q, A>
 where
     Q: Clone + PartialEq + Send + Sync,
     A: Clone + Send + Sync,
@@ -36,30 +36,32 @@ where
         Self(Mutex::new(Vec::new()))
     }
 
-    /// Waits at most `limit` for the response. Starts `look_up`, unless it already runs for this
-    /// query.
+    /// Waits at most `time_limit` for the response. Starts `look_up`, unless it already runs for
+    /// this query.
     pub(crate) async fn lookup_shared<F: Future<Output = A> + Send + 'static>(
         &'static self,
         query: Q,
-        limit: Duration,
+        time_limit: Duration,
         look_up: fn(Q) -> F,
     ) -> Result<A, Reason> {
         let runtime = runtime().map_err(|error| Reason::from(&error))?;
         let mut receiver = {
-            let mut running = self.0.lock();
-            let mut same = running.iter().filter(|(other, _)| *other == query);
-            same.find_map(|(_, sender)| Some(sender.upgrade()?.subscribe())).unwrap_or_else(|| {
-                let sender = Arc::new(ResultSender::new(None));
-                let receiver = sender.subscribe();
-                running.push((query.clone(), Arc::downgrade(&sender)));
-                runtime.spawn(self.run(look_up(query), sender));
-                receiver
-            })
+            let mut in_flight = self.0.lock();
+            let mut matching = in_flight.iter().filter(|(other, _)| *other == query);
+            matching.find_map(|(_, sender)| Some(sender.upgrade()?.subscribe())).unwrap_or_else(
+                || {
+                    let sender = Arc::new(ResultSender::new(None));
+                    let receiver = sender.subscribe();
+                    in_flight.push((query.clone(), Arc::downgrade(&sender)));
+                    runtime.spawn(self.run(look_up(query), sender));
+                    receiver
+                },
+            )
         };
         let result = {
             // The caller may have no runtime, and so no timers.
             let _timers = runtime.enter();
-            timeout(limit, receiver.wait_for(Option::is_some))
+            timeout(time_limit, receiver.wait_for(Option::is_some))
         };
         let result =
             result.await.map_err(|_| Reason::Timeout)?.ok().and_then(|result| result.clone());
@@ -71,12 +73,12 @@ where
         let abandoned = async {
             loop {
                 sender.closed().await;
-                sleep(GRACE).await;
+                sleep(ABANDONED_LOOKUP_GRACE).await;
                 // Callers join under this lock, so none can join a lookup that is about to be
                 // dropped.
-                let mut running = self.0.lock();
+                let mut in_flight = self.0.lock();
                 if sender.is_closed() {
-                    return running.retain(is_other);
+                    return in_flight.retain(is_other);
                 }
             }
         };
@@ -94,8 +96,8 @@ where
 /// lookup tries again.
 fn runtime() -> io::Result<Handle> {
     static RUNTIME: Mutex<Option<Handle>> = Mutex::new(None);
-    let mut started = RUNTIME.lock();
-    if let Some(handle) = &*started {
+    let mut shared_handle = RUNTIME.lock();
+    if let Some(handle) = &*shared_handle {
         return Ok(handle.clone());
     }
     let (sender, receiver) = std::sync::mpsc::channel();
@@ -112,7 +114,7 @@ fn runtime() -> io::Result<Handle> {
             Err(error) => drop(sender.send(Err(error))),
         }
     })?;
-    Ok(started.insert(receiver.recv().map_err(io::Error::other)??).clone())
+    Ok(shared_handle.insert(receiver.recv().map_err(io::Error::other)??).clone())
 }
 
 /// Blocks this thread until a lookup of this crate has ended. It needs no runtime, and also works
@@ -148,12 +150,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn callers_with_the_same_question_share_a_lookup() {
-        static LOOKUPS: Lookups<char, usize> = Lookups::new();
+    fn callers_with_the_same_query_share_a_lookup() {
+        static LOOKUPS: SingleFlight<char, usize> = SingleFlight::new();
         static STARTED: AtomicUsize = AtomicUsize::new(0);
         static ANSWERS: Semaphore = Semaphore::const_new(0);
-        let lookup_shared = |query, limit| {
-            Box::pin(LOOKUPS.lookup_shared(query, limit, |_| {
+        let lookup_shared = |query, time_limit| {
+            Box::pin(LOOKUPS.lookup_shared(query, time_limit, |_| {
                 let number = STARTED.fetch_add(1, Ordering::Relaxed);
                 ANSWERS.acquire().map(move |_| number)
             }))
@@ -170,15 +172,15 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_lookup_is_kept_for_the_next_attempt_and_then_dropped() {
-        let lookups = Lookups::<(), ()>::new();
+        let lookups = SingleFlight::<(), ()>::new();
         let sender = Arc::new(ResultSender::new(None));
         lookups.0.lock().push(((), Arc::downgrade(&sender)));
-        let mut running = pin!(lookups.run(std::future::pending(), Arc::clone(&sender)));
-        assert!(timeout(GRACE / 2, &mut running).await.is_err());
+        let mut in_flight = pin!(lookups.run(std::future::pending(), Arc::clone(&sender)));
+        assert!(timeout(ABANDONED_LOOKUP_GRACE / 2, &mut in_flight).await.is_err());
         let next_attempt = sender.subscribe();
-        assert!(timeout(GRACE * 60, &mut running).await.is_err());
+        assert!(timeout(ABANDONED_LOOKUP_GRACE * 60, &mut in_flight).await.is_err());
         drop(next_attempt);
-        assert!(timeout(GRACE * 2, &mut running).await.is_ok());
+        assert!(timeout(ABANDONED_LOOKUP_GRACE * 2, &mut in_flight).await.is_ok());
         assert!(lookups.0.lock().is_empty());
     }
 }

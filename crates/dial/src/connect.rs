@@ -13,17 +13,17 @@ use crate::{Error, resolve};
 /// The head start of the preferred address family (RFC 8305).
 const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// The minimum timeout for one address, unless less time is left.
-const ATTEMPT_MIN: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// Connects to `host:port` within `limit`, which includes the lookup. Sets `TCP_NODELAY`.
+/// Connects to `host:port` within `time_limit`, which includes the lookup. Sets `TCP_NODELAY`.
 ///
 /// The addresses of each family are tried sequentially, and share the time. The second family
 /// starts when the first has failed, or after 300 ms.
 ///
 /// # Errors
 /// The error of the first address, or a lookup error, which [`Error::within`] extracts.
-pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
-    connect_from(None, address, limit).await
+pub async fn connect(address: &str, time_limit: Duration) -> io::Result<TcpStream> {
+    connect_from(None, address, time_limit).await
 }
 
 /// Like [`connect`]. With a `source`, the connection comes from that address, and only its family
@@ -34,10 +34,10 @@ pub async fn connect(address: &str, limit: Duration) -> io::Result<TcpStream> {
 pub async fn connect_from(
     source: Option<IpAddr>,
     address: &str,
-    limit: Duration,
+    time_limit: Duration,
 ) -> io::Result<TcpStream> {
     let start = Instant::now();
-    let mut targets = resolve(address, limit).await?;
+    let mut targets = resolve(address, time_limit).await?;
     // A machine without IPv6 is still reached at `::`.
     if let [only] = targets[..]
         && only.ip() == Ipv6Addr::UNSPECIFIED
@@ -49,37 +49,37 @@ pub async fn connect_from(
     if targets.is_empty() {
         return Err(Error::Address(address.to_owned(), "no suitable address found").into());
     }
-    let time_left = || limit.saturating_sub(start.elapsed());
-    Box::pin(race(&targets, time_left, |target| attempt(source, target))).await
+    let time_left = || time_limit.saturating_sub(start.elapsed());
+    Box::pin(happy_eyeballs(&targets, time_left, |target| attempt(source, target))).await
 }
 
 /// Happy Eyeballs: tries the address family of the first target, and after a delay the other family
 /// in parallel.
-async fn race<T, F: Future<Output = io::Result<T>>>(
+async fn happy_eyeballs<T, F: Future<Output = io::Result<T>>>(
     targets: &[SocketAddr],
     time_left: impl Fn() -> Duration,
     attempt: impl Fn(SocketAddr) -> F,
 ) -> io::Result<T> {
     let (preferred, others): (Vec<_>, Vec<_>) =
         targets.iter().partition(|target| target.is_ipv4() == targets[0].is_ipv4());
-    let mut first = pin!(dial_serial(&preferred, &time_left, &attempt));
+    let mut primary = pin!(dial_serial(&preferred, &time_left, &attempt));
     if others.is_empty() {
-        return first.await;
+        return primary.await;
     }
-    let mut second = pin!(dial_serial(&others, &time_left, &attempt));
-    let result = match timeout(FALLBACK_DELAY, &mut first).await {
+    let mut fallback = pin!(dial_serial(&others, &time_left, &attempt));
+    let result = match timeout(FALLBACK_DELAY, &mut primary).await {
         Ok(result) => result,
         Err(_) => tokio::select! {
-            result = &mut first => result,
-            result = &mut second => return match result {
+            result = &mut primary => result,
+            result = &mut fallback => return match result {
                 Ok(stream) => Ok(stream),
-                Err(_) => first.await,
+                Err(_) => primary.await,
             },
         },
     };
     match result {
         Ok(stream) => Ok(stream),
-        Err(error) => second.await.map_err(|_| error),
+        Err(error) => fallback.await.map_err(|_| error),
     }
 }
 
@@ -97,8 +97,8 @@ async fn dial_serial<T, F: Future<Output = io::Result<T>>>(
             break;
         }
         let untried = u32::try_from(targets.len() - tried).unwrap_or(u32::MAX);
-        let share = (remaining / untried).max(ATTEMPT_MIN).min(remaining);
-        match timeout(share, attempt(target)).await.unwrap_or_else(|_| Err(timed_out())) {
+        let attempt_timeout = (remaining / untried).max(ATTEMPT_TIMEOUT_MIN).min(remaining);
+        match timeout(attempt_timeout, attempt(target)).await.unwrap_or_else(|_| Err(timed_out())) {
             Ok(stream) => return Ok(stream),
             Err(error) => first_error = first_error.or(Some(error)),
         }
@@ -141,31 +141,31 @@ mod tests {
 
     /// Races targets such as `6s`: the family, and whether it accepts, accepts late, refuses or is
     /// silent. Returns when each attempt began, and the result with its time, in milliseconds.
-    async fn story(targets: &str, limit: Duration) -> String {
-        let words: Vec<&str> = targets.split(' ').collect();
-        let targets = (0..).zip(&words).map(|(port, word)| match &word[..1] {
+    async fn dial_timeline(targets: &str, time_limit: Duration) -> String {
+        let specs: Vec<&str> = targets.split(' ').collect();
+        let targets = (0..).zip(&specs).map(|(port, spec)| match &spec[..1] {
             "4" => SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
             _ => SocketAddr::from((Ipv6Addr::LOCALHOST, port)),
         });
         let start = Instant::now();
-        let story = RefCell::new(String::new());
+        let dial_timeline = RefCell::new(String::new());
         let attempt = |target: SocketAddr| {
-            let word = words[usize::from(target.port())];
-            *story.borrow_mut() += &format!("{word}@{} ", start.elapsed().as_millis());
+            let spec = specs[usize::from(target.port())];
+            *dial_timeline.borrow_mut() += &format!("{spec}@{} ", start.elapsed().as_millis());
             async move {
-                match &word[1..] {
+                match &spec[1..] {
                     "a" => {}
                     "l" => sleep(Duration::from_secs(1)).await,
-                    "r" => return Err(io::Error::other(format!("{word} refuses"))),
+                    "r" => return Err(io::Error::other(format!("{spec} refuses"))),
                     _ => std::future::pending().await,
                 }
-                Ok(word.to_owned())
+                Ok(spec.to_owned())
             }
         };
-        let time_left = || limit.saturating_sub(start.elapsed());
-        let result = race(&targets.collect::<Vec<_>>(), time_left, attempt).await;
+        let time_left = || time_limit.saturating_sub(start.elapsed());
+        let result = happy_eyeballs(&targets.collect::<Vec<_>>(), time_left, attempt).await;
         let result = result.unwrap_or_else(|error| error.to_string());
-        format!("{}=> {result}@{}", story.borrow(), start.elapsed().as_millis())
+        format!("{}=> {result}@{}", dial_timeline.borrow(), start.elapsed().as_millis())
     }
 
     #[tokio::test(start_paused = true)]
@@ -184,7 +184,7 @@ mod tests {
             ("4s 4s 4a", 3, "4s@0 4s@2000 => i/o timeout@3000"),
             ("6s 4a", u64::MAX, "6s@0 4a@300 => 4a@300"),
         ] {
-            assert_eq!(story(targets, Duration::from_secs(seconds)).await, expected);
+            assert_eq!(dial_timeline(targets, Duration::from_secs(seconds)).await, expected);
         }
     }
 

@@ -42,7 +42,7 @@ pub(crate) async fn addresses(host: &str, settings: &Settings) -> Result<Vec<IpA
 }
 
 /// The SRV records of a name.
-pub(crate) async fn services(text: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
+pub(crate) async fn srv_records(text: &str, settings: &Settings) -> Result<Vec<RData>, Error> {
     look_up(text, settings, async |name, servers| {
         if is_reserved(text) {
             return query_pool(name, RecordType::SRV, settings, servers).await;
@@ -54,7 +54,7 @@ pub(crate) async fn services(text: &str, settings: &Settings) -> Result<Vec<RDat
 }
 
 /// The PTR records of an address.
-pub(crate) async fn pointers(ip: IpAddr, settings: &Settings) -> Result<Vec<RData>, Error> {
+pub(crate) async fn ptr_records(ip: IpAddr, settings: &Settings) -> Result<Vec<RData>, Error> {
     look_up(&Name::from(ip).to_ascii(), settings, async |name, servers| {
         query_pool(name, RecordType::PTR, settings, servers).await
     })

@@ -3,7 +3,7 @@
 use std::net::{IpAddr, SocketAddr};
 use std::str::SplitAsciiWhitespace;
 
-use crate::address::{literal, without_root};
+use crate::address::{parse_ip_literal, without_trailing_dot};
 
 /// The address and the names of each line.
 fn entries(text: &str) -> impl Iterator<Item = (&str, SplitAsciiWhitespace<'_>)> {
@@ -15,16 +15,17 @@ fn entries(text: &str) -> impl Iterator<Item = (&str, SplitAsciiWhitespace<'_>)>
 
 /// The addresses of a host, in the order of the file.
 pub(crate) fn addresses(text: &str, host: &str) -> Vec<SocketAddr> {
-    let is_host = |name| without_root(name).eq_ignore_ascii_case(without_root(host));
+    let is_host =
+        |name| without_trailing_dot(name).eq_ignore_ascii_case(without_trailing_dot(host));
     let lines = entries(text).filter(|(_, names)| names.clone().any(is_host));
-    lines.filter_map(|(address, _)| literal(address)).collect()
+    lines.filter_map(|(address, _)| parse_ip_literal(address)).collect()
 }
 
 /// The names of an address.
 pub(crate) fn names(text: &str, ip: IpAddr) -> Vec<String> {
-    let lines =
-        entries(text).filter(|(address, _)| literal(address).is_some_and(|addr| addr.ip() == ip));
-    lines.flat_map(|(_, names)| names).map(|name| without_root(name).to_owned()).collect()
+    let lines = entries(text)
+        .filter(|(address, _)| parse_ip_literal(address).is_some_and(|addr| addr.ip() == ip));
+    lines.flat_map(|(_, names)| names).map(|name| without_trailing_dot(name).to_owned()).collect()
 }
 
 #[cfg(test)]

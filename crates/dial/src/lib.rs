@@ -23,7 +23,6 @@
 )]
 
 mod address;
-mod awake;
 #[cfg(feature = "resolver")]
 mod background;
 mod connect;
@@ -44,6 +43,7 @@ mod settings;
 mod sources;
 #[cfg(feature = "resolver")]
 pub mod srv;
+mod suspend_aware_timeout;
 #[cfg(not(feature = "resolver"))]
 mod system;
 
@@ -52,40 +52,41 @@ use std::net::IpAddr;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-pub use awake::{TIMEOUT_STEPS, timeout_awake};
 #[cfg(feature = "resolver")]
 pub use background::wait;
 pub use connect::{connect, connect_from};
 pub use error::{Error, Reason};
 #[cfg(feature = "resolver")]
 use resolver::Resolver;
+pub use suspend_aware_timeout::{TIMEOUT_STEPS, timeout_awake};
 
 /// Returns the addresses of `host:port`, the best one first. There is at least one. An empty host
 /// means `0.0.0.0`.
 ///
 /// # Errors
-/// If the text has no port, or no address of the host is found within `limit`.
-pub async fn resolve(address: &str, limit: Duration) -> Result<Vec<SocketAddr>, Error> {
+/// If the text has no port, or no address of the host is found within `time_limit`.
+pub async fn resolve(address: &str, time_limit: Duration) -> Result<Vec<SocketAddr>, Error> {
     let (host, port) = address::split(address)?;
-    resolve_host(host, port, limit).await
+    resolve_host(host, port, time_limit).await
 }
 
 /// Like [`resolve`], for a host without brackets.
 ///
 /// # Errors
-/// If no address is found within `limit`.
+/// If no address is found within `time_limit`.
 pub async fn resolve_host(
     host: &str,
     port: u16,
-    limit: Duration,
+    time_limit: Duration,
 ) -> Result<Vec<SocketAddr>, Error> {
-    let mut addresses = match address::literal(if host.is_empty() { "0.0.0.0" } else { host }) {
-        Some(address) => vec![address],
-        #[cfg(feature = "resolver")]
-        None => Box::pin(Resolver::system().addresses(host, limit)).await?,
-        #[cfg(not(feature = "resolver"))]
-        None => system::addresses(host, limit).await?,
-    };
+    let mut addresses =
+        match address::parse_ip_literal(if host.is_empty() { "0.0.0.0" } else { host }) {
+            Some(address) => vec![address],
+            #[cfg(feature = "resolver")]
+            None => Box::pin(Resolver::system().addresses(host, time_limit)).await?,
+            #[cfg(not(feature = "resolver"))]
+            None => system::addresses(host, time_limit).await?,
+        };
     addresses.iter_mut().for_each(|address| address.set_port(port));
     Ok(addresses)
 }
@@ -93,8 +94,8 @@ pub async fn resolve_host(
 /// Returns the names of an address, without a final dot.
 ///
 /// # Errors
-/// If none is found within `limit`.
+/// If none is found within `time_limit`.
 #[cfg(feature = "resolver")]
-pub async fn names_of(address: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
-    Box::pin(Resolver::system().names(address.to_canonical(), limit)).await
+pub async fn names_of(address: IpAddr, time_limit: Duration) -> Result<Vec<String>, Error> {
+    Box::pin(Resolver::system().names(address.to_canonical(), time_limit)).await
 }

@@ -110,7 +110,7 @@ impl Ports {
         let reply = Arc::new(move |query: &[u8], is_udp| {
             Message::from_vec(query).map(|query| reply(&query, is_udp)).unwrap_or_default()
         });
-        let same_reply = Arc::clone(&reply);
+        let tcp_reply = Arc::clone(&reply);
         thread::spawn(move || {
             let mut query = [0; 512];
             while let Ok((len, client)) = self.udp.recv_from(&mut query) {
@@ -121,7 +121,7 @@ impl Ports {
         });
         thread::spawn(move || {
             for stream in self.tcp.incoming().flatten() {
-                let _ = serve_stream(stream, |query| same_reply(query, false));
+                let _ = serve_stream(stream, |query| tcp_reply(query, false));
             }
         });
     }

@@ -4,9 +4,9 @@ use std::cmp::Reverse;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 
 /// The scopes of RFC 4291. A smaller number is nearer.
-const LINK: u8 = 2;
-const SITE: u8 = 5;
-const GLOBAL: u8 = 14;
+const LINK_LOCAL_SCOPE: u8 = 2;
+const SITE_LOCAL_SCOPE: u8 = 5;
+const GLOBAL_SCOPE: u8 = 14;
 
 /// Puts the addresses first that this machine can reach best. Equally good ones keep their order.
 pub(crate) fn sort(addresses: &mut [SocketAddr]) {
@@ -15,33 +15,45 @@ pub(crate) fn sort(addresses: &mut [SocketAddr]) {
 
 fn sort_with(addresses: &mut [SocketAddr], source_for: impl Fn(SocketAddr) -> Option<IpAddr>) {
     if addresses.len() > 1 {
-        addresses.sort_by_cached_key(|&to| Reverse(source_for(to).map(|from| rank(from, to.ip()))));
+        addresses.sort_by_cached_key(|&destination| {
+            Reverse(source_for(destination).map(|source| rank(source, destination.ip())))
+        });
     }
 }
 
-/// The address from which the system would send to `to`, if it has a route. No packet is sent.
-fn source_for(mut to: SocketAddr) -> Option<IpAddr> {
-    let any: IpAddr =
-        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+/// The address from which the system would send to `destination`, if it has a route. No packet is
+/// sent.
+fn source_for(mut destination: SocketAddr) -> Option<IpAddr> {
+    let any: IpAddr = if destination.is_ipv4() {
+        Ipv4Addr::UNSPECIFIED.into()
+    } else {
+        Ipv6Addr::UNSPECIFIED.into()
+    };
     let socket = UdpSocket::bind((any, 0)).ok()?;
     // Some systems refuse port 0.
-    to.set_port(1);
-    socket.connect(to).ok()?;
+    destination.set_port(1);
+    socket.connect(destination).ok()?;
     Some(socket.local_addr().ok()?.ip())
 }
 
 /// Rules 2, 5, 6, 8 and 9, in this order. Greater is better.
-fn rank(from: IpAddr, to: IpAddr) -> impl Ord {
-    let (_, source_label) = policy(from);
-    let (precedence, label) = policy(to);
+fn rank(source: IpAddr, destination: IpAddr) -> impl Ord {
+    let (_, source_label) = policy(source);
+    let (precedence, label) = policy(destination);
     // Among IPv4 addresses, rule 9 would defeat round-robin DNS.
-    let common_bits = match (from, to) {
-        (IpAddr::V6(from), IpAddr::V6(to)) => {
-            (from.to_bits() ^ to.to_bits()).leading_zeros().min(64)
+    let common_bits = match (source, destination) {
+        (IpAddr::V6(source), IpAddr::V6(destination)) => {
+            (source.to_bits() ^ destination.to_bits()).leading_zeros().min(64)
         }
         _ => 0,
     };
-    (scope(from) == scope(to), source_label == label, precedence, Reverse(scope(to)), common_bits)
+    (
+        scope(source) == scope(destination),
+        source_label == label,
+        precedence,
+        Reverse(scope(destination)),
+        common_bits,
+    )
 }
 
 /// The precedence and the label in the default policy table (section 2.1).
@@ -61,17 +73,17 @@ fn policy(ip: IpAddr) -> (u8, u8) {
 
 fn scope(ip: IpAddr) -> u8 {
     match ip {
-        IpAddr::V4(ip) if ip.is_loopback() || ip.is_link_local() => LINK,
-        IpAddr::V6(ip) if ip.is_loopback() || ip.is_unicast_link_local() => LINK,
-        IpAddr::V6(ip) if (0xfec0..=0xfeff).contains(&ip.segments()[0]) => SITE,
-        _ => GLOBAL,
+        IpAddr::V4(ip) if ip.is_loopback() || ip.is_link_local() => LINK_LOCAL_SCOPE,
+        IpAddr::V6(ip) if ip.is_loopback() || ip.is_unicast_link_local() => LINK_LOCAL_SCOPE,
+        IpAddr::V6(ip) if (0xfec0..=0xfeff).contains(&ip.segments()[0]) => SITE_LOCAL_SCOPE,
+        _ => GLOBAL_SCOPE,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::address::literal;
+    use crate::address::parse_ip_literal;
 
     #[test]
     fn each_rule_decides_where_the_earlier_ones_do_not() {
@@ -86,8 +98,10 @@ mod tests {
             ("nearness", [("127.0.0.1", "127.0.0.1"), ("192.0.2.1", "192.0.2.9")]),
             ("prefix", [("2001:db8:1::1", "2001:db8:1::9"), ("2001:db8:2::1", "2001:db8:1::9")]),
         ] {
-            let expected = pairs.map(|(to, _)| literal(to).expect("an address"));
-            let source = |to| pairs[usize::from(to == expected[1])].1.parse().ok();
+            let expected =
+                pairs.map(|(destination, _)| parse_ip_literal(destination).expect("an address"));
+            let source =
+                |destination| pairs[usize::from(destination == expected[1])].1.parse().ok();
             for mut addresses in [expected, [expected[1], expected[0]]] {
                 sort_with(&mut addresses, source);
                 assert_eq!(addresses, expected, "{rule}");
@@ -97,9 +111,10 @@ mod tests {
 
     #[test]
     fn ipv4_addresses_keep_the_order_of_the_server() {
-        let given = ["198.51.100.1", "192.0.2.1"].map(|text| literal(text).expect("an address"));
-        let mut addresses = given;
+        let original =
+            ["198.51.100.1", "192.0.2.1"].map(|text| parse_ip_literal(text).expect("an address"));
+        let mut addresses = original;
         sort_with(&mut addresses, |_| Some([192, 0, 2, 9].into()));
-        assert_eq!(addresses, given);
+        assert_eq!(addresses, original);
     }
 }

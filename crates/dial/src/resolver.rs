@@ -9,25 +9,27 @@ use std::time::Duration;
 use hickory_resolver::proto::rr::RData;
 use tokio::sync::Semaphore;
 
-use crate::address::{is_domain_name, is_reserved, without_root};
-use crate::background::Lookups;
+use crate::address::{is_domain_name, is_reserved, without_trailing_dot};
+use crate::background::SingleFlight;
 use crate::settings::{DNS_PORT, Settings};
-use crate::sources::{self, Library, Source};
+use crate::sources::{self, Libc, Source};
 use crate::{Error, Reason, dns, hosts, order};
 
-static ADDRESSES: Lookups<HostQuery, Result<Vec<SocketAddr>, Error>> = Lookups::new();
-static POINTERS: Lookups<(IpAddr, Settings), Result<Vec<RData>, Error>> = Lookups::new();
+static ADDRESS_LOOKUPS: SingleFlight<HostQuery, Result<Vec<SocketAddr>, Error>> =
+    SingleFlight::new();
+static PTR_LOOKUPS: SingleFlight<(IpAddr, Settings), Result<Vec<RData>, Error>> =
+    SingleFlight::new();
 /// Limits the threads that wait for the C library, whose calls can't be cancelled.
-static LIBRARY_PERMITS: Semaphore = Semaphore::const_new(16);
+static GETADDRINFO_PERMITS: Semaphore = Semaphore::const_new(16);
 
 /// The system's resolver configuration. Its files are read for each lookup, so changes take effect
 /// immediately.
 #[derive(Clone, Debug)]
 pub(crate) struct Resolver {
     /// The directory of `hosts`, `nsswitch.conf` and `resolv.conf`.
-    etc: Option<PathBuf>,
+    etc_dir: Option<PathBuf>,
     dns_port: u16,
-    library: Library,
+    libc: Libc,
     getaddrinfo: fn(&str) -> io::Result<Vec<SocketAddr>>,
 }
 
@@ -49,9 +51,9 @@ impl PartialEq for HostQuery {
 impl Resolver {
     pub(crate) fn system() -> Self {
         Self {
-            etc: cfg!(unix).then(|| "/etc".into()),
+            etc_dir: cfg!(unix).then(|| "/etc".into()),
             dns_port: DNS_PORT,
-            library: Library::linked(),
+            libc: Libc::linked(),
             getaddrinfo: |host| Ok((host, 0).to_socket_addrs()?.collect()),
         }
     }
@@ -60,9 +62,9 @@ impl Resolver {
     pub(crate) async fn addresses(
         self,
         host: &str,
-        limit: Duration,
+        time_limit: Duration,
     ) -> Result<Vec<SocketAddr>, Error> {
-        if without_root(host).eq_ignore_ascii_case("localhost") {
+        if without_trailing_dot(host).eq_ignore_ascii_case("localhost") {
             // DIFF(etcd): the default URLs work without a hosts file, and no name server is queried
             // (RFC 6761).
             let loopback = [IpAddr::from(Ipv4Addr::LOCALHOST), Ipv6Addr::LOCALHOST.into()];
@@ -83,18 +85,22 @@ impl Resolver {
         }
         let settings = self.settings();
         let query = HostQuery { host: host.to_owned(), sources, settings, resolver: self };
-        let result = ADDRESSES.lookup_shared(query, limit, HostQuery::resolve).await;
+        let result = ADDRESS_LOOKUPS.lookup_shared(query, time_limit, HostQuery::resolve).await;
         result.map_err(|reason| Error::lookup(host, reason))?
     }
 
     /// The names of an address. As in Go, names from DNS that are not host names are left out.
-    pub(crate) async fn names(self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
+    pub(crate) async fn names(
+        self,
+        ip: IpAddr,
+        time_limit: Duration,
+    ) -> Result<Vec<String>, Error> {
         let mut last_server = None;
         let mut last_reason = Reason::NotFound;
         for source in self.sources() {
             let names = match source {
                 Source::Hosts => hosts::names(&self.read("hosts"), ip),
-                Source::Dns => self.lookup_ptr(ip, limit).await.unwrap_or_else(|error| {
+                Source::Dns => self.lookup_ptr(ip, time_limit).await.unwrap_or_else(|error| {
                     if let Error::Lookup { server, reason, .. } = error {
                         last_server = server;
                         last_reason = reason;
@@ -110,12 +116,12 @@ impl Resolver {
         Err(Error::Lookup { name: ip.to_string(), server: last_server, reason: last_reason })
     }
 
-    async fn lookup_ptr(&self, ip: IpAddr, limit: Duration) -> Result<Vec<String>, Error> {
-        let look_up = |(ip, settings)| async move { dns::pointers(ip, &settings).await };
-        let records = POINTERS.lookup_shared((ip, self.settings()), limit, look_up).await;
+    async fn lookup_ptr(&self, ip: IpAddr, time_limit: Duration) -> Result<Vec<String>, Error> {
+        let look_up = |(ip, settings)| async move { dns::ptr_records(ip, &settings).await };
+        let records = PTR_LOOKUPS.lookup_shared((ip, self.settings()), time_limit, look_up).await;
         let records = records.map_err(|reason| Error::lookup(&ip.to_string(), reason))??;
         let names = records.iter().filter_map(|record| match record {
-            RData::PTR(name) => Some(without_root(&name.0.to_ascii()).to_owned()),
+            RData::PTR(name) => Some(without_trailing_dot(&name.0.to_ascii()).to_owned()),
             _ => None,
         });
         Ok(names.filter(|name| is_domain_name(name)).collect())
@@ -130,7 +136,7 @@ impl Resolver {
     }
 
     fn sources(&self) -> Vec<Source> {
-        sources::in_order(&self.read("nsswitch.conf"), self.library)
+        sources::in_order(&self.read("nsswitch.conf"), self.libc)
     }
 
     fn lookup_hosts_file(&self, host: &str) -> Option<Vec<SocketAddr>> {
@@ -143,7 +149,7 @@ impl Resolver {
     async fn lookup_libc(&self, host: &str) -> Option<Vec<SocketAddr>> {
         let getaddrinfo = self.getaddrinfo;
         let host = host.to_owned();
-        let permit = LIBRARY_PERMITS.acquire().await;
+        let permit = GETADDRINFO_PERMITS.acquire().await;
         let addresses = tokio::task::spawn_blocking(move || {
             let _permit = permit;
             getaddrinfo(&host)
@@ -153,7 +159,7 @@ impl Resolver {
 
     /// The text of a file. As in Go, one that can't be read counts as empty.
     fn read(&self, file: &str) -> String {
-        let bytes = self.etc.as_ref().and_then(|etc| std::fs::read(etc.join(file)).ok());
+        let bytes = self.etc_dir.as_ref().and_then(|etc| std::fs::read(etc.join(file)).ok());
         String::from_utf8_lossy(&bytes.unwrap_or_default()).into_owned()
     }
 }

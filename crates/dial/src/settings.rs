@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use crate::Error;
-use crate::address::{is_domain_name, is_reserved, literal};
+use crate::address::{is_domain_name, is_reserved, parse_ip_literal};
 
 pub(crate) const DNS_PORT: u16 = 53;
 /// The limits of resolv.conf(5).
@@ -37,7 +37,7 @@ impl Settings {
         let (conf, _) = resolv_conf::Config::parse_with_errors(text.as_bytes());
         let servers = conf.get_nameservers_or_local().into_iter();
         let mut servers: Vec<_> =
-            servers.filter_map(|ip| literal(&ip.to_string())).take(SERVERS_MAX).collect();
+            servers.filter_map(|ip| parse_ip_literal(&ip.to_string())).take(SERVERS_MAX).collect();
         servers.iter_mut().for_each(|server| server.set_port(port));
         let mut search: Vec<_> = conf.get_last_search_or_domain().cloned().collect();
         if search.is_empty() {
@@ -58,7 +58,7 @@ impl Settings {
     }
 
     /// Only these servers, as `ip` or `ip:port` with commas between them, and no search domains.
-    pub(crate) fn of_servers(list: &str) -> Result<Self, Error> {
+    pub(crate) fn from_server_list(list: &str) -> Result<Self, Error> {
         let parse = |text: &str| {
             let without_port = text.parse().map(|ip| SocketAddr::new(ip, DNS_PORT));
             without_port.or_else(|_| text.parse()).map_err(|_| Error::Server(text.to_owned()))
@@ -104,8 +104,8 @@ mod tests {
 
     #[test]
     fn a_list_of_servers_has_only_addresses() {
-        let servers = Settings::of_servers("::1, 127.0.0.1:8600").expect("valid").servers;
+        let servers = Settings::from_server_list("::1, 127.0.0.1:8600").expect("valid").servers;
         assert_eq!(format!("{servers:?}"), "[[::1]:53, 127.0.0.1:8600]");
-        assert_eq!(Settings::of_servers("::1, x"), Err(Error::Server("x".to_owned())));
+        assert_eq!(Settings::from_server_list("::1, x"), Err(Error::Server("x".to_owned())));
     }
 }

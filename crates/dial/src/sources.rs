@@ -13,17 +13,17 @@ pub(crate) enum Source {
 
 /// What the C library's resolver can find besides the hosts file and DNS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Library {
+pub(crate) enum Libc {
     /// Nothing, as with musl.
     Basic,
     /// The names of the modules in `nsswitch.conf`, as with glibc.
-    Modular,
+    Nsswitch,
     /// Names from settings that only the library knows, such as the servers of a VPN on macOS and
     /// Windows.
     Opaque,
 }
 
-impl Library {
+impl Libc {
     /// The C library that this binary is linked with.
     pub(crate) fn linked() -> Self {
         // With these variables, glibc departs from `resolv.conf`.
@@ -35,7 +35,7 @@ impl Library {
         } else if cfg!(any(target_vendor = "apple", windows)) || is_overridden {
             Self::Opaque
         } else {
-            Self::Modular
+            Self::Nsswitch
         }
     }
 }
@@ -44,13 +44,13 @@ impl Library {
 ///
 /// DIFF(etcd): etcd's releases never query the C library on Linux. Here it is queried in the place
 /// of the first module that only it can load, or else last, unless it has no modules.
-pub(crate) fn in_order(nsswitch: &str, library: Library) -> Vec<Source> {
+pub(crate) fn in_order(nsswitch: &str, libc: Libc) -> Vec<Source> {
     let mut modules = modules(nsswitch);
     if modules.is_empty() {
         modules = vec!["files", "dns"];
     }
     let mut listed = Vec::new();
-    if library == Library::Opaque {
+    if libc == Libc::Opaque {
         listed.push(Source::Library);
     }
     for &module in &modules {
@@ -69,7 +69,7 @@ pub(crate) fn in_order(nsswitch: &str, library: Library) -> Vec<Source> {
     listed.push(Source::Library);
     let mut sources = Vec::new();
     for source in listed {
-        let is_useless = source == Source::Library && library == Library::Basic;
+        let is_useless = source == Source::Library && libc == Libc::Basic;
         if !is_useless && !sources.contains(&source) {
             sources.push(source);
         }
@@ -103,9 +103,9 @@ mod tests {
             ("hosts: resolve files", "[Library, Dns, Hosts]", "[Dns, Hosts]"),
         ] {
             let text = format!("passwd: sss\n# hosts: nis\n{line}\n");
-            assert_eq!(format!("{:?}", in_order(&text, Library::Modular)), modular, "{line}");
-            assert_eq!(format!("{:?}", in_order(&text, Library::Basic)), plain, "{line}");
-            assert_eq!(in_order(&text, Library::Opaque)[0], Source::Library);
+            assert_eq!(format!("{:?}", in_order(&text, Libc::Nsswitch)), modular, "{line}");
+            assert_eq!(format!("{:?}", in_order(&text, Libc::Basic)), plain, "{line}");
+            assert_eq!(in_order(&text, Libc::Opaque)[0], Source::Library);
         }
     }
 }

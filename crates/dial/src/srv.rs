@@ -6,8 +6,8 @@ use std::time::Duration;
 use hickory_resolver::proto::rr::RData;
 use hickory_resolver::proto::rr::rdata::SRV;
 
-use crate::address::without_root;
-use crate::background::Lookups;
+use crate::address::without_trailing_dot;
+use crate::background::SingleFlight;
 use crate::resolver::Resolver;
 use crate::settings::Settings;
 use crate::{Error, Reason, dns};
@@ -18,7 +18,8 @@ use crate::{Error, Reason, dns};
 /// DIFF(etcd): etcd can only query the servers of `/etc/resolv.conf`, at port 53.
 pub const SERVERS_VARIABLE: &str = "QUORATE_DNS_SERVERS";
 
-static SERVICES: Lookups<(String, Settings), Result<Vec<RData>, Error>> = Lookups::new();
+static SRV_LOOKUPS: SingleFlight<(String, Settings), Result<Vec<RData>, Error>> =
+    SingleFlight::new();
 
 /// An SRV record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,22 +71,30 @@ impl Endpoint {
 /// `--discovery-srv-name`, and may be empty.
 ///
 /// # Errors
-/// If neither has records within `limit`, or [`SERVERS_VARIABLE`] is invalid.
-pub async fn clients(domain: &str, suffix: &str, limit: Duration) -> Result<Vec<Endpoint>, Error> {
-    endpoints(&settings()?, "etcd-client", domain, suffix, limit).await
+/// If neither has records within `time_limit`, or [`SERVERS_VARIABLE`] is invalid.
+pub async fn clients(
+    domain: &str,
+    suffix: &str,
+    time_limit: Duration,
+) -> Result<Vec<Endpoint>, Error> {
+    endpoints(&settings()?, "etcd-client", domain, suffix, time_limit).await
 }
 
 /// Like [`clients`], for `_etcd-server-ssl` and `_etcd-server`.
 ///
 /// # Errors
 /// Those of [`clients`].
-pub async fn peers(domain: &str, suffix: &str, limit: Duration) -> Result<Vec<Endpoint>, Error> {
-    endpoints(&settings()?, "etcd-server", domain, suffix, limit).await
+pub async fn peers(
+    domain: &str,
+    suffix: &str,
+    time_limit: Duration,
+) -> Result<Vec<Endpoint>, Error> {
+    endpoints(&settings()?, "etcd-server", domain, suffix, time_limit).await
 }
 
 fn settings() -> Result<Settings, Error> {
     match std::env::var_os(SERVERS_VARIABLE).filter(|list| !list.is_empty()) {
-        Some(list) => Settings::of_servers(&list.to_string_lossy()),
+        Some(list) => Settings::from_server_list(&list.to_string_lossy()),
         None => Ok(Resolver::system().settings()),
     }
 }
@@ -95,13 +104,13 @@ async fn endpoints(
     service: &str,
     domain: &str,
     suffix: &str,
-    limit: Duration,
+    time_limit: Duration,
 ) -> Result<Vec<Endpoint>, Error> {
     let dash = if suffix.is_empty() { "" } else { "-" };
     let look_up = |is_secure| async move {
         let ssl = if is_secure { "-ssl" } else { "" };
         let name = format!("_{service}{ssl}{dash}{suffix}._tcp.{domain}");
-        let records = records(settings, &name, limit).await?;
+        let records = records(settings, &name, time_limit).await?;
         Ok(records.into_iter().map(move |record| Endpoint { is_secure, record }))
     };
     match tokio::join!(look_up(true), look_up(false)) {
@@ -113,12 +122,13 @@ async fn endpoints(
 pub(crate) async fn records(
     settings: &Settings,
     name: &str,
-    limit: Duration,
+    time_limit: Duration,
 ) -> Result<Vec<Record>, Error> {
     let failed = |reason| Error::lookup(name, reason);
     let look_up =
-        |(name, settings): (String, _)| async move { dns::services(&name, &settings).await };
-    let answers = SERVICES.lookup_shared((name.to_owned(), settings.clone()), limit, look_up).await;
+        |(name, settings): (String, _)| async move { dns::srv_records(&name, &settings).await };
+    let answers =
+        SRV_LOOKUPS.lookup_shared((name.to_owned(), settings.clone()), time_limit, look_up).await;
     let answers = answers.map_err(failed)??;
     let records = answers.iter().filter_map(|data| match data {
         // The target "." says that the domain does not have the service.
@@ -126,7 +136,11 @@ pub(crate) async fn records(
         _ => None,
     });
     let records: Vec<Record> = records.collect::<Result<_, _>>().map_err(failed)?;
-    if records.is_empty() { Err(failed(Reason::NotFound)) } else { Ok(by_preference(records)) }
+    if records.is_empty() {
+        Err(failed(Reason::NotFound))
+    } else {
+        Ok(sort_by_priority_and_weight(records))
+    }
 }
 
 /// Rejects targets that are not host names, because they become part of URLs and of lists of
@@ -138,12 +152,12 @@ fn record(data: &SRV) -> Result<Record, Reason> {
         return Err(Reason::InvalidTarget);
     }
     let SRV { priority, weight, port, .. } = *data;
-    Ok(Record { target: without_root(&target).to_owned(), port, priority, weight })
+    Ok(Record { target: without_trailing_dot(&target).to_owned(), port, priority, weight })
 }
 
 /// Sorts by priority. Within a priority, the chance of a record to come first is proportional to
 /// its weight (RFC 2782).
-fn by_preference(mut records: Vec<Record>) -> Vec<Record> {
+fn sort_by_priority_and_weight(mut records: Vec<Record>) -> Vec<Record> {
     records.sort_by_cached_key(|record| {
         // The smallest of exponentially distributed numbers has that chance. Weight 0 gives
         // infinity, and comes last.
@@ -159,7 +173,7 @@ mod tests {
     use crate::wait;
 
     fn server<'a>(records: impl IntoIterator<Item = (&'a str, Record)>) -> Settings {
-        Settings::of_servers(&serve(records).expect("a server")).expect("an address")
+        Settings::from_server_list(&serve(records).expect("a server")).expect("an address")
     }
 
     #[test]

@@ -9,9 +9,9 @@ use tokio::time::timeout;
 use crate::{Error, Reason};
 
 /// The addresses of a host name, with port 0. The system's lookup can't be cancelled: after
-/// `limit`, it goes on in one of the runtime's threads for blocking work.
-pub(crate) async fn addresses(host: &str, limit: Duration) -> Result<Vec<SocketAddr>, Error> {
-    let reason = match timeout(limit, lookup_host((host, 0))).await {
+/// `time_limit`, it goes on in one of the runtime's threads for blocking work.
+pub(crate) async fn addresses(host: &str, time_limit: Duration) -> Result<Vec<SocketAddr>, Error> {
+    let reason = match timeout(time_limit, lookup_host((host, 0))).await {
         Ok(Ok(addresses)) => {
             let addresses: Vec<SocketAddr> = addresses.collect();
             if !addresses.is_empty() {

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::names::names;
-use crate::point::{RESPONSE_LOCK, SetError, parse_list, set, status, unset};
+use crate::point::{RESPONSE_LOCK, SetError, Status, parse_list, set, status, unset};
 
 /// Limits on the headers and the body of a request, in bytes.
 const HEAD_MAX: usize = 16 << 10;
@@ -87,7 +87,7 @@ fn body_len(headers: &[httparse::Header<'_>]) -> Option<usize> {
     }
     let Some(header) = find("content-length") else { return Some(0) };
     let len: usize = std::str::from_utf8(header.value).ok()?.trim().parse().ok()?;
-    (len <= BODY_MAX).then_some(len)
+    if len <= BODY_MAX { Some(len) } else { None }
 }
 
 fn read_body(stream: &mut impl Read, mut body: Vec<u8>, len: usize) -> io::Result<Option<String>> {
@@ -154,7 +154,7 @@ fn handle(request: &Request) -> Response {
         "PUT" => put(key, &request.body),
         "GET" if key.is_empty() => {
             let line = |name| {
-                let terms = status(name).map(|(terms, _)| terms).unwrap_or_default();
+                let terms = status(name).map(|status| status.terms).unwrap_or_default();
                 format!("{name}={terms}\n")
             };
             Response { status: 200, body: names().map(line).collect() }
@@ -162,7 +162,7 @@ fn handle(request: &Request) -> Response {
         "GET" => match key.strip_suffix("/count") {
             Some(name) => count(name),
             None => match status(key) {
-                Ok((terms, _)) => Response::text(200, terms),
+                Ok(Status { terms, .. }) => Response::text(200, terms),
                 Err(err) => Response::text(404, format_args!("failed to GET: {err}")),
             },
         },
@@ -176,7 +176,7 @@ fn handle(request: &Request) -> Response {
 
 fn count(name: &str) -> Response {
     match status(name) {
-        Ok((_, count)) => Response { status: 200, body: count.to_string() },
+        Ok(Status { executions, .. }) => Response { status: 200, body: executions.to_string() },
         Err(err @ SetError::NoSuchPoint) => {
             Response::text(404, format_args!("failed to GET: {err}"))
         }

@@ -40,7 +40,7 @@ pub enum StartError {
 impl fmt::Display for StartError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Parse(what) => write!(f, "fail to parse failpoint: {what}"),
+            Self::Parse(reason) => write!(f, "fail to parse failpoint: {reason}"),
             Self::Listen(address, err) => write!(f, "listen tcp {address}: {err}"),
         }
     }
@@ -49,15 +49,15 @@ impl fmt::Display for StartError {
 impl std::error::Error for StartError {}
 
 /// Sets the failpoints of `GOFAIL_FAILPOINTS`, then serves gofail's HTTP interface at the address
-/// of `GOFAIL_HTTP` until the process exits. `variable` looks up an environment variable. As in
+/// of `GOFAIL_HTTP` until the process exits. `get_env` looks up an environment variable. As in
 /// gofail, a failpoint with an unknown name or with invalid terms is skipped; the returned list has
 /// a message for each of them.
 ///
 /// # Errors
 /// If `GOFAIL_FAILPOINTS` can't be parsed, or the server can't listen on the address. gofail
 /// terminates the process in these cases.
-pub fn start(variable: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, StartError> {
-    let non_empty = |name| variable(name).filter(|value| !value.is_empty());
+pub fn start(get_env: impl Fn(&str) -> Option<String>) -> Result<Vec<String>, StartError> {
+    let non_empty = |name| get_env(name).filter(|value| !value.is_empty());
     let mut warnings = Vec::new();
     if let Some(list) = non_empty(GOFAIL_FAILPOINTS) {
         for (name, terms) in point::parse_list(&list).map_err(StartError::Parse)? {

@@ -158,9 +158,15 @@ pub(crate) fn unset(name: &str) -> Result<(), SetError> {
     point.terms.lock().take().map(drop).ok_or(SetError::Disabled)
 }
 
-/// Returns the terms of a failpoint, and how many times any of them was executed.
-pub(crate) fn status(name: &str) -> Result<(String, u64), SetError> {
+/// The state of a failpoint that is set.
+pub(crate) struct Status {
+    pub(crate) terms: String,
+    /// How many times any of the terms was executed.
+    pub(crate) executions: u64,
+}
+
+pub(crate) fn status(name: &str) -> Result<Status, SetError> {
     let point = find(name).ok_or(SetError::NoSuchPoint)?;
     let terms = point.terms.lock().clone().ok_or(SetError::Disabled)?;
-    Ok((terms.text().to_owned(), terms.count()))
+    Ok(Status { terms: terms.text().to_owned(), executions: terms.count() })
 }

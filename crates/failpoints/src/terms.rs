@@ -71,7 +71,7 @@ enum Modifier {
     /// The term is allowed this many more times.
     Count(u64),
     /// The term is allowed with this probability, between 0 and 1.
-    Chance(f64),
+    Probability(f64),
 }
 
 #[derive(Debug)]
@@ -138,8 +138,8 @@ impl Modifier {
                 true
             }
             // Each new `RandomState` has different keys, so its hash serves as a random number.
-            Self::Chance(chance) => {
-                (RandomState::new().hash_one(0) as f64 / u64::MAX as f64) <= *chance
+            Self::Probability(probability) => {
+                (RandomState::new().hash_one(0) as f64 / u64::MAX as f64) <= *probability
             }
         }
     }
@@ -169,7 +169,7 @@ fn parse_modifiers(mut text: &str) -> Option<(Vec<Modifier>, &str)> {
             // A decimal point is optional here: gofail requires one, but its documentation shows
             // percentages without it.
             text = tail.strip_prefix('%')?;
-            modifiers.push(Modifier::Chance(number.parse::<f64>().ok()? / 100.0));
+            modifiers.push(Modifier::Probability(number.parse::<f64>().ok()? / 100.0));
         }
     }
 }

@@ -17,12 +17,12 @@ const CHILD: &str = "FAILPOINTS_TEST_CHILD";
 fn start(list: &str) -> (String, Vec<String>) {
     let port = Port::reserve();
     let address = port.address();
-    let complaints = failpoints::start(|name| match name {
+    let warnings = failpoints::start(|name| match name {
         "GOFAIL_HTTP" => Some(address.clone()),
         "GOFAIL_FAILPOINTS" => Some(list.to_owned()),
         _ => None,
     });
-    (address, complaints.expect("started"))
+    (address, warnings.expect("started"))
 }
 
 /// Sends a request; returns the status line and the body.
@@ -31,17 +31,17 @@ fn call(address: &str, request: &str, body: &str) -> (String, String) {
     let len = body.len();
     write!(stream, "{request} HTTP/1.1\r\nHost: x\r\nContent-Length: {len}\r\n\r\n{body}")
         .expect("write");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("read");
-    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("read");
+    let (head, body) = response.split_once("\r\n\r\n").expect("an answer");
     (head.lines().next().unwrap_or_default().to_owned(), body.to_owned())
 }
 
 #[test]
 fn the_endpoints_match_gofail() {
-    let (address, complaints) = start("walBeforeSync=1*return(7);nobody=panic;beforeMoveVictims=x");
+    let (address, warnings) = start("walBeforeSync=1*return(7);nobody=panic;beforeMoveVictims=x");
     assert_eq!(
-        complaints,
+        warnings,
         [
             "failed to enable \"nobody=panic\" (failpoint: failpoint does not exist)",
             "failed to enable \"beforeMoveVictims=x\" (failpoint: could not parse terms)",
@@ -95,10 +95,10 @@ fn malformed_requests_are_rejected() {
         let mut stream = TcpStream::connect(&address).expect("connect");
         // The server may reject the request and close the connection before all of it is sent.
         let _ = stream.write_all(request.as_bytes());
-        let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
-        let text = String::from_utf8_lossy(&answer);
-        assert!(answer.is_empty() || text.starts_with("HTTP/1.1 400"), "{text}");
+        let mut response = Vec::new();
+        let _ = stream.read_to_end(&mut response);
+        let text = String::from_utf8_lossy(&response);
+        assert!(response.is_empty() || text.starts_with("HTTP/1.1 400"), "{text}");
     }
     assert_eq!(call(&address, "GET /beforeCommit", "").0, "HTTP/1.1 404 Not Found");
 }
@@ -111,8 +111,8 @@ fn a_panic_ends_the_process() {
         points::beforeCommit.reach();
         std::process::exit(1);
     }
-    let program = std::env::current_exe().expect("this test");
-    let child = Command::new(program)
+    let binary = std::env::current_exe().expect("this test");
+    let child = Command::new(binary)
         .args(["--exact", "a_panic_ends_the_process", "--nocapture"])
         .env(CHILD, "1")
         .stdout(Stdio::null())
@@ -120,6 +120,6 @@ fn a_panic_ends_the_process() {
         .output()
         .expect("a child");
     assert_eq!(child.status.code(), Some(2), "the code of a Go program that panicked");
-    let said = String::from_utf8_lossy(&child.stderr);
-    assert!(said.contains("panic: failpoint panic: beforeCommit"), "{said}");
+    let stderr = String::from_utf8_lossy(&child.stderr);
+    assert!(stderr.contains("panic: failpoint panic: beforeCommit"), "{stderr}");
 }

@@ -30,12 +30,12 @@ pub(crate) fn method(header: &[u8]) -> Option<String> {
     struct Header {
         alg: String,
     }
-    object::<Header>(header).map(|header| header.alg)
+    parse_object::<Header>(header).map(|header| header.alg)
 }
 
 /// Parses a JSON object. Serde would also accept an array with the same values, which is rejected
 /// here.
-fn object<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Option<T> {
+fn parse_object<'t, T: Deserialize<'t>>(text: &'t [u8]) -> Option<T> {
     let is_object = text.trim_ascii_start().starts_with(b"{");
     if is_object { serde_json::from_slice(text).ok() } else { None }
 }
@@ -79,7 +79,7 @@ impl<'de, T: Deserialize<'de>> Deserialize<'de> for Claim<T> {
 
 /// Returns the user's name, without checking the other claims.
 pub(crate) fn username(claims: &[u8]) -> Option<String> {
-    match object::<RawClaims>(claims)?.username {
+    match parse_object::<RawClaims>(claims)?.username {
         Claim::Value(username) => Some(username),
         Claim::Missing | Claim::WrongType => None,
     }
@@ -87,15 +87,15 @@ pub(crate) fn username(claims: &[u8]) -> Option<String> {
 
 /// Checks and returns the claims. `now` is the time since the Unix epoch.
 pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError> {
-    let claims: RawClaims = object(claims).ok_or(TokenError::Claims)?;
-    let remaining = match date("exp", &claims.exp)? {
+    let claims: RawClaims = parse_object(claims).ok_or(TokenError::Claims)?;
+    let remaining = match parse_date("exp", &claims.exp)? {
         None => None,
         Some(expires) => match expires.checked_sub(now) {
             Some(remaining) if !remaining.is_zero() => Some(remaining),
             _ => return Err(TokenError::Expired),
         },
     };
-    if date("nbf", &claims.nbf)?.is_some_and(|not_before| now < not_before) {
+    if parse_date("nbf", &claims.nbf)?.is_some_and(|not_before| now < not_before) {
         return Err(TokenError::NotYetValid);
     }
     let Claim::Value(username) = claims.username else { return Err(TokenError::Username) };
@@ -106,7 +106,7 @@ pub(crate) fn decode(claims: &[u8], now: Duration) -> Result<Claims, TokenError>
 }
 
 /// Parses a date in seconds since the Unix epoch, without its fraction; 0 counts as a missing date.
-fn date(name: &'static str, claim: &Claim<f64>) -> Result<Option<Duration>, TokenError> {
+fn parse_date(name: &'static str, claim: &Claim<f64>) -> Result<Option<Duration>, TokenError> {
     match claim {
         Claim::Missing => Ok(None),
         Claim::WrongType => Err(TokenError::Date(name)),

@@ -172,12 +172,14 @@ impl Key {
             }
             None => None,
         };
-        let derived = match &signer {
+        let derived_public_key = match &signer {
             Some(signer) => Some(signer.public_key(verifier).ok_or(KeyError::Private(method))?),
             None => None,
         };
-        let verifier = match (derived, public) {
-            (Some(derived), Some(public)) if !is_same(&derived, &public) => {
+        let verifier = match (derived_public_key, public) {
+            (Some(derived_public_key), Some(public))
+                if !is_same_key(&derived_public_key, &public) =>
+            {
                 return Err(KeyError::Mismatch);
             }
             (Some(key), _) | (None, Some(key)) => key,
@@ -262,7 +264,7 @@ fn public_key_of(
     ParsedPublicKey::new(verifier, Certificate::parse(der).ok()?.key_info()).ok()
 }
 
-fn is_same(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
+fn is_same_key(one: &ParsedPublicKey, other: &ParsedPublicKey) -> bool {
     match (one.as_der(), other.as_der()) {
         (Ok(one), Ok(other)) => one.as_ref() == other.as_ref(),
         _ => false,

@@ -8,5 +8,5 @@
 pub(crate) fn blocks(text: &[u8]) -> Option<impl Iterator<Item = Vec<u8>>> {
     let blocks = gotext::pem::blocks(text).filter(|block| block.label != "EC PARAMETERS");
     let mut blocks = blocks.map(|block| block.bytes).peekable();
-    blocks.peek().is_some().then_some(blocks)
+    if blocks.peek().is_some() { Some(blocks) } else { None }
 }

@@ -1,7 +1,7 @@
 //! The server side of TLS.
 
+mod client_san;
 mod hello;
-mod origin;
 mod permit;
 mod socket;
 mod transcript;
@@ -29,7 +29,7 @@ use crate::connector::check_pairs;
 use crate::go_errors::{NO_HANDSHAKE, translate};
 use crate::identity::Identity;
 use crate::revocation::Revocations;
-use crate::sessions::Sessions;
+use crate::sessions::SessionValidity;
 use crate::verifier::{AllowedNames, ClientVerifier};
 use crate::{Error, Expiry, Options, Stream, key_exchange, system};
 use hello::Hello;
@@ -40,15 +40,15 @@ pub use socket::Socket;
 /// Timeout for a client's handshake, as in etcd.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Bytes that are read from a client that does not speak TLS.
-const UNREAD_MAX: usize = 1024;
+const DRAIN_BYTES_MAX: usize = 1024;
 /// The first byte of every TLS handshake.
-const HANDSHAKE: u8 = 22;
+const HANDSHAKE_RECORD_TYPE: u8 = 22;
 
 /// Whether the client begins with a TLS handshake, for ports that also accept plain connections.
 /// False for a client that sends nothing within the timeout of a handshake.
 pub async fn begins_handshake(socket: &impl Socket) -> bool {
     let first = tokio::time::timeout(HANDSHAKE_TIMEOUT, socket.first_byte()).await;
-    matches!(first, Ok(Ok(Some(HANDSHAKE))))
+    matches!(first, Ok(Ok(Some(HANDSHAKE_RECORD_TYPE))))
 }
 
 /// Accepts TLS connections from clients. Clones share the files' contents.
@@ -66,27 +66,27 @@ struct Shared {
     identity: Arc<Identity>,
     /// `None` if client certificates are not requested.
     authorities: Option<Bundle>,
-    revoked: Option<Revocations>,
-    current: Mutex<Current>,
+    crl: Option<Revocations>,
+    cached_config: Mutex<CachedConfig>,
 }
 
 /// The configuration, and the CAs for which it was made.
-struct Current {
+struct CachedConfig {
     authorities: Option<Arc<Authorities>>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionValidity>,
     config: Arc<ServerConfig>,
     /// For clients that offer a post-quantum key exchange. It shares the sessions of `config`.
     hybrid_config: Arc<ServerConfig>,
 }
 
-impl Current {
+impl CachedConfig {
     fn new(
         options: &Options,
         protocols: &[Vec<u8>],
         identity: &Arc<Identity>,
         authorities: Option<Arc<Authorities>>,
     ) -> Result<Self, Error> {
-        let sessions = Arc::<Sessions>::default();
+        let sessions = Arc::<SessionValidity>::default();
         let verifier = client_verifier(options, authorities.clone(), Arc::clone(&sessions));
         let ticketer = Ticketer::new().map_err(config_error)?;
         let config_with = |provider: CryptoProvider| -> Result<ServerConfig, Error> {
@@ -103,13 +103,14 @@ impl Current {
     }
 
     /// The configuration for a client that offers these groups.
-    fn config(&self, offered: &[NamedGroup]) -> Arc<ServerConfig> {
-        let has_hybrid = key_exchange::has_any(self.hybrid_config.crypto_provider(), offered);
+    fn config(&self, offered_groups: &[NamedGroup]) -> Arc<ServerConfig> {
+        let has_hybrid =
+            key_exchange::supports_any_group(self.hybrid_config.crypto_provider(), offered_groups);
         Arc::clone(if has_hybrid { &self.hybrid_config } else { &self.config })
     }
 }
 
-/// A client whose connection was rejected.
+/// The rejection of a client's connection.
 #[derive(Debug)]
 pub struct Refused {
     /// The server name (SNI) that the client sent, if any.
@@ -176,15 +177,21 @@ impl Acceptor {
         }
         let authorities = match Bundle::read(options)? {
             None if options.client_cert_auth => Some(Bundle::fixed(system::authorities())),
-            read => read,
+            bundle => bundle,
         };
         let protocols: Vec<Vec<u8>> =
             protocols.iter().map(|protocol| protocol.as_bytes().to_vec()).collect();
         let trusted = authorities.as_ref().map(Bundle::get);
-        let current = Mutex::new(Current::new(options, &protocols, &identity, trusted)?);
+        let current = Mutex::new(CachedConfig::new(options, &protocols, &identity, trusted)?);
         let revoked = Revocations::read(options)?;
-        let shared =
-            Shared { options: options.clone(), protocols, identity, authorities, revoked, current };
+        let shared = Shared {
+            options: options.clone(),
+            protocols,
+            identity,
+            authorities,
+            crl: revoked,
+            cached_config: current,
+        };
         let shared = Arc::new(Mutex::new(Arc::new(shared)));
         Ok(Self { shared, timeout: HANDSHAKE_TIMEOUT, checks_client_san: false })
     }
@@ -236,10 +243,10 @@ impl Acceptor {
         let rejected = |error| Refused { server_name: String::new(), names: None, error };
         let deadline = Instant::now() + self.timeout;
         match tokio::time::timeout_at(deadline, socket.first_byte()).await {
-            Ok(Ok(Some(HANDSHAKE))) => {}
+            Ok(Ok(Some(HANDSHAKE_RECORD_TYPE))) => {}
             Ok(Ok(Some(_))) => {
                 // Unread input would make the kernel reset the connection, where etcd closes it.
-                let _ = socket.read(&mut [0; UNREAD_MAX]).await;
+                let _ = socket.read(&mut [0; DRAIN_BYTES_MAX]).await;
                 return Err(rejected(io::Error::other(NO_HANDSHAKE)));
             }
             Ok(Ok(None)) => return Err(rejected(translate(io::ErrorKind::UnexpectedEof.into()))),
@@ -277,8 +284,8 @@ impl Acceptor {
                 return Err(Refused { server_name, names: None, error: io::Error::other(error) });
             }
         };
-        let from = socket.address();
-        match self.check(&shared, chain, &certificate, from, deadline).await {
+        let source_ip = socket.address();
+        match self.check(&shared, chain, &certificate, source_ip, deadline).await {
             Ok(()) => Ok(Stream::new(stream.into(), Some(certificate.common_name()))),
             Err(text) => {
                 if connection.handshake_kind() == Some(HandshakeKind::Resumed) {
@@ -307,8 +314,8 @@ impl Acceptor {
         if let Some(name) = hello.client_hello().server_name() {
             name.clone_into(server_name);
         }
-        let offered = hello.client_hello().named_groups().unwrap_or_default();
-        let config = shared.config(UnixTime::now(), offered).map_err(io::Error::other)?;
+        let offered_groups = hello.client_hello().named_groups().unwrap_or_default();
+        let config = shared.config(UnixTime::now(), offered_groups).map_err(io::Error::other)?;
         hello.into_stream(config).await
     }
 
@@ -319,15 +326,20 @@ impl Acceptor {
         shared: &Shared,
         chain: &[CertificateDer<'_>],
         certificate: &Certificate,
-        from: Option<IpAddr>,
+        source_ip: Option<IpAddr>,
         deadline: Instant,
     ) -> Result<(), String> {
         if self.checks_client_san
-            && let Some(from) = from
+            && let Some(source_ip) = source_ip
         {
-            origin::check(certificate, from.to_canonical(), &origin::System { deadline }).await?;
+            client_san::check(
+                certificate,
+                source_ip.to_canonical(),
+                &client_san::SystemResolver { deadline },
+            )
+            .await?;
         }
-        shared.revoked.as_ref().map_or(Ok(()), |revoked| revoked.check(chain))
+        shared.crl.as_ref().map_or(Ok(()), |revoked| revoked.check(chain))
     }
 
     #[cfg(test)]
@@ -341,23 +353,28 @@ impl Shared {
     /// of its first handshake; if that is rejected now, the client may have a new one, and must be
     /// asked for it.
     fn invalidate_sessions(&self) {
-        self.current.lock().authorities = None;
+        self.cached_config.lock().authorities = None;
     }
 
     /// The configuration for the current CAs. When they change, or a verified certificate expires,
     /// the sessions from before cannot be resumed.
-    fn config(&self, now: UnixTime, offered: &[NamedGroup]) -> Result<Arc<ServerConfig>, Error> {
+    fn config(
+        &self,
+        now: UnixTime,
+        offered_groups: &[NamedGroup],
+    ) -> Result<Arc<ServerConfig>, Error> {
         let Some(authorities) = &self.authorities else {
-            return Ok(self.current.lock().config(offered));
+            return Ok(self.cached_config.lock().config(offered_groups));
         };
         let trusted = authorities.get();
-        let mut current = self.current.lock();
+        let mut current = self.cached_config.lock();
         if !current.authorities.as_ref().is_some_and(|previous| Arc::ptr_eq(previous, &trusted))
             || !current.sessions.may_resume(now)
         {
-            *current = Current::new(&self.options, &self.protocols, &self.identity, Some(trusted))?;
+            *current =
+                CachedConfig::new(&self.options, &self.protocols, &self.identity, Some(trusted))?;
         }
-        Ok(current.config(offered))
+        Ok(current.config(offered_groups))
     }
 
     /// A configuration for one handshake of [`hello::accept_invalid_sni`]. Its session cannot be
@@ -378,13 +395,15 @@ impl Shared {
 fn client_verifier(
     options: &Options,
     authorities: Option<Arc<Authorities>>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionValidity>,
 ) -> Arc<dyn ClientCertVerifier> {
     match authorities {
         None => Arc::new(NoClientAuth),
-        Some(authorities) => {
-            Arc::new(ClientVerifier { authorities, allowed: AllowedNames::of(options), sessions })
-        }
+        Some(authorities) => Arc::new(ClientVerifier {
+            authorities,
+            allowed_names: AllowedNames::of(options),
+            sessions,
+        }),
     }
 }
 

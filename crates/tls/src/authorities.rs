@@ -50,17 +50,18 @@ impl Authorities {
                 }
             }
         }
-        let all = roots.certificates();
-        let short: Vec<_> = all.iter().filter_map(|root| root.check_key_size().err()).collect();
-        match short.first() {
-            _ if all.is_empty() => {
+        let certificates = roots.certificates();
+        let short_key_errors: Vec<_> =
+            certificates.iter().filter_map(|root| root.check_key_size().err()).collect();
+        match short_key_errors.first() {
+            _ if certificates.is_empty() => {
                 Err(Error::content(path, "tls: no certificate in the CA bundle"))
             }
-            Some(error) if short.len() == all.len() => {
+            Some(error) if short_key_errors.len() == certificates.len() => {
                 Err(Error::content(path, format!("{error}; make a new authority")))
             }
             _ => {
-                for error in short.iter().take(WARNINGS_MAX) {
+                for error in short_key_errors.iter().take(WARNINGS_MAX) {
                     warn!(
                         "trusted-ca-file" = %path.display(),
                         %error,

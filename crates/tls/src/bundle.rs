@@ -8,12 +8,12 @@ use tracing::warn;
 use crate::authorities::Authorities;
 use crate::expiry::{self, Expiry};
 use crate::files::{PEM_BYTES_MAX, wrong_format};
-use crate::reloaded::{Reloaded, Sources};
+use crate::reloaded::{HotReloaded, Sources};
 use crate::{Error, Options};
 
 /// A CA bundle, which is reloaded when the file has changed.
 #[derive(Debug)]
-pub(crate) struct Bundle(Reloaded<Parsed>);
+pub(crate) struct Bundle(HotReloaded<Parsed>);
 
 struct Parsed {
     authorities: Arc<Authorities>,
@@ -35,12 +35,15 @@ impl Bundle {
                 "failed to load the CA bundle; the one that was read before stays in use"
             );
         };
-        Reloaded::read(sources, parse, report).map(Self).map(Some)
+        HotReloaded::read(sources, parse, report).map(Self).map(Some)
     }
 
     /// A bundle without a file, which never changes.
     pub(crate) fn fixed(authorities: Authorities) -> Self {
-        Self(Reloaded::fixed(Parsed { authorities: Arc::new(authorities), expiries: Vec::new() }))
+        Self(HotReloaded::fixed(Parsed {
+            authorities: Arc::new(authorities),
+            expiries: Vec::new(),
+        }))
     }
 
     /// Returns the current CAs.

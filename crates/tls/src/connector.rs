@@ -16,7 +16,7 @@ use crate::authorities::Authorities;
 use crate::bundle::Bundle;
 use crate::go_errors::translate;
 use crate::identity::Identity;
-use crate::sessions::Sessions;
+use crate::sessions::SessionValidity;
 use crate::verifier::{AllowedNames, ServerVerifier};
 use crate::{Error, Expiry, Options, Stream, system};
 use x509::Certificate;
@@ -32,17 +32,17 @@ struct Inner {
     identity: Option<Arc<Identity>>,
     trust: Trust,
     /// `None` until the first connection.
-    config: Mutex<Option<Current>>,
+    config: Mutex<Option<CachedConfig>>,
 }
 
 /// A configuration, and the CAs and certificate for which it was made. When those change, a new one
 /// is made, so that old sessions are not resumed: the server's CA may not be trusted any more, and
 /// the server would still use the client certificate of the first handshake. The same happens when
 /// a server's certificate expires.
-struct Current {
+struct CachedConfig {
     authorities: Option<Arc<Authorities>>,
     local_cert: Option<Arc<CertifiedKey>>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionValidity>,
     config: Arc<ClientConfig>,
 }
 
@@ -112,7 +112,7 @@ impl Connector {
     pub fn common_name(&self) -> Option<String> {
         let local_cert = self.inner().identity.as_ref()?.get();
         let name = Certificate::parse(local_cert.cert.first()?).ok()?.common_name().to_owned();
-        (!name.is_empty()).then_some(name)
+        if name.is_empty() { None } else { Some(name) }
     }
 
     /// Says which of the client's own certificates servers will reject for its signature, and why.
@@ -147,14 +147,15 @@ impl Connector {
     where
         IO: AsyncRead + AsyncWrite + Unpin,
     {
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        let unbracketed_host =
+            host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
         let inner = self.inner();
-        let name = inner.options.server_name.as_deref().unwrap_or(bare);
+        let name = inner.options.server_name.as_deref().unwrap_or(unbracketed_host);
         let (name, config) = match ServerName::try_from(name.to_owned()) {
             Ok(name) => (name, inner.config(UnixTime::now())),
             // Go accepts any string as a server name, and rustls only DNS names and IP addresses.
             // With an address, it sends no SNI.
-            Err(_) => (ServerName::from(Ipv4Addr::UNSPECIFIED), inner.config_for(name)),
+            Err(_) => (ServerName::from(Ipv4Addr::UNSPECIFIED), inner.config_for_server_name(name)),
         };
         let config = config.map_err(io::Error::other)?;
         let stream = TlsConnector::from(config).connect(name, io).await.map_err(translate)?;
@@ -181,7 +182,7 @@ impl Inner {
             return Ok(Arc::clone(&current.config));
         }
         let identity = self.identity.clone();
-        let sessions = Arc::<Sessions>::default();
+        let sessions = Arc::<SessionValidity>::default();
         let config = client_config(
             &self.options,
             &self.protocols,
@@ -190,13 +191,14 @@ impl Inner {
             None,
             Arc::clone(&sessions),
         )?;
-        *current = Some(Current { authorities, local_cert, sessions, config: Arc::clone(&config) });
+        *current =
+            Some(CachedConfig { authorities, local_cert, sessions, config: Arc::clone(&config) });
         Ok(config)
     }
 
     /// A configuration for one connection, which verifies the server for `name`. It shares no
     /// sessions with others.
-    fn config_for(&self, name: &str) -> Result<Arc<ClientConfig>, Error> {
+    fn config_for_server_name(&self, name: &str) -> Result<Arc<ClientConfig>, Error> {
         let identity = self.identity.clone();
         let authorities = self.trust.authorities();
         client_config(
@@ -216,11 +218,11 @@ fn client_config(
     identity: Option<Arc<Identity>>,
     authorities: Option<Arc<Authorities>>,
     name: Option<&str>,
-    sessions: Arc<Sessions>,
+    sessions: Arc<SessionValidity>,
 ) -> Result<Arc<ClientConfig>, Error> {
     let name = name.or(options.server_name.as_deref()).map(str::to_owned);
-    let allowed = if options.has_cert() { AllowedNames::of(options) } else { None };
-    let verifier = ServerVerifier { authorities, name, allowed, sessions };
+    let allowed_names = if options.has_cert() { AllowedNames::of(options) } else { None };
+    let verifier = ServerVerifier { authorities, name, allowed_names, sessions };
     let builder = ClientConfig::builder_with_provider(Arc::new(options.provider()))
         .with_protocol_versions(&options.versions()?)
         .map_err(|error| Error::Options(format!("tls: {error}")))?
@@ -239,12 +241,12 @@ fn client_config(
 /// The certificate that a client presents: its own, or that of the server to which it belongs.
 fn client_identity(options: &Options) -> Result<Option<Identity>, Error> {
     check_pairs(options)?;
-    let client_pair = options.client_cert.as_ref().zip(options.client_key.as_ref());
-    let server_pair = options.cert.as_ref().zip(options.key.as_ref());
-    client_pair
-        .or(server_pair)
-        .map(|(cert, key)| Identity::read(options, (cert, key), "client"))
-        .transpose()
+    let (cert, key) = match options {
+        Options { client_cert: Some(cert), client_key: Some(key), .. } => (cert, key),
+        Options { cert: Some(cert), key: Some(key), .. } => (cert, key),
+        _ => return Ok(None),
+    };
+    Identity::read(options, (cert, key), "client").map(Some)
 }
 
 /// Checks that each certificate comes with its key. The errors are etcd's.

@@ -19,7 +19,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(crate) fn content(path: &Path, what: impl Into<String>) -> Self {
-        Self::Content(path.to_owned(), what.into())
+    pub(crate) fn content(path: &Path, message: impl Into<String>) -> Self {
+        Self::Content(path.to_owned(), message.into())
     }
 }

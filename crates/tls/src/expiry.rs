@@ -11,7 +11,7 @@ use x509::Certificate;
 use crate::{Error, Options};
 
 /// A certificate expires soon if it has less than this time left.
-const SOON_SECONDS: i64 = 30 * DAY_SECONDS;
+const EXPIRY_WARNING_SECONDS: i64 = 30 * DAY_SECONDS;
 const DAY_SECONDS: i64 = 24 * 60 * 60;
 /// The maximum number of certificates of one file that are reported, so that a large bundle cannot
 /// flood the log and the metrics.
@@ -83,7 +83,7 @@ impl Options {
 }
 
 pub(crate) fn is_soon(not_after: i64) -> bool {
-    not_after.saturating_sub(Timestamp::now().as_second()) <= SOON_SECONDS
+    not_after.saturating_sub(Timestamp::now().as_second()) <= EXPIRY_WARNING_SECONDS
 }
 
 /// The expiries of a file's certificates, the earliest first. `kind` gets the position.

@@ -21,7 +21,7 @@ pub(crate) type Contents = Arc<Vec<u8>>;
 /// The contents of the pipes and devices that were read, since a second read would find nothing or
 /// wait forever. Clones share them.
 #[derive(Clone, Default)]
-pub(crate) struct Pipes(Arc<Mutex<Vec<Pipe>>>);
+pub(crate) struct PipeCache(Arc<Mutex<Vec<Pipe>>>);
 
 struct Pipe {
     path: PathBuf,
@@ -33,25 +33,25 @@ struct Pipe {
 }
 
 /// Omits the contents, which may be private keys.
-impl std::fmt::Debug for Pipes {
+impl std::fmt::Debug for PipeCache {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Pipes").finish_non_exhaustive()
     }
 }
 
 /// Options are equal if they name the same files, whether or not those were read.
-impl PartialEq for Pipes {
+impl PartialEq for PipeCache {
     fn eq(&self, _: &Self) -> bool {
         true
     }
 }
 
-impl Eq for Pipes {}
+impl Eq for PipeCache {}
 
-impl Pipes {
+impl PipeCache {
     /// Returns the contents of a pipe or device, and waits for them if they were not read before.
     /// `None` for any other path.
-    pub(crate) fn read(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
+    pub(crate) fn read(&self, path: &Path, bytes_max: u64) -> Option<Result<Contents, Error>> {
         let id = match fs::metadata(path) {
             Ok(file) if file.is_file() || file.is_dir() => return None,
             Ok(file) => Some(Inode::of(&file).map(|inode| inode.id)),
@@ -65,7 +65,7 @@ impl Pipes {
             Some(pipe) => pipe.contents.clone(),
             None => {
                 let id = id?;
-                let contents = match File::open(path).and_then(|file| read_up_to(file, max)) {
+                let contents = match File::open(path).and_then(|file| read_up_to(file, bytes_max)) {
                     Ok(contents) => contents,
                     Err(error) => return Some(Err(Error::Open(path.to_owned(), error))),
                 };
@@ -73,7 +73,7 @@ impl Pipes {
                 contents
             }
         };
-        Some(contents.ok_or_else(|| too_large(path, max)))
+        Some(contents.ok_or_else(|| too_large(path, bytes_max)))
     }
 }
 
@@ -108,29 +108,33 @@ impl Options {
     /// # Errors
     /// If the file cannot be read or is too large.
     pub fn read_file(&self, path: &Path) -> Result<Vec<u8>, Error> {
-        let fixed = self.read_fixed(path, PEM_BYTES_MAX);
+        let fixed = self.read_immutable(path, PEM_BYTES_MAX);
         fixed.unwrap_or_else(|| read_regular(path, PEM_BYTES_MAX)).map(Arc::unwrap_or_clone)
     }
 
     /// Returns contents that never change: those in memory, or of a pipe or device. `None` for any
     /// other path.
-    pub(crate) fn read_fixed(&self, path: &Path, max: u64) -> Option<Result<Contents, Error>> {
-        self.memory.get(path).map(Ok).or_else(|| self.pipes.read(path, max))
+    pub(crate) fn read_immutable(
+        &self,
+        path: &Path,
+        bytes_max: u64,
+    ) -> Option<Result<Contents, Error>> {
+        self.memory.get(path).map(Ok).or_else(|| self.pipes.read(path, bytes_max))
     }
 }
 
 /// Reads a regular file. Anything else is rejected without waiting for it.
-pub(crate) fn read_regular(path: &Path, max: u64) -> Result<Contents, Error> {
+pub(crate) fn read_regular(path: &Path, bytes_max: u64) -> Result<Contents, Error> {
     let failed = |error| Error::Open(path.to_owned(), error);
     // Opening a device can have effects, so the path is checked first. It may be replaced before it
     // is opened, so the open file is checked too.
-    check(path, &fs::metadata(path).map_err(failed)?, max)?;
+    check_regular_file(path, &fs::metadata(path).map_err(failed)?, bytes_max)?;
     let file = platform::open_without_waiting(path).map_err(failed)?;
-    check(path, &file.metadata().map_err(failed)?, max)?;
-    read_up_to(file, max).map_err(failed)?.ok_or_else(|| too_large(path, max))
+    check_regular_file(path, &file.metadata().map_err(failed)?, bytes_max)?;
+    read_up_to(file, bytes_max).map_err(failed)?.ok_or_else(|| too_large(path, bytes_max))
 }
 
-fn check(path: &Path, file: &Metadata, max: u64) -> Result<(), Error> {
+fn check_regular_file(path: &Path, file: &Metadata, bytes_max: u64) -> Result<(), Error> {
     if file.is_dir() {
         return Err(Error::Open(path.to_owned(), io::ErrorKind::IsADirectory.into()));
     }
@@ -139,20 +143,20 @@ fn check(path: &Path, file: &Metadata, max: u64) -> Result<(), Error> {
                     replace it with a regular file";
         return Err(Error::content(path, text));
     }
-    if file.len() > max { Err(too_large(path, max)) } else { Ok(()) }
+    if file.len() > bytes_max { Err(too_large(path, bytes_max)) } else { Ok(()) }
 }
 
-/// Returns `None` if the file has more than `max` bytes.
-fn read_up_to(file: File, max: u64) -> io::Result<Option<Contents>> {
+/// Returns `None` if the file has more than `bytes_max` bytes.
+fn read_up_to(file: File, bytes_max: u64) -> io::Result<Option<Contents>> {
     let mut bytes = Vec::new();
-    let count = file.take(max + 1).read_to_end(&mut bytes)?;
-    Ok((count as u64 <= max).then(|| Arc::new(bytes)))
+    let count = file.take(bytes_max + 1).read_to_end(&mut bytes)?;
+    Ok(if count as u64 <= bytes_max { Some(Arc::new(bytes)) } else { None })
 }
 
-fn too_large(path: &Path, max: u64) -> Error {
+fn too_large(path: &Path, bytes_max: u64) -> Error {
     let text = format!(
         "tls: the file is too large: the limit is {} MiB; check that the path is right",
-        max >> 20
+        bytes_max >> 20
     );
     Error::content(path, text)
 }

@@ -15,7 +15,7 @@ use crate::failure::{Failure, TranslatedError};
 use crate::sessions::seconds;
 
 /// Go's prefix for errors about certificates.
-const VERIFY: &str = "tls: failed to verify certificate: ";
+const VERIFY_ERROR_PREFIX: &str = "tls: failed to verify certificate: ";
 pub(crate) const NO_HANDSHAKE: &str = "tls: first record does not look like a TLS handshake";
 
 /// The error of a server that rejects a client's certificate, for which it sends Go's alert.
@@ -82,7 +82,7 @@ fn reject_with_advice(error: &VerifyError, authorities: &Authorities) -> Error {
         VerifyError::WrongHost(_) => Failure::WrongHost,
         _ => Failure::InvalidCertificate,
     };
-    reject_as(marker_name(failure), format!("{VERIFY}{error}{advice}"))
+    reject_as(marker_name(failure), format!("{VERIFY_ERROR_PREFIX}{error}{advice}"))
 }
 
 /// An error with this message, for which the remote peer gets the alert "bad certificate".
@@ -104,14 +104,14 @@ fn marker_name(failure: Failure) -> ServerName<'static> {
 
 /// Replaces a connection error's message with Go's, and adds its cause; the kind stays.
 pub(crate) fn translate(error: io::Error) -> io::Error {
-    let explained = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
+    let translated = match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(error) => TranslatedError { text: message(error), failure: failure(error) },
         None if error.kind() == io::ErrorKind::UnexpectedEof => {
             TranslatedError { text: "EOF".to_owned(), failure: Some(Failure::Closed) }
         }
         None => return error,
     };
-    io::Error::new(error.kind(), explained)
+    io::Error::new(error.kind(), translated)
 }
 
 fn failure(error: &Error) -> Option<Failure> {
@@ -139,7 +139,7 @@ fn message(error: &Error) -> String {
             presented, ..
         }) => presented.concat(),
         Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
-            format!("{VERIFY}{}", VerifyError::UnknownAuthority)
+            format!("{VERIFY_ERROR_PREFIX}{}", VerifyError::UnknownAuthority)
         }
         Error::InvalidCertificate(CertificateError::ExpiredContext { time, not_after }) => {
             expired(*time, Validity { not_after: seconds(*not_after), ..Validity::ALWAYS })
@@ -176,7 +176,7 @@ fn message(error: &Error) -> String {
 }
 
 fn expired(now: UnixTime, validity: Validity) -> String {
-    format!("{VERIFY}{}", VerifyError::Expired { now: seconds(now), validity })
+    format!("{VERIFY_ERROR_PREFIX}{}", VerifyError::Expired { now: seconds(now), validity })
 }
 
 /// Go's messages for alerts.

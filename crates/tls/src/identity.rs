@@ -12,25 +12,25 @@ use x509::Certificate;
 
 use crate::expiry::{self, Expiry};
 use crate::files::PEM_BYTES_MAX;
-use crate::reloaded::{Reloaded, Sources};
+use crate::reloaded::{HotReloaded, Sources};
 use crate::{Error, Options, key_pair};
 
 /// A certificate with its key, which are reloaded when one of the files has changed.
 #[derive(Debug)]
 pub(crate) struct Identity {
     cert: PathBuf,
-    pair: Reloaded<CertifiedKey>,
+    pair: HotReloaded<CertifiedKey>,
 }
 
 impl Identity {
-    /// Reads the two files. `role` is `peer` or `client`, for the log.
+    /// Reads the two files. `cert_kind` is `peer` or `client`, for the log.
     ///
     /// # Errors
     /// If a file cannot be read, or the key does not belong to the certificate.
     pub(crate) fn read(
         options: &Options,
         (cert, key): (&Path, &Path),
-        role: &'static str,
+        cert_kind: &'static str,
     ) -> Result<Self, Error> {
         let sources = Sources::new(options, &[cert, key], PEM_BYTES_MAX)?;
         let paths = (cert.to_owned(), key.to_owned());
@@ -45,8 +45,8 @@ impl Identity {
             }
             Ok(pair)
         };
-        let report = move |error: &Error| report(error, role, &cert_path, &key_path);
-        Ok(Self { cert: cert.to_owned(), pair: Reloaded::read(sources, parse, report)? })
+        let report = move |error: &Error| report(error, cert_kind, &cert_path, &key_path);
+        Ok(Self { cert: cert.to_owned(), pair: HotReloaded::read(sources, parse, report)? })
     }
 
     /// Returns the current certificate.
@@ -71,11 +71,11 @@ impl Identity {
 
 /// Logs etcd's message, and that the previous certificate stays in use, where etcd rejects
 /// connections.
-fn report(error: &Error, role: &str, cert: &Path, key: &Path) {
+fn report(error: &Error, cert_kind: &str, cert: &Path, key: &Path) {
     let failed = if matches!(error, Error::Open(..)) {
-        format!("failed to find {role} cert files")
+        format!("failed to find {cert_kind} cert files")
     } else {
-        format!("failed to create {role} certificate")
+        format!("failed to create {cert_kind} certificate")
     };
     warn!(
         "cert-file" = %cert.display(),

@@ -15,11 +15,11 @@ type Group = &'static dyn SupportedKxGroup;
 /// The groups of this process. As in Go, `GODEBUG` can turn the hybrids off, because some firewalls
 /// drop their long hello.
 pub(crate) fn groups() -> Vec<Group> {
-    groups_under(&std::env::var("GODEBUG").unwrap_or_default())
+    groups_for_godebug(&std::env::var("GODEBUG").unwrap_or_default())
 }
 
 // DIFF(etcd): Go also has P-521 and SecP384r1MLKEM1024, and a FIPS mode that leaves X25519 out.
-fn groups_under(godebug: &str) -> Vec<Group> {
+fn groups_for_godebug(godebug: &str) -> Vec<Group> {
     let is_on =
         |name: &str| godebug.rsplit(',').find_map(|word| word.strip_prefix(name)) != Some("0");
     let mut groups = vec![X25519MLKEM768, SECP256R1MLKEM768, X25519, SECP256R1, SECP384R1];
@@ -45,7 +45,7 @@ pub(crate) fn requiring_hybrids(mut provider: CryptoProvider) -> CryptoProvider 
 }
 
 /// Whether a provider can use one of a client's groups in TLS 1.3.
-pub(crate) fn has_any(provider: &CryptoProvider, offered: &[NamedGroup]) -> bool {
+pub(crate) fn supports_any_group(provider: &CryptoProvider, offered: &[NamedGroup]) -> bool {
     provider.kx_groups.iter().any(|group| {
         group.usable_for_version(ProtocolVersion::TLSv1_3) && offered.contains(&group.name())
     })
@@ -85,10 +85,12 @@ mod tests {
             ("tlsmlkem=0,tlsmlkem=1", [true, true]),
             ("tlsmlkem,tlsmlkem=00,xtlsmlkem=0,,", [true, true]),
         ] {
-            let inner = CryptoProvider { kx_groups: groups_under(godebug), ..default_provider() };
-            assert!(has_any(&inner, &[NamedGroup::X25519]), "{godebug}");
+            let inner =
+                CryptoProvider { kx_groups: groups_for_godebug(godebug), ..default_provider() };
+            assert!(supports_any_group(&inner, &[NamedGroup::X25519]), "{godebug}");
             let strict = requiring_hybrids(inner);
-            let found = hybrids.map(|hybrid| has_any(&strict, &[NamedGroup::X25519, hybrid]));
+            let found =
+                hybrids.map(|hybrid| supports_any_group(&strict, &[NamedGroup::X25519, hybrid]));
             assert_eq!(found, expected, "{godebug}");
         }
     }

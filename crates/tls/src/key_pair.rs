@@ -58,13 +58,13 @@ fn load(der: &[u8]) -> Option<Arc<dyn SigningKey>> {
 // DIFF(etcd): etcd accepts RSA keys of 1,024 bits or more.
 fn check_size(leaf: &Certificate, cert: &Path) -> Result<(), String> {
     let Some(bits) = leaf.key().rsa_bits() else { return Ok(()) };
-    let fault = match bits {
+    let size_problem = match bits {
         ..RSA_BITS_MIN => "short",
         RSA_BITS_MIN..=RSA_BITS_MAX => return Ok(()),
         _ => "long",
     };
     Err(format!(
-        "tls: the RSA key of {} is too {fault}: it has {bits} bits, and must have {RSA_BITS_MIN} to \
+        "tls: the RSA key of {} is too {size_problem}: it has {bits} bits, and must have {RSA_BITS_MIN} to \
          {RSA_BITS_MAX}; make a new key and certificate",
         cert.display()
     ))
@@ -92,7 +92,7 @@ pub(crate) fn weak_signature(cert: &Path, chain: &[CertificateDer<'_>]) -> Optio
 }
 
 fn no_certificate(path: &Path, text: &[u8]) -> Error {
-    let what = match &labels(text)[..] {
+    let message = match &labels(text)[..] {
         [] => "tls: failed to find any PEM data in certificate input".to_owned(),
         [label] if label.ends_with("PRIVATE KEY") => {
             "tls: failed to find certificate PEM data in certificate input, but did find a private \
@@ -105,11 +105,11 @@ fn no_certificate(path: &Path, text: &[u8]) -> Error {
             labels.join(" ")
         ),
     };
-    wrong_format(path, text).unwrap_or_else(|| Error::content(path, what))
+    wrong_format(path, text).unwrap_or_else(|| Error::content(path, message))
 }
 
 fn no_key(path: &Path, text: &[u8]) -> Error {
-    let what = match &labels(text)[..] {
+    let message = match &labels(text)[..] {
         [] => "tls: failed to find any PEM data in key input".to_owned(),
         [label] if label == CERTIFICATE => {
             "tls: found a certificate rather than a key in the PEM for the private key".to_owned()
@@ -120,7 +120,7 @@ fn no_key(path: &Path, text: &[u8]) -> Error {
             labels.join(" ")
         ),
     };
-    wrong_format(path, text).unwrap_or_else(|| Error::content(path, what))
+    wrong_format(path, text).unwrap_or_else(|| Error::content(path, message))
 }
 
 /// The first few labels of a file, for an error.

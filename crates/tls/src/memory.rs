@@ -12,16 +12,16 @@ use crate::files::Contents;
 
 /// The contents that stand in for files, by their names.
 #[derive(Clone, Default, PartialEq, Eq)]
-pub(crate) struct Memory(BTreeMap<PathBuf, Contents>);
+pub(crate) struct InMemoryFiles(BTreeMap<PathBuf, Contents>);
 
 /// Omits the contents, which may be private keys.
-impl fmt::Debug for Memory {
+impl fmt::Debug for InMemoryFiles {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Memory").finish_non_exhaustive()
     }
 }
 
-impl Memory {
+impl InMemoryFiles {
     pub(crate) fn get(&self, path: &Path) -> Option<Contents> {
         self.0.get(path).cloned()
     }

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::{CipherSuite as Id, SupportedCipherSuite, SupportedProtocolVersion, version};
 
-use crate::files::Pipes;
-use crate::memory::Memory;
+use crate::files::PipeCache;
+use crate::memory::InMemoryFiles;
 use crate::{Error, key_exchange, suites};
 
 /// The options of a client or a server. With [`Options::default`], a client trusts the system's
@@ -52,8 +52,8 @@ pub struct Options {
     pub server_name: Option<String>,
     /// For clients: accept any certificate of a server.
     pub insecure_skip_verify: bool,
-    pub(crate) pipes: Pipes,
-    pub(crate) memory: Memory,
+    pub(crate) pipes: PipeCache,
+    pub(crate) memory: InMemoryFiles,
     /// The validity in years with which `cert` is renewed, if it is self-signed.
     pub(crate) renewal_years: Option<u32>,
 }
@@ -90,7 +90,7 @@ pub struct CipherSuite(Id);
 
 /// Suites that Go supports if they are configured, and this crate does not: they are broken, or
 /// have no forward secrecy.
-const WEAK: &[&str] = &[
+const WEAK_SUITES: &[&str] = &[
     "TLS_RSA_WITH_RC4_128_SHA",
     "TLS_RSA_WITH_3DES_EDE_CBC_SHA",
     "TLS_RSA_WITH_AES_128_CBC_SHA",
@@ -113,7 +113,7 @@ impl CipherSuite {
     /// Whether Go has a suite of this name, even if this crate does not support it.
     #[must_use]
     pub fn is_known(name: &str) -> bool {
-        WEAK.contains(&name) || Self::parse(name).is_ok()
+        WEAK_SUITES.contains(&name) || Self::parse(name).is_ok()
     }
 
     /// Parses a list of Go's names. Weak suites are left out, because the lists of hardening guides
@@ -123,22 +123,22 @@ impl CipherSuite {
     /// # Errors
     /// If Go does not know a name, or all suites are weak.
     pub fn parse_list(names: &[impl AsRef<str>]) -> Result<(Vec<Self>, Option<String>), Error> {
-        let (weak, good): (Vec<&str>, Vec<&str>) =
-            names.iter().map(AsRef::as_ref).partition(|name| WEAK.contains(name));
-        let usable = if good.is_empty() { &weak } else { &good };
+        let (weak, supported): (Vec<&str>, Vec<&str>) =
+            names.iter().map(AsRef::as_ref).partition(|name| WEAK_SUITES.contains(name));
+        let usable = if supported.is_empty() { &weak } else { &supported };
         let suites = usable.iter().map(|name| Self::parse(name)).collect::<Result<_, _>>()?;
         let warning = format!(
             "skipping TLS cipher suites that are weak and not supported: {}",
             weak.join(", ")
         );
-        Ok((suites, (!weak.is_empty()).then_some(warning)))
+        Ok((suites, if weak.is_empty() { None } else { Some(warning) }))
     }
 
     /// Returns Go's name for a suite's number, if Go has such a suite.
     #[must_use]
     pub fn name_of(number: u16) -> Option<String> {
         let name = Id::from(number).as_str()?.replace("TLS13_", "TLS_");
-        Self::is_known(&name).then_some(name)
+        if Self::is_known(&name) { Some(name) } else { None }
     }
 
     /// Returns the suite with this name in Go.
@@ -168,7 +168,7 @@ impl CipherSuite {
             | "TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305" => {
                 Id::TLS_ECDHE_RSA_WITH_CHACHA20_POLY1305_SHA256
             }
-            name if WEAK.contains(&name) => {
+            name if WEAK_SUITES.contains(&name) => {
                 return Err(Error::Options(format!(
                     "TLS cipher suite {name:?} is weak and not supported; leave it out, or use \
                      TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256 or TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256"
@@ -251,7 +251,7 @@ mod tests {
         );
         assert_eq!(text("TLS_AES_128_GCM_SHA256"), "TLS13_AES_128_GCM_SHA256");
         assert_eq!(text("nonsense"), "unexpected TLS cipher suite \"nonsense\"");
-        for weak in WEAK {
+        for weak in WEAK_SUITES {
             assert!(text(weak).contains("is weak and not supported"), "{weak}");
         }
     }
@@ -262,7 +262,7 @@ mod tests {
         let list =
             |names: &[&str]| CipherSuite::parse_list(names).map_err(|error| error.to_string());
         assert_eq!(list(&[]), Ok((Vec::new(), None)));
-        for weak in WEAK {
+        for weak in WEAK_SUITES {
             let (suites, warning) = list(&[weak, good, weak]).expect(weak);
             assert_eq!(list(&[good]), Ok((suites, None)));
             assert!(warning.expect("a warning").contains(weak));
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn every_suite_of_go_has_a_number() {
-        assert_eq!((0..=u16::MAX).filter_map(CipherSuite::name_of).count(), WEAK.len() + 9);
+        assert_eq!((0..=u16::MAX).filter_map(CipherSuite::name_of).count(), WEAK_SUITES.len() + 9);
     }
 
     #[test]

@@ -35,7 +35,7 @@ pub(crate) struct Sources {
 }
 
 /// A value parsed from the last valid version of its files.
-pub(crate) struct Reloaded<T> {
+pub(crate) struct HotReloaded<T> {
     sources: Sources,
     parse: Parse<T>,
     report: Report,
@@ -44,7 +44,7 @@ pub(crate) struct Reloaded<T> {
 
 struct State<T> {
     value: Arc<T>,
-    stamps: Vec<Option<Stamp>>,
+    file_versions: Vec<Option<FileVersion>>,
     /// Whether the files are old enough that equal stamps mean equal contents.
     is_stable: bool,
     digest: u64,
@@ -54,7 +54,7 @@ struct State<T> {
 
 /// Metadata that distinguishes two versions of a file.
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Stamp {
+struct FileVersion {
     size: u64,
     modified: Option<SystemTime>,
     /// Without it, a copy that keeps size and time would go unnoticed, so the file never counts as
@@ -62,14 +62,14 @@ struct Stamp {
     inode: Option<Inode>,
 }
 
-impl<T> std::fmt::Debug for Reloaded<T> {
+impl<T> std::fmt::Debug for HotReloaded<T> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let paths: Vec<_> = self.sources.files.iter().map(|(path, _)| path).collect();
         f.debug_struct("Reloaded").field("paths", &paths).finish_non_exhaustive()
     }
 }
 
-impl<T> Reloaded<T> {
+impl<T> HotReloaded<T> {
     /// Reads the files for the first time. Later, `report` is called when a changed file is
     /// invalid.
     pub(crate) fn read(
@@ -80,7 +80,7 @@ impl<T> Reloaded<T> {
         Self::read_or(sources, parse, report, Err)
     }
 
-    /// Like [`Reloaded::read`], for files that may be created later: until they are valid, the
+    /// Like [`HotReloaded::read`], for files that may be created later: until they are valid, the
     /// value is the result of `fallback`.
     pub(crate) fn read_or(
         sources: Sources,
@@ -88,8 +88,8 @@ impl<T> Reloaded<T> {
         report: impl Fn(&Error) + Send + Sync + 'static,
         fallback: impl Fn(Error) -> Result<T, Error>,
     ) -> Result<Self, Error> {
-        let stamps = sources.stamps();
-        let is_stable = is_stable(&stamps);
+        let file_versions = sources.file_versions();
+        let is_stable = is_stable(&file_versions);
         let read = sources.read();
         let initial_digest = digest(&read);
         let malformed_blocks = read.as_deref().map(count_malformed_blocks).unwrap_or_default();
@@ -99,7 +99,7 @@ impl<T> Reloaded<T> {
         }
         let state = Mutex::new(State {
             value,
-            stamps,
+            file_versions,
             is_stable,
             digest: initial_digest,
             malformed_blocks,
@@ -111,7 +111,7 @@ impl<T> Reloaded<T> {
     pub(crate) fn fixed(value: T) -> Self {
         let state = State {
             value: Arc::new(value),
-            stamps: Vec::new(),
+            file_versions: Vec::new(),
             is_stable: true,
             digest: 0,
             malformed_blocks: Vec::new(),
@@ -127,13 +127,17 @@ impl<T> Reloaded<T> {
     /// Returns the current value; if the files are invalid, the last valid one.
     pub(crate) fn get(&self) -> Arc<T> {
         let mut state = self.state.lock();
-        let stamps = self.sources.stamps();
-        let is_large = || stamps.iter().flatten().any(|stamp| stamp.size > REREAD_BYTES_MAX);
-        if state.stamps == stamps && (state.is_stable || (is_large() && !is_stable(&stamps))) {
+        let file_versions = self.sources.file_versions();
+        let is_large = || {
+            file_versions.iter().flatten().any(|file_version| file_version.size > REREAD_BYTES_MAX)
+        };
+        if state.file_versions == file_versions
+            && (state.is_stable || (is_large() && !is_stable(&file_versions)))
+        {
             return Arc::clone(&state.value);
         }
-        state.is_stable = is_stable(&stamps);
-        state.stamps = stamps;
+        state.is_stable = is_stable(&file_versions);
+        state.file_versions = file_versions;
         let read = self.sources.read();
         let new_digest = digest(&read);
         if std::mem::replace(&mut state.digest, new_digest) != new_digest {
@@ -157,27 +161,34 @@ impl Sources {
     /// already.
     pub(crate) fn new(options: &Options, paths: &[&Path], bytes_max: u64) -> Result<Self, Error> {
         let file = |path: &&Path| {
-            Ok((path.to_path_buf(), options.read_fixed(path, bytes_max).transpose()?))
+            Ok((path.to_path_buf(), options.read_immutable(path, bytes_max).transpose()?))
         };
         Ok(Self { files: paths.iter().map(file).collect::<Result<_, Error>>()?, bytes_max })
     }
 
-    /// Checks that no file has more malformed PEM blocks than `before`. Go skips such blocks, so a
-    /// file that has always had one must work. A new one means that the file is half written.
-    fn check_malformed_blocks(&self, now: &[usize], before: &[usize]) -> Result<(), Error> {
-        match (0..now.len()).find(|at| now[*at] > before.get(*at).copied().unwrap_or(0)) {
-            Some(at) => {
-                let (path, _) = &self.files[at];
+    /// Checks that no file has more malformed PEM blocks than `previous_counts`. Go skips such
+    /// blocks, so a file that has always had one must work. A new one means that the file is half
+    /// written.
+    fn check_malformed_blocks(
+        &self,
+        counts: &[usize],
+        previous_counts: &[usize],
+    ) -> Result<(), Error> {
+        match (0..counts.len())
+            .find(|index| counts[*index] > previous_counts.get(*index).copied().unwrap_or(0))
+        {
+            Some(index) => {
+                let (path, _) = &self.files[index];
                 Err(Error::content(path, "tls: a PEM block is cut off or damaged"))
             }
             None => Ok(()),
         }
     }
 
-    fn stamps(&self) -> Vec<Option<Stamp>> {
-        let stamp = |path| {
+    fn file_versions(&self) -> Vec<Option<FileVersion>> {
+        let file_version = |path| {
             let file = fs::metadata(path).ok()?;
-            Some(Stamp {
+            Some(FileVersion {
                 size: file.len(),
                 modified: file.modified().ok(),
                 inode: Inode::of(&file),
@@ -185,24 +196,24 @@ impl Sources {
         };
         self.files
             .iter()
-            .filter(|(_, piped)| piped.is_none())
-            .map(|(path, _)| stamp(path))
+            .filter(|(_, immutable_contents)| immutable_contents.is_none())
+            .map(|(path, _)| file_version(path))
             .collect()
     }
 
     fn read(&self) -> Result<Vec<Contents>, Error> {
-        let read = |(path, piped): &(PathBuf, Option<Contents>)| {
-            piped.clone().map_or_else(|| read_regular(path, self.bytes_max), Ok)
+        let read = |(path, immutable_contents): &(PathBuf, Option<Contents>)| {
+            immutable_contents.clone().map_or_else(|| read_regular(path, self.bytes_max), Ok)
         };
         self.files.iter().map(read).collect()
     }
 }
 
-fn is_stable(stamps: &[Option<Stamp>]) -> bool {
+fn is_stable(file_versions: &[Option<FileVersion>]) -> bool {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     let now = i64::try_from(now).unwrap_or(i64::MAX);
     let is_old = |inode: Inode| (now - inode.changed.0).abs() > STABLE_SECONDS;
-    stamps.iter().flatten().all(|stamp| stamp.inode.is_some_and(is_old))
+    file_versions.iter().flatten().all(|file_version| file_version.inode.is_some_and(is_old))
 }
 
 fn count_malformed_blocks(contents: &[Contents]) -> Vec<usize> {

@@ -7,13 +7,13 @@ use tracing::warn;
 use x509::{Certificate, Revoked};
 
 use crate::files::{CRL_BYTES_MAX, read_regular, wrong_encoding};
-use crate::reloaded::{Reloaded, Sources};
+use crate::reloaded::{HotReloaded, Sources};
 use crate::{Error, Options};
 
 /// CRLs, which are reloaded when the file has changed. It may be missing when the server starts.
 /// Until it is valid, every client with a certificate is rejected with that error message.
 #[derive(Debug)]
-pub(crate) struct Revocations(Reloaded<Result<Revoked, String>>);
+pub(crate) struct Revocations(HotReloaded<Result<Revoked, String>>);
 
 impl Revocations {
     /// Reads the file, if the options name one.
@@ -37,7 +37,7 @@ impl Revocations {
             report_first(&error);
             Ok(Err(error.to_string()))
         };
-        Reloaded::read_or(sources, parse, report, reject_all).map(Self).map(Some)
+        HotReloaded::read_or(sources, parse, report, reject_all).map(Self).map(Some)
     }
 
     /// Checks that none of the certificates is revoked.

@@ -11,19 +11,19 @@ use x509::Validity;
 
 /// The period in which all chains that one configuration has verified are valid.
 #[derive(Debug)]
-pub(crate) struct Sessions(Mutex<Validity>);
+pub(crate) struct SessionValidity(Mutex<Validity>);
 
-impl Default for Sessions {
+impl Default for SessionValidity {
     fn default() -> Self {
         Self(Mutex::new(Validity::ALWAYS))
     }
 }
 
-impl Sessions {
+impl SessionValidity {
     /// Records a chain that a full handshake has verified.
-    pub(crate) fn add(&self, path: Validity) {
-        let mut all = self.0.lock();
-        *all = all.intersect(path);
+    pub(crate) fn add(&self, chain_validity: Validity) {
+        let mut validity = self.0.lock();
+        *validity = validity.intersect(chain_validity);
     }
 
     pub(crate) fn may_resume(&self, now: UnixTime) -> bool {
@@ -53,7 +53,7 @@ mod tests {
     fn options(dir: &std::path::Path, first: usize) -> Options {
         let mut issuer = None;
         let mut pems = Vec::new();
-        let mut own_key = String::new();
+        let mut leaf_key = String::new();
         for depth in 0..3 {
             let mut params = CertificateParams::new(["localhost".to_owned()]).expect("a name");
             params.distinguished_name.push(DnType::CommonName, depth.to_string());
@@ -65,7 +65,7 @@ mod tests {
                 None => params.self_signed(&key),
             };
             pems.push(cert_pem.expect("a certificate").pem());
-            own_key = key.serialize_pem();
+            leaf_key = key.serialize_pem();
             issuer = Some(Issuer::new(params, key));
         }
         let write = |name: &str, text: &str| {
@@ -75,7 +75,7 @@ mod tests {
         Options {
             trusted_ca: write("ca", &pems[0]),
             cert: write("cert", &format!("{}{}", pems[2], pems[1])),
-            key: write("key", &own_key),
+            key: write("key", &leaf_key),
             ..Options::default()
         }
     }
@@ -89,8 +89,11 @@ mod tests {
             let options = options(dir.path(), first);
             let server = Acceptor::new(&options, &[]).expect("a server");
             let client = Connector::new(&options, &[]).expect("a client");
-            let (near, far) = UnixStream::pair().expect("sockets");
-            let both = tokio::join!(server.accept(near), client.connect("localhost", far));
+            let (server_socket, client_socket) = UnixStream::pair().expect("sockets");
+            let both = tokio::join!(
+                server.accept(server_socket),
+                client.connect("localhost", client_socket)
+            );
             assert!(both.0.is_ok() && both.1.is_ok(), "{both:?}");
 
             let configs = |now| (server.config_at(now), client.config_at(now));

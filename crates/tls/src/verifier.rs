@@ -11,7 +11,7 @@ use x509::{Algorithm, Certificate, Curve, Hash, Role};
 use crate::Options;
 use crate::authorities::Authorities;
 use crate::go_errors::{reject, reject_client, reject_server};
-use crate::sessions::{Sessions, seconds};
+use crate::sessions::{SessionValidity, seconds};
 
 /// The accepted handshake signature schemes, the preferred one first, with the curve that each
 /// implies in TLS 1.3.
@@ -49,7 +49,7 @@ impl AllowedNames {
         Some(Self { common_names, host_names })
     }
 
-    fn contain(&self, certificate: &Certificate) -> bool {
+    fn allows(&self, certificate: &Certificate) -> bool {
         self.common_names.iter().any(|name| name == certificate.common_name())
             || self.host_names.iter().any(|name| certificate.verify_host(name).is_ok())
     }
@@ -64,8 +64,8 @@ pub(crate) struct ServerVerifier {
     pub(crate) name: Option<String>,
     /// An etcd member also applies these to the peers that it connects to. Only a verified
     /// certificate can be on a list.
-    pub(crate) allowed: Option<AllowedNames>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) allowed_names: Option<AllowedNames>,
+    pub(crate) sessions: Arc<SessionValidity>,
 }
 
 impl ServerCertVerifier for ServerVerifier {
@@ -83,11 +83,11 @@ impl ServerCertVerifier for ServerVerifier {
             let verified = authorities.roots.verify(leaf, intermediates, role, seconds(now));
             let (certificate, validity) =
                 verified.map_err(|error| reject_server(&error, authorities))?;
-            if self.allowed.as_ref().is_some_and(|allowed| !allowed.contain(&certificate)) {
+            if self.allowed_names.as_ref().is_some_and(|allowed| !allowed.allows(&certificate)) {
                 return Err(reject(NOT_ALLOWED.to_owned()));
             }
             self.sessions.add(validity);
-        } else if self.allowed.is_some() {
+        } else if self.allowed_names.is_some() {
             return Err(reject(NOT_ALLOWED.to_owned()));
         }
         Ok(ServerCertVerified::assertion())
@@ -120,8 +120,8 @@ impl ServerCertVerifier for ServerVerifier {
 #[derive(Debug)]
 pub(crate) struct ClientVerifier {
     pub(crate) authorities: Arc<Authorities>,
-    pub(crate) allowed: Option<AllowedNames>,
-    pub(crate) sessions: Arc<Sessions>,
+    pub(crate) allowed_names: Option<AllowedNames>,
+    pub(crate) sessions: Arc<SessionValidity>,
 }
 
 impl ClientCertVerifier for ClientVerifier {
@@ -139,7 +139,7 @@ impl ClientCertVerifier for ClientVerifier {
             self.authorities.roots.verify(leaf, intermediates, Role::Client, seconds(now));
         let (certificate, validity) =
             verified.map_err(|error| reject_client(&error, &self.authorities))?;
-        if self.allowed.as_ref().is_some_and(|allowed| !allowed.contain(&certificate)) {
+        if self.allowed_names.as_ref().is_some_and(|allowed| !allowed.allows(&certificate)) {
             return Err(reject(NOT_ALLOWED.to_owned()));
         }
         self.sessions.add(validity);

@@ -6,7 +6,7 @@ use der::{Tag, Tagged as _};
 
 use crate::extensions::Extensions;
 use crate::schema::{self, Encoded, TbsEnd, UniqueIds, Value, unsigned};
-use crate::signature::SignedWith;
+use crate::signature::SignatureAlgorithm;
 use crate::{Error, PublicKey, RSA_BITS_MIN, Validity};
 
 /// A certificate whose fields are all valid. That says nothing about whether it is trusted.
@@ -15,7 +15,7 @@ pub struct Certificate {
     pub(crate) der: Vec<u8>,
     /// Where the signed part is in `der`.
     signed: std::ops::Range<usize>,
-    signed_with: SignedWith,
+    signature_algorithm: SignatureAlgorithm,
     signature: Vec<u8>,
     /// Versions 1 and 2 have no extensions, and so cannot say whether they are CAs.
     is_version_3: bool,
@@ -67,7 +67,7 @@ impl Certificate {
         Ok(Self {
             der: der.to_vec(),
             signed: start..start + outer.signed.bytes.len(),
-            signed_with: SignedWith::parse(&signed.algorithm.value),
+            signature_algorithm: SignatureAlgorithm::parse(&signed.algorithm.value),
             signature: outer.signature.right_aligned(),
             is_version_3: version == 3,
             serial: serial.to_vec(),
@@ -144,7 +144,11 @@ impl Certificate {
     /// Go's name for the algorithm of its signature, if that uses SHA-1 or MD5.
     #[must_use]
     pub fn insecure_algorithm(&self) -> Option<&'static str> {
-        if let SignedWith::Insecure(name) = self.signed_with { Some(name) } else { None }
+        if let SignatureAlgorithm::Insecure(name) = self.signature_algorithm {
+            Some(name)
+        } else {
+            None
+        }
     }
 
     /// Whether its issuer and subject are the same.
@@ -177,7 +181,7 @@ impl Certificate {
 
     /// Checks that it was signed with the key of `issuer`.
     pub(crate) fn check_signed_by(&self, issuer: &Self) -> Result<(), Error> {
-        let algorithm = self.signed_with.accepted()?;
+        let algorithm = self.signature_algorithm.accepted()?;
         issuer.check_key_size()?;
         issuer.key.verify(algorithm, &self.der[self.signed.clone()], &self.signature)
     }
@@ -210,19 +214,19 @@ impl Name {
 /// The text of an attribute, if its type allows all of its characters.
 fn text(value: Value<'_>) -> Option<String> {
     let bytes = value.0.value();
-    let each = |is_allowed: fn(u8) -> bool| {
+    let decode_if_all = |is_allowed: fn(u8) -> bool| {
         bytes.iter().map(|&byte| is_allowed(byte).then_some(char::from(byte))).collect()
     };
     match value.tag() {
         Tag::Utf8String => String::from_utf8(bytes.to_vec()).ok(),
         // The standard lacks `*` and `&`, which CAs use nevertheless.
         Tag::PrintableString => {
-            each(|byte| byte.is_ascii_alphanumeric() || b" &'()*+,-./:=?".contains(&byte))
+            decode_if_all(|byte| byte.is_ascii_alphanumeric() || b" &'()*+,-./:=?".contains(&byte))
         }
-        Tag::Ia5String => each(|byte| byte.is_ascii()),
-        Tag::NumericString => each(|byte| byte.is_ascii_digit() || byte == b' '),
+        Tag::Ia5String => decode_if_all(|byte| byte.is_ascii()),
+        Tag::NumericString => decode_if_all(|byte| byte.is_ascii_digit() || byte == b' '),
         // Read as Latin-1.
-        Tag::TeletexString => each(|_| true),
+        Tag::TeletexString => decode_if_all(|_| true),
         Tag::BmpString => {
             let character = |pair: &[u8]| match u16::from_be_bytes(pair.try_into().ok()?) {
                 0xfdd0..=0xfdef | 0xfffe.. => None,

@@ -62,13 +62,13 @@ impl Roots {
             role,
             now,
             path: vec![&leaf],
-            candidates: 0,
-            presented_candidates: 0,
+            candidates_tried: 0,
+            presented_candidates_tried: 0,
             rejections: Rejections::default(),
         };
         let result = if self.contains(&leaf) { search.check_path() } else { search.extend_path() };
         let validity = result.map_err(|failure| search.rejections.explain(failure))?;
-        if !leaf.key().is_for_tls() {
+        if !leaf.key().can_sign_handshake() {
             return Err(Error::invalid("the certificate has a key of an unsupported type"));
         }
         leaf.check_key_size()?;
@@ -86,7 +86,7 @@ fn parse_presented(der: &[u8]) -> Result<Certificate, Error> {
 
 /// The checks that apply to every certificate of a path.
 fn check_usable(certificate: &Certificate, now: i64) -> Result<(), Error> {
-    if certificate.extensions.has_unhandled {
+    if certificate.extensions.has_unhandled_critical {
         return Err(Error::invalid("unhandled critical extension"));
     }
     certificate.validity().check(now)
@@ -114,8 +114,8 @@ struct Search<'a> {
     now: i64,
     /// The leaf, and its issuers so far.
     path: Vec<&'a Certificate>,
-    candidates: usize,
-    presented_candidates: usize,
+    candidates_tried: usize,
+    presented_candidates_tried: usize,
     rejections: Rejections,
 }
 
@@ -125,8 +125,8 @@ impl<'a> Search<'a> {
     fn extend_path(&mut self) -> Result<Validity, SearchError> {
         let child = *self.path.last().expect("a path begins with the leaf");
         // Go reports the last issuer that has signed the child, or else the first that has not.
-        let mut last_signer = None;
-        let mut first_other = None;
+        let mut last_signer_error = None;
+        let mut first_non_signer_error = None;
         for (source, pool) in [(Source::Trusted, self.roots), (Source::Presented, self.presented)] {
             for issuer in candidates(pool, child) {
                 self.count_candidate()?;
@@ -141,16 +141,18 @@ impl<'a> Search<'a> {
                 if let Err(cause) =
                     issuer.check_may_sign().and_then(|()| child.check_signed_by(issuer))
                 {
-                    first_other.get_or_insert_with(|| rejected_authority(issuer, cause));
+                    first_non_signer_error.get_or_insert_with(|| rejected_authority(issuer, cause));
                     continue;
                 }
                 match self.continue_with(issuer, source) {
-                    Err(SearchError::DeadEnd(error)) => last_signer = Some(error),
+                    Err(SearchError::DeadEnd(error)) => last_signer_error = Some(error),
                     end => return end,
                 }
             }
         }
-        Err(SearchError::DeadEnd(last_signer.or(first_other).unwrap_or(Error::UnknownAuthority)))
+        Err(SearchError::DeadEnd(
+            last_signer_error.or(first_non_signer_error).unwrap_or(Error::UnknownAuthority),
+        ))
     }
 
     /// Adds a certificate that has signed the last one to the path, and goes on from there.
@@ -184,7 +186,7 @@ impl<'a> Search<'a> {
         if !policies::are_met(path) {
             self.rejections.policies += 1;
         } else if !path.iter().all(|certificate| certificate.extensions.allows(self.role)) {
-            self.rejections.usages += 1;
+            self.rejections.key_usage_failures += 1;
         } else if let Err(error) = constraints::check(path) {
             self.rejections.names.get_or_insert(error);
         } else {
@@ -198,8 +200,8 @@ impl<'a> Search<'a> {
     }
 
     fn count_candidate(&mut self) -> Result<(), SearchError> {
-        self.candidates += 1;
-        if self.candidates > CANDIDATES_MAX {
+        self.candidates_tried += 1;
+        if self.candidates_tried > CANDIDATES_MAX {
             let text = "signature check attempts limit reached while verifying certificate chain";
             return Err(SearchError::Limit(Error::invalid(text)));
         }
@@ -207,8 +209,8 @@ impl<'a> Search<'a> {
     }
 
     fn count_presented_candidate(&mut self) -> Result<(), SearchError> {
-        self.presented_candidates += 1;
-        if self.presented_candidates > PRESENTED_CANDIDATES_MAX {
+        self.presented_candidates_tried += 1;
+        if self.presented_candidates_tried > PRESENTED_CANDIDATES_MAX {
             return Err(SearchError::Limit(Error::Invalid(format!(
                 "the chain is too long: more than {PRESENTED_CANDIDATES_MAX} intermediates would have to be tried"
             ))));
@@ -220,13 +222,16 @@ impl<'a> Search<'a> {
 /// The certificates with the name of the child's issuer. Key identifiers only decide the order:
 /// equal ones come first, and different ones last.
 fn candidates<'a>(pool: &'a Roots, child: &Certificate) -> Vec<&'a Certificate> {
-    let required = &child.extensions.issuer_key_id;
-    let mut named: Vec<_> = pool.named(&child.issuer).collect();
-    named.sort_by_key(|issuer| {
-        let id = &issuer.extensions.key_id;
-        (id != required, id != required && !id.is_empty() && !required.is_empty())
+    let authority_key_id = &child.extensions.authority_key_id;
+    let mut issuers: Vec<_> = pool.with_subject(&child.issuer).collect();
+    issuers.sort_by_key(|issuer| {
+        let id = &issuer.extensions.subject_key_id;
+        (
+            id != authority_key_id,
+            id != authority_key_id && !id.is_empty() && !authority_key_id.is_empty(),
+        )
     });
-    named
+    issuers
 }
 
 /// Whether two certificates have the same subject, key and names. A path with both would contain a
@@ -252,7 +257,7 @@ fn rejected_authority(issuer: &Certificate, cause: Error) -> Error {
 struct Rejections {
     /// The error of the first path that broke a name constraint.
     names: Option<Error>,
-    usages: usize,
+    key_usage_failures: usize,
     policies: usize,
 }
 
@@ -260,7 +265,7 @@ impl Rejections {
     /// The error of a search that has failed. A rejected path is more informative than a dead end
     /// or a limit.
     fn explain(&self, failure: SearchError) -> Error {
-        let Self { names, usages, policies } = self;
+        let Self { names, key_usage_failures: usages, policies } = self;
         let usage_text = format!("{usages} candidate chains with incompatible key usage, ");
         match (failure, names, usages, policies) {
             (SearchError::Limit(error) | SearchError::DeadEnd(error), None, 0, 0) => error,

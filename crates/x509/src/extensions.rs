@@ -27,15 +27,15 @@ pub(crate) struct Extensions {
     /// Whether it lists key usages, and signing certificates is not among them.
     pub(crate) forbids_signing: bool,
     /// The extended key usages as dotted OIDs. An empty list allows all.
-    usages: Vec<String>,
+    extended_key_usages: Vec<String>,
     pub(crate) names: Option<Names>,
     pub(crate) constraints: Option<Constraints>,
     pub(crate) policies: Policies,
-    pub(crate) key_id: Vec<u8>,
-    pub(crate) issuer_key_id: Vec<u8>,
+    pub(crate) subject_key_id: Vec<u8>,
+    pub(crate) authority_key_id: Vec<u8>,
     /// Whether an extension is critical and not fully understood. Such a certificate is never part
     /// of a chain.
-    pub(crate) has_unhandled: bool,
+    pub(crate) has_unhandled_critical: bool,
 }
 
 impl Extensions {
@@ -50,7 +50,7 @@ impl Extensions {
             }
             let is_critical = extension.is_critical.0 == Some(true);
             let is_understood = extensions.add(&id, is_critical, extension.value.as_bytes())?;
-            extensions.has_unhandled |= is_critical && !is_understood;
+            extensions.has_unhandled_critical |= is_critical && !is_understood;
         }
         Ok(extensions)
     }
@@ -65,7 +65,7 @@ impl Extensions {
             "2.5.29.14" => {
                 never_critical("subject key identifier")?;
                 let id: &OctetStringRef = parse(value, "invalid subject key identifier")?;
-                self.key_id = id.as_bytes().to_vec();
+                self.subject_key_id = id.as_bytes().to_vec();
             }
             "2.5.29.15" => {
                 let Bits(bits) = parse(value, "invalid key usage")?;
@@ -92,12 +92,13 @@ impl Extensions {
                 never_critical("authority key identifier")?;
                 let AuthorityKeyIdentifier { id, .. } =
                     parse(value, "invalid authority key identifier")?;
-                self.issuer_key_id = id.0.map(|id| id.0.as_bytes().to_vec()).unwrap_or_default();
+                self.authority_key_id = id.0.map(|id| id.0.as_bytes().to_vec()).unwrap_or_default();
             }
             "2.5.29.36" => self.policies.read_constraints(value)?,
             "2.5.29.37" => {
-                let usages: Vec<Oid<'_>> = parse(value, "invalid extended key usages")?;
-                self.usages = usages.iter().map(Oid::dotted).collect();
+                let extended_key_usages: Vec<Oid<'_>> =
+                    parse(value, "invalid extended key usages")?;
+                self.extended_key_usages = extended_key_usages.iter().map(Oid::dotted).collect();
             }
             "2.5.29.54" => self.policies.read_inhibit_any(value)?,
             "1.3.6.1.5.5.7.1.1" => {
@@ -117,6 +118,6 @@ impl Extensions {
             Role::Client => "1.3.6.1.5.5.7.3.2",
         };
         let fits = |usage: &String| usage == required || usage == ANY;
-        self.usages.is_empty() || self.usages.iter().any(fits)
+        self.extended_key_usages.is_empty() || self.extended_key_usages.iter().any(fits)
     }
 }

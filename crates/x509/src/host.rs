@@ -14,13 +14,14 @@ impl Certificate {
     /// # Errors
     /// Go's error, which lists the names that the certificate is valid for.
     pub fn verify_host(&self, host: &str) -> Result<(), Error> {
-        let bare = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
-        if let Ok(address) = bare.parse::<IpAddr>() {
+        let unbracketed_host =
+            host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        if let Ok(address) = unbracketed_host.parse::<IpAddr>() {
             let address = address.to_canonical();
             if self.addresses().iter().any(|san| san.to_canonical() == address) {
                 return Ok(());
             }
-            return Err(self.not_for_address(bare));
+            return Err(self.ip_mismatch_error(unbracketed_host));
         }
         let name = host.to_ascii_lowercase();
         let is_valid = is_valid_host(&name, false);
@@ -31,7 +32,11 @@ impl Certificate {
                 !matches!(name.as_str(), "" | ".") && san.eq_ignore_ascii_case(&name)
             }
         };
-        if self.dns_names().iter().any(matches) { Ok(()) } else { Err(self.not_for_name(host)) }
+        if self.dns_names().iter().any(matches) {
+            Ok(())
+        } else {
+            Err(self.hostname_mismatch_error(host))
+        }
     }
 
     fn relies_on_common_name(&self, host: &str) -> bool {
@@ -39,9 +44,9 @@ impl Certificate {
             && matches_pattern(self.common_name(), &host.to_ascii_lowercase())
     }
 
-    fn not_for_address(&self, address: &str) -> Error {
+    fn ip_mismatch_error(&self, address: &str) -> Error {
         if self.relies_on_common_name(address) {
-            return Error::invalid(LEGACY);
+            return Error::invalid(LEGACY_COMMON_NAME_ERROR);
         }
         if self.addresses().is_empty() {
             return Error::WrongHost(format!(
@@ -60,9 +65,9 @@ impl Certificate {
         })
     }
 
-    fn not_for_name(&self, host: &str) -> Error {
+    fn hostname_mismatch_error(&self, host: &str) -> Error {
         if self.relies_on_common_name(host) {
-            return Error::invalid(LEGACY);
+            return Error::invalid(LEGACY_COMMON_NAME_ERROR);
         }
         let names = self.dns_names().join(", ");
         Error::WrongHost(match self.dns_names().len() {
@@ -79,7 +84,8 @@ impl Certificate {
     }
 }
 
-const LEGACY: &str = "certificate relies on legacy Common Name field, use SANs instead";
+const LEGACY_COMMON_NAME_ERROR: &str =
+    "certificate relies on legacy Common Name field, use SANs instead";
 
 /// Whether `host` has the form of a host name. In a pattern, the first label may be an asterisk.
 fn is_valid_host(host: &str, is_pattern: bool) -> bool {

@@ -93,7 +93,7 @@ impl PublicKey {
     }
 
     /// Whether a handshake can be signed with such a key.
-    pub(crate) fn is_for_tls(&self) -> bool {
+    pub(crate) fn can_sign_handshake(&self) -> bool {
         !matches!(self.0, Kind::Dsa | Kind::Other)
     }
 

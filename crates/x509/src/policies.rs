@@ -10,7 +10,7 @@ use crate::schema::{PolicyConstraints, PolicyInformation, PolicyMapping, parse};
 use crate::{Certificate, Error};
 
 /// The object identifier 2.5.29.32.0, which stands for every policy.
-const ANY: &[u8] = &[0x55, 0x1d, 0x20, 0];
+const ANY_POLICY: &[u8] = &[0x55, 0x1d, 0x20, 0];
 
 /// The policy extensions of a certificate.
 #[derive(Clone, Debug, Default)]
@@ -22,7 +22,7 @@ pub(crate) struct Policies {
     require_explicit: Option<u64>,
     /// After how many further certificates mappings no longer count.
     inhibit_mapping: Option<u64>,
-    /// After how many further certificates [`ANY`] no longer counts.
+    /// After how many further certificates [`ANY_POLICY`] no longer counts.
     inhibit_any: Option<u64>,
 }
 
@@ -44,23 +44,25 @@ impl Policies {
 
     pub(crate) fn read_constraints(&mut self, extension: &[u8]) -> Result<(), Error> {
         let read: PolicyConstraints<'_> = parse(extension, "invalid policy constraints extension")?;
-        self.require_explicit = read.require_explicit.0.and_then(|field| count(field.0));
-        self.inhibit_mapping = read.inhibit_mapping.0.and_then(|field| count(field.0));
+        self.require_explicit = read.require_explicit.0.and_then(|field| skip_certs(field.0));
+        self.inhibit_mapping = read.inhibit_mapping.0.and_then(|field| skip_certs(field.0));
         Ok(())
     }
 
     pub(crate) fn read_inhibit_any(&mut self, extension: &[u8]) -> Result<(), Error> {
-        self.inhibit_any = count(parse(extension, "invalid inhibit any policy extension")?);
+        self.inhibit_any = skip_certs(parse(extension, "invalid inhibit any policy extension")?);
         Ok(())
     }
 
     fn maps_any(&self) -> bool {
-        self.mappings.iter().any(|(from, to)| from == ANY || to.iter().any(|to| to == ANY))
+        self.mappings
+            .iter()
+            .any(|(from, to)| from == ANY_POLICY || to.iter().any(|to| to == ANY_POLICY))
     }
 }
 
 /// A negative number of certificates counts as none given.
-fn count(number: i64) -> Option<u64> {
+fn skip_certs(number: i64) -> Option<u64> {
     u64::try_from(number).ok()
 }
 
@@ -69,17 +71,18 @@ fn count(number: i64) -> Option<u64> {
 pub(crate) fn are_met(path: &[&Certificate]) -> bool {
     let [leaf, intermediates @ .., _root] = path else { return true };
     // How many more certificates may follow until each restriction applies.
-    let mut until_explicit = u64::MAX;
-    let mut until_no_mapping = u64::MAX;
-    let mut until_no_any = u64::MAX;
+    let mut explicit_policy = u64::MAX;
+    let mut policy_mapping = u64::MAX;
+    let mut inhibit_any_policy = u64::MAX;
     // The policies that the next certificate may have; `None` below a certificate without policies.
-    let mut expected = Some(BTreeSet::from([ANY]));
+    let mut expected = Some(BTreeSet::from([ANY_POLICY]));
     for certificate in intermediates.iter().rev() {
         let policies = &certificate.extensions.policies;
-        let takes_any = until_no_any > 0 || certificate.is_self_issued();
-        expected = expected.and_then(|expected| narrow(expected, policies, takes_any));
+        let allows_any_policy = inhibit_any_policy > 0 || certificate.is_self_issued();
+        expected =
+            expected.and_then(|expected| intersect_policies(expected, policies, allows_any_policy));
         if let Some(valid) = &mut expected {
-            if until_no_mapping == 0 {
+            if policy_mapping == 0 {
                 valid.retain(|policy| !policies.mappings.contains_key(*policy));
             } else if policies.maps_any() {
                 return false;
@@ -88,29 +91,31 @@ pub(crate) fn are_met(path: &[&Certificate]) -> bool {
             }
         }
         let step = u64::from(!certificate.is_self_issued());
-        let lower = |remaining: u64, limit: Option<u64>| {
+        let count_down = |remaining: u64, limit: Option<u64>| {
             remaining.saturating_sub(step).min(limit.unwrap_or(u64::MAX))
         };
-        until_explicit = lower(until_explicit, policies.require_explicit);
-        until_no_mapping = lower(until_no_mapping, policies.inhibit_mapping);
-        until_no_any = lower(until_no_any, policies.inhibit_any);
+        explicit_policy = count_down(explicit_policy, policies.require_explicit);
+        policy_mapping = count_down(policy_mapping, policies.inhibit_mapping);
+        inhibit_any_policy = count_down(inhibit_any_policy, policies.inhibit_any);
     }
     let policies = &leaf.extensions.policies;
-    let is_required = until_explicit <= 1 || policies.require_explicit == Some(0);
-    let valid = expected.and_then(|expected| narrow(expected, policies, until_no_any > 0));
+    let is_required = explicit_policy <= 1 || policies.require_explicit == Some(0);
+    let valid = expected
+        .and_then(|expected| intersect_policies(expected, policies, inhibit_any_policy > 0));
     !is_required || valid.is_some_and(|valid| !valid.is_empty())
 }
 
 /// The policies of a certificate that its issuers allow; `None` if it names no policy.
-fn narrow<'a>(
+fn intersect_policies<'a>(
     expected: BTreeSet<&'a [u8]>,
     policies: &'a Policies,
-    takes_any: bool,
+    allows_any_policy: bool,
 ) -> Option<BTreeSet<&'a [u8]>> {
-    let named = policies.ids.iter().map(Vec::as_slice).filter(|policy| *policy != ANY);
-    let mut valid: BTreeSet<_> =
-        named.filter(|policy| expected.contains(policy) || expected.contains(ANY)).collect();
-    if takes_any && policies.ids.contains(ANY) {
+    let explicit = policies.ids.iter().map(Vec::as_slice).filter(|policy| *policy != ANY_POLICY);
+    let mut valid: BTreeSet<_> = explicit
+        .filter(|policy| expected.contains(policy) || expected.contains(ANY_POLICY))
+        .collect();
+    if allows_any_policy && policies.ids.contains(ANY_POLICY) {
         valid.extend(expected);
     }
     if policies.ids.is_empty() { None } else { Some(valid) }
@@ -118,7 +123,7 @@ fn narrow<'a>(
 
 /// Applies a certificate's policy mappings to the valid policies.
 fn map<'a>(valid: &mut BTreeSet<&'a [u8]>, policies: &'a Policies) {
-    let has_any = valid.contains(ANY);
+    let has_any = valid.contains(ANY_POLICY);
     let mut new: Vec<&[u8]> = Vec::new();
     for (from, to) in &policies.mappings {
         let was_valid = valid.remove(&from[..]);

@@ -36,7 +36,10 @@ impl Roots {
     }
 
     /// The certificates with this subject.
-    pub(crate) fn named(&self, subject: &[u8]) -> impl Iterator<Item = &Certificate> + use<'_> {
+    pub(crate) fn with_subject(
+        &self,
+        subject: &[u8],
+    ) -> impl Iterator<Item = &Certificate> + use<'_> {
         self.by_subject.get(subject).into_iter().flatten().map(|at| &self.all[*at])
     }
 }

@@ -14,13 +14,13 @@ use der::{
 
 use crate::Error;
 
-/// Parses the value at the start of `bytes`. `what` describes a failure, as Go reports it.
-pub(crate) fn parse<'a, T>(bytes: &'a [u8], what: &str) -> Result<T, Error>
+/// Parses the value at the start of `bytes`. `error_context` describes a failure, as Go reports it.
+pub(crate) fn parse<'a, T>(bytes: &'a [u8], error_context: &str) -> Result<T, Error>
 where
     T: Decode<'a, Error = der::Error>,
 {
     let value = SliceReader::new(bytes).and_then(|mut reader| T::decode(&mut reader));
-    value.map_err(|error| Error::Malformed(format!("{what}: {}", error.kind())))
+    value.map_err(|error| Error::Malformed(format!("{error_context}: {}", error.kind())))
 }
 
 /// Declares ASN.1 sequences.
@@ -240,7 +240,7 @@ bytes_with_tag!(
     /// An object identifier whose numbers have at most 31 bits.
     Oid,
     ObjectIdentifier,
-    |bytes| is_oid(bytes) && numbers(bytes).all(has_31_bits)
+    |bytes| is_oid(bytes) && arcs(bytes).all(has_31_bits)
 );
 bytes_with_tag!(
     /// An object identifier with numbers of any size.
@@ -256,7 +256,7 @@ bytes_with_tag!(
 );
 
 /// The encoded numbers of an object identifier.
-fn numbers(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
+fn arcs(oid: &[u8]) -> impl Iterator<Item = &[u8]> {
     oid.split_inclusive(u8::is_ascii)
 }
 
@@ -265,7 +265,7 @@ fn has_31_bits(number: &[u8]) -> bool {
 }
 
 fn is_oid(bytes: &[u8]) -> bool {
-    bytes.last().is_some_and(u8::is_ascii) && numbers(bytes).all(|number| number[0] != 0x80)
+    bytes.last().is_some_and(u8::is_ascii) && arcs(bytes).all(|number| number[0] != 0x80)
 }
 
 impl Oid<'_> {
@@ -273,7 +273,7 @@ impl Oid<'_> {
     pub(crate) fn dotted(&self) -> String {
         let value =
             |number: &[u8]| number.iter().fold(0, |sum, byte| sum << 7 | u32::from(byte & 0x7f));
-        let mut values = numbers(self.0).map(value);
+        let mut values = arcs(self.0).map(value);
         let first_two = values.next().unwrap_or_default();
         let first = (first_two / 40).min(2);
         values.fold(format!("{first}.{}", first_two - first * 40), |mut text, value| {
@@ -400,12 +400,12 @@ impl<'a> Decode<'a> for Rest<'a> {
 
 impl<'a> Rest<'a> {
     /// Parses the bytes as further fields of the sequence.
-    pub(crate) fn fields<T>(&self, what: &str) -> Result<T, Error>
+    pub(crate) fn fields<T>(&self, error_context: &str) -> Result<T, Error>
     where
         T: DecodeValue<'a, Error = der::Error> + Choice<'a>,
     {
         let fields = AnyRef::new(Tag::Sequence, self.0).and_then(AnyRef::decode_as);
-        fields.map_err(|error| Error::Malformed(format!("{what}: {}", error.kind())))
+        fields.map_err(|error| Error::Malformed(format!("{error_context}: {}", error.kind())))
     }
 }
 

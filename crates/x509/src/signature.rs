@@ -30,14 +30,14 @@ pub enum Hash {
 /// How a certificate is signed. Only the signature of a trusted certificate may be of any kind,
 /// since it is not checked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SignedWith {
+pub(crate) enum SignatureAlgorithm {
     Accepted(Algorithm),
     /// With SHA-1 or MD5; Go's name of the algorithm.
     Insecure(&'static str),
     Unknown,
 }
 
-impl SignedWith {
+impl SignatureAlgorithm {
     pub(crate) fn parse(algorithm: &AlgorithmIdentifier<'_>) -> Self {
         use Algorithm::{Ecdsa, Ed25519, RsaPkcs1, RsaPss};
         Self::Accepted(match algorithm.id.dotted().as_str() {

@@ -81,7 +81,9 @@ fn seconds(text: &[u8], has_century: bool) -> Option<i64> {
     let (local, offset) = match text {
         [local @ .., b'Z'] => (local, 0),
         [local @ .., sign @ (b'+' | b'-'), _, _, _, _] => {
-            let &[hours @ ..=24, minutes @ ..60] = &pairs(&text[local.len() + 1..])?[..] else {
+            let &[hours @ ..=24, minutes @ ..60] =
+                &two_digit_numbers(&text[local.len() + 1..])?[..]
+            else {
                 return None;
             };
             let offset = (i64::from(hours) * 60 + i64::from(minutes)) * 60;
@@ -92,7 +94,7 @@ fn seconds(text: &[u8], has_century: bool) -> Option<i64> {
         }
         _ => return None,
     };
-    let mut numbers = pairs(local)?;
+    let mut numbers = two_digit_numbers(local)?;
     if !has_century {
         numbers.insert(0, if *numbers.first()? < 50 { 20 } else { 19 });
         if numbers.len() == 6 {
@@ -106,7 +108,7 @@ fn seconds(text: &[u8], has_century: bool) -> Option<i64> {
 }
 
 /// Reads numbers of two digits each.
-fn pairs(digits: &[u8]) -> Option<Vec<i8>> {
+fn two_digit_numbers(digits: &[u8]) -> Option<Vec<i8>> {
     let number = |pair: &[u8]| match *pair {
         [tens @ b'0'..=b'9', ones @ b'0'..=b'9'] => {
             i8::try_from((tens - b'0') * 10 + (ones - b'0')).ok()

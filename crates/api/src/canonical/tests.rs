@@ -6,7 +6,7 @@ use crate::etcdserverpb::PutRequest;
 use crate::internal::{InternalRequestRef, OpRef};
 use crate::request::PutRequestRef;
 use crate::txn::{TXN_DEPTH_MAX, decode_txn_request};
-use crate::{DecodeError, sample, wire};
+use crate::{DecodeError, strategies, wire};
 
 /// The operation's bytes in the entry.
 fn proposed(op: OpRef<'_>) -> Result<Vec<u8>, DecodeError> {
@@ -19,7 +19,7 @@ fn proposed(op: OpRef<'_>) -> Result<Vec<u8>, DecodeError> {
 }
 
 #[test]
-fn spellings_that_older_releases_misread_do_not_reach_the_log() {
+fn non_canonical_encodings_do_not_reach_the_raft_log() {
     let cases: [(&str, OpRef<'_>, &[u8]); 10] = [
         ("an empty range_end", OpRef::DeleteRange(b"\x0a\x01a\x12\x00"), b"\x0a\x01a"),
         ("another wire type", OpRef::DeleteRange(b"\x0a\x01a\x1a\x00"), b"\x0a\x01a"),
@@ -44,41 +44,41 @@ fn spellings_that_older_releases_misread_do_not_reach_the_log() {
             b"\x0a\x01r\x12\x03\x12\x01a",
         ),
     ];
-    for (what, op, expected) in cases {
-        assert_eq!(proposed(op).as_deref(), Ok(expected), "{what}");
+    for (description, op, expected) in cases {
+        assert_eq!(proposed(op).as_deref(), Ok(expected), "{description}");
     }
     assert_eq!(proposed(OpRef::AuthRoleAdd(b"\x0a\x01\xff")), Err(DecodeError::Invalid));
 }
 
 #[test]
 fn the_deepest_transaction_is_copied_or_rewritten_also_inside_another() {
-    let deepest = sample::nested_txns(TXN_DEPTH_MAX + 1);
+    let deepest = strategies::nested_txns(TXN_DEPTH_MAX + 1);
     assert!(is_canonical(OpRef::Txn(&deepest)));
     let padded = [&deepest[..], b"\x78\x01"].concat();
     assert_eq!(proposed(OpRef::Txn(&padded)), Ok(deepest.to_vec()));
-    assert_eq!(proposed(OpRef::Txn(&sample::nested_txns(100_000))), Err(DecodeError::TooDeep));
+    assert_eq!(proposed(OpRef::Txn(&strategies::nested_txns(100_000))), Err(DecodeError::TooDeep));
 }
 
 proptest! {
     #[test]
-    fn what_an_encoder_writes_is_copied(txn in sample::txn_request(), put in sample::put_request()) {
+    fn encoder_output_is_canonical(txn in strategies::txn_request(), put in strategies::put_request()) {
         prop_assert!(is_canonical(OpRef::Txn(&txn.encode_to_vec())));
         prop_assert!(is_canonical(OpRef::Put(&put.encode_to_vec())));
     }
 
     #[test]
-    fn any_put_becomes_the_encoding_of_what_was_read(key in sample::bytes(), value in sample::bytes(), at in 0..300_usize, byte: u8) {
-        let plain = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
-        let mut altered = plain.clone();
-        altered.insert(at % (plain.len() + 1), byte);
-        for bytes in [plain, altered] {
+    fn any_put_becomes_the_encoding_of_what_was_read(key in strategies::bytes(), value in strategies::bytes(), at in 0..300_usize, byte: u8) {
+        let canonical = PutRequest { key, value, ..PutRequest::default() }.encode_to_vec();
+        let mut altered = canonical.clone();
+        altered.insert(at % (canonical.len() + 1), byte);
+        for bytes in [canonical, altered] {
             let read = PutRequestRef::decode(&bytes).map(|put| wire::Encode::encode_to_vec(&put));
             prop_assert_eq!(proposed(OpRef::Put(&bytes)), read);
         }
     }
 
     #[test]
-    fn any_bytes_become_the_encoding_of_what_was_read(bytes in sample::hostile(sample::txn_request())) {
+    fn any_bytes_become_the_encoding_of_what_was_read(bytes in strategies::malformed(strategies::txn_request())) {
         let read = decode_txn_request(&bytes.clone().into(), usize::MAX);
         prop_assert_eq!(proposed(OpRef::Txn(&bytes)), read.map(|txn| txn.encode_to_vec()));
     }

@@ -3,7 +3,7 @@
 use super::{InternalRequestRef, OpRef};
 use crate::etcdserverpb::{InternalRaftRequest, PutRequest, RequestHeader};
 use crate::membershippb::ClusterVersionSetRequest;
-use crate::sample;
+use crate::strategies;
 use crate::wire::{DecodeError, Encode};
 use proptest::prelude::{Strategy, any, prop_assert_eq, prop_oneof, proptest};
 use prost::Message;
@@ -14,7 +14,7 @@ fn numbers() -> impl Iterator<Item = u32> {
 }
 
 fn header() -> impl Strategy<Value = RequestHeader> {
-    (sample::uint64(), any::<String>(), sample::uint64())
+    (strategies::uint64(), any::<String>(), strategies::uint64())
         .prop_map(|(id, username, auth_revision)| RequestHeader { id, username, auth_revision })
 }
 
@@ -25,51 +25,51 @@ fn to_ref<'a>(header: &'a RequestHeader, op: Option<OpRef<'a>>) -> InternalReque
 
 proptest! {
     #[test]
-    fn same_bytes_as_prost(header in header(), put in sample::put_request(), ver in any::<String>()) {
+    fn same_bytes_as_prost(header in header(), put in strategies::put_request(), ver in any::<String>()) {
         let message = put.encode_to_vec();
-        let ours = to_ref(&header, Some(OpRef::Put(&message)));
-        let theirs = InternalRaftRequest {
+        let actual = to_ref(&header, Some(OpRef::Put(&message)));
+        let prost_result = InternalRaftRequest {
             header: Some(header.clone()),
             put: Some(put),
             ..InternalRaftRequest::default()
         };
-        let bytes = ours.encode_to_vec();
-        prop_assert_eq!(&bytes, &theirs.encode_to_vec());
-        prop_assert_eq!(ours.encoded_len(), bytes.len());
-        prop_assert_eq!(InternalRequestRef::decode(&bytes), Ok(ours));
+        let bytes = actual.encode_to_vec();
+        prop_assert_eq!(&bytes, &prost_result.encode_to_vec());
+        prop_assert_eq!(actual.encoded_len(), bytes.len());
+        prop_assert_eq!(InternalRequestRef::decode(&bytes), Ok(actual));
 
         let version = ClusterVersionSetRequest { ver };
         let message = version.encode_to_vec();
-        let ours = to_ref(&header, Some(OpRef::ClusterVersionSet(&message)));
-        let theirs = InternalRaftRequest {
+        let actual = to_ref(&header, Some(OpRef::ClusterVersionSet(&message)));
+        let prost_result = InternalRaftRequest {
             header: Some(header.clone()),
             cluster_version_set: Some(version),
             ..InternalRaftRequest::default()
         };
-        prop_assert_eq!(ours.encode_to_vec(), theirs.encode_to_vec());
+        prop_assert_eq!(actual.encode_to_vec(), prost_result.encode_to_vec());
     }
 
     #[test]
-    fn hostile_bytes_are_read_as_prost_reads_them(
+    fn malformed_bytes_decode_as_in_prost(
         bytes in prop_oneof![
-            sample::hostile_bytes(),
-            sample::corrupted((header(), sample::put_request()).prop_map(|(header, put)| {
+            strategies::malformed_bytes(),
+            strategies::corrupted((header(), strategies::put_request()).prop_map(|(header, put)| {
                 let message = put.encode_to_vec();
                 to_ref(&header, Some(OpRef::Put(&message))).encode_to_vec()
             })),
         ]
     ) {
-        let ours = InternalRequestRef::decode(&bytes);
-        let theirs = InternalRaftRequest::decode(bytes.as_slice());
-        if let Ok(theirs) = theirs && ours != Err(DecodeError::Ambiguous) {
-            let ours = ours.expect("prost reads it");
-            let header = theirs.header.clone().unwrap_or_default();
-            let id = if theirs.id == 0 { header.id } else { theirs.id };
+        let actual = InternalRequestRef::decode(&bytes);
+        let prost_result = InternalRaftRequest::decode(bytes.as_slice());
+        if let Ok(prost_result) = prost_result && actual != Err(DecodeError::Ambiguous) {
+            let actual = actual.expect("prost reads it");
+            let header = prost_result.header.clone().unwrap_or_default();
+            let id = if prost_result.id == 0 { header.id } else { prost_result.id };
             let header = RequestHeader { id, ..header };
-            prop_assert_eq!(ours, to_ref(&header, ours.op));
+            prop_assert_eq!(actual, to_ref(&header, actual.op));
             let header = Some(header);
-            let normalised = InternalRaftRequest { id: 0, header, ..theirs };
-            prop_assert_eq!(InternalRaftRequest::decode(ours.encode_to_vec().as_slice()), Ok(normalised));
+            let normalised = InternalRaftRequest { id: 0, header, ..prost_result };
+            prop_assert_eq!(InternalRaftRequest::decode(actual.encode_to_vec().as_slice()), Ok(normalised));
         }
     }
 }
@@ -93,7 +93,7 @@ fn entry_encoding_matches_go() {
 }
 
 #[test]
-fn every_operation_stands_under_its_number() {
+fn every_operation_round_trips_with_its_field_number() {
     assert_eq!(numbers().count(), 30);
     for number in numbers() {
         let op = OpRef::new(number, b"").expect("filtered");
@@ -102,8 +102,8 @@ fn every_operation_stands_under_its_number() {
         let bytes = entry.encode_to_vec();
         assert_eq!(InternalRequestRef::decode(&bytes), Ok(entry));
         // prost knows the field too, or it would drop it here.
-        let theirs = InternalRaftRequest::decode(bytes.as_slice()).expect("well-formed");
-        assert_eq!(theirs.encode_to_vec(), bytes, "field {number}");
+        let prost_result = InternalRaftRequest::decode(bytes.as_slice()).expect("well-formed");
+        assert_eq!(prost_result.encode_to_vec(), bytes, "field {number}");
     }
 }
 

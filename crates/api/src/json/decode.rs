@@ -10,23 +10,23 @@ use crate::schema::{Field, Kind, Message};
 /// The errors of Go's `protojson`, and [`Error::TooDeep`] at a depth that Go would still accept.
 pub fn decode(message: &Message, text: &[u8]) -> Result<Vec<u8>, Error> {
     let mut decoder =
-        Decoder { text, at: 0, out: Vec::new(), prefixes: Vec::new(), prefix_bytes: 0 };
+        Decoder { text, offset: 0, out: Vec::new(), prefixes: Vec::new(), prefix_bytes: 0 };
     decoder.message(message, MESSAGE_DEPTH_MAX)?;
     if decoder.peek().is_some() {
-        return Err(decoder.unexpected());
+        return Err(decoder.unexpected_token_error());
     }
     Ok(decoder.assemble())
 }
 
 /// A length, and the position in the message at which it belongs.
 struct LengthPrefix {
-    at: usize,
+    offset: usize,
     len: usize,
 }
 
 struct Decoder<'a> {
     text: &'a [u8],
-    at: usize,
+    offset: usize,
     /// The message without lengths: a length comes before the part that it belongs to, but is only
     /// known at the end of that part.
     out: Vec<u8>,
@@ -40,10 +40,10 @@ impl Decoder<'_> {
     fn message(&mut self, message: &Message, depth: usize) -> Result<(), Error> {
         let depth = depth.checked_sub(1).ok_or(Error::TooDeep)?;
         if self.peek() != Some(b'{') {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token_error());
         }
-        self.at += 1;
-        let mut seen: u64 = 0;
+        self.offset += 1;
+        let mut seen_fields: u64 = 0;
         let mut set_oneofs: Vec<&str> = Vec::new();
         let mut is_first = true;
         while self.has_next(b'}', &mut is_first)? {
@@ -52,25 +52,28 @@ impl Decoder<'_> {
                 message.fields.iter().position(|field| name_of(field) == name)
             };
             let index = find(|field| field.json_name).or_else(|| find(|field| field.name));
-            let Some((index, field)) = index.and_then(|at| Some((at, message.fields.get(at)?)))
+            let Some((index, field)) =
+                index.and_then(|offset| Some((offset, message.fields.get(offset)?)))
             else {
-                self.skip()?;
+                self.skip_value()?;
                 continue;
             };
             let bit = 1_u64.checked_shl(u32::try_from(index).unwrap_or(u32::MAX)).unwrap_or(0);
-            if seen & bit != 0 {
-                return Err(self.error(start, &format!("duplicate field {}", self.raw(start))));
+            if seen_fields & bit != 0 {
+                return Err(
+                    self.value_error(start, &format!("duplicate field {}", self.token_at(start)))
+                );
             }
-            seen |= bit;
+            seen_fields |= bit;
             if self.peek() == Some(b'n') {
-                self.skip()?;
+                self.skip_value()?;
                 continue;
             }
             if let Some(oneof) = field.oneof {
                 if set_oneofs.contains(&oneof) {
-                    let raw = self.raw(start);
+                    let raw = self.token_at(start);
                     let detail = format!("error parsing {raw}, oneof {oneof} is already set");
-                    return Err(self.error(start, &detail));
+                    return Err(self.value_error(start, &detail));
                 }
                 set_oneofs.push(oneof);
             }
@@ -81,9 +84,9 @@ impl Decoder<'_> {
 
     fn list(&mut self, field: &Field, depth: usize) -> Result<(), Error> {
         if self.peek() != Some(b'[') {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token_error());
         }
-        self.at += 1;
+        self.offset += 1;
         let mut is_first = true;
         while self.has_next(b']', &mut is_first)? {
             self.value(field, depth)?;
@@ -93,23 +96,23 @@ impl Decoder<'_> {
 
     fn value(&mut self, field: &Field, depth: usize) -> Result<(), Error> {
         if let Kind::Message(message) = field.kind {
-            self.tag(field.number, WIRE_LEN);
-            let prefix = self.open();
+            self.write_tag(field.number, WIRE_LEN);
+            let prefix = self.begin_length_prefix();
             self.message(message, depth)?;
-            self.close(prefix);
+            self.end_length_prefix(prefix);
             return Ok(());
         }
         self.peek();
-        let start = self.at;
+        let start = self.offset;
         // Zero is the default, so it is only written in a list or a oneof.
         let is_explicit = field.is_list || field.oneof.is_some();
         if self.scalar(field, is_explicit)?.is_none() {
-            self.at = start;
+            self.offset = start;
             let kind = field.kind.name();
             let name = field.json_name;
-            let raw = self.raw(start);
+            let raw = self.token_at(start);
             let detail = format!("invalid value for {kind} field {name}: {raw}");
-            return Err(self.error(start, &detail));
+            return Err(self.value_error(start, &detail));
         }
         Ok(())
     }
@@ -132,19 +135,19 @@ impl Decoder<'_> {
                 if text.is_empty() && !is_explicit {
                     return Ok(Some(()));
                 }
-                self.tag(field.number, WIRE_LEN);
-                let prefix = self.open();
+                self.write_tag(field.number, WIRE_LEN);
+                let prefix = self.begin_length_prefix();
                 let decoded = base64::decode(&text, &mut self.out);
-                self.close(prefix);
+                self.end_length_prefix(prefix);
                 return Ok(decoded);
             }
             (Kind::String, Some(b'"')) => {
                 let text = self.string()?;
                 if !text.is_empty() || is_explicit {
-                    self.tag(field.number, WIRE_LEN);
-                    let prefix = self.open();
+                    self.write_tag(field.number, WIRE_LEN);
+                    let prefix = self.begin_length_prefix();
                     self.out.extend_from_slice(text.as_bytes());
-                    self.close(prefix);
+                    self.end_length_prefix(prefix);
                 }
                 return Ok(Some(()));
             }
@@ -174,49 +177,51 @@ impl Decoder<'_> {
         };
         let Some(varint) = varint else { return Ok(None) };
         if matches!(field.kind, Kind::Bool) {
-            self.skip()?;
+            self.skip_value()?;
         }
         if varint != 0 || is_explicit {
-            self.tag(field.number, WIRE_VARINT);
-            self.varint(varint);
+            self.write_tag(field.number, WIRE_VARINT);
+            self.write_varint(varint);
         }
         Ok(Some(()))
     }
 
     fn number(&mut self) -> Option<i128> {
-        let rest = self.text.get(self.at..)?;
+        let rest = self.text.get(self.offset..)?;
         let len = number::len(rest)?;
-        self.at += len;
+        self.offset += len;
         number::integer(rest.get(..len)?)
     }
 
     /// Skips a value of any kind, without recursion.
-    fn skip(&mut self) -> Result<(), Error> {
-        let mut open = 0_usize;
+    fn skip_value(&mut self) -> Result<(), Error> {
+        let mut nesting_depth = 0_usize;
         loop {
             match self.peek() {
                 None => return Err(Error::UnexpectedEnd),
                 Some(b'{' | b'[') => {
-                    open += 1;
-                    self.at += 1;
-                    if open > VALUE_DEPTH_MAX {
+                    nesting_depth += 1;
+                    self.offset += 1;
+                    if nesting_depth > VALUE_DEPTH_MAX {
                         return Err(Error::TooDeep);
                     }
                 }
                 Some(b'}' | b']') => {
-                    open = open.checked_sub(1).ok_or_else(|| self.unexpected())?;
-                    self.at += 1;
+                    nesting_depth = nesting_depth
+                        .checked_sub(1)
+                        .ok_or_else(|| self.unexpected_token_error())?;
+                    self.offset += 1;
                 }
                 Some(b'"') => {
                     self.string()?;
                 }
-                Some(b',' | b':') if open > 0 => {
-                    self.at += 1;
+                Some(b',' | b':') if nesting_depth > 0 => {
+                    self.offset += 1;
                     continue;
                 }
-                Some(_) => self.at += self.token_len(),
+                Some(_) => self.offset += self.token_len(),
             }
-            if open == 0 {
+            if nesting_depth == 0 {
                 return Ok(());
             }
         }
@@ -224,7 +229,7 @@ impl Decoder<'_> {
 
     /// The length of the word or number at the current position, at least 1.
     fn token_len(&self) -> usize {
-        let rest = self.text.get(self.at..).unwrap_or_default();
+        let rest = self.text.get(self.offset..).unwrap_or_default();
         rest.iter().take_while(|byte| number::is_token_byte(**byte)).count().max(1)
     }
 
@@ -234,58 +239,58 @@ impl Decoder<'_> {
         let is_first = std::mem::take(is_first);
         match self.peek() {
             Some(byte) if byte == close => {
-                self.at += 1;
+                self.offset += 1;
                 Ok(false)
             }
             Some(b',') if !is_first => {
-                self.at += 1;
+                self.offset += 1;
                 Ok(true)
             }
             Some(_) if is_first => Ok(true),
             None => Err(Error::Invalid(UNEXPECTED_END.to_owned())),
-            Some(_) => Err(self.unexpected()),
+            Some(_) => Err(self.unexpected_token_error()),
         }
     }
 
     /// Reads the name of a member and the colon after it; returns the name with its position.
     fn name(&mut self) -> Result<(usize, String), Error> {
         if self.peek() != Some(b'"') {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token_error());
         }
-        let start = self.at;
+        let start = self.offset;
         let name = self.string()?;
         if self.peek() != Some(b':') {
-            return Err(self.unexpected());
+            return Err(self.unexpected_token_error());
         }
-        self.at += 1;
+        self.offset += 1;
         Ok((start, name))
     }
 
     fn string(&mut self) -> Result<String, Error> {
-        match string::read(self.text.get(self.at..).unwrap_or_default()) {
+        match string::read(self.text.get(self.offset..).unwrap_or_default()) {
             Ok((string, len)) => {
-                self.at += len;
+                self.offset += len;
                 Ok(string)
             }
             Err(StringError::UnexpectedEnd) => Err(Error::Invalid(UNEXPECTED_END.to_owned())),
-            Err(StringError::Syntax(detail)) => Err(self.syntax(self.at, &detail)),
+            Err(StringError::Syntax(detail)) => Err(self.syntax_error(self.offset, &detail)),
         }
     }
 
     /// Skips spaces, and returns the next byte without consuming it.
     fn peek(&mut self) -> Option<u8> {
-        while let Some(byte) = self.text.get(self.at) {
+        while let Some(byte) = self.text.get(self.offset) {
             if !matches!(byte, b' ' | b'\n' | b'\r' | b'\t') {
                 return Some(*byte);
             }
-            self.at += 1;
+            self.offset += 1;
         }
         None
     }
 
     /// The token at a position, as it is written in the text.
-    fn raw(&self, at: usize) -> String {
-        let rest = self.text.get(at..).unwrap_or_default();
+    fn token_at(&self, offset: usize) -> String {
+        let rest = self.text.get(offset..).unwrap_or_default();
         let len = match rest.first() {
             Some(b'"') => string::read(rest).map_or(1, |(_, len)| len),
             Some(byte) if number::is_token_byte(*byte) => {
@@ -296,59 +301,62 @@ impl Decoder<'_> {
         String::from_utf8_lossy(rest.get(..len).unwrap_or_default()).into_owned()
     }
 
-    fn unexpected(&mut self) -> Error {
+    fn unexpected_token_error(&mut self) -> Error {
         match self.peek() {
             None => Error::Invalid(UNEXPECTED_END.to_owned()),
-            Some(_) => self.syntax(self.at, &format!("unexpected token {}", self.raw(self.at))),
+            Some(_) => self.syntax_error(
+                self.offset,
+                &format!("unexpected token {}", self.token_at(self.offset)),
+            ),
         }
     }
 
-    fn syntax(&self, at: usize, detail: &str) -> Error {
-        let (line, column) = self.position(at);
+    fn syntax_error(&self, offset: usize, detail: &str) -> Error {
+        let (line, column) = self.position(offset);
         Error::Invalid(format!("proto: syntax error (line {line}:{column}): {detail}"))
     }
 
-    fn error(&self, at: usize, detail: &str) -> Error {
-        let (line, column) = self.position(at);
+    fn value_error(&self, offset: usize, detail: &str) -> Error {
+        let (line, column) = self.position(offset);
         Error::Invalid(format!("proto: (line {line}:{column}): {detail}"))
     }
 
-    fn position(&self, at: usize) -> (usize, usize) {
-        let before = self.text.get(..at).unwrap_or_default();
+    fn position(&self, offset: usize) -> (usize, usize) {
+        let before = self.text.get(..offset).unwrap_or_default();
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
         let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
         let column = String::from_utf8_lossy(before.get(start..).unwrap_or_default());
         (line, column.chars().count() + 1)
     }
 
-    fn tag(&mut self, number: u32, wire_type: u64) {
-        self.varint(u64::from(number) << 3 | wire_type);
+    fn write_tag(&mut self, number: u32, wire_type: u64) {
+        self.write_varint(u64::from(number) << 3 | wire_type);
     }
 
-    fn varint(&mut self, value: u64) {
+    fn write_varint(&mut self, value: u64) {
         push_varint(&mut self.out, value);
     }
 
     /// Reserves a length prefix.
-    fn open(&mut self) -> OpenLength {
-        self.prefixes.push(LengthPrefix { at: self.out.len(), len: 0 });
+    fn begin_length_prefix(&mut self) -> OpenLength {
+        self.prefixes.push(LengthPrefix { offset: self.out.len(), len: 0 });
         OpenLength { prefix: self.prefixes.len() - 1, prefix_bytes: self.prefix_bytes }
     }
 
     /// Sets a reserved length to the size of everything that was written since then.
-    fn close(&mut self, OpenLength { prefix, prefix_bytes }: OpenLength) {
+    fn end_length_prefix(&mut self, OpenLength { prefix, prefix_bytes }: OpenLength) {
         let Some(prefix) = self.prefixes.get_mut(prefix) else { return };
-        prefix.len = self.out.len() - prefix.at + (self.prefix_bytes - prefix_bytes);
+        prefix.len = self.out.len() - prefix.offset + (self.prefix_bytes - prefix_bytes);
         self.prefix_bytes += varint_len(prefix.len);
     }
 
     fn assemble(self) -> Vec<u8> {
         let mut message = Vec::with_capacity(self.out.len() + self.prefix_bytes);
         let mut from = 0;
-        for LengthPrefix { at, len } in self.prefixes {
-            message.extend_from_slice(self.out.get(from..at).unwrap_or_default());
+        for LengthPrefix { offset, len } in self.prefixes {
+            message.extend_from_slice(self.out.get(from..offset).unwrap_or_default());
             push_varint(&mut message, len as u64);
-            from = at;
+            from = offset;
         }
         message.extend_from_slice(self.out.get(from..).unwrap_or_default());
         message

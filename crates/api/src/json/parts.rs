@@ -20,7 +20,7 @@ pub struct Parts {
     progress: Progress,
     is_first_field: bool,
     /// The number of the field whose list is open.
-    list: Option<u32>,
+    open_list_field: Option<u32>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,7 +36,7 @@ impl Parts {
     #[must_use]
     pub fn new(message: &'static Message, chunks: VecDeque<Bytes>, part_bytes: usize) -> Self {
         let progress = Progress::NotStarted;
-        Self { message, chunks, part_bytes, progress, is_first_field: true, list: None }
+        Self { message, chunks, part_bytes, progress, is_first_field: true, open_list_field: None }
     }
 
     /// The bytes of the message that are not converted yet.
@@ -51,7 +51,7 @@ impl Parts {
         }
         while out.len() < self.part_bytes {
             let Some(mut chunk) = self.chunks.pop_front() else {
-                out.push_str(if self.list.is_some() { "]}" } else { "}" });
+                out.push_str(if self.open_list_field.is_some() { "]}" } else { "}" });
                 self.progress = Progress::Finished;
                 break;
             };
@@ -79,17 +79,17 @@ impl Parts {
         else {
             return Ok(len);
         };
-        if self.list == Some(field.number) {
+        if self.open_list_field == Some(field.number) {
             out.push(',');
         } else {
-            out.push_str(if self.list.take().is_some() { "]" } else { "" });
+            out.push_str(if self.open_list_field.take().is_some() { "]" } else { "" });
             if !field.is_list && !is_emitted(field, wire_field.value) {
                 return Ok(len);
             }
             write_name(field, &mut self.is_first_field, out);
             if field.is_list {
                 out.push('[');
-                self.list = Some(field.number);
+                self.open_list_field = Some(field.number);
             }
         }
         // The field is complete, so more bytes would not fix an error inside it.
@@ -126,22 +126,22 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_parts_add_up_to_the_whole_text_wherever_the_message_is_cut(
-            rows in proptest::collection::vec(any::<(Vec<u8>, i64)>(), 0..5),
+        fn incremental_json_is_independent_of_chunk_boundaries(
+            records in proptest::collection::vec(any::<(Vec<u8>, i64)>(), 0..5),
             (has_header, more, count) in any::<(bool, bool, u8)>(),
             piece_bytes in 1_usize..300,
             part_bytes in 1_usize..300,
         ) {
-            let row = |(key, version): (Vec<u8>, i64)| KeyValue { key: key.into(), version, ..KeyValue::default() };
+            let key_value = |(key, version): (Vec<u8>, i64)| KeyValue { key: key.into(), version, ..KeyValue::default() };
             let header = has_header.then(|| ResponseHeader { revision: 7, ..ResponseHeader::default() });
-            let kvs = rows.into_iter().map(row).collect();
+            let kvs = records.into_iter().map(key_value).collect();
             let bytes = RangeResponse { header, kvs, more, count: count.into() }.encode_to_vec();
             let message = crate::schema::route("/v3/kv/range").expect("a route").output;
-            let mut whole = String::new();
-            super::super::encode(message, &bytes, false, &mut whole).expect("a valid message");
+            let mut expected_json = String::new();
+            super::super::encode(message, &bytes, false, &mut expected_json).expect("a valid message");
             let chunks = bytes.chunks(piece_bytes).map(Bytes::copy_from_slice).collect();
             let parts: Result<String, _> = Parts::new(message, chunks, part_bytes).collect();
-            prop_assert_eq!(parts, Ok(whole));
+            prop_assert_eq!(parts, Ok(expected_json));
         }
     }
 }

@@ -13,14 +13,20 @@ pub struct Values {
     /// Bytes of the buffer that the scanner has seen.
     scanned: usize,
     scanner: Scanner,
-    max: usize,
+    value_bytes_max: usize,
 }
 
 impl Values {
-    /// Accepts values of at most `max` bytes.
+    /// Accepts values of at most `value_bytes_max` bytes.
     #[must_use]
     pub fn new(max: usize) -> Self {
-        Self { buffer: Vec::new(), start: 0, scanned: 0, scanner: Scanner::default(), max }
+        Self {
+            buffer: Vec::new(),
+            start: 0,
+            scanned: 0,
+            scanner: Scanner::default(),
+            value_bytes_max: max,
+        }
     }
 
     /// Adds a chunk of the text.
@@ -52,13 +58,13 @@ impl Values {
                     self.scanned += 1;
                     return Ok(Some(self.take_value()));
                 }
-                Step::Before => return Ok(Some(self.take_value())),
+                Step::AfterValue => return Ok(Some(self.take_value())),
             }
-            if self.scanned - self.start > self.max {
-                return Err(Error::TooLarge(self.max));
+            if self.scanned - self.start > self.value_bytes_max {
+                return Err(Error::TooLarge(self.value_bytes_max));
             }
         }
-        if self.scanner.is_outside() {
+        if self.scanner.is_between_values() {
             // Space before a value need not be kept.
             self.start = self.scanned;
         }
@@ -77,11 +83,11 @@ impl Values {
         if let Some(value) = self.next_value()? {
             return Ok(Some(value));
         }
-        if self.scanner.is_outside() {
+        if self.scanner.is_between_values() {
             return Ok(None);
         }
         match self.scanner.step(b' ') {
-            Ok(Step::Before) => Ok(Some(self.take_value())),
+            Ok(Step::AfterValue) => Ok(Some(self.take_value())),
             _ => Err(Error::UnexpectedEnd),
         }
     }
@@ -111,7 +117,7 @@ enum Step {
     /// The byte is the last one of the value.
     Last,
     /// The byte comes after the value.
-    Before,
+    AfterValue,
 }
 
 /// What the scanner is inside of.
@@ -154,7 +160,7 @@ struct Scanner {
 
 impl Scanner {
     /// Whether no value has begun.
-    fn is_outside(&self) -> bool {
+    fn is_between_values(&self) -> bool {
         self.state == State::BeginValue && self.stack.is_empty()
     }
 
@@ -185,17 +191,17 @@ impl Scanner {
             }
             (S::EndValue, _) => self.end_value(byte),
             (S::InString | S::Escape | S::Unicode(_), _) => self.string(byte),
-            (S::Literal(literal, read), _) => {
-                if literal.as_bytes().get(read) != Some(&byte) {
-                    let expected = literal.get(read..=read).unwrap_or_default();
+            (S::Literal(literal, matched_len), _) => {
+                if literal.as_bytes().get(matched_len) != Some(&byte) {
+                    let expected = literal.get(matched_len..=matched_len).unwrap_or_default();
                     let context = format!("in literal {literal} (expecting '{expected}')");
                     return Err(invalid(byte, &context));
                 }
-                let is_complete = read + 1 == literal.len();
+                let is_complete = matched_len + 1 == literal.len();
                 self.transition(if is_complete {
                     S::EndValue
                 } else {
-                    S::Literal(literal, read + 1)
+                    S::Literal(literal, matched_len + 1)
                 })
             }
             _ => self.number(byte),
@@ -226,7 +232,7 @@ impl Scanner {
     }
 
     fn end_value(&mut self, byte: u8) -> Result<Step, Error> {
-        let Some(top) = self.stack.last_mut() else { return Ok(Step::Before) };
+        let Some(top) = self.stack.last_mut() else { return Ok(Step::AfterValue) };
         if is_space(byte) {
             return self.transition(State::EndValue);
         }

@@ -26,8 +26,8 @@ pub(super) fn read(text: &[u8]) -> Result<(String, usize), StringError> {
             Some(b'"') => return Ok((out, at + 1)),
             Some(b'\\') => at += escape(rest, &mut out)?,
             Some(byte) => {
-                let what = format!("invalid character {:?} in string", char::from(*byte));
-                return Err(StringError::Syntax(what));
+                let message = format!("invalid character {:?} in string", char::from(*byte));
+                return Err(StringError::Syntax(message));
             }
         }
     }
@@ -51,19 +51,19 @@ fn escape(text: &[u8], out: &mut String) -> Result<usize, StringError> {
 
 fn unicode(text: &[u8], out: &mut String) -> Result<usize, StringError> {
     let first = text.get(..6).ok_or(StringError::UnexpectedEnd)?;
-    let unit = hex(first).ok_or_else(|| invalid_escape(Some(first)))?;
-    if !(0xd800..0xe000).contains(&unit) {
-        out.push(char::from_u32(unit).unwrap_or(char::REPLACEMENT_CHARACTER));
+    let code_unit = hex(first).ok_or_else(|| invalid_escape(Some(first)))?;
+    if !(0xd800..0xe000).contains(&code_unit) {
+        out.push(char::from_u32(code_unit).unwrap_or(char::REPLACEMENT_CHARACTER));
         return Ok(6);
     }
     let second = text.get(6..12).ok_or(StringError::UnexpectedEnd)?;
     let low = if second.starts_with(b"\\u") { hex(second) } else { None };
     let (high, low) = match low {
-        Some(low) if unit < 0xdc00 && (0xdc00..0xe000).contains(&low) => (unit, low),
+        Some(low) if code_unit < 0xdc00 && (0xdc00..0xe000).contains(&low) => (code_unit, low),
         _ => return Err(invalid_escape(Some(second))),
     };
-    let point = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
-    out.push(char::from_u32(point).unwrap_or(char::REPLACEMENT_CHARACTER));
+    let code_point = 0x10000 + ((high - 0xd800) << 10) + (low - 0xdc00);
+    out.push(char::from_u32(code_point).unwrap_or(char::REPLACEMENT_CHARACTER));
     Ok(12)
 }
 

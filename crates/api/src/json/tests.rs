@@ -45,12 +45,12 @@ fn read(path: &str, text: &str) -> Result<Vec<u8>, String> {
 }
 
 /// The error for a range request that is not valid.
-fn wrong(text: &str) -> String {
+fn range_error(text: &str) -> String {
     read("/v3/kv/range", text).expect_err("a text that is wrong")
 }
 
 #[test]
-fn a_text_is_cut_into_values() {
+fn input_is_split_into_values() {
     assert_eq!(
         values(&[b" {\"a\":[1, {}]} \n{}x"]),
         "{\"a\":[1, {}]} ; {} ; invalid character 'x' looking for beginning of value"
@@ -86,10 +86,10 @@ fn invalid_json_is_rejected_with_go_error_texts() {
         ("{\"key\":", "unexpected EOF"),
     ];
     for (text, expected) in table {
-        assert_eq!(wrong(text), expected, "{text}");
+        assert_eq!(range_error(text), expected, "{text}");
     }
     let deep = format!("{{\"a\":{}{}}}", "[".repeat(10_000), "]".repeat(10_000));
-    assert_eq!(wrong(&deep), "invalid character '[' exceeded max depth");
+    assert_eq!(range_error(&deep), "invalid character '[' exceeded max depth");
     let deep = format!("{{\"a\":{}{}}}", "[".repeat(9_999), "]".repeat(9_999));
     assert_eq!(read("/v3/kv/range", &deep), Ok(Vec::new()));
 }
@@ -135,7 +135,7 @@ fn invalid_messages_are_rejected_with_go_error_texts() {
         ),
     ];
     for (text, expected) in table {
-        assert_eq!(wrong(text), expected, "{text}");
+        assert_eq!(range_error(text), expected, "{text}");
     }
     let txn = |text| read("/v3/kv/txn", text).expect_err("wrong");
     assert_eq!(
@@ -151,7 +151,7 @@ fn invalid_messages_are_rejected_with_go_error_texts() {
 }
 
 #[test]
-fn texts_are_read_as_messages() {
+fn json_decodes_to_messages() {
     let range = |text: &str| {
         let bytes = read("/v3/kv/range", text).expect("a range");
         pb::RangeRequest::decode(bytes.as_slice()).expect("a message")
@@ -173,7 +173,7 @@ fn texts_are_read_as_messages() {
 }
 
 #[test]
-fn messages_are_written_as_texts() {
+fn messages_encode_to_json() {
     let write = |path: &str, bytes: &[u8], for_html| {
         let mut out = String::new();
         encode(output(path), bytes, for_html, &mut out).expect("a message");
@@ -208,7 +208,7 @@ fn messages_are_written_as_texts() {
 }
 
 #[test]
-fn all_paths_of_etcd_are_there() {
+fn all_gateway_routes_exist() {
     let paths: Vec<&str> = schema::ROUTES.iter().map(|route| route.path).collect();
     assert_eq!(paths.len(), 51);
     let mut unique = paths.clone();

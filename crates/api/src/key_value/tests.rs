@@ -2,7 +2,7 @@
 
 use super::KeyValueRef;
 use crate::mvccpb::KeyValue;
-use crate::sample;
+use crate::strategies;
 use crate::wire::{DecodeError, Encode};
 use proptest::prelude::{prop_assert_eq, proptest};
 use prost::Message;
@@ -20,7 +20,7 @@ fn to_ref(kv: &KeyValue) -> KeyValueRef<'_> {
 
 proptest! {
     #[test]
-    fn same_bytes_as_prost(kv in sample::key_value()) {
+    fn same_bytes_as_prost(kv in strategies::key_value()) {
         let bytes = to_ref(&kv).encode_to_vec();
         prop_assert_eq!(&bytes, &kv.encode_to_vec());
         prop_assert_eq!(to_ref(&kv).encoded_len(), bytes.len());
@@ -28,10 +28,10 @@ proptest! {
     }
 
     #[test]
-    fn hostile_bytes_are_read_as_prost_reads_them(bytes in sample::hostile(sample::key_value())) {
-        let ours = KeyValueRef::decode(&bytes);
+    fn malformed_bytes_decode_as_in_prost(bytes in strategies::malformed(strategies::key_value())) {
+        let actual = KeyValueRef::decode(&bytes);
         if let Ok(kv) = KeyValue::decode(bytes.as_slice()) {
-            prop_assert_eq!(ours, Ok(to_ref(&kv)));
+            prop_assert_eq!(actual, Ok(to_ref(&kv)));
         }
     }
 }

@@ -9,7 +9,7 @@ use crate::etcdserverpb::{
     AuthUserAddRequest, CompactionRequest, Compare, DeleteRangeRequest, InternalRaftRequest,
     LeaseGrantRequest, PutRequest, RangeRequest, RequestHeader, RequestOp, TxnRequest,
 };
-use crate::sample;
+use crate::strategies;
 
 fn read(key: &'static str, range_end: &'static str) -> RangeRequest {
     RangeRequest { key: key.into(), range_end: range_end.into(), ..Default::default() }
@@ -105,8 +105,8 @@ fn single_writes_are_written_as_in_etcd() {
 }
 
 #[test]
-fn deep_and_broken_requests_have_a_text() {
-    assert!(txn(&sample::nested_txns(20_000)).contains("..."));
+fn deep_and_malformed_requests_can_be_formatted() {
+    assert!(txn(&strategies::nested_txns(20_000)).contains("..."));
     for bytes in [&b"\x22\x05"[..], b"\x08", &[0xff; 20]] {
         let _ = (entry(bytes), range(bytes), txn(bytes));
     }

@@ -1,8 +1,8 @@
-//! Compares each request with prost, in both directions and with hostile bytes.
+//! Compares each request with prost, in both directions and with malformed bytes.
 
 use super::{DeleteRangeRequestRef, PutRequestRef, RangeRequestRef, decode_lease_keep_alive};
 use crate::etcdserverpb::{DeleteRangeRequest, LeaseKeepAliveRequest, PutRequest, RangeRequest};
-use crate::sample;
+use crate::strategies;
 use crate::wire::Encode;
 use bytes::Bytes;
 use proptest::prelude::{Strategy, prop_assert_eq, prop_oneof, proptest};
@@ -25,10 +25,10 @@ macro_rules! request_tests {
                 }
 
                 #[test]
-                fn hostile_bytes_are_read_as_prost_reads_them(bytes in sample::hostile($sample())) {
-                    let ours = $borrowed::decode(&bytes);
+                fn malformed_bytes_decode_as_in_prost(bytes in strategies::malformed($sample())) {
+                    let actual = $borrowed::decode(&bytes);
                     if let Ok(message) = $message::decode(bytes.as_slice()) {
-                        prop_assert_eq!(ours, Ok($borrowed::from(&message)));
+                        prop_assert_eq!(actual, Ok($borrowed::from(&message)));
                     }
                 }
             }
@@ -36,26 +36,26 @@ macro_rules! request_tests {
     };
 }
 
-request_tests!(range, RangeRequest, RangeRequestRef, sample::range_request);
-request_tests!(put, PutRequest, PutRequestRef, sample::put_request);
+request_tests!(range, RangeRequest, RangeRequestRef, strategies::range_request);
+request_tests!(put, PutRequest, PutRequestRef, strategies::put_request);
 request_tests!(
     delete_range,
     DeleteRangeRequest,
     DeleteRangeRequestRef,
-    sample::delete_range_request
+    strategies::delete_range_request
 );
 
 proptest! {
     #[test]
     fn lease_keep_alive_is_read_as_prost_reads_it(
         bytes in prop_oneof![
-            sample::hostile_bytes(),
-            sample::int64().prop_map(|id| LeaseKeepAliveRequest { id }.encode_to_vec()),
+            strategies::malformed_bytes(),
+            strategies::int64().prop_map(|id| LeaseKeepAliveRequest { id }.encode_to_vec()),
         ]
     ) {
-        let ours = decode_lease_keep_alive(&bytes);
+        let actual = decode_lease_keep_alive(&bytes);
         if let Ok(message) = LeaseKeepAliveRequest::decode(bytes.as_slice()) {
-            prop_assert_eq!(ours, Ok(message.id));
+            prop_assert_eq!(actual, Ok(message.id));
         }
     }
 }

@@ -12,8 +12,8 @@ use crate::etcdserverpb::{
 use crate::frame::encode_spliced;
 use crate::mvccpb::event::EventType;
 use crate::mvccpb::{Event, KeyValue};
-use crate::sample;
 use crate::splice::{SPLICE_MIN, Splices};
+use crate::strategies;
 use crate::wire::Encode;
 use bytes::Bytes;
 use proptest::collection::vec;
@@ -24,48 +24,57 @@ use prost::Message;
 /// Key-value pairs in both forms: as messages and encoded.
 type Kvs = (Vec<KeyValue>, Vec<Bytes>);
 
-fn same(
-    ours: &impl Encode,
-    theirs: &impl Message,
+fn assert_same_encoding(
+    actual: &impl Encode,
+    prost_message: &impl Message,
 ) -> Result<(), proptest::test_runner::TestCaseError> {
-    prop_assert_eq!(ours.encode_to_vec(), theirs.encode_to_vec());
-    prop_assert_eq!(ours.encoded_len(), theirs.encoded_len());
+    prop_assert_eq!(actual.encode_to_vec(), prost_message.encode_to_vec());
+    prop_assert_eq!(actual.encoded_len(), prost_message.encoded_len());
     Ok(())
 }
 
 #[test]
-fn long_rows_are_written_without_copying() {
-    let row = |len: usize| Bytes::from(vec![b'r'; len]);
-    let kvs = [row(10), row(SPLICE_MIN), row(SPLICE_MIN - 1), row(9000), row(0)];
+fn large_key_values_are_written_without_copying() {
+    let encoded_kv = |len: usize| Bytes::from(vec![b'r'; len]);
+    let kvs = [
+        encoded_kv(10),
+        encoded_kv(SPLICE_MIN),
+        encoded_kv(SPLICE_MIN - 1),
+        encoded_kv(9000),
+        encoded_kv(0),
+    ];
     let event = EventRef { event_type: EventType::Put, kv: &kvs[3], prev_kv: Some(&kvs[1]) };
     let range = RangeResponseRef { kvs: &kvs, more: true, count: 9, ..Default::default() };
     let events = WatchResponseRef { events: [event, event].into_iter(), ..Default::default() };
     let long = |message: &dyn Fn(&mut Vec<u8>, &mut Splices) -> Vec<u8>| {
         let mut buffer = Vec::new();
         let mut splices = Splices::default();
-        let whole = message(&mut buffer, &mut splices);
+        let expected_bytes = message(&mut buffer, &mut splices);
         let pieces: Vec<&[u8]> = splices.pieces(&buffer, 0).collect();
-        assert!(pieces.concat() == whole, "the same bytes");
-        let places = kvs.each_ref().map(|row| row.as_ptr());
+        assert!(pieces.concat() == expected_bytes, "the same bytes");
+        let addresses = kvs.each_ref().map(|encoded_kv| encoded_kv.as_ptr());
         let shared = pieces.iter().filter_map(|piece| {
-            places.iter().position(|place| !piece.is_empty() && *place == piece.as_ptr())
+            addresses.iter().position(|address| !piece.is_empty() && *address == piece.as_ptr())
         });
         shared.collect::<Vec<_>>()
     };
     let shared = long(&|buffer, splices| {
         encode_spliced(buffer, splices, &RangeStreamResponseRef { range_response: range })
             .expect("not too large");
-        let mut whole = Vec::new();
-        crate::frame::encode(&mut whole, &RangeStreamResponseRef { range_response: range })
-            .expect("not too large");
-        whole
+        let mut expected_bytes = Vec::new();
+        crate::frame::encode(
+            &mut expected_bytes,
+            &RangeStreamResponseRef { range_response: range },
+        )
+        .expect("not too large");
+        expected_bytes
     });
     assert_eq!(shared, [1, 3]);
     let shared = long(&|buffer, splices| {
         encode_spliced(buffer, splices, &events).expect("not too large");
-        let mut whole = Vec::new();
-        crate::frame::encode(&mut whole, &events).expect("not too large");
-        whole
+        let mut expected_bytes = Vec::new();
+        crate::frame::encode(&mut expected_bytes, &events).expect("not too large");
+        expected_bytes
     });
     assert_eq!(shared, [3, 1, 3, 1]);
 }
@@ -76,7 +85,7 @@ fn first(kvs: &Kvs) -> (Option<KeyValue>, Option<&Bytes>) {
 
 /// One event in both forms.
 fn event() -> impl Strategy<Value = (Event, Bytes, Option<Bytes>)> {
-    (any::<bool>(), sample::key_value(), option::of(sample::key_value())).prop_map(
+    (any::<bool>(), strategies::key_value(), option::of(strategies::key_value())).prop_map(
         |(delete, kv, prev_kv)| {
             let encoded = Bytes::from(kv.encode_to_vec());
             let prev_encoded = prev_kv.as_ref().map(|kv| Bytes::from(kv.encode_to_vec()));
@@ -89,67 +98,67 @@ fn event() -> impl Strategy<Value = (Event, Bytes, Option<Bytes>)> {
 proptest! {
     #[test]
     fn range(
-        header in sample::header(),
-        kvs in sample::key_values(),
+        header in strategies::header(),
+        kvs in strategies::key_values(),
         more in any::<bool>(),
-        count in sample::int64(),
+        count in strategies::int64(),
     ) {
-        let theirs = RangeResponse { header, kvs: kvs.0, more, count };
-        let ours = RangeResponseRef { header, kvs: &kvs.1, more, count };
-        same(&ours, &theirs)?;
-        let chunk = RangeStreamResponse { range_response: Some(theirs) };
-        same(&RangeStreamResponseRef { range_response: ours }, &chunk)?;
+        let prost_message = RangeResponse { header, kvs: kvs.0, more, count };
+        let actual = RangeResponseRef { header, kvs: &kvs.1, more, count };
+        assert_same_encoding(&actual, &prost_message)?;
+        let chunk = RangeStreamResponse { range_response: Some(prost_message) };
+        assert_same_encoding(&RangeStreamResponseRef { range_response: actual }, &chunk)?;
     }
 
     #[test]
-    fn put(header in sample::header(), kvs in sample::key_values()) {
+    fn put(header in strategies::header(), kvs in strategies::key_values()) {
         let (kv, raw) = first(&kvs);
-        let theirs = PutResponse { header, prev_kv: kv };
-        same(&PutResponseRef { header, prev_kv: raw }, &theirs)?;
+        let prost_message = PutResponse { header, prev_kv: kv };
+        assert_same_encoding(&PutResponseRef { header, prev_kv: raw }, &prost_message)?;
     }
 
     #[test]
     fn delete_range(
-        header in sample::header(),
-        kvs in sample::key_values(),
-        deleted in sample::int64(),
+        header in strategies::header(),
+        kvs in strategies::key_values(),
+        deleted in strategies::int64(),
     ) {
-        let theirs = DeleteRangeResponse { header, deleted, prev_kvs: kvs.0 };
-        same(&DeleteRangeResponseRef { header, deleted, prev_kvs: &kvs.1 }, &theirs)?;
+        let prost_message = DeleteRangeResponse { header, deleted, prev_kvs: kvs.0 };
+        assert_same_encoding(&DeleteRangeResponseRef { header, deleted, prev_kvs: &kvs.1 }, &prost_message)?;
     }
 
     #[test]
     fn txn(
-        header in sample::header(),
-        kvs in sample::key_values(),
+        header in strategies::header(),
+        kvs in strategies::key_values(),
         succeeded in any::<bool>(),
         depth in 0..4usize,
     ) {
-        let (mut theirs, mut ours) = flat_txn(header, &kvs, succeeded);
+        let (mut prost_message, mut actual) = flat_txn(header, &kvs, succeeded);
         for _ in 0..depth {
             // As in etcd, the response of a nested transaction has a header, which is empty.
-            theirs.header = Some(ResponseHeader::default());
-            ours.header = Some(ResponseHeader::default());
+            prost_message.header = Some(ResponseHeader::default());
+            actual.header = Some(ResponseHeader::default());
             let (mut outer, mut outer_ref) = flat_txn(header, &kvs, !succeeded);
-            outer.responses.push(ResponseOp { response: Some(Response::ResponseTxn(theirs)) });
-            outer_ref.responses.push(ResponseOpRef::Txn(ours));
-            theirs = outer;
-            ours = outer_ref;
+            outer.responses.push(ResponseOp { response: Some(Response::ResponseTxn(prost_message)) });
+            outer_ref.responses.push(ResponseOpRef::Txn(actual));
+            prost_message = outer;
+            actual = outer_ref;
         }
-        same(&ours, &theirs)?;
+        assert_same_encoding(&actual, &prost_message)?;
     }
 
     #[test]
     fn watch(
-        header in sample::header(),
-        ids in (sample::int64(), sample::int64()),
+        header in strategies::header(),
+        ids in (strategies::int64(), strategies::int64()),
         flags in (any::<bool>(), any::<bool>(), any::<bool>()),
         cancel_reason in any::<String>(),
         events in vec(event(), 0..4),
     ) {
         let (watch_id, compact_revision) = ids;
         let (created, canceled, fragment) = flags;
-        let ours = WatchResponseRef {
+        let actual = WatchResponseRef {
             header,
             watch_id,
             created,
@@ -163,7 +172,7 @@ proptest! {
                 prev_kv: prev_kv.as_ref(),
             }),
         };
-        let theirs = WatchResponse {
+        let prost_message = WatchResponse {
             header,
             watch_id,
             created,
@@ -173,13 +182,13 @@ proptest! {
             fragment,
             events: events.iter().map(|(event, _, _)| event.clone()).collect(),
         };
-        same(&ours, &theirs)?;
+        assert_same_encoding(&actual, &prost_message)?;
     }
 
     #[test]
-    fn lease_keep_alive(header in sample::header(), id in sample::int64(), ttl in sample::int64()) {
-        let theirs = LeaseKeepAliveResponse { header, id, ttl };
-        same(&LeaseKeepAliveResponseRef { header, id, ttl }, &theirs)?;
+    fn lease_keep_alive(header in strategies::header(), id in strategies::int64(), ttl in strategies::int64()) {
+        let prost_message = LeaseKeepAliveResponse { header, id, ttl };
+        assert_same_encoding(&LeaseKeepAliveResponseRef { header, id, ttl }, &prost_message)?;
     }
 }
 

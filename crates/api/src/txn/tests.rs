@@ -4,7 +4,7 @@ use super::{CommittedOp, CommittedTxn, TXN_DEPTH_MAX, decode_committed, decode_t
 use crate::error::{Error, Status};
 use crate::etcdserverpb::request_op::Request;
 use crate::etcdserverpb::{PutRequest, RequestOp, TxnRequest};
-use crate::sample;
+use crate::strategies;
 use crate::wire::DecodeError;
 use bytes::Bytes;
 use proptest::prelude::{prop_assert_eq, proptest};
@@ -57,24 +57,24 @@ fn depth(txn: &TxnRequest) -> usize {
 
 proptest! {
     #[test]
-    fn same_as_prost(txn in sample::txn_request()) {
+    fn same_as_prost(txn in strategies::txn_request()) {
         prop_assert_eq!(decode(&txn.encode_to_vec()), Ok(txn));
     }
 
     #[test]
-    fn hostile_bytes_are_read_as_prost_reads_them(bytes in sample::hostile(sample::txn_request())) {
-        let ours = decode(&bytes);
+    fn malformed_bytes_decode_as_in_prost(bytes in strategies::malformed(strategies::txn_request())) {
+        let actual = decode(&bytes);
         let source = Bytes::from(bytes);
         let committed = decode_committed(&source, &source);
         if let Ok(txn) = TxnRequest::decode(&*source) {
-            prop_assert_eq!(ours, Ok(txn.clone()));
+            prop_assert_eq!(actual, Ok(txn.clone()));
             let committed = committed.expect("prost reads it");
             prop_assert_eq!(to_message(&committed, 0, &source), txn);
         }
     }
 
     #[test]
-    fn a_committed_transaction_is_the_same_as_a_list(txn in sample::txn_request()) {
+    fn a_committed_transaction_is_the_same_as_a_list(txn in strategies::txn_request()) {
         let source = Bytes::from(txn.encode_to_vec());
         let committed = decode_committed(&source, &source).expect("well-formed");
         prop_assert_eq!(to_message(&committed, 0, &source), txn);
@@ -85,7 +85,7 @@ proptest! {
 #[test]
 fn a_committed_transaction_may_have_any_depth() {
     for count in [1, 2, TXN_DEPTH_MAX + 1, 5_000, 20_000] {
-        let source = sample::nested_txns(count);
+        let source = strategies::nested_txns(count);
         let txns = decode_committed(&source, &source).expect("well-formed");
         assert_eq!(txns.len(), count);
     }
@@ -98,11 +98,11 @@ fn a_committed_transaction_may_have_any_depth() {
 #[test]
 fn nesting_has_a_limit_that_fits_the_stack() {
     for count in [1, 2, 129, TXN_DEPTH_MAX] {
-        let txn = decode(&sample::nested_txns(count)).expect("within the limit");
+        let txn = decode(&strategies::nested_txns(count)).expect("within the limit");
         assert_eq!(depth(&txn), count);
     }
     for count in [TXN_DEPTH_MAX + 1, 1_000, 20_000] {
-        let error = decode(&sample::nested_txns(count)).expect_err("beyond the limit");
+        let error = decode(&strategies::nested_txns(count)).expect_err("beyond the limit");
         assert_eq!(error, DecodeError::TooDeep);
         assert_eq!(Status::from(error), Error::TooManyOps.into());
     }

@@ -35,14 +35,14 @@ struct Lookup {
     settings: Settings,
     sockets: Sockets,
     /// Held during an exchange, if the settings allow only one at a time.
-    sequence: tokio::sync::Mutex<()>,
+    query_lock: tokio::sync::Mutex<()>,
     last_failure: Mutex<Option<(SocketAddr, Reason)>>,
 }
 
 impl Servers {
     pub(super) fn new(name: Name, settings: Settings) -> Self {
-        let (sockets, sequence, last_failure) = Default::default();
-        Self(Arc::new(Lookup { name, settings, sockets, sequence, last_failure }))
+        let (sockets, query_lock, last_failure) = Default::default();
+        Self(Arc::new(Lookup { name, settings, sockets, query_lock, last_failure }))
     }
 
     /// The last server that had no records for the name, and why.
@@ -92,8 +92,8 @@ impl DnsHandle for Server {
 
 impl Server {
     async fn query(self, request: DnsRequest) -> Result<DnsResponse, NetError> {
-        let Lookup { name, settings, sequence, last_failure, .. } = &*self.lookup;
-        let _guard = if settings.is_sequential { Some(sequence.lock().await) } else { None };
+        let Lookup { name, settings, query_lock, last_failure, .. } = &*self.lookup;
+        let _guard = if settings.is_sequential { Some(query_lock.lock().await) } else { None };
         let question = request.queries.first().cloned().unwrap_or_default();
         let response =
             self.exchange(request).await.and_then(|response| check_response(response, &question));
@@ -133,8 +133,9 @@ impl Server {
     async fn over_tcp(&self, request: DnsRequest) -> Result<DnsResponse, NetError> {
         // The task that drives the connection ends when `sockets` is dropped.
         let sockets = Sockets::default();
-        let limit = self.lookup.settings.timeout;
-        let client = TcpClientStream::exchange(self.address, None, limit, None, sockets.clone());
+        let time_limit = self.lookup.settings.timeout;
+        let client =
+            TcpClientStream::exchange(self.address, None, time_limit, None, sockets.clone());
         client.await?.send(request).first_answer().await
     }
 
@@ -155,11 +156,13 @@ impl Server {
 /// server.
 fn check_response(mut response: Message, question: &Query) -> Result<Message, Reason> {
     let is_empty = response.answers.is_empty() && response.additionals.is_empty();
-    let is_capable =
+    let is_authoritative_or_recursive =
         response.authoritative || response.recursion_available || response.edns.is_some();
     match response.response_code {
         _ if response.queries != std::slice::from_ref(question) => return Err(Reason::Misbehaving),
-        ResponseCode::NoError if is_empty && !is_capable => return Err(Reason::LameReferral),
+        ResponseCode::NoError if is_empty && !is_authoritative_or_recursive => {
+            return Err(Reason::LameReferral);
+        }
         ResponseCode::NoError => {}
         ResponseCode::NXDomain => response.answers.clear(),
         _ => return Err(Reason::Misbehaving),

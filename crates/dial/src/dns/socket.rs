@@ -21,7 +21,7 @@ pub(super) struct Sockets(TokioRuntimeProvider);
 impl RuntimeProvider for Sockets {
     type Handle = TokioHandle;
     type Timer = TokioTime;
-    type Udp = Connected;
+    type Udp = ConnectedUdpSocket;
     type Tcp = <TokioRuntimeProvider as RuntimeProvider>::Tcp;
 
     fn create_handle(&self) -> TokioHandle {
@@ -32,25 +32,25 @@ impl RuntimeProvider for Sockets {
         &self,
         server: SocketAddr,
         local: Option<SocketAddr>,
-        limit: Option<Duration>,
+        time_limit: Option<Duration>,
     ) -> BoxFuture<'static, io::Result<Self::Tcp>> {
-        self.0.connect_tcp(server, local, limit)
+        self.0.connect_tcp(server, local, time_limit)
     }
 
     fn bind_udp(
         &self,
         local: SocketAddr,
         server: SocketAddr,
-    ) -> BoxFuture<'static, io::Result<Connected>> {
+    ) -> BoxFuture<'static, io::Result<ConnectedUdpSocket>> {
         Box::pin(async move {
             let socket = UdpSocket::bind(local).await?;
             socket.connect(server).await?;
-            Ok(Connected { socket, server })
+            Ok(ConnectedUdpSocket { socket, server })
         })
     }
 }
 
-pub(super) struct Connected {
+pub(super) struct ConnectedUdpSocket {
     socket: UdpSocket,
     /// The address that was queried. It counts as the sender of each response, since the socket
     /// takes no others. Replies to `0.0.0.0` come from a loopback address, and hickory would ignore
@@ -59,7 +59,7 @@ pub(super) struct Connected {
 }
 
 #[async_trait::async_trait]
-impl DnsUdpSocket for Connected {
+impl DnsUdpSocket for ConnectedUdpSocket {
     type Time = TokioTime;
 
     fn poll_recv_from(

@@ -15,11 +15,11 @@ use crate::{srv, wait};
 
 /// How a name server treats a query.
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Manner {
+enum ServerBehavior {
     Healthy,
     /// Nothing listens at its port.
     Absent,
-    Silent,
+    Unresponsive,
     /// Answers with this code and no records.
     Fails(ResponseCode),
     FailsForIpv6,
@@ -40,7 +40,7 @@ enum Manner {
     Adds(usize, u8, &'static [u8]),
 }
 
-use Manner::*;
+use ServerBehavior::*;
 
 fn name(text: &str) -> Name {
     mock::name(text).expect("a name")
@@ -66,15 +66,15 @@ fn zone() -> Vec<(Name, RData)> {
     zone
 }
 
-fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
+fn reply(behavior: ServerBehavior, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
     let mut response = mock::response(query, &zone());
     let mut fail = |code| {
         response.answers.clear();
         response.metadata.response_code = code;
     };
     let mut messages = Vec::new();
-    match manner {
-        Silent => return messages,
+    match behavior {
+        Unresponsive => return messages,
         IgnoresUdp if is_udp => return messages,
         TruncatesWithoutTcp if !is_udp => return messages,
         Fails(code) => fail(code),
@@ -105,11 +105,11 @@ fn reply(manner: Manner, query: &Message, is_udp: bool) -> Vec<Vec<u8>> {
         }
         _ => {}
     }
-    if matches!(manner, Adds(..)) {
+    if matches!(behavior, Adds(..)) {
         response.edns = None;
     }
     let mut bytes = mock::encode(query, &response, is_udp);
-    if let (Adds(section, count, records), true) = (manner, is_udp) {
+    if let (Adds(section, count, records), true) = (behavior, is_udp) {
         bytes[5 + 2 * section] += count;
         bytes.extend(records);
     }
@@ -126,11 +126,11 @@ struct Machine {
 
 impl Machine {
     /// Has servers at 127.0.0.1, 127.0.0.2 and so on, and these further lines in `resolv.conf`.
-    fn new(manners: &[Manner], lines: &str) -> Self {
+    fn new(behaviors: &[ServerBehavior], lines: &str) -> Self {
         let ip = |index| IpAddr::from([127, 0, 0, index as u8 + 1]);
         let ports = loop {
             let mut port = 0;
-            let ports = (0..manners.len()).map(|index| {
+            let ports = (0..behaviors.len()).map(|index| {
                 Ports::bind((ip(index), port).into()).inspect(|addr| port = addr.address.port())
             });
             match ports.collect::<io::Result<Vec<_>>>() {
@@ -140,16 +140,16 @@ impl Machine {
         };
         let etc = TempDir::new().expect("a directory");
         let resolver = Resolver {
-            etc: Some(etc.path().to_owned()),
+            etc_dir: Some(etc.path().to_owned()),
             dns_port: ports[0].address.port(),
-            library: Library::Basic,
+            libc: Libc::Basic,
             getaddrinfo: |_| Ok(vec![([127, 0, 9, 9], 0).into()]),
         };
         let machine = Self { etc, resolver, queries: Arc::default() };
         let mut conf = String::new();
-        for (index, (ports, &manner)) in ports.into_iter().zip(manners).enumerate() {
+        for (index, (ports, &behavior)) in ports.into_iter().zip(behaviors).enumerate() {
             // No server is bound to an address in 127.0.8.0/24.
-            let address = if manner == Absent { [127, 0, 8, 1].into() } else { ip(index) };
+            let address = if behavior == Absent { [127, 0, 8, 1].into() } else { ip(index) };
             conf += &format!("nameserver {address}\n");
             let queries = Arc::clone(&machine.queries);
             ports.serve(move |query, is_udp| {
@@ -157,7 +157,7 @@ impl Machine {
                 if question.query_type == RecordType::A {
                     queries.lock().push(format!("{index} {}", question.name));
                 }
-                reply(manner, query, is_udp)
+                reply(behavior, query, is_udp)
             });
         }
         machine.write("resolv.conf", &format!("{conf}search .\noptions timeout:30\n{lines}\n"));
@@ -169,8 +169,8 @@ impl Machine {
     }
 
     /// The addresses of a host, or the error without the port of the server.
-    fn find_within(&self, host: &str, limit: Duration) -> String {
-        match wait(self.resolver.clone().addresses(host, limit)) {
+    fn find_within(&self, host: &str, time_limit: Duration) -> String {
+        match wait(self.resolver.clone().addresses(host, time_limit)) {
             Ok(found) => {
                 found.iter().map(|addr| addr.ip().to_string()).collect::<Vec<_>>().join(" ")
             }
@@ -188,7 +188,7 @@ impl Machine {
 
     /// Checks that an address, a name and an SRV record are found.
     #[track_caller]
-    fn finds_each_type(&self, case: &[Manner]) {
+    fn finds_each_type(&self, case: &[ServerBehavior]) {
         assert_eq!(self.find("a.test"), "127.0.1.1", "{case:?}");
         assert_eq!(self.names(1), Ok(vec!["a.test".to_owned()]), "{case:?}");
         let records = wait(srv::records(&self.resolver.settings(), "a.test", Duration::MAX));
@@ -201,7 +201,7 @@ impl Machine {
 }
 
 #[test]
-fn a_server_that_does_not_help_is_followed_by_the_next() {
+fn a_failing_server_falls_back_to_the_next() {
     let codes = [ResponseCode::ServFail, ResponseCode::Refused, ResponseCode::NotImp];
     for bad in codes.map(Fails).into_iter().chain([Absent, Lame, TruncatesWithoutTcp]) {
         let case = [bad, bad, Healthy];
@@ -211,7 +211,7 @@ fn a_server_that_does_not_help_is_followed_by_the_next() {
 
 #[test]
 fn an_unresponsive_server_does_not_use_up_the_time_of_the_next() {
-    let machine = Machine::new(&[Silent, Healthy], "options timeout:1 attempts:5");
+    let machine = Machine::new(&[Unresponsive, Healthy], "options timeout:1 attempts:5");
     assert_eq!(machine.find("a.test"), "127.0.1.1");
 }
 
@@ -221,27 +221,27 @@ fn faults_in_records_that_are_not_needed_do_not_matter() {
     const TWO_OPTS: &[u8] = b"\0\0\x29\x04\xd0\0\0\0\0\0\0\0\0\x29\x04\xd0\0\0\0\0\0\0";
     const EMPTY_TXT: &[u8] = b"\0\0\x10\0\x01\0\0\0\0\0\0";
     const SHORT_SOA: &[u8] = b"\0\0\x06\0\x01\0\0\0\0\0\x01\0";
-    for manner in [
+    for behavior in [
         Adds(1, 1, OPT),
         Adds(1, 1, EMPTY_TXT),
         Adds(2, 1, SHORT_SOA),
         Adds(3, 1, b""),
         Adds(3, 2, TWO_OPTS),
     ] {
-        Machine::new(&[manner], "").finds_each_type(&[manner]);
+        Machine::new(&[behavior], "").finds_each_type(&[behavior]);
     }
 }
 
 #[test]
 fn nonconforming_servers_are_understood() {
-    for manner in [Healthy, FailsForIpv6, Truncates, RejectsEdns, Noisy, Aliases] {
-        Machine::new(&[manner], "").finds_each_type(&[manner]);
+    for behavior in [Healthy, FailsForIpv6, Truncates, RejectsEdns, Noisy, Aliases] {
+        Machine::new(&[behavior], "").finds_each_type(&[behavior]);
     }
     Machine::new(&[IgnoresUdp], "options use-vc single-request").finds_each_type(&[IgnoresUdp]);
 }
 
 #[test]
-fn the_first_server_that_knows_decides() {
+fn the_first_definitive_response_wins() {
     let machine = Machine::new(&[Healthy, Fails(ResponseCode::NXDomain)], "");
     assert_eq!(machine.find("a.test"), "127.0.1.1");
     assert_eq!(machine.find("six.test"), "::1");
@@ -263,12 +263,12 @@ fn rotation_reaches_each_server() {
 
 #[test]
 fn errors_name_the_last_server_and_the_reason() {
-    for (manner, expected) in [
+    for (behavior, expected) in [
         (Fails(ResponseCode::ServFail), "127.0.0.2: server misbehaving"),
         (Lame, "127.0.0.2: lame referral"),
         (Absent, "127.0.8.1: connection refused"),
     ] {
-        let machine = Machine::new(&[Lame, manner], "search corp.test");
+        let machine = Machine::new(&[Lame, behavior], "search corp.test");
         assert_eq!(machine.find("a.test"), format!("lookup a.test on {expected}"));
     }
     let machine = Machine::new(&[Lame, Lame], "options attempts:2");
@@ -280,8 +280,8 @@ fn errors_name_the_last_server_and_the_reason() {
 fn search_domains_are_tried_in_the_order_of_ndots() {
     let machine = Machine::new(&[Healthy], "search wild.test corp.test");
     assert_eq!(machine.find("one.etcd"), "127.0.1.2");
-    let asked = ["0 one.etcd.", "0 one.etcd.wild.test.", "0 one.etcd.corp.test."];
-    assert_eq!(machine.take_queries(), asked);
+    let expected_queries = ["0 one.etcd.", "0 one.etcd.wild.test.", "0 one.etcd.corp.test."];
+    assert_eq!(machine.take_queries(), expected_queries);
     assert_eq!(machine.find("a.test"), "127.0.1.1");
     assert_eq!(machine.find("one.etcd."), "lookup one.etcd. on 127.0.0.1: no such host");
 
@@ -301,7 +301,7 @@ fn an_address_may_have_more_names_than_fit_into_a_datagram() {
 
 #[test]
 fn changes_of_the_files_have_effect_at_once() {
-    let machine = Machine::new(&[Healthy, Silent], "");
+    let machine = Machine::new(&[Healthy, Unresponsive], "");
     machine.write("resolv.conf", "nameserver 127.0.0.2\noptions timeout:30 attempts:5");
     let mut stuck = Box::pin(machine.resolver.clone().addresses("a.test", Duration::MAX));
     assert!((&mut stuck).now_or_never().is_none());
@@ -324,7 +324,7 @@ fn the_library_finds_what_only_it_knows() {
     assert_eq!(machine.find("127.1"), "127.0.9.9");
     assert_eq!(machine.find("x.invalid"), "127.0.9.9");
     assert_eq!(machine.find("x.test"), "lookup x.test on 127.0.0.1: no such host");
-    machine.resolver.library = Library::Modular;
+    machine.resolver.libc = Libc::Nsswitch;
     assert_eq!(machine.find("x.test"), "127.0.9.9");
     assert_eq!(machine.find("a.test"), "127.0.1.1");
     machine.write("nsswitch.conf", "hosts: files sss dns");
@@ -336,7 +336,7 @@ fn the_library_finds_what_only_it_knows() {
 
 #[test]
 fn localhost_needs_no_file_and_no_server() {
-    let mut machine = Machine::new(&[Silent], "");
+    let mut machine = Machine::new(&[Unresponsive], "");
     assert_eq!(machine.find("x.localhost"), "127.0.9.9");
     machine.resolver.getaddrinfo = |_| Err(io::ErrorKind::Other.into());
     for host in ["localhost", "LocalHost.", "x.localhost"] {
@@ -348,19 +348,19 @@ fn localhost_needs_no_file_and_no_server() {
 }
 
 #[test]
-fn a_caller_leaves_at_its_time_limit() {
-    let limit = Duration::from_millis(10);
-    let mut machine = Machine::new(&[Silent], "options attempts:5");
-    assert_eq!(machine.find_within("a.test", limit), "lookup a.test: i/o timeout");
-    let error = wait(machine.resolver.clone().names([127, 0, 1, 1].into(), limit));
+fn a_caller_gives_up_at_its_timeout() {
+    let time_limit = Duration::from_millis(10);
+    let mut machine = Machine::new(&[Unresponsive], "options attempts:5");
+    assert_eq!(machine.find_within("a.test", time_limit), "lookup a.test: i/o timeout");
+    let error = wait(machine.resolver.clone().names([127, 0, 1, 1].into(), time_limit));
     assert_eq!(error, Err(Error::lookup("127.0.1.1", Reason::Timeout)));
 
-    machine.resolver.library = Library::Opaque;
+    machine.resolver.libc = Libc::Opaque;
     machine.resolver.getaddrinfo = |_| loop {
         std::thread::park();
     };
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let error = runtime.block_on(machine.resolver.clone().addresses("a.test", limit));
+    let error = runtime.block_on(machine.resolver.clone().addresses("a.test", time_limit));
     assert_eq!(error, Err(Error::lookup("a.test", Reason::Timeout)));
     // This would never end if the call of the library belonged to the caller's runtime.
     drop(runtime);

@@ -2,7 +2,7 @@ use super::*;
 
 /// Evaluates the terms several times; returns what was performed each time (`-` for nothing) and
 /// the final count.
-fn story(text: &str, times: usize) -> String {
+fn evaluate_repeatedly(text: &str, times: usize) -> String {
     let Some(terms) = Terms::parse(text) else { return "bad".to_owned() };
     let mut done = Vec::new();
     for _ in 0..times {
@@ -36,7 +36,7 @@ fn terms_in_order() {
         ("1*off->break", 2, "Off({}) Break({}) count 2"),
     ];
     for (text, times, expected) in cases {
-        assert_eq!(story(text, times), expected, "{text}");
+        assert_eq!(evaluate_repeatedly(text, times), expected, "{text}");
     }
 }
 
@@ -63,12 +63,12 @@ fn invalid_terms_are_rejected() {
         "..%panic",
     ];
     for text in bad {
-        assert_eq!(story(text, 1), "bad", "{text}");
+        assert_eq!(evaluate_repeatedly(text, 1), "bad", "{text}");
     }
 }
 
 #[test]
-fn a_chance_is_taken_as_often_as_it_says() {
+fn a_term_fires_with_its_probability() {
     let terms = Terms::parse("25.0%return(1)").expect("terms");
     let hits = (0..4_000).filter(|_| terms.evaluate(|_, value| Some(value.clone())).is_some());
     // The bounds are ten standard deviations from the expected 1,000.

@@ -59,9 +59,9 @@ fn a_changed_token_is_rejected() {
         let token = token_of(*method);
         let claims = token.find('.').expect("a dot") + 1;
         let signature = token.rfind('.').expect("a dot") + 1;
-        for place in [claims + 4, signature - 6, signature, signature + 9] {
+        for offset in [claims + 4, signature - 6, signature, signature + 9] {
             let mut changed = token.as_bytes().to_vec();
-            changed[place] = if changed[place] == b'A' { b'B' } else { b'A' };
+            changed[offset] = if changed[offset] == b'A' { b'B' } else { b'A' };
             assert_eq!(verifier.verify(&changed, now()), Err(TokenError::Signature), "{method}");
         }
         for cut in [&token[..signature], &token[..token.len() - 8]] {
@@ -84,8 +84,8 @@ fn public_keys_come_in_each_form_that_go_reads() {
     let certificate = include_bytes!("../golang/ES256.crt");
     let jwt = Jwt::new(Method::Es256, None, Some(certificate)).expect("an ECDSA key");
     jwt.verify(token_of(Method::Es256).as_bytes(), now()).expect("the same key");
-    let refused = Jwt::new(Method::Es384, None, Some(certificate)).expect_err("another curve");
-    assert_eq!(refused, KeyError::Public(Method::Es384));
+    let rejection = Jwt::new(Method::Es384, None, Some(certificate)).expect_err("another curve");
+    assert_eq!(rejection, KeyError::Public(Method::Es384));
 }
 
 #[test]

@@ -76,26 +76,26 @@ fn signed_tokens_round_trip() {
             assert_eq!(verifier.verify(token.as_bytes(), now()), Ok(expected));
         }
         let (_, other) = pair(method);
-        let refused = Jwt::new(method, Some(&forms[0]), Some(&other)).expect_err("refused");
-        assert_eq!(refused, KeyError::Mismatch);
+        let rejection = Jwt::new(method, Some(&forms[0]), Some(&other)).expect_err("refused");
+        assert_eq!(rejection, KeyError::Mismatch);
     }
 }
 
 #[test]
 fn keys_that_cannot_be_used_are_rejected() {
     let (rsa, rsa_public) = pair(Method::Rs256);
-    let refused = |method, private: Option<&[u8]>, public: Option<&[u8]>| {
+    let rejection = |method, private: Option<&[u8]>, public: Option<&[u8]>| {
         Jwt::new(method, private, public).expect_err("refused")
     };
-    assert_eq!(refused(Method::Hs256, None, Some(SECRET)), KeyError::Missing);
-    assert_eq!(refused(Method::Rs256, None, None), KeyError::Missing);
-    assert_eq!(refused(Method::Rs256, Some(b""), None), KeyError::Missing);
-    assert_eq!(refused(Method::Rs256, Some(SECRET), None), KeyError::PrivatePem);
-    assert_eq!(refused(Method::Rs256, Some(&rsa[0]), Some(SECRET)), KeyError::PublicPem);
-    assert_eq!(refused(Method::Es256, Some(&rsa[0]), None), KeyError::Private(Method::Es256));
-    assert_eq!(refused(Method::EdDsa, None, Some(&rsa_public)), KeyError::Public(Method::EdDsa));
+    assert_eq!(rejection(Method::Hs256, None, Some(SECRET)), KeyError::Missing);
+    assert_eq!(rejection(Method::Rs256, None, None), KeyError::Missing);
+    assert_eq!(rejection(Method::Rs256, Some(b""), None), KeyError::Missing);
+    assert_eq!(rejection(Method::Rs256, Some(SECRET), None), KeyError::PrivatePem);
+    assert_eq!(rejection(Method::Rs256, Some(&rsa[0]), Some(SECRET)), KeyError::PublicPem);
+    assert_eq!(rejection(Method::Es256, Some(&rsa[0]), None), KeyError::Private(Method::Es256));
+    assert_eq!(rejection(Method::EdDsa, None, Some(&rsa_public)), KeyError::Public(Method::EdDsa));
     let cut = pem("PRIVATE KEY", &[0x30, 0x82, 1, 2]);
-    let error = refused(Method::Rs256, Some(&cut), None);
+    let error = rejection(Method::Rs256, Some(&cut), None);
     assert!(error.to_string().contains("RS256 needs an RSA key"), "{error}");
 }
 
@@ -215,7 +215,7 @@ fn malformed_tokens_are_rejected() {
 }
 
 #[test]
-fn keys_are_not_shown() {
+fn debug_output_omits_keys() {
     let jwt = Jwt::new(Method::Hs256, Some(SECRET), None).expect("good");
     assert_eq!(format!("{jwt:?}"), "Jwt { method: Hs256, .. }");
 }

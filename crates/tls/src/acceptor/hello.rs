@@ -21,13 +21,13 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
 
-use super::{HANDSHAKE, Socket};
+use super::{HANDSHAKE_RECORD_TYPE, Socket};
 
 /// The type of a `ClientHello` among the handshake messages.
 const CLIENT_HELLO: u8 = 1;
 /// The type of the extension with the server name, and a type from the range for private use.
-const SERVER_NAME: [u8; 2] = [0, 0];
-const IGNORED: [u8; 2] = [0xff, 0x5e];
+const SNI_EXTENSION: [u8; 2] = [0, 0];
+const IGNORED_EXTENSION: [u8; 2] = [0xff, 0x5e];
 /// The limits of rustls for a `ClientHello` and for the contents of a record.
 const HELLO_BYTES_MAX: usize = 1 << 16;
 const RECORD_BYTES_MAX: usize = 1 << 14;
@@ -73,7 +73,7 @@ pub(super) async fn accept_invalid_sni<S: Socket>(
         let mut hello = Vec::new();
         while !is_complete(&hello) {
             let (header, body) = read_record(&mut (&mut received).chain(&mut socket)).await?;
-            if header[0] != HANDSHAKE {
+            if header[0] != HANDSHAKE_RECORD_TYPE {
                 feed(&mut connection, &[&header[..], &body].concat(), &mut socket).await?;
             } else if body.is_empty() || hello.len() + body.len() > HELLO_BYTES_MAX {
                 return Err(io::Error::other("tls: invalid length of the client's hello"));
@@ -82,10 +82,10 @@ pub(super) async fn accept_invalid_sni<S: Socket>(
             }
         }
         *server_name = name(&hello).unwrap_or_default();
-        swap_name(&mut hello);
+        swap_sni_extension_type(&mut hello);
         for part in hello.chunks(RECORD_BYTES_MAX) {
             let length = u16::try_from(part.len()).unwrap_or(u16::MAX).to_be_bytes();
-            let record = [&[HANDSHAKE, 3, 3][..], &length, part].concat();
+            let record = [&[HANDSHAKE_RECORD_TYPE, 3, 3][..], &length, part].concat();
             feed(&mut connection, &record, &mut socket).await?;
         }
         if connection.handshake_kind() != Some(HandshakeKind::FullWithHelloRetryRequest) {
@@ -99,7 +99,7 @@ pub(super) async fn accept_invalid_sni<S: Socket>(
 async fn read_record(source: &mut (impl AsyncRead + Unpin)) -> io::Result<([u8; 5], Vec<u8>)> {
     let mut header = [0; 5];
     source.read_exact(&mut header).await?;
-    let mut body = vec![0; number(&header[3..])];
+    let mut body = vec![0; from_big_endian(&header[3..])];
     source.read_exact(&mut body).await?;
     Ok((header, body))
 }
@@ -126,13 +126,13 @@ async fn feed(
     Ok(())
 }
 
-/// Swaps the types [`SERVER_NAME`] and [`IGNORED`] among the extensions, if `messages` begin with a
-/// `ClientHello`. A second call restores the bytes, whatever they are.
-pub(super) fn swap_name(messages: &mut [u8]) {
+/// Swaps the types [`SNI_EXTENSION`] and [`IGNORED_EXTENSION`] among the extensions, if `messages`
+/// begin with a `ClientHello`. A second call restores the bytes, whatever they are.
+pub(super) fn swap_sni_extension_type(messages: &mut [u8]) {
     for extension in extensions(messages).unwrap_or_default() {
         match messages.get_mut(extension).and_then(<[u8]>::first_chunk_mut) {
-            Some(kind @ &mut SERVER_NAME) => *kind = IGNORED,
-            Some(kind @ &mut IGNORED) => *kind = SERVER_NAME,
+            Some(kind @ &mut SNI_EXTENSION) => *kind = IGNORED_EXTENSION,
+            Some(kind @ &mut IGNORED_EXTENSION) => *kind = SNI_EXTENSION,
             _ => {}
         }
     }
@@ -141,7 +141,7 @@ pub(super) fn swap_name(messages: &mut [u8]) {
 fn name(hello: &[u8]) -> Option<String> {
     let mut all = extensions(hello)?.into_iter().filter_map(|extension| hello.get(extension));
     // The name follows the type, two lengths, the kind of name, and its own length.
-    let name = all.find(|extension| extension.starts_with(&SERVER_NAME))?.get(9..)?;
+    let name = all.find(|extension| extension.starts_with(&SNI_EXTENSION))?.get(9..)?;
     Some(String::from_utf8_lossy(name.get(..NAME_BYTES_MAX).unwrap_or(name)).into_owned())
 }
 
@@ -149,30 +149,32 @@ fn name(hello: &[u8]) -> Option<String> {
 /// another message or malformed.
 fn extensions(messages: &[u8]) -> Option<Vec<Range<usize>>> {
     // Returns the end of a field that begins with a length of `width` bytes.
-    let skip = |at: usize, width: usize| Some(at + width + number(messages.get(at..at + width)?));
+    let end_of_field = |offset: usize, width: usize| {
+        Some(offset + width + from_big_endian(messages.get(offset..offset + width)?))
+    };
     if messages.first() != Some(&CLIENT_HELLO) {
         return None;
     }
     // The header, the version and the random number take 38 bytes. Session ID, suites and
     // compression follow.
-    let list = skip(skip(skip(38, 1)?, 2)?, 1)?;
-    let mut at = list + 2;
-    let end = skip(list, 2)?;
+    let extensions_start = end_of_field(end_of_field(end_of_field(38, 1)?, 2)?, 1)?;
+    let mut offset = extensions_start + 2;
+    let end = end_of_field(extensions_start, 2)?;
     let mut ranges = Vec::new();
-    while at < end {
-        let next = skip(at + 2, 2)?;
-        ranges.push(at..next);
-        at = next;
+    while offset < end {
+        let next = end_of_field(offset + 2, 2)?;
+        ranges.push(offset..next);
+        offset = next;
     }
     Some(ranges)
 }
 
 fn is_complete(message: &[u8]) -> bool {
-    message.get(1..4).is_some_and(|length| message.len() >= 4 + number(length))
+    message.get(1..4).is_some_and(|length| message.len() >= 4 + from_big_endian(length))
 }
 
-fn number(big_endian: &[u8]) -> usize {
-    big_endian.iter().fold(0, |number, byte| number << 8 | usize::from(*byte))
+fn from_big_endian(big_endian: &[u8]) -> usize {
+    big_endian.iter().fold(0, |from_big_endian, byte| from_big_endian << 8 | usize::from(*byte))
 }
 
 /// Keeps a copy of what is read. rustls stops reading at its limit for a `ClientHello`, which also

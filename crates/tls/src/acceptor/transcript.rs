@@ -17,7 +17,7 @@ use rustls::{
     Tls12CipherSuite, Tls13CipherSuite,
 };
 
-use super::hello::swap_name;
+use super::hello::swap_sni_extension_type;
 use crate::suites;
 
 /// All suites, with hashes that restore a `ClientHello`. rustls needs them to be static.
@@ -34,12 +34,12 @@ pub(super) fn provider(inner: CryptoProvider) -> CryptoProvider {
 
 /// The same verifier, which restores the `ClientHello` before it checks a signature of TLS 1.2.
 pub(super) fn verifier(inner: Arc<dyn ClientCertVerifier>) -> Arc<dyn ClientCertVerifier> {
-    Arc::new(Restoring(inner))
+    Arc::new(HelloRestoring(inner))
 }
 
 fn restoring_suite(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
     let common = |inner: &CipherSuiteCommon| CipherSuiteCommon {
-        hash_provider: Box::leak(Box::new(Restoring(inner.hash_provider))),
+        hash_provider: Box::leak(Box::new(HelloRestoring(inner.hash_provider))),
         ..*inner
     };
     match *suite {
@@ -56,17 +56,17 @@ fn restoring_suite(suite: &SupportedCipherSuite) -> SupportedCipherSuite {
 
 fn restored(messages: &[u8]) -> Vec<u8> {
     let mut messages = messages.to_vec();
-    swap_name(&mut messages);
+    swap_sni_extension_type(&mut messages);
     messages
 }
 
 /// Wraps a hash, its running state or a verifier.
 #[derive(Debug)]
-struct Restoring<T>(T);
+struct HelloRestoring<T>(T);
 
-impl Hash for Restoring<&'static dyn Hash> {
+impl Hash for HelloRestoring<&'static dyn Hash> {
     fn start(&self) -> Box<dyn Context> {
-        Box::new(Restoring(self.0.start()))
+        Box::new(HelloRestoring(self.0.start()))
     }
 
     fn hash(&self, data: &[u8]) -> Output {
@@ -82,7 +82,7 @@ impl Hash for Restoring<&'static dyn Hash> {
     }
 }
 
-impl Context for Restoring<Box<dyn Context>> {
+impl Context for HelloRestoring<Box<dyn Context>> {
     fn fork_finish(&self) -> Output {
         self.0.fork_finish()
     }
@@ -100,7 +100,7 @@ impl Context for Restoring<Box<dyn Context>> {
     }
 }
 
-impl ClientCertVerifier for Restoring<Arc<dyn ClientCertVerifier>> {
+impl ClientCertVerifier for HelloRestoring<Arc<dyn ClientCertVerifier>> {
     fn offer_client_auth(&self) -> bool {
         self.0.offer_client_auth()
     }
@@ -160,10 +160,11 @@ mod tests {
             let restoring = provider(inner.clone());
             for suite in inner.cipher_suites.iter().chain(&restoring.cipher_suites) {
                 let (common, is_limited) = match suite {
-                    SupportedCipherSuite::Tls12(it) => (&it.common, false),
-                    SupportedCipherSuite::Tls13(it) => (
-                        &it.common,
-                        it.common.suite != rustls::CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
+                    SupportedCipherSuite::Tls12(versioned) => (&versioned.common, false),
+                    SupportedCipherSuite::Tls13(versioned) => (
+                        &versioned.common,
+                        versioned.common.suite
+                            != rustls::CipherSuite::TLS13_CHACHA20_POLY1305_SHA256,
                     ),
                 };
                 assert_eq!(common.confidentiality_limit < u64::MAX, is_limited, "{suite:?}");

@@ -8,7 +8,7 @@ use testkit::authority::{Authority, HERE, params};
 use tls::{Acceptor, Connector, Options};
 use tokio::net::TcpListener;
 
-use crate::pairs::{Folder, meet, options, run, side};
+use crate::pairs::{TestDir, handshake, issue_options, options, run};
 
 fn has_openssl() -> bool {
     let is_installed = Command::new("openssl").arg("version").output().is_ok();
@@ -18,29 +18,26 @@ fn has_openssl() -> bool {
     is_installed
 }
 
-fn command(folder: &Folder, arguments: &str) -> Command {
+fn command(dir: &TestDir, arguments: &str) -> Command {
     let mut command = Command::new("openssl");
-    command.current_dir(folder.path("")).args(arguments.split(' ')).stdin(Stdio::null());
+    command.current_dir(dir.path("")).args(arguments.split(' ')).stdin(Stdio::null());
     command
 }
 
-fn openssl(folder: &Folder, arguments: &str) -> Vec<u8> {
-    let output = command(folder, arguments).output().expect("openssl is installed");
+fn openssl(dir: &TestDir, arguments: &str) -> Vec<u8> {
+    let output = command(dir, arguments).output().expect("openssl is installed");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
 
 /// Makes `own.key`, and `own.crt` without extensions, which `ca.crt` has signed.
-fn issue(folder: &Folder, key: &str, digest: &str) -> Options {
+fn issue(dir: &TestDir, key: &str, digest: &str) -> Options {
     let ca = "-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout ca.key -out ca.crt";
-    openssl(folder, &format!("req -x509 -subj /CN=CA {ca}"));
-    openssl(
-        folder,
-        &format!("req -subj /CN=own -newkey {key} -nodes -keyout own.key -out own.csr"),
-    );
+    openssl(dir, &format!("req -x509 -subj /CN=CA {ca}"));
+    openssl(dir, &format!("req -subj /CN=own -newkey {key} -nodes -keyout own.key -out own.csr"));
     let signer = "-CA ca.crt -CAkey ca.key -set_serial 1";
-    openssl(folder, &format!("x509 -req -in own.csr {signer} -{digest} -out own.crt"));
-    options(&folder.path("own.crt"), &folder.path("own.key"), &folder.path("ca.crt"))
+    openssl(dir, &format!("x509 -req -in own.csr {signer} -{digest} -out own.crt"));
+    options(&dir.path("own.crt"), &dir.path("own.key"), &dir.path("ca.crt"))
 }
 
 const P256: &str = "ec -pkeyopt ec_paramgen_curve:P-256";
@@ -55,12 +52,12 @@ fn a_key_is_taken_by_its_content_also_for_a_certificate_of_version_1() {
         return;
     }
     for kind in [P256, "rsa:2048"] {
-        let folder = Folder::new();
-        let own = issue(&folder, kind, "sha256");
+        let dir = TestDir::new();
+        let own = issue(&dir, kind, "sha256");
         let mut client = own.clone();
         client.insecure_skip_verify = true;
         let forms = ["pkey -in own.key", "pkey -in own.key -traditional"];
-        for form in forms.map(|form| String::from_utf8(openssl(&folder, form)).expect("text")) {
+        for form in forms.map(|form| String::from_utf8(openssl(&dir, form)).expect("text")) {
             let body: Vec<&str> = form.lines().filter(|line| !line.starts_with('-')).collect();
             for label in ["PRIVATE KEY", "RSA PRIVATE KEY", "ECDSA PRIVATE KEY", "KEY"] {
                 let block = format!(
@@ -69,8 +66,12 @@ fn a_key_is_taken_by_its_content_also_for_a_certificate_of_version_1() {
                 );
                 let parameters =
                     "-----BEGIN EC PARAMETERS-----\nBQA=\n-----END EC PARAMETERS-----\n";
-                folder.write("own.key", format!("{parameters}{block}"));
-                assert_eq!(meet(&own, &client, "localhost").server_text(), "served own", "{label}");
+                dir.write("own.key", format!("{parameters}{block}"));
+                assert_eq!(
+                    handshake(&own, &client, "localhost").server_text(),
+                    "served own",
+                    "{label}"
+                );
             }
         }
     }
@@ -81,11 +82,11 @@ fn short_keys_and_sha_1_are_named_with_their_file() {
     if !has_openssl() {
         return;
     }
-    let folder = Folder::new();
-    let text = error(&issue(&folder, "rsa:1024", "sha256"));
+    let dir = TestDir::new();
+    let text = error(&issue(&dir, "rsa:1024", "sha256"));
     assert!(text.contains("too short: it has 1024 bits") && text.contains("own.key"), "{text}");
     let weakness = |digest| {
-        Connector::new(&issue(&folder, P256, digest), &[]).expect("a client").weak_signature()
+        Connector::new(&issue(&dir, P256, digest), &[]).expect("a client").weak_signature()
     };
     assert_eq!(weakness("sha256"), None);
     let text = weakness("sha1").expect("a warning");
@@ -97,43 +98,44 @@ fn files_in_other_formats_are_named_with_their_format() {
     if !has_openssl() {
         return;
     }
-    let folder = Folder::new();
-    let own = issue(&folder, P256, "sha256");
+    let dir = TestDir::new();
+    let own = issue(&dir, P256, "sha256");
     for (name, tool) in [("own.crt", "x509"), ("own.key", "pkey"), ("ca.crt", "x509")] {
-        let pem = fs::read(folder.path(name)).expect("a file");
-        let der = openssl(&folder, &format!("{tool} -in {name} -outform DER"));
+        let pem = fs::read(dir.path(name)).expect("a file");
+        let der = openssl(&dir, &format!("{tool} -in {name} -outform DER"));
         let wide: Vec<u8> = pem.iter().flat_map(|byte| [*byte, 0]).collect();
         let marked = [&[0xff, 0xfe], &wide[..]].concat();
         for (contents, format) in [(der, "DER"), (wide, "UTF-16"), (marked, "UTF-16")] {
-            folder.write(name, contents);
+            dir.write(name, contents);
             let text = error(&own);
             assert!(text.contains(format) && text.contains(name), "{text}");
         }
-        folder.write(name, pem);
+        dir.write(name, pem);
     }
     for form in ["", " -traditional"] {
         let encrypt = format!("pkey -in ca.key -aes128 -passout pass:secret{form}");
-        folder.write("own.key", openssl(&folder, &encrypt));
+        dir.write("own.key", openssl(&dir, &encrypt));
         assert!(error(&own).contains("the private key is encrypted"));
     }
 }
 
 /// Names that rustls does not accept as DNS names.
-const ODD_NAMES: [&str; 5] = ["node.1", "-node", "node-.test", "localhost:2379", "a+b.sock"];
+const NON_DNS_NAMES: [&str; 5] = ["node.1", "-node", "node-.test", "localhost:2379", "a+b.sock"];
 
 #[test]
 fn a_client_verifies_any_name() {
-    let folder = Folder::new();
+    let dir = TestDir::new();
     let authority = Authority::new("CA");
-    let both = side(&folder, "odd", &params("odd", &ODD_NAMES), &authority, &authority);
-    let usual = side(&folder, "usual", &params("usual", &["0.0.0.0"]), &authority, &authority);
-    let mut careless = both.clone();
-    careless.insecure_skip_verify = true;
-    for name in ODD_NAMES {
-        assert_eq!(meet(&both, &both, name).client_text(), "served", "{name}");
-        assert!(meet(&usual, &both, name).client_text().contains("x509: "), "{name}");
+    let both = issue_options(&dir, "odd", &params("odd", &NON_DNS_NAMES), &authority, &authority);
+    let usual =
+        issue_options(&dir, "usual", &params("usual", &["0.0.0.0"]), &authority, &authority);
+    let mut insecure_client = both.clone();
+    insecure_client.insecure_skip_verify = true;
+    for name in NON_DNS_NAMES {
+        assert_eq!(handshake(&both, &both, name).client_text(), "served", "{name}");
+        assert!(handshake(&usual, &both, name).client_text().contains("x509: "), "{name}");
     }
-    assert_eq!(meet(&both, &careless, "[fe80::1%eth0]").client_text(), "served");
+    assert_eq!(handshake(&both, &insecure_client, "[fe80::1%eth0]").client_text(), "served");
 }
 
 #[test]
@@ -141,10 +143,10 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
     if !has_openssl() {
         return;
     }
-    let folder = Folder::new();
+    let dir = TestDir::new();
     let authority = Authority::new("CA");
-    let server = side(&folder, "good", &params("good", HERE), &authority, &authority);
-    side(&folder, "bad", &params("bad", HERE), &Authority::new("other"), &authority);
+    let server = issue_options(&dir, "good", &params("good", HERE), &authority, &authority);
+    issue_options(&dir, "bad", &params("bad", HERE), &Authority::new("other"), &authority);
     let server = Acceptor::new(&server, &[]).expect("a server");
     let accept = |arguments: String| {
         run(async {
@@ -152,7 +154,7 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
             let address = listener.local_addr().expect("an address");
             let arguments = format!("s_client -quiet -connect {address} {arguments}");
             let mut client =
-                command(&folder, &arguments).stderr(Stdio::null()).spawn().expect("openssl");
+                command(&dir, &arguments).stderr(Stdio::null()).spawn().expect("openssl");
             let (socket, _) = listener.accept().await.expect("a client");
             let accepted = server.accept(socket).await;
             let name = accepted.map(|stream| stream.common_name().map(str::to_owned));
@@ -163,13 +165,15 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
     // With X448 first, the server asks for a second hello. The long protocol name makes a hello of
     // several records.
     let split = format!("-max_send_frag 512 -alpn {0},{0},{0}", "a".repeat(200));
-    for way in ["-tls1_3", "-tls1_2", "-groups X448:X25519", &split] {
-        for name in ODD_NAMES.into_iter().chain(["127.0.0.1"]) {
-            let accepted = accept(format!("{way} -servername {name} -cert good.crt -key good.key"));
-            assert_eq!(accepted.expect(name).as_deref(), Some("good"), "{way}");
+    for tls_flags in ["-tls1_3", "-tls1_2", "-groups X448:X25519", &split] {
+        for name in NON_DNS_NAMES.into_iter().chain(["127.0.0.1"]) {
+            let accepted =
+                accept(format!("{tls_flags} -servername {name} -cert good.crt -key good.key"));
+            assert_eq!(accepted.expect(name).as_deref(), Some("good"), "{tls_flags}");
         }
         for certificate in ["", " -cert bad.crt -key bad.key"] {
-            let refused = accept(format!("{way} -servername node.1{certificate}")).expect_err(way);
+            let refused = accept(format!("{tls_flags} -servername node.1{certificate}"))
+                .expect_err(tls_flags);
             assert_eq!(refused.server_name, "node.1");
             assert!(refused.error.to_string().contains("certificate"), "{}", refused.error);
         }
@@ -178,9 +182,9 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
 
 #[test]
 fn a_member_connects_only_to_peers_with_an_allowed_name() {
-    let folder = Folder::new();
+    let dir = TestDir::new();
     let authority = Authority::new("CA");
-    let server = side(&folder, "server", &params("peer", HERE), &authority, &authority);
+    let server = issue_options(&dir, "server", &params("peer", HERE), &authority, &authority);
     let refused = "client certificate authentication failed";
     let names = |name: &str| name.split_terminator(',').map(str::to_owned).collect();
     for (common_names, host_names, skips, expected) in [
@@ -194,7 +198,7 @@ fn a_member_connects_only_to_peers_with_an_allowed_name() {
         client.allowed_common_names = names(common_names);
         client.allowed_host_names = names(host_names);
         client.insecure_skip_verify = skips;
-        assert_eq!(meet(&server, &client, "localhost").client_text(), expected);
+        assert_eq!(handshake(&server, &client, "localhost").client_text(), expected);
     }
 }
 
@@ -203,25 +207,22 @@ fn a_short_key_of_an_authority_and_sha_1_are_named_by_the_side_that_rejects_them
     if !has_openssl() {
         return;
     }
-    let folder = Folder::new();
-    let mut own = issue(&folder, P256, "sha1");
+    let dir = TestDir::new();
+    let mut own = issue(&dir, P256, "sha1");
     let mut client = own.clone();
     client.insecure_skip_verify = true;
-    let text = meet(&own, &client, "localhost").server_text();
+    let text = handshake(&own, &client, "localhost").server_text();
     assert!(text.contains("ECDSA-SHA1") && text.ends_with("signed again with SHA-256"), "{text}");
 
-    openssl(
-        &folder,
-        "req -x509 -subj /CN=old -newkey rsa:1024 -nodes -keyout old.key -out old.crt",
-    );
-    openssl(&folder, "x509 -req -in own.csr -CA old.crt -CAkey old.key -set_serial 1 -out own.crt");
+    openssl(&dir, "req -x509 -subj /CN=old -newkey rsa:1024 -nodes -keyout old.key -out old.crt");
+    openssl(&dir, "x509 -req -in own.csr -CA old.crt -CAkey old.key -set_serial 1 -out own.crt");
     let short = "the RSA key of certificate \"old\" is too short: it has 1024 bits";
-    own.trusted_ca = Some(folder.path("old.crt"));
+    own.trusted_ca = Some(dir.path("old.crt"));
     assert!(error(&own).contains(short) && error(&own).contains("old.crt"), "{}", error(&own));
 
     // If the bundle also has a valid CA, this does not prevent startup.
-    let read = |name| fs::read(folder.path(name)).expect("a file");
-    own.trusted_ca = Some(folder.write("both.crt", [read("ca.crt"), read("old.crt")].concat()));
-    let text = meet(&own, &client, "localhost").server_text();
+    let read = |name| fs::read(dir.path(name)).expect("a file");
+    own.trusted_ca = Some(dir.write("both.crt", [read("ca.crt"), read("old.crt")].concat()));
+    let text = handshake(&own, &client, "localhost").server_text();
     assert!(text.contains(short) && text.ends_with("both.crt"), "{text}");
 }

@@ -7,35 +7,35 @@ use tls::{Acceptor, Connector};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use crate::pairs::{Folder, exchange, run, side};
+use crate::pairs::{TestDir, exchange, issue_options, run};
 
-fn server(folder: &Folder) -> (Acceptor, Connector) {
+fn server(dir: &TestDir) -> (Acceptor, Connector) {
     let authority = Authority::new("CA");
-    let server = side(folder, "server", &params("server", HERE), &authority, &authority);
+    let server = issue_options(dir, "server", &params("server", HERE), &authority, &authority);
     let client = Connector::new(&server, &["h2"]).expect("a client");
     (Acceptor::new(&server, &["h2"]).expect("a server"), client)
 }
 
 /// Sends these bytes to the server and nothing more. Returns the server's error and its response.
 fn send(bytes: &[u8]) -> (String, Vec<u8>) {
-    let folder = Folder::new();
-    let (server, _) = server(&folder);
+    let dir = TestDir::new();
+    let (server, _) = server(&dir);
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let calling = async {
+        let client_task = async {
             let mut client = TcpStream::connect(address).await.expect("connect");
             client.write_all(bytes).await.expect("write");
             client.shutdown().await.expect("shutdown");
-            let mut answer = Vec::new();
-            let _ = client.read_to_end(&mut answer).await;
-            answer
+            let mut response = Vec::new();
+            let _ = client.read_to_end(&mut response).await;
+            response
         };
         let serving = async {
             let (socket, _) = listener.accept().await.expect("accept");
             server.accept(socket).await.expect_err("no handshake").error.to_string()
         };
-        tokio::join!(serving, calling)
+        tokio::join!(serving, client_task)
     })
 }
 
@@ -58,39 +58,41 @@ fn invalid_handshakes_are_reported_with_go_error_texts() {
 
 #[test]
 fn a_slow_client_is_disconnected_and_blocks_no_others() {
-    let folder = Folder::new();
-    let (server, client) = server(&folder);
-    let patient = server.clone().with_timeout(Duration::from_millis(50));
+    let dir = TestDir::new();
+    let (server, client) = server(&dir);
+    let short_timeout_server = server.clone().with_timeout(Duration::from_millis(50));
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        for begun in [&[][..], &[22], &[22, 3, 1, 0, 100, 1, 0, 0, 96, 3]] {
+        for partial_hello in [&[][..], &[22], &[22, 3, 1, 0, 100, 1, 0, 0, 96, 3]] {
             let mut slow = TcpStream::connect(address).await.expect("connect");
-            slow.write_all(begun).await.expect("write");
+            slow.write_all(partial_hello).await.expect("write");
             let (socket, _) = listener.accept().await.expect("accept");
-            let (refused, seen) =
-                tokio::join!(patient.accept(socket), exchange(&server, &client, "localhost"));
+            let (refused, outcome) = tokio::join!(
+                short_timeout_server.accept(socket),
+                exchange(&server, &client, "localhost")
+            );
             assert_eq!(refused.expect_err("no handshake").error.to_string(), "i/o timeout");
-            assert_eq!(seen.client_text(), "served");
+            assert_eq!(outcome.client_text(), "served");
         }
     });
 }
 
 #[test]
-fn a_client_knows_a_server_without_tls() {
-    let folder = Folder::new();
-    let (_, client) = server(&folder);
+fn a_client_detects_a_server_without_tls() {
+    let dir = TestDir::new();
+    let (_, client) = server(&dir);
     let text = run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
-        let answering = async {
+        let server_task = async {
             let (mut socket, _) = listener.accept().await.expect("accept");
             socket.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.expect("write");
             let _ = socket.read(&mut [0; 1024]).await;
         };
         let socket = TcpStream::connect(address).await.expect("connect");
-        let (called, ()) = tokio::join!(client.connect("localhost", socket), answering);
-        called.expect_err("no handshake").to_string()
+        let (connect_to, ()) = tokio::join!(client.connect("localhost", socket), server_task);
+        connect_to.expect_err("no handshake").to_string()
     });
     assert_eq!(text, "tls: first record does not look like a TLS handshake");
 }

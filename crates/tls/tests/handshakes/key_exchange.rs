@@ -16,11 +16,11 @@ use tls::{Acceptor, Connector, Options, Version};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
-use crate::pairs::{Folder, run, side};
+use crate::pairs::{TestDir, issue_options, run};
 
-fn own_options(folder: &Folder) -> Options {
+fn own_options(dir: &TestDir) -> Options {
     let authority = Authority::new("CA");
-    side(folder, "own", &params("own", HERE), &authority, &authority)
+    issue_options(dir, "own", &params("own", HERE), &authority, &authority)
 }
 
 fn provider(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider> {
@@ -30,8 +30,8 @@ fn provider(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider
 /// The two ends of a connection.
 async fn sockets() -> (TcpStream, TcpStream) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
-    let near = TcpStream::connect(listener.local_addr().expect("an address")).await;
-    (near.expect("a connection"), listener.accept().await.expect("a client").0)
+    let client_socket = TcpStream::connect(listener.local_addr().expect("an address")).await;
+    (client_socket.expect("a connection"), listener.accept().await.expect("a client").0)
 }
 
 fn outcome(state: &CommonState) -> (NamedGroup, HandshakeKind) {
@@ -41,8 +41,8 @@ fn outcome(state: &CommonState) -> (NamedGroup, HandshakeKind) {
 
 #[test]
 fn a_client_has_key_shares_of_the_hybrid_and_of_its_curve() {
-    let folder = Folder::new();
-    let mut options = own_options(&folder);
+    let dir = TestDir::new();
+    let mut options = own_options(&dir);
     for (max_version, groups, group, kind) in [
         (None, vec![X25519MLKEM768, X25519], X25519MLKEM768, Full),
         (None, vec![SECP256R1, X25519], X25519, Full),
@@ -51,8 +51,8 @@ fn a_client_has_key_shares_of_the_hybrid_and_of_its_curve() {
     ] {
         options.max_version = max_version;
         let client = Connector::new(&options, &[]).expect("a client");
-        let cert = CertificateDer::from_pem_file(folder.path("own.crt")).expect("a certificate");
-        let key = PrivateKeyDer::from_pem_file(folder.path("own.key")).expect("a key");
+        let cert = CertificateDer::from_pem_file(dir.path("own.crt")).expect("a certificate");
+        let key = PrivateKeyDer::from_pem_file(dir.path("own.key")).expect("a key");
         let config = ServerConfig::builder_with_provider(provider(groups))
             .with_safe_default_protocol_versions()
             .expect("versions")
@@ -60,10 +60,10 @@ fn a_client_has_key_shares_of_the_hybrid_and_of_its_curve() {
             .with_single_cert(vec![cert], key);
         let server = TlsAcceptor::from(Arc::new(config.expect("a server")));
         run(async {
-            let (near, far) = sockets().await;
+            let (client_socket, server_socket) = sockets().await;
             let (accepted, connected) = tokio::join!(
-                Box::pin(server.accept(far)),
-                Box::pin(client.connect("localhost", near))
+                Box::pin(server.accept(server_socket)),
+                Box::pin(client.connect("localhost", client_socket))
             );
             connected.expect("a handshake");
             assert_eq!(outcome(accepted.expect("a handshake").get_ref().1), (group.name(), kind));
@@ -73,8 +73,8 @@ fn a_client_has_key_shares_of_the_hybrid_and_of_its_curve() {
 
 #[test]
 fn a_server_takes_a_hybrid_wherever_the_client_lists_it() {
-    let folder = Folder::new();
-    let mut options = own_options(&folder);
+    let dir = TestDir::new();
+    let mut options = own_options(&dir);
     let trusted = options.trusted_ca.take().expect("an authority");
     for (max_version, groups, group, kind) in [
         (None, vec![X25519MLKEM768, X25519], X25519MLKEM768, Full),
@@ -96,10 +96,12 @@ fn a_server_takes_a_hybrid_wherever_the_client_lists_it() {
             .with_no_client_auth();
         let client = TlsConnector::from(Arc::new(config));
         run(async {
-            let (near, far) = sockets().await;
+            let (client_socket, server_socket) = sockets().await;
             let name = ServerName::try_from("localhost").expect("a name");
-            let (accepted, connected) =
-                tokio::join!(Box::pin(server.accept(far)), Box::pin(client.connect(name, near)));
+            let (accepted, connected) = tokio::join!(
+                Box::pin(server.accept(server_socket)),
+                Box::pin(client.connect(name, client_socket))
+            );
             accepted.expect("a handshake");
             assert_eq!(outcome(connected.expect("a handshake").get_ref().1), (group.name(), kind));
         });

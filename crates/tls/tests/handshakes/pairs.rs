@@ -12,9 +12,9 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// A temporary directory, which is deleted when the test ends.
-pub(crate) struct Folder(PathBuf);
+pub(crate) struct TestDir(PathBuf);
 
-impl Folder {
+impl TestDir {
     pub(crate) fn new() -> Self {
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let number = NEXT.fetch_add(1, Ordering::Relaxed);
@@ -34,7 +34,7 @@ impl Folder {
     }
 }
 
-impl Drop for Folder {
+impl Drop for TestDir {
     fn drop(&mut self) {
         let _ = fs::remove_dir_all(&self.0);
     }
@@ -50,8 +50,8 @@ pub(crate) fn options(cert: &Path, key: &Path, trusted: &Path) -> Options {
 }
 
 /// Options of a side whose certificate is signed by `authority`, and which trusts `trusted`.
-pub(crate) fn side(
-    folder: &Folder,
+pub(crate) fn issue_options(
+    dir: &TestDir,
     name: &str,
     params: &CertificateParams,
     authority: &Authority,
@@ -59,20 +59,20 @@ pub(crate) fn side(
 ) -> Options {
     let (cert, key) = authority.sign(params);
     options(
-        &folder.write(&format!("{name}.crt"), cert),
-        &folder.write(&format!("{name}.key"), key),
-        &folder.write(&format!("{name}-ca.crt"), &trusted.pem),
+        &dir.write(&format!("{name}.crt"), cert),
+        &dir.write(&format!("{name}.key"), key),
+        &dir.write(&format!("{name}-ca.crt"), &trusted.pem),
     )
 }
 
 /// The results of both sides, after a handshake and a few bytes in each direction.
-pub(crate) struct Seen {
+pub(crate) struct HandshakeResult {
     /// The client's common name, or why the server refused it.
     pub(crate) server: Result<Option<String>, Refused>,
     pub(crate) client: io::Result<()>,
 }
 
-impl Seen {
+impl HandshakeResult {
     pub(crate) fn server_text(&self) -> String {
         match &self.server {
             Ok(name) => format!("served {}", name.as_deref().unwrap_or("nobody")),
@@ -94,23 +94,23 @@ pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
 }
 
 /// Makes a server and a client from their options, and connects them.
-pub(crate) fn meet(server: &Options, client: &Options, host: &str) -> Seen {
+pub(crate) fn handshake(server: &Options, client: &Options, host: &str) -> HandshakeResult {
     let server = Acceptor::new(server, &["h2", "http/1.1"]).expect("a server");
     let client = Connector::new(client, &["h2"]).expect("a client");
     run(exchange(&server, &client, host))
 }
 
-pub(crate) async fn exchange(server: &Acceptor, client: &Connector, host: &str) -> Seen {
+pub(crate) async fn exchange(server: &Acceptor, client: &Connector, host: &str) -> HandshakeResult {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("an address");
     let serving = async {
         let (socket, _) = listener.accept().await.expect("a client");
         let mut stream = server.accept(socket).await?;
         let name = stream.common_name().map(str::to_owned);
-        let _ = answer(&mut stream).await;
+        let _ = respond(&mut stream).await;
         Ok(name)
     };
-    let calling = async {
+    let client_task = async {
         let socket = TcpStream::connect(address).await?;
         let mut stream = client.connect(host, socket).await?;
         assert_eq!(stream.protocol(), Some(b"h2".as_slice()));
@@ -120,11 +120,11 @@ pub(crate) async fn exchange(server: &Acceptor, client: &Connector, host: &str) 
         assert_eq!(&bytes, b"pong");
         Ok(())
     };
-    let (server, client) = tokio::join!(serving, calling);
-    Seen { server, client }
+    let (server, client) = tokio::join!(serving, client_task);
+    HandshakeResult { server, client }
 }
 
-async fn answer(stream: &mut Stream<TcpStream>) -> io::Result<()> {
+async fn respond(stream: &mut Stream<TcpStream>) -> io::Result<()> {
     let mut bytes = [0; 4];
     stream.read_exact(&mut bytes).await?;
     assert_eq!(&bytes, b"ping");

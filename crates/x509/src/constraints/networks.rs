@@ -22,8 +22,8 @@ impl Network {
             let text = format!("IP constraint contained value of length {}", bytes.len());
             return Err(Error::Malformed(text));
         };
-        let host_bits = width(mask) - number(mask).count_ones();
-        if number(mask).trailing_zeros() < host_bits {
+        let host_bits = address_width(mask) - address_bits(mask).count_ones();
+        if address_bits(mask).trailing_zeros() < host_bits {
             return Err(Error::Malformed(format!("IP constraint contained invalid mask {mask}")));
         }
         Ok(Self { address: first, host_bits: std::cmp::Reverse(host_bits) })
@@ -33,7 +33,7 @@ impl Network {
     fn contains(self, other: IpAddr) -> bool {
         let base = self.address.to_canonical();
         let other = other.to_canonical();
-        let differing = (number(base) ^ number(other)).checked_shr(self.host_bits.0);
+        let differing = (address_bits(base) ^ address_bits(other)).checked_shr(self.host_bits.0);
         base.is_ipv4() == other.is_ipv4() && differing.unwrap_or(0) == 0
     }
 
@@ -49,15 +49,15 @@ impl Network {
 impl fmt::Display for Network {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let address = self.address.to_canonical();
-        write!(f, "{address}/{}", width(address).saturating_sub(self.host_bits.0))
+        write!(f, "{address}/{}", address_width(address).saturating_sub(self.host_bits.0))
     }
 }
 
-fn width(address: IpAddr) -> u32 {
+fn address_width(address: IpAddr) -> u32 {
     if address.is_ipv4() { Ipv4Addr::BITS } else { Ipv6Addr::BITS }
 }
 
-fn number(address: IpAddr) -> u128 {
+fn address_bits(address: IpAddr) -> u128 {
     match address {
         IpAddr::V4(address) => address.to_bits().into(),
         IpAddr::V6(address) => address.to_bits(),

@@ -20,7 +20,10 @@ impl Mailbox {
             Some(rest) => quoted_local(rest)?,
             None => unquoted_local(text)?,
         };
-        is_domain(domain).then(|| Self { local, domain: domain.to_ascii_lowercase() })
+        if !is_domain(domain) {
+            return None;
+        }
+        Some(Self { local, domain: domain.to_ascii_lowercase() })
     }
 }
 

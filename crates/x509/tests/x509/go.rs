@@ -123,10 +123,12 @@ impl Case {
             Ok((leaf, validity)) => return self.compare_accepted(&leaf, validity),
             Err(error) => error,
         };
-        let difference = DIFFERENCES.iter().find(|known| (known.applies)(self, &error.to_string()));
+        let difference = DIFFERENCES
+            .iter()
+            .find(|difference_rule| (difference_rule.applies)(self, &error.to_string()));
         if self.error.is_empty() {
             return difference
-                .map(|known| known.row)
+                .map(|difference_rule| difference_rule.row)
                 .ok_or_else(|| format!("only we refuse: {error}"));
         }
         let is_own_rule = difference.is_some() || self.has_short_key();
@@ -177,7 +179,7 @@ fn cause(text: &str) -> &str {
 }
 
 #[test]
-fn generated_chains_get_gos_verdict() {
+fn generated_chains_verify_as_in_go() {
     let generated = env::var_os("CHAINS_FILE");
     let file = File::open(generated.as_deref().unwrap_or(SAMPLE.as_ref())).expect("the chains");
     let mut totals = BTreeMap::<_, usize>::new();
@@ -186,7 +188,7 @@ fn generated_chains_get_gos_verdict() {
         let case: Case = serde_json::from_str(&line.expect("a line")).expect("a case");
         match case.compare() {
             Ok(outcome) => *totals.entry(outcome).or_default() += 1,
-            Err(why) => failures.push(format!("{} ({}): {why}", case.index, case.about)),
+            Err(reason) => failures.push(format!("{} ({}): {reason}", case.index, case.about)),
         }
     }
     println!("{totals:#?}");

@@ -12,12 +12,12 @@ use x509::{Certificate, Revoked, Role, Roots};
 const NOW: i64 = 1_800_000_000;
 
 /// The name and key of a certificate.
-struct Holder {
+struct Subject {
     params: CertificateParams,
     key: KeyPair,
 }
 
-impl Holder {
+impl Subject {
     fn new(name: &str, dns_names: Vec<String>) -> Self {
         let mut params = CertificateParams::new(dns_names).expect("names");
         params.distinguished_name.push(DnType::CommonName, name);
@@ -34,7 +34,7 @@ impl Holder {
     }
 
     /// Verifies a client's chain with this one as the root, and returns the error's message.
-    fn judge(&self, chain: &[Vec<u8>]) -> String {
+    fn verify_chain(&self, chain: &[Vec<u8>]) -> String {
         let mut roots = Roots::default();
         roots.add(Certificate::parse(&self.sign(self)).expect("a root"));
         let verified = roots.verify(&chain[0], &chain[1..], Role::Client, NOW);
@@ -44,27 +44,27 @@ impl Holder {
 
 #[test]
 fn long_chains_are_rejected_at_the_stated_limits() {
-    let holders: Vec<_> = (0..=100).map(|at| Holder::new(&at.to_string(), Vec::new())).collect();
-    let chain: Vec<_> = holders.windows(2).rev().map(|pair| pair[0].sign(&pair[1])).collect();
-    let last = |count: usize| holders[0].judge(&chain[chain.len() - count..]);
+    let subjects: Vec<_> = (0..=100).map(|at| Subject::new(&at.to_string(), Vec::new())).collect();
+    let chain: Vec<_> = subjects.windows(2).rev().map(|pair| pair[0].sign(&pair[1])).collect();
+    let last = |count: usize| subjects[0].verify_chain(&chain[chain.len() - count..]);
     assert_eq!(last(17), "accepted");
     let too_long = "x509: the chain is too long: ";
     assert_eq!(last(18), format!("{too_long}more than 16 intermediates would have to be tried"));
     assert_eq!(last(100), format!("{too_long}it has 100 certificates, and at most 32 are allowed"));
     // The number alone decides, before anything is parsed.
-    assert_eq!(holders[0].judge(&vec![Vec::new(); 100]), last(100));
+    assert_eq!(subjects[0].verify_chain(&vec![Vec::new(); 100]), last(100));
 }
 
 #[test]
-fn issuers_in_a_circle_end_the_search() {
-    let root = Holder::new("root", Vec::new());
-    let leaf = Holder::new("leaf", Vec::new());
+fn cyclic_issuers_end_the_search() {
+    let root = Subject::new("root", Vec::new());
+    let leaf = Subject::new("leaf", Vec::new());
     for (count, expected) in [(2, "signed by unknown authority"), (5, "the chain is too long")] {
         // All CAs cross-sign each other, so the number of paths grows factorially.
-        let all: Vec<_> = (0..count).map(|at| Holder::new(&at.to_string(), Vec::new())).collect();
+        let all: Vec<_> = (0..count).map(|at| Subject::new(&at.to_string(), Vec::new())).collect();
         let mut chain = vec![all[0].sign(&leaf)];
         chain.extend(all.iter().flat_map(|one| all.iter().map(|other| one.sign(other))));
-        let text = root.judge(&chain);
+        let text = root.verify_chain(&chain);
         assert!(text.contains(expected), "{text}");
     }
 }
@@ -73,7 +73,7 @@ fn issuers_in_a_circle_end_the_search() {
 fn thousands_of_names_are_checked_against_thousands_of_constraints() {
     let names = |form: fn(usize) -> String| (0..5000).map(form).collect::<Vec<_>>();
     let subtrees = |form| names(form).into_iter().map(GeneralSubtree::DnsName).collect();
-    let mut root = Holder::new("root", Vec::new());
+    let mut root = Subject::new("root", Vec::new());
     root.params.name_constraints = Some(NameConstraints {
         permitted_subtrees: subtrees(|at| format!("d{at}.test")),
         excluded_subtrees: subtrees(|at| format!("secret.d{at}.test")),
@@ -86,7 +86,7 @@ fn thousands_of_names_are_checked_against_thousands_of_constraints() {
     ] {
         let mut own = names(|at| format!("a.d{at}.test"));
         own.push(last.to_owned());
-        let text = root.judge(&[root.sign(&Holder::new("leaf", own))]);
+        let text = root.verify_chain(&[root.sign(&Subject::new("leaf", own))]);
         assert!(text.ends_with(expected), "{text}");
     }
 }
@@ -94,8 +94,8 @@ fn thousands_of_names_are_checked_against_thousands_of_constraints() {
 /// If part of a file were skipped, the certificates in that part would be let in.
 #[test]
 fn a_file_of_lists_that_is_cut_off_or_corrupted_is_rejected_as_a_whole() {
-    let root = Holder::new("root", Vec::new());
-    let mut leaf = Holder::new("leaf", Vec::new());
+    let root = Subject::new("root", Vec::new());
+    let mut leaf = Subject::new("leaf", Vec::new());
     leaf.params.serial_number = Some(2.into());
     let leaf = Certificate::parse(&root.sign(&leaf)).expect("a certificate");
     let [first, second] = [1, 2].map(|serial| {
@@ -117,26 +117,27 @@ fn a_file_of_lists_that_is_cut_off_or_corrupted_is_rejected_as_a_whole() {
         };
         params.signed_by(&root.issuer()).expect("a list")
     });
-    let lets_in = |file: &[u8]| Revoked::parse(file).is_ok_and(|revoked| !revoked.contains(&leaf));
+    let accepts_leaf =
+        |file: &[u8]| Revoked::parse(file).is_ok_and(|revoked| !revoked.contains(&leaf));
     let pems = [&first, &second].map(|list| list.pem().expect("PEM").into_bytes());
     let ders = [&first, &second].map(|list| list.der().to_vec());
-    for (first, second, least) in [
+    for (first, second, min_len) in [
         (&pems[0], &pems[1], "-----BEGIN X509 CRL".len()),
         (&ders[0], &pems[1], "-----BEGIN X509 CRL".len()),
         (&ders[0], &ders[1], 1),
     ] {
-        let whole = [&first[..], second].concat();
-        assert!(lets_in(first) && Revoked::parse(&whole).expect("lists").contains(&leaf));
-        for length in first.len() + least..whole.len() {
-            assert!(!lets_in(&whole[..length]), "cut at {length}");
+        let complete = [&first[..], second].concat();
+        assert!(accepts_leaf(first) && Revoked::parse(&complete).expect("lists").contains(&leaf));
+        for length in first.len() + min_len..complete.len() {
+            assert!(!accepts_leaf(&complete[..length]), "cut at {length}");
         }
     }
     for at in 0..pems[1].len() {
-        let mut damaged = pems[1].clone();
-        damaged[at] = b'!';
-        assert!(!lets_in(&[&pems[0][..], &damaged].concat()), "damaged at {at}");
+        let mut corrupted = pems[1].clone();
+        corrupted[at] = b'!';
+        assert!(!accepts_leaf(&[&pems[0][..], &corrupted].concat()), "damaged at {at}");
     }
-    assert!(!lets_in(&[&pems[0][..], &ders[1]].concat()), "DER after PEM");
+    assert!(!accepts_leaf(&[&pems[0][..], &ders[1]].concat()), "DER after PEM");
 }
 
 /// Extensions in the format of the fuzz target, whose values look like ASN.1.

@@ -15,18 +15,18 @@ pub(super) trait Lookup {
 }
 
 /// The resolver of the process.
-pub(super) struct System {
+pub(super) struct SystemResolver {
     /// The handshake deadline.
     pub(super) deadline: Instant,
 }
 
-impl System {
+impl SystemResolver {
     fn time_left(&self) -> Duration {
         self.deadline.saturating_duration_since(Instant::now())
     }
 }
 
-impl Lookup for System {
+impl Lookup for SystemResolver {
     async fn names(&self, address: IpAddr) -> io::Result<Vec<String>> {
         Ok(dial::names_of(address, self.time_left()).await?)
     }
@@ -44,13 +44,13 @@ impl Lookup for System {
 /// etcd's error, if the certificate is valid only for other addresses.
 pub(super) async fn check(
     certificate: &Certificate,
-    from: IpAddr,
+    source_ip: IpAddr,
     lookup: &(impl Lookup + Sync),
 ) -> Result<(), String> {
     let addresses = certificate.addresses();
     let names = certificate.dns_names();
     if !addresses.is_empty() {
-        match certificate.verify_host(&from.to_string()) {
+        match certificate.verify_host(&source_ip.to_string()) {
             Err(error) if names.is_empty() => return Err(error.to_string()),
             Err(_) => {}
             Ok(()) => return Ok(()),
@@ -60,14 +60,14 @@ pub(super) async fn check(
         return Ok(());
     }
     let mut reason = String::new();
-    match lookup.names(from).await {
+    match lookup.names(source_ip).await {
         Ok(resolved) if resolved.iter().any(|name| matches_san(names, name)) => return Ok(()),
         Ok(_) => {}
         Err(error) => reason = format!(" ({error})"),
     }
     for name in names.iter().filter(|name| !name.starts_with("*.")) {
         match lookup.addresses(name).await {
-            Ok(resolved) if resolved.iter().any(|address| address.to_canonical() == from) => {
+            Ok(resolved) if resolved.iter().any(|address| address.to_canonical() == source_ip) => {
                 return Ok(());
             }
             Ok(_) => {}
@@ -76,7 +76,7 @@ pub(super) async fn check(
     }
     let names: Vec<String> = names.iter().map(|name| format!("{name:?}")).collect();
     let names = names.join(" ");
-    Err(format!("tls: \"{from}\" does not match any of DNSNames [{names}]{reason}"))
+    Err(format!("tls: \"{source_ip}\" does not match any of DNSNames [{names}]{reason}"))
 }
 
 /// Whether `resolved` is among the certificate's names. As in etcd, an asterisk matches any number
@@ -102,14 +102,14 @@ mod tests {
         }
 
         async fn addresses(&self, name: &str) -> io::Result<Vec<IpAddr>> {
-            let resolved = self.0.iter().filter(|(by_path, _)| *by_path == name);
+            let resolved = self.0.iter().filter(|(entry_name, _)| *entry_name == name);
             let resolved: Vec<IpAddr> = resolved.map(|(_, at)| IpAddr::from(*at)).collect();
             let unknown = io::Error::other(format!("lookup {name}: no such host"));
             if resolved.is_empty() { Err(unknown) } else { Ok(resolved) }
         }
     }
 
-    fn judge(names: &[&str], addresses: &[[u8; 4]]) -> Result<(), String> {
+    fn check_sans(names: &[&str], addresses: &[[u8; 4]]) -> Result<(), String> {
         let addresses = addresses.iter().map(|address| IpAddr::from(*address).to_string());
         let names: Vec<String> =
             names.iter().map(|&name| name.to_owned()).chain(addresses).collect();
@@ -130,19 +130,19 @@ mod tests {
             (&["*.test"], &[]),
             (&["c.test", "b.etcd.test"], &[[10, 0, 0, 9]]),
         ] {
-            assert_eq!(judge(names, addresses), Ok(()), "{names:?} {addresses:?}");
+            assert_eq!(check_sans(names, addresses), Ok(()), "{names:?} {addresses:?}");
         }
         assert_eq!(
-            judge(&[], &[[10, 0, 0, 9]]),
+            check_sans(&[], &[[10, 0, 0, 9]]),
             Err("x509: certificate is valid for 10.0.0.9, not 10.0.0.2".to_owned())
         );
         assert_eq!(
-            judge(&["c.test", "*.other.test"], &[[10, 0, 0, 9]]),
+            check_sans(&["c.test", "*.other.test"], &[[10, 0, 0, 9]]),
             Err("tls: \"10.0.0.2\" does not match any of DNSNames [\"c.test\" \"*.other.test\"]"
                 .to_owned())
         );
         assert_eq!(
-            judge(&["d.test"], &[]),
+            check_sans(&["d.test"], &[]),
             Err("tls: \"10.0.0.2\" does not match any of DNSNames [\"d.test\"] (lookup d.test: no such host)".to_owned())
         );
     }

@@ -1,4 +1,4 @@
-//! Random messages and hostile bytes for the tests of the codecs.
+//! Proptest strategies: random messages and malformed bytes for the tests of the codecs.
 
 use crate::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RequestOp, ResponseHeader, TxnRequest,
@@ -153,7 +153,7 @@ pub(crate) fn nested_txns(count: usize) -> Bytes {
 }
 
 /// Bytes that no valid client sends: noise, fields of any number and type, nested or cut short.
-pub(crate) fn hostile_bytes() -> impl Strategy<Value = Vec<u8>> {
+pub(crate) fn malformed_bytes() -> impl Strategy<Value = Vec<u8>> {
     let noise = vec(any::<u8>(), 0..40).boxed();
     let number = prop_oneof![4 => 1..15u32, 1 => Just(64), 1 => Just(100), 1 => any::<u32>()];
     let field = (number, 0..8u32, noise.clone()).prop_map(|(number, wire_type, payload)| {
@@ -177,12 +177,12 @@ pub(crate) fn hostile_bytes() -> impl Strategy<Value = Vec<u8>> {
     prop_oneof![noise, fields, nested]
 }
 
-/// Hostile bytes, and corrupted encodings of this message.
-pub(crate) fn hostile<M: Message>(
+/// Malformed bytes, and corrupted encodings of this message.
+pub(crate) fn malformed<M: Message>(
     message: impl Strategy<Value = M>,
 ) -> impl Strategy<Value = Vec<u8>> {
     let encoded = message.prop_map(|message| message.encode_to_vec());
-    prop_oneof![hostile_bytes(), corrupted(encoded)]
+    prop_oneof![malformed_bytes(), corrupted(encoded)]
 }
 
 /// A valid encoding that was corrupted: one byte was changed, removed or inserted, or the whole was

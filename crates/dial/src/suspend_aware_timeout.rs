@@ -13,12 +13,13 @@ use tokio::time::timeout;
 /// The number of steps of a timeout.
 pub const TIMEOUT_STEPS: u32 = 5;
 
-/// Like [`tokio::time::timeout`], but a pause of this process counts as at most a fifth of `limit`.
+/// Like [`tokio::time::timeout`], but a pause of this process counts as at most a fifth of
+/// `time_limit`.
 ///
 /// # Errors
 /// If `work` has not finished in time.
-pub async fn timeout_awake<F: Future>(limit: Duration, work: F) -> Result<F::Output, Elapsed> {
-    let step = limit / TIMEOUT_STEPS;
+pub async fn timeout_awake<F: Future>(time_limit: Duration, work: F) -> Result<F::Output, Elapsed> {
+    let step = time_limit / TIMEOUT_STEPS;
     let mut work = std::pin::pin!(work);
     for _ in 1..TIMEOUT_STEPS {
         if let Ok(output) = timeout(step, &mut work).await {
@@ -37,10 +38,10 @@ mod tests {
     const LIMIT: Duration = Duration::from_secs(10);
 
     #[tokio::test(start_paused = true)]
-    async fn silence_ends_at_the_limit() {
-        let begun = Instant::now();
+    async fn an_unresponsive_peer_times_out_at_the_limit() {
+        let started_at = Instant::now();
         assert!(timeout_awake(LIMIT, std::future::pending::<()>()).await.is_err());
-        assert_eq!(begun.elapsed(), LIMIT);
+        assert_eq!(started_at.elapsed(), LIMIT);
     }
 
     #[tokio::test(start_paused = true)]
