@@ -19,13 +19,13 @@ use mvcc::watch::WantPrev;
 use mvcc::{CompactionProgress, Reader, Store};
 use raft::{EntryId, Snapshot, SnapshotMetadata};
 
-use crate::commit::Commits;
+use crate::commit::CommitWaiters;
 use crate::compactor::Compactor;
+use crate::deferred_ranges::DeferredRanges;
 use crate::deletion::PendingDeletion;
 use crate::entries::Observer;
 use crate::message::{Compacted, Input, Output, SnapshotView};
 use crate::quota::has_room;
-use crate::scans::Scans;
 use crate::{AutoCompaction, DefragRatio, Stats};
 
 pub use learner::LearnerSpace;
@@ -140,12 +140,12 @@ pub struct Applier {
     pub(crate) auth: auth::Store,
     pub(crate) alarms: Alarms,
     pub(crate) want_prev: WantPrev,
-    pub(crate) commits: Commits,
+    pub(crate) commit_waiters: CommitWaiters,
     pub(crate) stats: Stats,
     /// The side effect of the request being applied.
     pub(crate) side_effect: Option<Box<crate::SideEffect>>,
     /// The deferred ranges of that request.
-    pub(crate) scans: Option<Box<Scans>>,
+    pub(crate) deferred_ranges: Option<Box<DeferredRanges>>,
     pub(crate) deletion: Option<Box<PendingDeletion>>,
     compactor: Compactor,
     space: Box<space::Space>,
@@ -176,9 +176,17 @@ pub struct Applier {
     published_at: Option<Duration>,
     next_request_id: u64,
     /// The snapshot that is about to replace all state, and the inputs to handle afterwards.
-    installing: Option<(Snapshot, Vec<Input>)>,
+    pending_install: Option<PendingInstall>,
     /// Whether the next snapshot is due regardless of the number of entries.
     is_snapshot_forced: bool,
+}
+
+/// A snapshot that is being installed.
+#[derive(Debug)]
+struct PendingInstall {
+    snapshot: Snapshot,
+    /// The inputs to handle after the installation.
+    queued_inputs: Vec<Input>,
 }
 
 /// The backoff before a compaction retries a corrupted page.
@@ -274,26 +282,28 @@ impl Applier {
         if known_bug!("overlapping-snapshot-installs") && matches!(input, Input::Install(_)) {
             waits_for_install = false;
         }
-        if waits_for_install && let Some((_, waiting)) = &mut self.installing {
-            waiting.push(input);
+        if waits_for_install
+            && let Some(PendingInstall { queued_inputs, .. }) = &mut self.pending_install
+        {
+            queued_inputs.push(input);
             return;
         }
         match input {
             Input::Entries(entries) => {
-                self.space.count(&entries);
+                self.space.count_entry_bytes(&entries);
                 self.apply_all(&entries, now, out, observer);
             }
             Input::Command { token, command } => self.handle_command(token, command, now, out),
-            Input::LeasesDue(due) => self.encode_lease_requests(&due, out),
-            Input::Committed(done) => {
-                self.backend.handle_committed(done);
-                self.commits.handle_committed();
+            Input::LeasesDue(due_leases) => self.encode_lease_requests(&due_leases, out),
+            Input::Committed(commit) => {
+                self.backend.handle_committed(commit);
+                self.commit_waiters.handle_committed();
             }
             Input::Defragmented(result) => {
-                let result = result.map(|done| self.backend.handle_committed(done));
+                let result = result.map(|commit| self.backend.handle_committed(commit));
                 let size = result.is_ok().then(|| self.backend.size());
                 self.space.policy.handle_defragmented(now, size);
-                self.commits.handle_defragmented(result, out);
+                self.commit_waiters.handle_defragmented(result, out);
             }
             Input::LeaderChanged { term, leader } => {
                 self.space.policy.handle_leader_change();
@@ -301,7 +311,8 @@ impl Applier {
             }
             Input::Install(snapshot) => {
                 self.complete_deletion(out);
-                self.installing = Some((snapshot.clone(), Vec::new()));
+                self.pending_install =
+                    Some(PendingInstall { snapshot: snapshot.clone(), queued_inputs: Vec::new() });
                 out.install = Some(snapshot);
             }
             Input::Installed(backend) => return self.handle_installed(backend, now, out),
@@ -309,7 +320,8 @@ impl Applier {
             Input::Reconfigure(settings) => self.reconfigure(&settings, now),
             Input::Disk(disk) => {
                 self.handle_disk_check(disk.is_blocked, out);
-                self.space.disk = self.options.settings.auto_free_retention.map(|_| disk);
+                let is_auto_free_enabled = self.options.settings.auto_free_retention.is_some();
+                self.space.disk = if is_auto_free_enabled { Some(disk) } else { None };
             }
             Input::OtherDisks(responses) => self.space.handle_disk_reports(&responses),
             Input::Stop => self.complete_deletion(out),
@@ -336,7 +348,7 @@ impl Applier {
         if let Some(budget) = &mut self.growth_budget {
             budget.tick(now);
         }
-        if self.installing.is_some() {
+        if self.pending_install.is_some() {
             return;
         }
         self.publish_attributes(now, out);
@@ -349,19 +361,19 @@ impl Applier {
             self.step_deletion(out);
         } else if is_due
             && now >= self.compaction_paused_until
-            && !self.is_compaction_ahead_of_file()
+            && !self.is_compaction_ahead_of_backend()
         {
             if !self.store.is_within_compaction_batch() {
                 self.compaction_batch_at = now + self.options.settings.compaction_sleep_interval;
             }
             let index_steps = self.store.index_steps();
-            let has_worked = self.step_compaction(now, out);
+            let made_progress = self.step_compaction(now, out);
             self.compaction_stepped_at = now;
             if let Some(budget) = &mut self.growth_budget {
                 budget.entries_since_step = 0;
             }
             self.stats.index_prunes += u64::from(self.store.index_steps() > index_steps);
-            self.stats.compaction_steps += u64::from(has_worked);
+            self.stats.compaction_steps += u64::from(made_progress);
         }
         self.flush_commits(now, out);
     }
@@ -369,16 +381,16 @@ impl Applier {
     /// When [`Applier::tick`] has something to do. `None` if only an input can change that.
     #[must_use]
     pub fn next_tick(&self) -> Option<Duration> {
-        if self.installing.is_some() {
+        if self.pending_install.is_some() {
             return None;
         }
         if self.is_deleting() {
             return Some(Duration::ZERO);
         }
-        let may_compact = self.is_busy() && !self.is_compaction_ahead_of_file();
-        let times = [
+        let may_compact = self.is_busy() && !self.is_compaction_ahead_of_backend();
+        let deadlines = [
             may_compact.then(|| self.next_compaction_step().max(self.compaction_paused_until)),
-            self.commits.needs_tick().then_some(Duration::ZERO),
+            self.commit_waiters.needs_tick().then_some(Duration::ZERO),
             self.backend.next_commit(),
             self.next_publish(),
             self.compactor.next_due(self.leader_term.is_some()),
@@ -388,39 +400,39 @@ impl Applier {
             self.growth_budget.as_ref().and_then(pacing::GrowthBudget::next_tick),
             self.startup_defrag.and_then(startup_defrag::StartupDefrag::next_tick),
         ];
-        times.into_iter().flatten().min()
+        deadlines.into_iter().flatten().min()
     }
 
     /// Whether a compaction is running.
     #[must_use]
     pub fn is_busy(&self) -> bool {
-        self.commits.is_compacting()
+        self.commit_waiters.is_compacting()
     }
 
     /// Whether a defragmentation requested by a client is running.
     #[must_use]
     pub fn is_defragmenting(&self) -> bool {
-        self.commits.is_defragmenting()
+        self.commit_waiters.is_defragmenting()
     }
 
     /// Returns the last batch, which must be written before the process exits. `None` if nothing is
     /// left to write, or if another batch is not written yet (see [`Applier::is_committing`]).
     #[must_use]
     pub fn close(&mut self) -> Option<backend::Batch> {
-        if self.is_committing() || self.installing.is_some() {
+        if self.is_committing() || self.pending_install.is_some() {
             return None;
         }
         // The RPC layer and the watch hub have stopped, so the reply and the events are dropped.
         self.complete_deletion(&mut Output::default());
         let batch = self.backend.freeze()?;
-        self.commits.handle_frozen(self.applied.index);
+        self.commit_waiters.handle_frozen(self.applied.index);
         Some(batch)
     }
 
     /// Whether a batch is being written to the database file.
     #[must_use]
     pub fn is_committing(&self) -> bool {
-        self.commits.is_frozen()
+        self.commit_waiters.is_frozen()
     }
 
     /// Does one step of compaction. Returns whether there was anything to compact.
@@ -437,10 +449,10 @@ impl Applier {
             Err(err) => panic!("compacting: {err}"),
         };
         if let CompactionProgress::Finished { revision, hash, rows } = progress {
-            self.space.removed_rows += rows;
+            self.space.removed_records += rows;
             out.compacted.push(Compacted { revision, hash, rows });
         }
-        self.commits.handle_compaction_progress(progress);
+        self.commit_waiters.handle_compaction_progress(progress);
         progress != CompactionProgress::Idle
     }
 
@@ -453,7 +465,8 @@ impl Applier {
     /// entries have followed. All of them are in memory twice, as entries and as records.
     #[must_use]
     pub fn is_file_behind(&self) -> bool {
-        self.bytes_since_snapshot > self.options.snapshot_bytes && self.commits.has_snapshot()
+        self.bytes_since_snapshot > self.options.snapshot_bytes
+            && self.commit_waiters.has_snapshot()
     }
 
     /// Prepares a snapshot if one is due by the number or size of entries or was requested. It may
@@ -464,14 +477,14 @@ impl Applier {
             || self.bytes_since_snapshot > self.options.snapshot_bytes;
         // A snapshot that newer ones keep replacing would never be saved, and the Raft log would
         // never be compacted.
-        if !is_forced && (!is_due || self.commits.has_snapshot()) {
+        if !is_forced && (!is_due || self.commit_waiters.has_snapshot()) {
             return;
         }
         self.snapshot_index = self.applied.index;
-        if !self.commits.has_snapshot() {
+        if !self.commit_waiters.has_snapshot() {
             self.bytes_since_snapshot = 0;
         }
-        self.commits.wait_for_snapshot(Snapshot {
+        self.commit_waiters.wait_for_snapshot(Snapshot {
             data: self.cluster.v2_snapshot(),
             metadata: SnapshotMetadata {
                 conf_state: self.conf_state.clone(),
@@ -487,12 +500,12 @@ impl Applier {
         if self.startup_defrag.is_some() {
             self.advance_startup_defrag(now, out);
         }
-        if self.installing.is_some() {
+        if self.pending_install.is_some() {
             // The open batch is about to be replaced, so there is no point in committing it.
             return;
         }
         self.store.take_reached_quotas(&mut out.reached_quotas);
-        self.release(out);
+        self.complete_durable_waiters(out);
         let mut is_deleting = self.is_deleting();
         if known_bug!("partial-deletion-committed") {
             is_deleting = false;
@@ -501,19 +514,19 @@ impl Applier {
             // The open batch has only part of the deletion's revision.
             return;
         }
-        if self.backend.may_wait() && self.needs_current_file() {
+        if self.backend.may_wait() && self.needs_timely_commit() {
             self.backend.hurry();
         }
-        if self.backend.wants_commit(now) || self.commits.is_waiting() {
+        if self.backend.wants_commit(now) || self.commit_waiters.is_waiting() {
             if let Some(batch) = self.backend.freeze() {
-                self.commits.handle_frozen(self.applied.index);
+                self.commit_waiters.handle_frozen(self.applied.index);
                 out.commit = Some(batch);
-            } else if !self.commits.is_frozen() {
-                self.commits.mark_durable(self.applied.index);
-                self.release(out);
+            } else if !self.commit_waiters.is_frozen() {
+                self.commit_waiters.mark_durable(self.applied.index);
+                self.complete_durable_waiters(out);
             }
         }
-        self.commits.start_defragment(out);
+        self.commit_waiters.start_defragment(out);
     }
 
     /// Whether even a small batch must be committed within the batch interval. Without a leader, an
@@ -521,21 +534,21 @@ impl Applier {
     /// so a failover or a restore starts from its database. Under an alarm, etcd 3.5 can apply an
     /// entry differently after a restart. Finally, the quota counts only data committed to the
     /// backend.
-    fn needs_current_file(&self) -> bool {
+    fn needs_timely_commit(&self) -> bool {
         !self.has_leader
             || self.conf_state.learners.contains(&self.options.member_id)
             || !self.alarms.is_empty()
             || !has_room(self.options.settings.quota, self.backend.size(), SMALL_GROWTH_MAX)
     }
 
-    fn release(&mut self, out: &mut Output) {
+    fn complete_durable_waiters(&mut self, out: &mut Output) {
         let view = || SnapshotView {
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),
             tx: self.backend.reader().snapshot(),
         };
         let data = || self.cluster.v2_snapshot();
-        self.commits.release(view, data, out);
+        self.commit_waiters.complete_durable_waiters(view, data, out);
         if out.snapshot.is_some() {
             // The next snapshot may have waited for this one. It must not wait for entries, which a
             // full backlog blocks.

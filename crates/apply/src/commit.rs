@@ -8,7 +8,7 @@ use bytes::Bytes;
 use mvcc::CompactionProgress;
 use raft::{ConfState, Message, Snapshot, SnapshotMetadata};
 
-use crate::defragment::Defragments;
+use crate::defragment::DefragQueue;
 use crate::message::{Answer, Outcome, Output, Reply, SnapshotView};
 
 const DISK_FULL: &str = "etcdserver: the member's disk is full, so its database cannot be written; \
@@ -16,7 +16,7 @@ const DISK_FULL: &str = "etcdserver: the member's disk is full, so its database 
 
 /// Operations that wait for batches to reach the backend file.
 #[derive(Debug)]
-pub(crate) struct Commits {
+pub(crate) struct CommitWaiters {
     /// Everything applied up to this index is durable in the backend.
     durable_index: u64,
     /// The last index that the in-flight batch covers.
@@ -27,29 +27,29 @@ pub(crate) struct Commits {
     /// panic.
     has_first_commit: bool,
     snapshot: Option<Snapshot>,
-    views: Vec<Waiter>,
+    view_waiters: Vec<Waiter>,
     /// Messages to members that need a snapshot.
-    sends: Vec<(Message, Stage)>,
-    defragments: Defragments,
+    snapshot_transfers: Vec<(Message, BatchState)>,
+    defrag_queue: DefragQueue,
     /// Requests to respond to after the compaction to a revision has removed its last record, as
     /// request ID and revision.
-    compactions: VecDeque<(u64, i64)>,
+    physical_compactions: VecDeque<(u64, i64)>,
     /// Requests to respond to once the compaction's deletions are durable.
-    compacted: Vec<Waiter>,
-    compactions_open: usize,
-    compactions_in_a_row: u64,
+    compaction_waiters: Vec<Waiter>,
+    pending_compactions: usize,
+    consecutive_compactions: u64,
 }
 
 /// A request that waits until everything applied before it is durable in the backend.
 #[derive(Debug)]
 struct Waiter {
     token: u64,
-    stage: Stage,
+    stage: BatchState,
 }
 
 /// The state of the batch that an operation waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum BatchState {
     /// The batch is still open.
     Open,
     /// The batch is being written.
@@ -60,11 +60,11 @@ enum Stage {
 
 impl Waiter {
     fn new(token: u64) -> Self {
-        Self { token, stage: Stage::Open }
+        Self { token, stage: BatchState::Open }
     }
 }
 
-impl Commits {
+impl CommitWaiters {
     pub(crate) fn new(durable_index: u64) -> Self {
         Self {
             durable_index,
@@ -72,52 +72,53 @@ impl Commits {
             was_blocked: false,
             has_first_commit: false,
             snapshot: None,
-            views: Vec::new(),
-            sends: Vec::new(),
-            defragments: Defragments::default(),
-            compactions: VecDeque::new(),
-            compacted: Vec::new(),
-            compactions_open: 1,
-            compactions_in_a_row: 0,
+            view_waiters: Vec::new(),
+            snapshot_transfers: Vec::new(),
+            defrag_queue: DefragQueue::default(),
+            physical_compactions: VecDeque::new(),
+            compaction_waiters: Vec::new(),
+            pending_compactions: 1,
+            consecutive_compactions: 0,
         }
     }
 
     pub(crate) fn wait_for_view(&mut self, token: u64) {
-        self.views.push(Waiter::new(token));
+        self.view_waiters.push(Waiter::new(token));
     }
 
-    pub(crate) fn wait_for_send(&mut self, message: Message) {
-        self.sends.push((message, Stage::Open));
+    pub(crate) fn queue_snapshot_transfer(&mut self, message: Message) {
+        self.snapshot_transfers.push((message, BatchState::Open));
     }
 
     /// Whether an operation waits for a view of the database file, which may be read when it is
     /// handed out.
-    fn has_views(&self) -> bool {
-        !self.views.is_empty() || !self.sends.is_empty()
+    fn has_view_waiters(&self) -> bool {
+        !self.view_waiters.is_empty() || !self.snapshot_transfers.is_empty()
     }
 
     /// `compact_revision` is the latest requested compact revision.
     pub(crate) fn wait_for_defragment(&mut self, token: u64, compact_revision: i64) {
-        self.defragments.request(token, self.is_compacting().then_some(compact_revision));
+        self.defrag_queue.request(token, self.is_compacting().then_some(compact_revision));
     }
 
-    /// Like [`Commits::wait_for_defragment`], for an automatic defragmentation.
+    /// Like [`CommitWaiters::wait_for_defragment`], for an automatic defragmentation.
     pub(crate) fn defragment_automatically(&mut self, token: u64, compact_revision: i64) {
-        self.defragments.request_automatic(token, self.is_compacting().then_some(compact_revision));
+        self.defrag_queue
+            .request_automatic(token, self.is_compacting().then_some(compact_revision));
     }
 
     /// Whether a defragmentation request is pending.
-    pub(crate) fn has_defragment(&self) -> bool {
-        !self.defragments.is_empty()
+    pub(crate) fn has_pending_defrag(&self) -> bool {
+        !self.defrag_queue.is_empty()
     }
 
     /// Whether a compaction should skip its pauses because a defragmentation waits for it.
     pub(crate) fn is_compaction_awaited(&self) -> bool {
-        self.defragments.await_compaction()
+        self.defrag_queue.is_waiting_for_compaction()
     }
 
     pub(crate) fn wait_for_compaction(&mut self, id: u64, revision: i64) {
-        self.compactions.push_back((id, revision));
+        self.physical_compactions.push_back((id, revision));
     }
 
     /// A newer snapshot replaces one that is still waiting.
@@ -131,52 +132,52 @@ impl Commits {
     }
 
     pub(crate) fn start_compaction(&mut self) {
-        self.compactions_open += 1;
+        self.pending_compactions += 1;
     }
 
     pub(crate) fn is_compacting(&self) -> bool {
-        self.compactions_open > 0
+        self.pending_compactions > 0
     }
 
     /// The number of compactions finished since the compaction queue was last empty.
-    pub(crate) fn compactions_in_a_row(&self) -> u64 {
-        self.compactions_in_a_row
+    pub(crate) fn consecutive_compactions(&self) -> u64 {
+        self.consecutive_compactions
     }
 
     pub(crate) fn handle_compaction_progress(&mut self, progress: CompactionProgress) {
         match progress {
             CompactionProgress::Working => {}
             CompactionProgress::Idle => {
-                self.compactions_open = 0;
-                self.compactions_in_a_row = 0;
+                self.pending_compactions = 0;
+                self.consecutive_compactions = 0;
                 // If a snapshot was installed, it may already have included these compactions.
-                let done = self.compactions.drain(..).map(|(id, _)| Waiter::new(id));
-                self.compacted.extend(done);
-                self.defragments.handle_compaction(None);
+                let waiters = self.physical_compactions.drain(..).map(|(id, _)| Waiter::new(id));
+                self.compaction_waiters.extend(waiters);
+                self.defrag_queue.handle_compaction(None);
             }
             CompactionProgress::Finished { revision, .. } => {
-                self.compactions_open = self.compactions_open.saturating_sub(1).max(1);
-                self.compactions_in_a_row += 1;
-                while let Some(&(id, requested)) = self.compactions.front()
-                    && requested <= revision
+                self.pending_compactions = self.pending_compactions.saturating_sub(1).max(1);
+                self.consecutive_compactions += 1;
+                while let Some(&(id, requested_revision)) = self.physical_compactions.front()
+                    && requested_revision <= revision
                 {
-                    self.compactions.pop_front();
-                    self.compacted.push(Waiter::new(id));
+                    self.physical_compactions.pop_front();
+                    self.compaction_waiters.push(Waiter::new(id));
                 }
-                self.defragments.handle_compaction(Some(revision));
+                self.defrag_queue.handle_compaction(Some(revision));
             }
         }
     }
 
     /// Whether the open batch should be frozen because an operation waits for it.
     pub(crate) fn is_waiting(&self) -> bool {
-        let is_open = |waiter: &Waiter| waiter.stage == Stage::Open;
+        let is_open = |waiter: &Waiter| waiter.stage == BatchState::Open;
         self.snapshot.as_ref().is_some_and(|snapshot| {
             let index = snapshot.metadata.index;
             index > self.durable_index && self.frozen_index.is_none_or(|frozen| index > frozen)
-        }) || self.views.iter().chain(&self.compacted).any(is_open)
-            || self.sends.iter().any(|(_, stage)| *stage == Stage::Open)
-            || self.defragments.await_batch()
+        }) || self.view_waiters.iter().chain(&self.compaction_waiters).any(is_open)
+            || self.snapshot_transfers.iter().any(|(_, stage)| *stage == BatchState::Open)
+            || self.defrag_queue.is_waiting_for_batch()
     }
 
     /// Whether a snapshot or another operation waits only for the applier's next tick, and not for
@@ -192,7 +193,7 @@ impl Commits {
     /// Records that the open batch, which covers everything up to `index`, is being written.
     pub(crate) fn handle_frozen(&mut self, index: u64) {
         self.frozen_index = Some(index);
-        self.promote(Stage::Open, Stage::Frozen);
+        self.advance_stage(BatchState::Open, BatchState::Frozen);
     }
 
     /// Whether a batch is being written.
@@ -207,7 +208,7 @@ impl Commits {
         }
         self.was_blocked = false;
         self.has_first_commit = true;
-        self.promote(Stage::Frozen, Stage::Durable);
+        self.advance_stage(BatchState::Frozen, BatchState::Durable);
     }
 
     /// Returns whether the frozen batch is blocked on a full disk, given whether any write is. A
@@ -231,28 +232,28 @@ impl Commits {
     /// Fails the requests that wait for a commit, which a full disk can block indefinitely. The
     /// current database file cannot serve as a view, because it lacks acknowledged writes.
     pub(crate) fn fail_requests(&mut self, out: &mut Output) {
-        for waiter in self.views.drain(..) {
+        for waiter in self.view_waiters.drain(..) {
             out.answers.push((waiter.token, Answer::DiskFull));
         }
-        for token in self.defragments.abandon() {
+        for token in self.defrag_queue.abandon() {
             out.answers.push((token, Answer::Defragmented(Err(DISK_FULL.to_owned()))));
         }
-        let compacted = self.compacted.drain(..).map(|waiter| waiter.token);
-        for id in compacted.chain(self.compactions.drain(..).map(|(id, _)| id)) {
+        let compacted = self.compaction_waiters.drain(..).map(|waiter| waiter.token);
+        for id in compacted.chain(self.physical_compactions.drain(..).map(|(id, _)| id)) {
             out.replies.push(Reply::new(id, Err(api::Error::NoSpace)));
         }
     }
 
     /// Sends the database file as of its last commit to the members that need a snapshot. They get
     /// the later entries from the Raft log, which is never compacted beyond that commit. The
-    /// database file must contain the `current` members, because the snapshot's data lists them.
-    pub(crate) fn send_without_commit(&mut self, file: &bolt::ReadTx, current: &ConfState) {
-        if self.sends.is_empty() || !self.has_first_commit {
+    /// database file must have the members of `conf_state`, which the snapshot lists.
+    pub(crate) fn send_without_commit(&mut self, read_tx: &bolt::ReadTx, conf_state: &ConfState) {
+        if self.snapshot_transfers.is_empty() || !self.has_first_commit {
             return;
         }
-        if cluster::conf_state_of(file).is_ok_and(|stored| stored.is_equivalent(current)) {
-            for (_, stage) in &mut self.sends {
-                *stage = Stage::Durable;
+        if cluster::conf_state_of(read_tx).is_ok_and(|stored| stored.is_equivalent(conf_state)) {
+            for (_, stage) in &mut self.snapshot_transfers {
+                *stage = BatchState::Durable;
             }
         }
     }
@@ -261,7 +262,7 @@ impl Commits {
     /// to write.
     pub(crate) fn mark_durable(&mut self, index: u64) {
         self.durable_index = index;
-        self.promote(Stage::Open, Stage::Durable);
+        self.advance_stage(BatchState::Open, BatchState::Durable);
     }
 
     /// Records that a snapshot at `index` has replaced all state, in memory and in the database
@@ -271,46 +272,46 @@ impl Commits {
         self.frozen_index = None;
         self.snapshot = None;
         // The installed database may contain an unfinished compaction.
-        self.compactions_open = 1;
+        self.pending_compactions = 1;
         // The new file is sent only after its first commit, which rewrites pages that etcd cannot
         // handle.
         self.has_first_commit = false;
-        self.promote(Stage::Frozen, Stage::Open);
-        self.promote(Stage::Durable, Stage::Open);
+        self.advance_stage(BatchState::Frozen, BatchState::Open);
+        self.advance_stage(BatchState::Durable, BatchState::Open);
     }
 
-    fn promote(&mut self, from: Stage, to: Stage) {
-        let waiter = self.views.iter_mut().chain(&mut self.compacted);
+    fn advance_stage(&mut self, from: BatchState, to: BatchState) {
+        let waiter = self.view_waiters.iter_mut().chain(&mut self.compaction_waiters);
         let stages = waiter.map(|waiter| &mut waiter.stage);
-        for stage in stages.chain(self.sends.iter_mut().map(|(_, stage)| stage)) {
+        for stage in stages.chain(self.snapshot_transfers.iter_mut().map(|(_, stage)| stage)) {
             if *stage == from {
                 *stage = to;
             }
         }
-        if from == Stage::Open {
-            self.defragments.handle_frozen();
+        if from == BatchState::Open {
+            self.defrag_queue.handle_frozen();
         }
     }
 
     pub(crate) fn is_defragmenting(&self) -> bool {
-        self.defragments.is_running_for_client()
+        self.defrag_queue.is_running_for_client()
     }
 
     /// Requests a rewrite of the database file if a defragmentation is ready for it.
     pub(crate) fn start_defragment(&mut self, out: &mut Output) {
-        out.defragment |= self.defragments.start();
+        out.defragment |= self.defrag_queue.start();
     }
 
     /// Responds to all requests that were ready when the rewrite began; they share its result.
     pub(crate) fn handle_defragmented(&mut self, result: Result<(), String>, out: &mut Output) {
-        for token in self.defragments.take_finished() {
+        for token in self.defrag_queue.take_finished() {
             out.answers.push((token, Answer::Defragmented(result.clone())));
         }
     }
 
     /// Completes the operations whose data is now durable. `view` returns a view of the current
     /// file, and `data` the data for a snapshot.
-    pub(crate) fn release(
+    pub(crate) fn complete_durable_waiters(
         &mut self,
         view: impl Fn() -> SnapshotView,
         data: impl Fn() -> Bytes,
@@ -319,20 +320,22 @@ impl Commits {
         if self.is_snapshot_durable() {
             out.snapshot = self.snapshot.take();
         }
-        if !self.has_views() && self.compacted.is_empty() {
+        if !self.has_view_waiters() && self.compaction_waiters.is_empty() {
             return;
         }
-        let is_durable = |waiter: &mut Waiter| waiter.stage == Stage::Durable;
-        for waiter in self.views.extract_if(.., is_durable) {
+        let is_durable = |waiter: &mut Waiter| waiter.stage == BatchState::Durable;
+        for waiter in self.view_waiters.extract_if(.., is_durable) {
             out.answers.push((waiter.token, Answer::View(view())));
         }
-        for (mut message, _) in self.sends.extract_if(.., |(_, stage)| *stage == Stage::Durable) {
+        for (mut message, _) in
+            self.snapshot_transfers.extract_if(.., |(_, stage)| *stage == BatchState::Durable)
+        {
             let view = view();
             let metadata = snapshot_metadata(&view);
             message.snapshot = Some(Box::new(Snapshot { data: data(), metadata }));
             out.snapshots.push((message, view));
         }
-        for waiter in self.compacted.extract_if(.., is_durable) {
+        for waiter in self.compaction_waiters.extract_if(.., is_durable) {
             let revision = view().revision;
             let result = Ok(Outcome::Compact { revision });
             out.replies.push(Reply::new(waiter.token, result));

@@ -14,7 +14,7 @@ pub enum AutoCompaction {
 }
 
 /// How often compaction by number of revisions checks whether there is something to compact.
-const REVISION_CHECK: Duration = Duration::from_secs(5 * 60);
+const REVISION_CHECK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// The longest interval between compactions by age, even if the period is longer.
 const PERIOD_MAX: Duration = Duration::from_secs(60 * 60);
@@ -28,7 +28,7 @@ impl AutoCompaction {
     fn interval(self) -> Duration {
         match self {
             Self::Periodic(period) => period.min(PERIOD_MAX),
-            Self::Revision(_) => REVISION_CHECK,
+            Self::Revision(_) => REVISION_CHECK_INTERVAL,
         }
     }
 
@@ -39,9 +39,9 @@ impl AutoCompaction {
 
 /// A compaction that may still be lost, for example in a leader change.
 #[derive(Clone, Copy, Debug)]
-struct Proposed {
+struct ProposedCompaction {
     revision: i64,
-    at: Duration,
+    proposed_at: Duration,
 }
 
 /// Decides when to compact, and to which revision. It runs on all members, so that a leader change
@@ -50,21 +50,21 @@ struct Proposed {
 #[derive(Debug)]
 pub(crate) struct Compactor {
     mode: Option<AutoCompaction>,
-    times: RevisionTimes,
+    revision_times: RevisionTimes,
     compact_at: Duration,
-    proposed: Option<Proposed>,
+    proposed: Option<ProposedCompaction>,
 }
 
 impl Compactor {
     pub(crate) fn new(mode: Option<AutoCompaction>, now: Duration, revision: i64) -> Self {
-        let mut times = RevisionTimes::default();
-        let mut compact_at = now + REVISION_CHECK;
+        let mut revision_times = RevisionTimes::default();
+        let mut compact_at = now + REVISION_CHECK_INTERVAL;
         if let Some(mode @ AutoCompaction::Periodic(period)) = mode {
-            times.configure(period, mode.step());
-            times.record(now, revision);
+            revision_times.configure(period, mode.step());
+            revision_times.record(now, revision);
             compact_at = now + period;
         }
-        Self { mode, times, compact_at, proposed: None }
+        Self { mode, revision_times, compact_at, proposed: None }
     }
 
     /// When [`Compactor::sample`], and on a leader [`Compactor::due`], must be called next.
@@ -72,16 +72,16 @@ impl Compactor {
     pub(crate) fn next_due(&self, is_leader: bool) -> Option<Duration> {
         match self.mode? {
             AutoCompaction::Periodic(_) if is_leader => {
-                Some(self.times.next_sample().min(self.compact_at))
+                Some(self.revision_times.next_sample().min(self.compact_at))
             }
-            AutoCompaction::Periodic(_) => Some(self.times.next_sample()),
+            AutoCompaction::Periodic(_) => Some(self.revision_times.next_sample()),
             AutoCompaction::Revision(_) => is_leader.then_some(self.compact_at),
         }
     }
 
     pub(crate) fn sample(&mut self, now: Duration, revision: i64) {
         if matches!(self.mode, Some(AutoCompaction::Periodic(_))) {
-            self.times.record(now, revision);
+            self.revision_times.record(now, revision);
         }
     }
 
@@ -96,22 +96,22 @@ impl Compactor {
         if let Some(applied) =
             self.proposed.take_if(|compaction| compaction.revision <= compact_revision)
         {
-            self.compact_at = applied.at + mode.interval();
+            self.compact_at = applied.proposed_at + mode.interval();
         }
         if now < self.compact_at {
             return None;
         }
         self.compact_at = now + mode.step();
         let target = match mode {
-            AutoCompaction::Periodic(_) => self.times.expired(now)?,
+            AutoCompaction::Periodic(_) => self.revision_times.expired(now)?,
             AutoCompaction::Revision(retained) => revision - retained,
         };
         if target > compact_revision.max(0) {
-            self.proposed = Some(Proposed { revision: target, at: now });
+            self.proposed = Some(ProposedCompaction { revision: target, proposed_at: now });
             return Some(target);
         }
         if matches!(mode, AutoCompaction::Revision(_)) {
-            self.compact_at = now + REVISION_CHECK;
+            self.compact_at = now + REVISION_CHECK_INTERVAL;
         }
         None
     }

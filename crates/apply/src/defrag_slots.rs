@@ -195,15 +195,17 @@ impl DefragSlots {
         let reports: Vec<&SlotReport> = responses.values().filter_map(SlotAnswer::report).collect();
         let unresponsive = self.record_unresponsive(now, responses);
         self.local.overtaken.retain(|id, request_seq| {
-            let is_open =
+            let is_still_pending =
                 |other: &SlotReport| other.request_seq == *request_seq && other.stage.wants_slot();
             unresponsive.contains(id)
-                || responses.get(id).and_then(SlotAnswer::report).is_some_and(is_open)
+                || responses.get(id).and_then(SlotAnswer::report).is_some_and(is_still_pending)
         });
         let is_in_grace_period = self.waits_for_compactions(now, &reports);
-        let ahead = reports.iter().find(|other| self.comes_after(other)).map(|other| other.id);
-        let overtaken = self.local.overtaken.keys().next();
-        let blocker = ahead.or(overtaken.or(unresponsive.first()).copied());
+        let higher_priority_peer =
+            reports.iter().find(|other| self.must_yield_to(other)).map(|other| other.id);
+        let overtaken_peer = self.local.overtaken.keys().next().copied();
+        let unresponsive_peer = unresponsive.first().copied();
+        let blocker = higher_priority_peer.or(overtaken_peer).or(unresponsive_peer);
         if blocker.is_some() || is_in_grace_period {
             self.local.stage = Stage::Waiting;
             return SlotStep::Wait(blocker);
@@ -254,7 +256,7 @@ impl DefragSlots {
     }
 
     /// Whether this member must wait for the other.
-    fn comes_after(&self, other: &SlotReport) -> bool {
+    fn must_yield_to(&self, other: &SlotReport) -> bool {
         let local = &self.local;
         match other.stage {
             Stage::Idle | Stage::Compacting => false,

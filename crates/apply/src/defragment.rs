@@ -8,11 +8,11 @@
 
 /// The pending requests.
 #[derive(Debug, Default)]
-pub(crate) struct Defragments {
+pub(crate) struct DefragQueue {
     /// The token of each request.
     requests: Vec<(u64, Stage)>,
     /// The token of the latest automatic request.
-    automatic: Option<u64>,
+    automatic_token: Option<u64>,
     /// Whether the commit thread has a rewrite to finish, even if its requests were abandoned.
     is_rewriting: bool,
 }
@@ -30,17 +30,17 @@ enum Stage {
     Running,
 }
 
-impl Defragments {
-    /// Adds a request. `compaction` is the latest requested compact revision, if a compaction may
-    /// be running.
-    pub(crate) fn request(&mut self, token: u64, compaction: Option<i64>) {
-        self.requests.push((token, compaction.map_or(Stage::Open, Stage::Compacting)));
+impl DefragQueue {
+    /// Adds a request. `compact_revision` is the latest requested compact revision, if a compaction
+    /// may be running.
+    pub(crate) fn request(&mut self, token: u64, compact_revision: Option<i64>) {
+        self.requests.push((token, compact_revision.map_or(Stage::Open, Stage::Compacting)));
     }
 
-    /// Like [`Defragments::request`], for an automatic defragmentation. Only one may be pending.
-    pub(crate) fn request_automatic(&mut self, token: u64, compaction: Option<i64>) {
-        self.automatic = Some(token);
-        self.request(token, compaction);
+    /// Like [`DefragQueue::request`], for an automatic defragmentation. Only one may be pending.
+    pub(crate) fn request_automatic(&mut self, token: u64, compact_revision: Option<i64>) {
+        self.automatic_token = Some(token);
+        self.request(token, compact_revision);
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -48,19 +48,19 @@ impl Defragments {
     }
 
     /// Whether a request waits for a compaction, which then should not pause.
-    pub(crate) fn await_compaction(&self) -> bool {
+    pub(crate) fn is_waiting_for_compaction(&self) -> bool {
         self.requests.iter().any(|(_, stage)| matches!(stage, Stage::Compacting(_)))
     }
 
     /// Whether a request waits for the open batch.
-    pub(crate) fn await_batch(&self) -> bool {
-        self.is_any(Stage::Open)
+    pub(crate) fn is_waiting_for_batch(&self) -> bool {
+        self.has_request_in(Stage::Open)
     }
 
     /// Whether the database file is being rewritten for a client.
     pub(crate) fn is_running_for_client(&self) -> bool {
         let mut running = self.requests.iter().filter(|(_, stage)| *stage == Stage::Running);
-        running.any(|(token, _)| Some(*token) != self.automatic)
+        running.any(|(token, _)| Some(*token) != self.automatic_token)
     }
 
     /// Records that the compactions up to `revision` have removed their last record; `None` means
@@ -77,19 +77,19 @@ impl Defragments {
 
     /// Records that the content of the open batch is in the database file or being written.
     pub(crate) fn handle_frozen(&mut self) {
-        self.promote(Stage::Open, Stage::Ready);
+        self.advance_stage(Stage::Open, Stage::Ready);
     }
 
     /// Whether to rewrite the database file now. All ready requests share one rewrite. A request
     /// that becomes ready during a rewrite needs another one, because the current one may have read
     /// the database file before the last deletions.
     pub(crate) fn start(&mut self) -> bool {
-        let starts = self.is_any(Stage::Ready) && !self.is_rewriting;
-        if starts {
+        let should_start = self.has_request_in(Stage::Ready) && !self.is_rewriting;
+        if should_start {
             self.is_rewriting = true;
-            self.promote(Stage::Ready, Stage::Running);
+            self.advance_stage(Stage::Ready, Stage::Running);
         }
-        starts
+        should_start
     }
 
     /// Handles the end of the rewrite. Returns the requests to respond to.
@@ -103,11 +103,11 @@ impl Defragments {
         self.requests.drain(..).map(|(token, _)| token)
     }
 
-    fn is_any(&self, stage: Stage) -> bool {
+    fn has_request_in(&self, stage: Stage) -> bool {
         self.requests.iter().any(|(_, current)| *current == stage)
     }
 
-    fn promote(&mut self, from: Stage, to: Stage) {
+    fn advance_stage(&mut self, from: Stage, to: Stage) {
         for (_, stage) in &mut self.requests {
             if *stage == from {
                 *stage = to;

@@ -32,7 +32,7 @@ const ENTRIES_PER_STEP: usize = 64;
 
 /// The estimated time to delete one key. The client is charged this cost, because the caller cannot
 /// measure work that is spread over ticks.
-const KEY_TIME: Duration = Duration::from_nanos(300);
+const COST_PER_KEY: Duration = Duration::from_nanos(300);
 
 /// The deletion in progress.
 #[derive(Debug)]
@@ -40,9 +40,9 @@ pub(crate) struct PendingDeletion {
     tombstones: mvcc::Deletion,
     /// The ID of the request, if this member responds to it.
     reply_to: Option<u64>,
-    request: Request,
+    kind: DeletionKind,
     /// The `prev_kv` pairs that the client requested, or the keys of the revoked lease.
-    collected: Vec<Bytes>,
+    reply_items: Vec<Bytes>,
     /// The events of later revisions.
     later_events: Vec<Arc<EventBatch>>,
     /// The entries that have overtaken the deletion since its last step.
@@ -51,7 +51,7 @@ pub(crate) struct PendingDeletion {
 
 /// The kind of request that has begun a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Request {
+pub(crate) enum DeletionKind {
     DeleteRange,
     /// A transaction whose branch has no other operation.
     Txn {
@@ -93,7 +93,7 @@ impl Applier {
         &mut self,
         id: u64,
         delete: &DeleteRangeRequestRef<'_>,
-        request: Request,
+        kind: DeletionKind,
     ) {
         self.lessor.hide(delete.key, delete.range_end);
         let tombstones = self.store.begin_range_deletion(
@@ -102,19 +102,24 @@ impl Applier {
             (delete.key, delete.range_end),
             delete.prev_kv,
         );
-        self.start_deletion(id, tombstones, request);
+        self.start_deletion(id, tombstones, kind);
     }
 
-    pub(crate) fn start_deletion(&mut self, id: u64, tombstones: mvcc::Deletion, request: Request) {
+    pub(crate) fn start_deletion(
+        &mut self,
+        id: u64,
+        tombstones: mvcc::Deletion,
+        kind: DeletionKind,
+    ) {
         let reply_to = self.is_local(id).then_some(id);
         // Preallocate, because a reallocation would copy everything within a single step.
-        let collected = Vec::with_capacity(tombstones.keys());
+        let reply_items = Vec::with_capacity(tombstones.keys());
         let later_events = Vec::new();
         let deletion = PendingDeletion {
             tombstones,
             reply_to,
-            request,
-            collected,
+            kind,
+            reply_items,
             later_events,
             overtaking_entries: 0,
         };
@@ -175,7 +180,7 @@ impl Applier {
     }
 
     /// Emits the events of a revision, or buffers them until the deletion has finished.
-    pub(crate) fn publish(&mut self, batch: EventBatch, out: &mut Output) {
+    pub(crate) fn emit_events(&mut self, batch: EventBatch, out: &mut Output) {
         self.stats.events += batch.events.len() as u64;
         if known_bug!("deletion-overtaken") {
             out.events.push(Arc::new(batch));
@@ -189,62 +194,68 @@ impl Applier {
 
     /// Does the next step of the deletion in progress, if there is one.
     pub(crate) fn step_deletion(&mut self, out: &mut Output) {
-        if let (Some(deletion), Some(keys)) = (&mut self.deletion, self.options.deletion_step_keys)
+        if let (Some(deletion), Some(keys_per_step)) =
+            (&mut self.deletion, self.options.deletion_step_keys)
         {
-            let extra = std::mem::take(&mut deletion.overtaking_entries).saturating_mul(keys.get());
-            self.delete_some(keys.get().saturating_add(extra / ENTRIES_PER_STEP), out);
+            let overtaking_keys = std::mem::take(&mut deletion.overtaking_entries)
+                .saturating_mul(keys_per_step.get());
+            self.delete_up_to(
+                keys_per_step.get().saturating_add(overtaking_keys / ENTRIES_PER_STEP),
+                out,
+            );
         }
     }
 
     /// Does all remaining steps of the deletion in progress, if there is one.
     pub(crate) fn complete_deletion(&mut self, out: &mut Output) {
-        self.delete_some(usize::MAX, out);
+        self.delete_up_to(usize::MAX, out);
     }
 
-    fn delete_some(&mut self, keys_max: usize, out: &mut Output) {
+    fn delete_up_to(&mut self, keys_max: usize, out: &mut Output) {
         let Some(deletion) = &mut self.deletion else { return };
         let deleted = match deletion.tombstones.step(&mut self.store, &mut self.backend, keys_max) {
             Ok(deleted) => deleted,
             Err(err) => panic!("deleting keys: {err}"),
         };
-        let is_revocation = deletion.request == Request::LeaseRevoke;
+        let is_revocation = deletion.kind == DeletionKind::LeaseRevoke;
         if !is_revocation {
             deleted.leased.iter().for_each(|(key, lease)| self.lessor.detach(*lease, key));
         }
         match deletion.reply_to {
             Some(_) if is_revocation => {
-                deletion.collected.extend(deleted.leased.into_iter().map(|(key, _)| key));
+                deletion.reply_items.extend(deleted.leased.into_iter().map(|(key, _)| key));
             }
-            Some(_) => deletion.collected.extend(deleted.prev_kvs),
+            Some(_) => deletion.reply_items.extend(deleted.prev_kvs),
             None => {}
         }
-        if let Some(done) = self.deletion.take_if(|deletion| deletion.tombstones.is_done()) {
-            self.finish_deletion(*done, out);
+        if let Some(finished) = self.deletion.take_if(|deletion| deletion.tombstones.is_done()) {
+            self.finish_deletion(*finished, out);
         }
     }
 
-    fn finish_deletion(&mut self, done: PendingDeletion, out: &mut Output) {
-        let PendingDeletion { tombstones, reply_to, request, collected, later_events, .. } = done;
+    fn finish_deletion(&mut self, finished: PendingDeletion, out: &mut Output) {
+        let PendingDeletion { tombstones, reply_to, kind, reply_items, later_events, .. } =
+            finished;
         self.lessor.end_hiding();
         let batch = tombstones.finish(&mut self.store);
         let revision = batch.revision;
         let deleted = batch.events.len() as i64;
-        self.publish(batch, out);
+        self.emit_events(batch, out);
         out.events.extend(later_events);
         let Some(id) = reply_to else { return };
         let delete = |prev_kvs| DeleteOutcome { revision, deleted, prev_kvs };
-        let (outcome, side_effect) = match request {
-            Request::DeleteRange => (Outcome::DeleteRange(delete(collected)), None),
-            Request::Txn { succeeded } => {
-                let responses = vec![OpOutcome::DeleteRange(delete(collected))];
+        let (outcome, side_effect) = match kind {
+            DeletionKind::DeleteRange => (Outcome::DeleteRange(delete(reply_items)), None),
+            DeletionKind::Txn { succeeded } => {
+                let responses = vec![OpOutcome::DeleteRange(delete(reply_items))];
                 (Outcome::Txn(TxnOutcome { revision, succeeded, responses }), None)
             }
-            Request::LeaseRevoke => {
-                let keys = Box::new(SideEffect::DeletedKeys(collected));
+            DeletionKind::LeaseRevoke => {
+                let keys = Box::new(SideEffect::DeletedKeys(reply_items));
                 (Outcome::LeaseRevoke { revision }, Some(keys))
             }
         };
-        let took = KEY_TIME * u32::try_from(deleted).unwrap_or(u32::MAX);
+        let took = COST_PER_KEY * u32::try_from(deleted).unwrap_or(u32::MAX);
         out.replies.push(Reply { id, result: Ok(outcome), side_effect, took });
     }
 }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 use raft::{Entry, EntryType};
 
-use crate::execute::{Applied, Undecodable};
+use crate::execute::{ApplyResult, DecodeFailure};
 use crate::message::{Output, Skipped};
 use crate::{Applier, Outcome, Reply, UnfinishedReply, legacy};
 
@@ -62,24 +62,24 @@ impl Applier {
     }
 
     fn apply_request(&mut self, entry: &Entry, out: &mut Output, observer: &mut Observer<'_>) {
-        let applied = match InternalRequestRef::decode(&entry.data) {
+        let execution = match InternalRequestRef::decode(&entry.data) {
             Ok(request) => {
                 let Entry { index, term, .. } = *entry;
                 self.backend.set_last_request(LastRequest { index, term, id: request.id });
-                self.run(&request, &entry.data, out).or_else(|reason| {
+                self.execute_request(&request, &entry.data, out).or_else(|reason| {
                     let data = Bytes::from(api::unknown_fields::blank(&entry.data).ok_or(reason)?);
-                    self.run(&InternalRequestRef::decode(&data)?, &data, out)
+                    self.execute_request(&InternalRequestRef::decode(&data)?, &data, out)
                 })
             }
             Err(err) => match legacy::translate(&entry.data) {
                 Some(data) => {
                     let request = InternalRequestRef::decode(&data).expect("written just now");
-                    self.run(&request, &data, out)
+                    self.execute_request(&request, &data, out)
                 }
                 None => Err(err.into()),
             },
         };
-        match applied {
+        match execution {
             Ok((id, result)) => {
                 observer(entry, result.as_ref());
                 let side_effect = self.side_effect.take();
@@ -87,10 +87,10 @@ impl Applier {
                     && self.is_local(id)
                 {
                     let reply = Reply { side_effect, ..Reply::new(id, result) };
-                    match self.scans.take() {
+                    match self.deferred_ranges.take() {
                         None => out.replies.push(reply),
                         Some(scans) => {
-                            out.unfinished.push(UnfinishedReply { reply, scans: *scans })
+                            out.unfinished.push(UnfinishedReply { reply, deferred_ranges: *scans })
                         }
                     }
                 }
@@ -104,12 +104,12 @@ impl Applier {
     }
 
     /// Runs a request; returns its ID and its result.
-    fn run(
+    fn execute_request(
         &mut self,
         request: &InternalRequestRef<'_>,
         data: &Bytes,
         out: &mut Output,
-    ) -> Result<(u64, Option<Applied>), Undecodable> {
+    ) -> Result<(u64, Option<ApplyResult>), DecodeFailure> {
         let applied = self.execute(request, data, self.is_local(request.id), out)?;
         match request.op {
             Some(OpRef::ClusterVersionSet(_)) => self.snapshot_to_avoid_replay(),
@@ -160,12 +160,12 @@ impl Applier {
             }
         };
         let result = match self.cluster.apply_conf_change(&change, &mut self.backend) {
-            Ok(done) => {
+            Ok(membership_change) => {
                 self.conf_state = self.cluster.conf_state();
                 self.cluster.save_conf_state(&mut self.backend);
                 out.is_removed |=
-                    done == cluster::MembershipChange::Removed(self.options.member_id);
-                out.membership.push(done);
+                    membership_change == cluster::MembershipChange::Removed(self.options.member_id);
+                out.membership.push(membership_change);
                 Ok(())
             }
             Err(err) => {

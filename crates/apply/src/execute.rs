@@ -12,10 +12,10 @@ use bytes::Bytes;
 use known_bugs::known_bug;
 use prost::Message;
 
-use crate::deletion::Request;
+use crate::deferred_ranges::DeferredRanges;
+use crate::deletion::DeletionKind;
 use crate::message::{Alarm, Output};
 use crate::quota;
-use crate::scans::Scans;
 use crate::stats::Operations;
 use crate::txn::{self, Step, WriteView};
 use crate::{Applier, Outcome, SideEffect, TxnOutcome, kv, legacy, precautions};
@@ -28,14 +28,14 @@ pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const CHECKPOINTS_STORED_SINCE: cluster::Version = cluster::Version::new(3, 6, 0);
 
 /// The result of a request.
-pub(crate) type Applied = Result<Outcome, api::Error>;
+pub(crate) type ApplyResult = Result<Outcome, api::Error>;
 
 /// The result of a request that may start an incremental deletion. `None` means that the response
 /// is deferred.
 type MaybeDeferred = Result<Option<Outcome>, api::Error>;
 
 /// Why a committed request cannot be decoded. Such a request is skipped.
-pub(crate) type Undecodable = Box<dyn std::error::Error>;
+pub(crate) type DecodeFailure = Box<dyn std::error::Error>;
 
 impl Applier {
     /// Applies a request. Returns `None` if the response is deferred or none is needed. `source` is
@@ -49,7 +49,7 @@ impl Applier {
         source: &Bytes,
         is_local: bool,
         out: &mut Output,
-    ) -> Result<Option<Applied>, Undecodable> {
+    ) -> Result<Option<ApplyResult>, DecodeFailure> {
         let Some(op) = request.op else {
             return Err("the request type is unknown to this release".into());
         };
@@ -72,16 +72,16 @@ impl Applier {
             Ok(()) => self.check_permissions(request, op, &txns)?,
             rejected => rejected,
         };
-        let applied = match permitted {
+        let result = match permitted {
             Ok(()) if matches!(op, OpRef::Txn(_)) => {
                 self.txn(request.id, &txns, is_local, out).transpose()
             }
             Ok(()) => self.dispatch(request.id, op, is_local, out)?,
             Err(err) => Some(Err(err)),
         };
-        let succeeded = !matches!(applied, Some(Err(err)) if err != api::Error::Compacted);
+        let succeeded = !matches!(result, Some(Err(err)) if err != api::Error::Compacted);
         self.stats.count_op(op_name(op), succeeded);
-        Ok(applied)
+        Ok(result)
     }
 
     fn dispatch(
@@ -90,7 +90,7 @@ impl Applier {
         op: OpRef<'_>,
         is_local: bool,
         out: &mut Output,
-    ) -> Result<Option<Applied>, Undecodable> {
+    ) -> Result<Option<ApplyResult>, DecodeFailure> {
         Ok(Some(match op {
             OpRef::Put(message) => self.put(&PutRequestRef::decode(message)?, out),
             OpRef::DeleteRange(message) => {
@@ -105,29 +105,29 @@ impl Applier {
             }
             OpRef::LeaseRevoke(message) => {
                 let lease = pb::LeaseRevokeRequest::decode(message)?.id;
-                let applied = self.lease_revoke(id, lease, out);
+                let result = self.lease_revoke(id, lease, out);
                 self.stats.leases_expired +=
-                    u64::from(applied.is_ok() && self.is_internal_request(id));
-                return Ok(applied.transpose());
+                    u64::from(result.is_ok() && self.is_internal_request(id));
+                return Ok(result.transpose());
             }
             OpRef::LeaseCheckpoint(message) => {
                 self.lease_checkpoint(&pb::LeaseCheckpointRequest::decode(message)?)
             }
             OpRef::Alarm(message) => self.alarm(&pb::AlarmRequest::decode(message)?),
             OpRef::ClusterVersionSet(message) => {
-                let set = membershippb::ClusterVersionSetRequest::decode(message)?;
-                self.set_cluster_version(version(&set.ver)?);
-                Ok(self.done())
+                let request = membershippb::ClusterVersionSetRequest::decode(message)?;
+                self.set_cluster_version(version(&request.ver)?);
+                Ok(self.empty_outcome())
             }
             OpRef::ClusterMemberAttrSet(message) => {
                 let (id, attributes) = legacy::attributes(message)?;
                 self.stats.cluster_changes += 1;
                 self.cluster.update_attributes(id, attributes, &mut self.backend);
-                Ok(self.done())
+                Ok(self.empty_outcome())
             }
             OpRef::DowngradeInfoSet(message) => {
                 self.set_downgrade(membershippb::DowngradeInfoSetRequest::decode(message)?)?;
-                Ok(self.done())
+                Ok(self.empty_outcome())
             }
             OpRef::Authenticate(_)
             | OpRef::AuthEnable(_)
@@ -147,7 +147,9 @@ impl Applier {
             | OpRef::AuthRoleGrantPermission(_)
             | OpRef::AuthRoleRevokePermission(_) => self.change_auth(id, op, out)?,
             // `Txn` and `Range` were handled before, and `DowngradeVersionTest` changes nothing.
-            OpRef::DowngradeVersionTest(_) | OpRef::Range(_) | OpRef::Txn(_) => Ok(self.done()),
+            OpRef::DowngradeVersionTest(_) | OpRef::Range(_) | OpRef::Txn(_) => {
+                Ok(self.empty_outcome())
+            }
         }))
     }
 
@@ -158,11 +160,11 @@ impl Applier {
         id: u64,
         request: &pb::CompactionRequest,
         is_local: bool,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyResult> {
         match self.compact(request.revision) {
             Ok(()) if request.physical => {
                 if is_local {
-                    self.commits.wait_for_compaction(id, request.revision);
+                    self.commit_waiters.wait_for_compaction(id, request.revision);
                 }
                 None
             }
@@ -173,11 +175,11 @@ impl Applier {
 
     fn set_downgrade(
         &mut self,
-        set: membershippb::DowngradeInfoSetRequest,
-    ) -> Result<(), Undecodable> {
-        let downgrade = if set.enabled {
-            version(&set.ver)?;
-            cluster::Downgrade { target_version: set.ver, enabled: true }
+        request: membershippb::DowngradeInfoSetRequest,
+    ) -> Result<(), DecodeFailure> {
+        let downgrade = if request.enabled {
+            version(&request.ver)?;
+            cluster::Downgrade { target_version: request.ver, enabled: true }
         } else {
             cluster::Downgrade::default()
         };
@@ -191,21 +193,21 @@ impl Applier {
         id: u64,
         op: OpRef<'_>,
         out: &mut Output,
-    ) -> Result<Applied, Undecodable> {
+    ) -> Result<ApplyResult, DecodeFailure> {
         let index = self.applied_index() + 1;
         let state = |store: &auth::Store| (store.reader().is_enabled(), store.reader().revision());
-        let before = state(&self.auth);
+        let previous_state = state(&self.auth);
         // Drop the reader of an earlier change that was not emitted yet. Otherwise the data would
         // be copied before it is changed.
         let is_changed = out.auth.take().is_some();
         let tokens = &mut out.tokens;
         let log_messages = &mut out.notes;
         let response = self.auth.apply(op, (id, index), &mut self.backend, tokens, log_messages);
-        if state(&self.auth) != before {
+        if state(&self.auth) != previous_state {
             self.record_tables_change();
         }
         let reader = self.auth.reader();
-        if is_changed || state(&self.auth) != before {
+        if is_changed || state(&self.auth) != previous_state {
             out.auth = Some(reader.clone());
         }
         let revision = self.store.revision();
@@ -225,7 +227,7 @@ impl Applier {
         if self.alarms.is_empty() {
             return Ok(());
         }
-        let changes = matches!(
+        let is_mutation = matches!(
             op,
             OpRef::Put(_)
                 | OpRef::DeleteRange(_)
@@ -234,7 +236,7 @@ impl Applier {
                 | OpRef::LeaseGrant(_)
                 | OpRef::LeaseRevoke(_)
         );
-        if changes && self.alarms.is_raised(CORRUPT) && is_alarm_enforced(CORRUPT) {
+        if is_mutation && self.alarms.is_raised(CORRUPT) && is_alarm_enforced(CORRUPT) {
             return Err(api::Error::Corrupt);
         }
         if self.alarms.is_raised(NOSPACE) && is_alarm_enforced(NOSPACE) {
@@ -271,22 +273,22 @@ impl Applier {
         Outcome::Compact { revision: self.store.revision() }
     }
 
-    fn done(&self) -> Outcome {
+    fn empty_outcome(&self) -> Outcome {
         Outcome::Done { revision: self.store.revision() }
     }
 
-    fn put(&mut self, request: &PutRequestRef<'_>, out: &mut Output) -> Applied {
+    fn put(&mut self, request: &PutRequestRef<'_>, out: &mut Output) -> ApplyResult {
         let cost = quota::put_cost(request.key, request.value);
-        let fits = self.fits(cost);
+        let fits_quota = self.fits_quota(cost);
         self.stats.count(&Operations::default().put(request));
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         let result = kv::put(&mut txn, &mut self.lessor, request);
         let events = txn.finish();
         if let Some(batch) = events {
-            self.publish(batch, out);
+            self.emit_events(batch, out);
         }
         let outcome = Outcome::Put(result?);
-        if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }
+        if fits_quota { Ok(outcome) } else { Err(self.handle_over_quota(outcome, out)) }
     }
 
     fn delete_range(
@@ -294,16 +296,16 @@ impl Applier {
         id: u64,
         request: &DeleteRangeRequestRef<'_>,
         out: &mut Output,
-    ) -> Option<Applied> {
+    ) -> Option<ApplyResult> {
         self.stats.count(&Operations::default().delete(request));
         if self.is_large_delete(request) {
-            self.start_range_deletion(id, request, Request::DeleteRange);
+            self.start_range_deletion(id, request, DeletionKind::DeleteRange);
             return None;
         }
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         let outcome = kv::delete_range(&mut txn, &mut self.lessor, request);
         if let Some(batch) = txn.finish() {
-            self.publish(batch, out);
+            self.emit_events(batch, out);
         }
         Some(Ok(Outcome::DeleteRange(outcome)))
     }
@@ -315,24 +317,24 @@ impl Applier {
         is_local: bool,
         out: &mut Output,
     ) -> MaybeDeferred {
-        let fits = self.fits(quota::committed_txn_cost(txns));
+        let fits_quota = self.fits_quota(quota::committed_txn_cost(txns));
         let compact_revision = self.store.compact_revision();
         let mut txn = self.store.begin(&mut self.backend, self.want_prev.get());
         let view = WriteView { txn: &txn, compact_revision };
         let plan = txn::plan(&view, txns)?;
         self.stats.count(&plan.reads());
-        let mut checked = txn::check(&view, &self.lessor, &plan.steps);
+        let mut check_result = txn::check(&view, &self.lessor, &plan.steps);
         if known_bug!("compacted-range-diverges")
-            && checked == Err(api::Error::Compacted)
+            && check_result == Err(api::Error::Compacted)
             && !is_local
         {
-            checked = Ok(());
+            check_result = Ok(());
         }
-        if let Err(err) = checked {
+        if let Err(err) = check_result {
             if known_bug!("failed-txn-partly-applied") {
                 txn::execute_first(&mut txn, &mut self.lessor, &plan.steps);
                 let batch = txn.finish();
-                batch.into_iter().for_each(|batch| self.publish(batch, out));
+                batch.into_iter().for_each(|batch| self.emit_events(batch, out));
                 return Err(err);
             }
             assert!(txn.finish().is_none(), "a transaction that was refused changes nothing");
@@ -341,45 +343,46 @@ impl Applier {
         self.stats.count(&plan.operations(is_local));
         if let [Step::Begin(succeeded), Step::Op(CommittedOp::DeleteRange(delete)), Step::End] =
             plan.steps[..]
-            && fits
+            && fits_quota
             && !delete.range_end.is_empty()
         {
             drop(txn);
             if self.is_large_delete(delete) {
-                self.start_range_deletion(id, delete, Request::Txn { succeeded });
+                self.start_range_deletion(id, delete, DeletionKind::Txn { succeeded });
                 return Ok(None);
             }
             txn = self.store.begin(&mut self.backend, self.want_prev.get());
         }
         let mut ranges = Vec::new();
-        let scans = (is_local && self.options.defers_long_ranges).then_some(&mut ranges);
+        let deferred_ranges = (is_local && self.options.defers_long_ranges).then_some(&mut ranges);
         let (succeeded, responses) = txn::execute(
             &mut txn,
             &mut self.lessor,
             &plan.steps,
             compact_revision,
             is_local,
-            scans,
+            deferred_ranges,
         );
         let revision = txn.revision();
         if let Some(batch) = txn.finish() {
-            self.publish(batch, out);
+            self.emit_events(batch, out);
         }
-        if fits && !ranges.is_empty() {
-            self.scans = Some(Box::new(Scans { store: self.store.reader().pin(), ranges }));
+        if fits_quota && !ranges.is_empty() {
+            self.deferred_ranges =
+                Some(Box::new(DeferredRanges { store: self.store.reader().pin(), ranges }));
         }
         let outcome = Outcome::Txn(TxnOutcome { revision, succeeded, responses });
-        if fits { Ok(Some(outcome)) } else { Err(self.over_quota(outcome, out)) }
+        if fits_quota { Ok(Some(outcome)) } else { Err(self.handle_over_quota(outcome, out)) }
     }
 
     fn compact(&mut self, revision: i64) -> Result<(), api::Error> {
         self.store.compact(&mut self.backend, revision).map_err(kv::read_error)?;
-        self.commits.start_compaction();
+        self.commit_waiters.start_compaction();
         Ok(())
     }
 
-    fn lease_grant(&mut self, request: &pb::LeaseGrantRequest, out: &mut Output) -> Applied {
-        let fits = self.fits(quota::LEASE_COST);
+    fn lease_grant(&mut self, request: &pb::LeaseGrantRequest, out: &mut Output) -> ApplyResult {
+        let fits_quota = self.fits_quota(quota::LEASE_COST);
         let granted = self.lessor.grant(&mut self.backend, request.id, request.ttl);
         let ttl = granted.map_err(|err| match err {
             lease::Error::Exists => api::Error::LeaseExist,
@@ -390,7 +393,7 @@ impl Applier {
         self.record_tables_change();
         out.granted_ttls.push(ttl);
         let outcome = Outcome::LeaseGrant { revision: self.store.revision(), id: request.id, ttl };
-        if fits { Ok(outcome) } else { Err(self.over_quota(outcome, out)) }
+        if fits_quota { Ok(outcome) } else { Err(self.handle_over_quota(outcome, out)) }
     }
 
     /// Deletes the lease and its keys. The keys are deleted in sorted order, at one revision.
@@ -404,7 +407,7 @@ impl Applier {
         if is_large {
             let want_prev = self.want_prev.get();
             let tombstones = self.store.begin_set_deletion(&mut self.backend, want_prev, keys);
-            self.start_deletion(request_id, tombstones, Request::LeaseRevoke);
+            self.start_deletion(request_id, tombstones, DeletionKind::LeaseRevoke);
             return Ok(None);
         }
         let keys: Vec<_> = keys.into_iter().map(Bytes::from).collect();
@@ -415,7 +418,7 @@ impl Applier {
             }
         }
         if let Some(batch) = txn.finish() {
-            self.publish(batch, out);
+            self.emit_events(batch, out);
         }
         if !keys.is_empty() {
             self.side_effect = Some(Box::new(SideEffect::DeletedKeys(keys)));
@@ -423,7 +426,7 @@ impl Applier {
         Ok(Some(Outcome::LeaseRevoke { revision: self.store.revision() }))
     }
 
-    fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest) -> Applied {
+    fn lease_checkpoint(&mut self, request: &pb::LeaseCheckpointRequest) -> ApplyResult {
         let is_stored = self.options.lease_checkpoint_persist
             || self.cluster.version().is_some_and(|version| version >= CHECKPOINTS_STORED_SINCE);
         for checkpoint in &request.checkpoints {
@@ -434,13 +437,13 @@ impl Applier {
                 is_stored,
             );
         }
-        Ok(self.done())
+        Ok(self.empty_outcome())
     }
 
-    fn alarm(&mut self, request: &pb::AlarmRequest) -> Applied {
+    fn alarm(&mut self, request: &pb::AlarmRequest) -> ApplyResult {
         let alarm = Alarm { member_id: request.member_id, alarm: request.alarm };
         let was_raised = self.alarms.is_raised(alarm.alarm);
-        let affected = match pb::alarm_request::AlarmAction::try_from(request.action) {
+        let affected_alarms = match pb::alarm_request::AlarmAction::try_from(request.action) {
             Ok(pb::alarm_request::AlarmAction::Get) => self.alarms.get(request.alarm),
             Ok(pb::alarm_request::AlarmAction::Activate) if request.alarm == 0 => Vec::new(),
             Ok(pb::alarm_request::AlarmAction::Activate) => {
@@ -465,13 +468,15 @@ impl Applier {
             self.alarms.lapse_others(alarm.alarm, &mut self.backend);
         }
         self.stats.alarm_changes += 1;
-        let alarms =
-            affected.into_iter().map(|(member_id, alarm)| Alarm { member_id, alarm }).collect();
+        let alarms = affected_alarms
+            .into_iter()
+            .map(|(member_id, alarm)| Alarm { member_id, alarm })
+            .collect();
         Ok(Outcome::Alarm { revision: self.store.revision(), alarms })
     }
 
     #[inline]
-    fn fits(&self, cost: u64) -> bool {
+    fn fits_quota(&self, cost: u64) -> bool {
         quota::has_room(self.options.settings.quota, self.backend.size(), cost)
             || self.is_exempt_from_alarm()
     }
@@ -480,7 +485,7 @@ impl Applier {
     /// other members apply it too, but its client gets an error, and the alarm rejects further
     /// requests.
     #[cold]
-    fn over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
+    fn handle_over_quota(&mut self, outcome: Outcome, out: &mut Output) -> api::Error {
         self.side_effect = Some(Box::new(SideEffect::OverQuota(outcome)));
         if !self.defer_alarm() {
             let action = pb::alarm_request::AlarmAction::Activate;
@@ -490,7 +495,7 @@ impl Applier {
     }
 }
 
-fn version(text: &str) -> Result<cluster::Version, Undecodable> {
+fn version(text: &str) -> Result<cluster::Version, DecodeFailure> {
     cluster::Version::parse(text).ok_or_else(|| format!("{text:?} is not a version").into())
 }
 

@@ -22,12 +22,12 @@ pub(crate) fn put(
     let prev;
     if args.ignore_value || args.ignore_lease {
         prev = txn.get(args.key).map_err(read_error)?.ok_or(api::Error::KeyNotFound)?;
-        let row = KeyValueRef::decode(&prev).expect("the store returns validly encoded rows");
+        let record = KeyValueRef::decode(&prev).expect("the store returns validly encoded rows");
         if args.ignore_value {
-            value = row.value;
+            value = record.value;
         }
         if args.ignore_lease {
-            lease = row.lease;
+            lease = record.lease;
         }
     }
     let put = txn.put(args.key, value, lease, args.prev_kv).map_err(read_error)?;

@@ -14,14 +14,15 @@
 //! undecodable entry is skipped. Only corrupted state or a disk failure is fatal.
 
 mod applier;
+mod apply_queue;
 mod commit;
 mod compactor;
+mod deferred_ranges;
 mod defrag_slots;
 mod defragment;
 mod deletion;
 mod entries;
 mod execute;
-mod intake;
 mod kv;
 mod lease_requests;
 pub mod legacy;
@@ -30,18 +31,18 @@ mod permissions;
 pub mod precautions;
 pub mod quota;
 mod response;
-mod scans;
 mod space;
 mod stats;
 mod tables;
 mod txn;
 
 pub use applier::{Applier, LearnerSpace, Options, RestoreError, Settings};
+pub use apply_queue::Intake;
 pub use compactor::AutoCompaction;
+pub use deferred_ranges::UnfinishedReply;
 pub use defrag_slots::{DefragNeed, DefragSlots, DefragState, SlotAnswer, SlotReport, SlotStep};
 pub use entries::Observer;
 pub use execute::op_name;
-pub use intake::Intake;
 pub use lease_requests::{LeaseChange, LeaseRequests, LeasesDue};
 pub use message::{
     Alarm, Answer, Command, Compacted, DeleteOutcome, Input, LeaseTtl, OpOutcome, Outcome, Output,
@@ -49,7 +50,6 @@ pub use message::{
 };
 pub use permissions::check_lease;
 pub use response::{delete_response, put_response, response_size, txn_response};
-pub use scans::UnfinishedReply;
 pub use space::{
     AlarmWait, DefragRatio, DiskLevel, DiskSpace, Room, SpaceEvent, is_alarm_due, is_refused_early,
 };

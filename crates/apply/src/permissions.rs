@@ -10,7 +10,7 @@ use known_bugs::known_bug;
 use prost::Message;
 
 use crate::Applier;
-use crate::execute::Undecodable;
+use crate::execute::DecodeFailure;
 
 impl Applier {
     /// Rejects requests that change or list users and roles, unless root makes them.
@@ -50,7 +50,7 @@ impl Applier {
         request: &InternalRequestRef<'_>,
         op: OpRef<'_>,
         txns: &[CommittedTxn<'_>],
-    ) -> Result<Result<(), Error>, Undecodable> {
+    ) -> Result<Result<(), Error>, DecodeFailure> {
         if !self.auth().is_enabled() {
             return Ok(Ok(()));
         }
@@ -73,14 +73,14 @@ impl Applier {
                 self.check_lease_keys(&checks, id, Access::Write)
             }
             OpRef::AuthUserGet(message) => {
-                let is_about_caller =
+                let is_callers_own =
                     pb::AuthUserGetRequest::decode(message)?.name.as_bytes() == request.username;
-                checks.admin().or_else(|err| if is_about_caller { Ok(()) } else { Err(err) })
+                if is_callers_own { Ok(()) } else { checks.admin() }
             }
             OpRef::AuthRoleGet(message) => {
-                let is_about_caller =
+                let is_callers_own =
                     checks.has_role(&pb::AuthRoleGetRequest::decode(message)?.role);
-                checks.admin().or_else(|err| if is_about_caller { Ok(()) } else { Err(err) })
+                if is_callers_own { Ok(()) } else { checks.admin() }
             }
             _ => Ok(()),
         })

@@ -137,7 +137,8 @@ impl Applier {
 /// wrapper is needed.
 fn wrapper_write<'a>(txns: &[CommittedTxn<'a>]) -> Option<Write<'a>> {
     let ops = || txns.iter().flat_map(|txn| txn.success.iter().chain(&txn.failure));
-    let can_fail = |op: &CommittedOp<'_>| matches!(op, CommittedOp::Range(it) if it.revision != 0);
+    let can_fail =
+        |op: &CommittedOp<'_>| matches!(op, CommittedOp::Range(range) if range.revision != 0);
     if txns.len() < 2 && !ops().any(can_fail) {
         return None;
     }
@@ -161,7 +162,7 @@ pub(crate) fn has_only_nested_puts(txns: &[CommittedTxn<'_>]) -> bool {
 }
 
 /// The position of the client's transaction among those of an entry.
-pub(crate) fn outermost(txns: &[CommittedTxn<'_>]) -> usize {
+pub(crate) fn client_txn_index(txns: &[CommittedTxn<'_>]) -> usize {
     match txns.first().map(|txn| (&txn.compare[..], &txn.success[..], &txn.failure[..])) {
         Some(([], [CommittedOp::Txn(inner)], [_, CommittedOp::Empty])) => *inner,
         _ => 0,

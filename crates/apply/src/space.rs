@@ -29,8 +29,8 @@ use crate::SlotAnswer;
 
 /// The size in use, as a percentage of the quota, that triggers a compaction. The leader's
 /// threshold is lower, so that only one is proposed.
-const COMPACT_AS_LEADER: u64 = 65;
-const COMPACT_AS_FOLLOWER: u64 = 75;
+const LEADER_COMPACT_PERCENT: u64 = 65;
+const FOLLOWER_COMPACT_PERCENT: u64 = 75;
 /// The percentage at which the database is defragmented and its largest prefixes are logged. Below
 /// it, free pages are just reused.
 const DEFRAG_PERCENT: u64 = 85;
@@ -41,7 +41,7 @@ const BASELINE_PERCENT: u64 = 50;
 
 /// The number of revision samples per retention period, which also bounds the compactions in that
 /// period.
-const SAMPLES: u32 = 8;
+const SAMPLES_PER_RETENTION: u32 = 8;
 /// The maximum interval between checks. It is also the minimum duration of an alarm, and the
 /// timeout of an alarm proposal.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -62,11 +62,11 @@ pub(crate) struct PolicyInput {
     pub(crate) revision: i64,
     pub(crate) compact_revision: i64,
     /// The records that compactions have removed since startup.
-    pub(crate) removed_rows: u64,
+    pub(crate) removed_records: u64,
     pub(crate) is_leader: bool,
     pub(crate) is_voter: bool,
     /// See [`crate::Applier::is_exempt_from_alarm`].
-    pub(crate) is_exempt: bool,
+    pub(crate) is_exempt_from_alarm: bool,
     pub(crate) other_voters: Vec<u64>,
     pub(crate) is_compacting: bool,
     pub(crate) is_defragmenting: bool,
@@ -139,25 +139,25 @@ struct ProposedCompaction {
 
 /// The last defragmentation, which a client may have requested.
 #[derive(Clone, Copy, Debug)]
-struct Defragmented {
+struct LastDefrag {
     ended_at: Duration,
     /// The size of the new file; `None` after a failure.
     size: Option<u64>,
-    /// [`PolicyInput::removed_rows`] when it began.
-    removed_rows: u64,
+    /// [`PolicyInput::removed_records`] when it began.
+    removed_records: u64,
 }
 
 #[derive(Debug, Default)]
 pub(crate) struct Policy {
     ratio: DefragRatio,
-    defragmented: Option<Defragmented>,
+    last_defrag: Option<LastDefrag>,
     /// When the cooldown ends, which can make a defragmentation due on an idle database. The first
     /// tick after that clears it.
     cooldown_end: Option<Duration>,
     /// Whether `--auto-free-retention` is on. The periodic checks, which use the remaining fields,
     /// run only then.
     is_auto_free_enabled: bool,
-    pub(crate) times: RevisionTimes,
+    pub(crate) revision_times: RevisionTimes,
     disks: Disks,
     /// The applied index at the last check, and the revision at the last one with plenty of space.
     checked_index: Option<u64>,
@@ -165,7 +165,7 @@ pub(crate) struct Policy {
     proposed: ProposedCompaction,
     had_local_alarm: bool,
     alarm_cooldown_until: Duration,
-    /// [`PolicyInput::removed_rows`] at the last check without a defragmentation in progress.
+    /// [`PolicyInput::removed_records`] at the last check without a defragmentation in progress.
     removed_before_defrag: u64,
     /// Whether low space requires a defragmentation, and whether the copy would not fit on the
     /// disk.
@@ -181,10 +181,12 @@ pub(crate) struct Policy {
 impl Policy {
     pub(crate) fn configure(&mut self, ratio: DefragRatio, retention: Option<Duration>) {
         match retention {
-            Some(retention) => self.times.configure(retention, retention / SAMPLES),
+            Some(retention) => {
+                self.revision_times.configure(retention, retention / SAMPLES_PER_RETENTION)
+            }
             None => {
-                let Self { defragmented, cooldown_end, .. } = *self;
-                *self = Self { defragmented, cooldown_end, ..Self::default() };
+                let Self { last_defrag, cooldown_end, .. } = *self;
+                *self = Self { last_defrag, cooldown_end, ..Self::default() };
             }
         }
         self.is_auto_free_enabled = retention.is_some();
@@ -198,12 +200,12 @@ impl Policy {
 
     /// The time between two checks; `None` if there are none.
     pub(crate) fn check_interval(&self) -> Option<Duration> {
-        self.is_auto_free_enabled.then(|| self.times.step().min(CHECK_INTERVAL))
+        self.is_auto_free_enabled.then(|| self.revision_times.step().min(CHECK_INTERVAL))
     }
 
     /// Evaluates the policy, and returns the actions to take.
     pub(crate) fn check(&mut self, now: Duration, input: &PolicyInput) -> PolicyActions {
-        self.times.record(now, input.revision);
+        self.revision_times.record(now, input.revision);
         if !input.usage.is_in_use_above(BASELINE_PERCENT) {
             self.baseline_revision = input.revision;
         }
@@ -238,7 +240,8 @@ impl Policy {
     }
 
     fn compaction(&mut self, now: Duration, input: &PolicyInput) -> Option<i64> {
-        let threshold = if input.is_leader { COMPACT_AS_LEADER } else { COMPACT_AS_FOLLOWER };
+        let threshold =
+            if input.is_leader { LEADER_COMPACT_PERCENT } else { FOLLOWER_COMPACT_PERCENT };
         // A learner's settings must not determine the voters' retention, so the voters compact on
         // its behalf.
         let is_needed = input.usage.is_in_use_above(threshold)
@@ -247,7 +250,7 @@ impl Policy {
         if !is_needed || !input.is_voter || input.is_compacting {
             return None;
         }
-        let mut target = self.times.expired(now);
+        let mut target = self.revision_times.expired(now);
         if known_bug!("nospace-ignores-retention") && input.has_local_alarm {
             target = Some(input.revision);
         }
@@ -262,7 +265,7 @@ impl Policy {
 
     fn alarm(&mut self, now: Duration, input: &PolicyInput) -> Option<AlarmChange> {
         let checked_index = self.checked_index.replace(input.applied_index);
-        if input.is_exempt || now < self.alarm_cooldown_until {
+        if input.is_exempt_from_alarm || now < self.alarm_cooldown_until {
             return None;
         }
         // A member that applies nothing may be receiving a snapshot, which takes space for a while.
@@ -296,13 +299,15 @@ impl Policy {
             return;
         }
         let usage = &input.usage;
-        self.removed_before_defrag = input.removed_rows;
-        let last = self.defragmented.and_then(|last| Some((last.size?, last.removed_rows)));
-        let has_compacted = last.is_some_and(|(_, rows)| input.removed_rows > rows);
+        self.removed_before_defrag = input.removed_records;
+        let mut has_compacted = false;
         // The free page count is not enough, because a compaction leaves pages half empty.
-        let may_be_fragmented = last.is_none_or(|(size, _)| {
-            has_compacted && (usage.size > size + size / 20 || input.has_any_alarm)
-        });
+        let mut may_be_fragmented = true;
+        if let Some(LastDefrag { size: Some(size), removed_records, .. }) = self.last_defrag {
+            has_compacted = input.removed_records > removed_records;
+            may_be_fragmented =
+                has_compacted && (usage.size > size + size / 20 || input.has_any_alarm);
+        }
         // The cooldown protects clients, so it ends when their writes have stopped and a compaction
         // has freed more.
         let is_cooling_down =
@@ -316,21 +321,21 @@ impl Policy {
         // too, because only defragmentation can recover.
         let wal_headroom =
             if self.disks.level == DiskLevel::Full { 0 } else { disk.segment_bytes / 4 };
-        let needed = usage.copy_bytes() + wal_headroom;
+        let required_bytes = usage.copy_bytes() + wal_headroom;
         self.is_copy_too_large =
-            needed > disk.free || (input.is_file_pinned && usage.is_disk_low());
-        let could_fit =
-            needed <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
+            required_bytes > disk.free || (input.is_file_pinned && usage.is_disk_low());
+        let could_fit = required_bytes
+            <= disk.free.saturating_add(disk.log_bytes.saturating_sub(disk.segment_bytes));
         let is_planned = could_fit && self.wants_defrag(now, usage.size, usage.in_use);
-        self.copy_bytes = if is_planned { needed } else { 0 };
+        self.copy_bytes = if is_planned { required_bytes } else { 0 };
     }
 
     /// When the cooldown after the last defragmentation ends. Low space shortens it, because that
     /// would soon stop all writes.
     fn cooldown_until(&self, is_low_on_space: bool) -> Duration {
-        let Some(last) = self.defragmented else { return Duration::ZERO };
+        let Some(last) = self.last_defrag else { return Duration::ZERO };
         let cooldown = match (last.size.is_some(), is_low_on_space) {
-            (true, true) => self.times.step().min(DEFRAG_COOLDOWN),
+            (true, true) => self.revision_times.step().min(DEFRAG_COOLDOWN),
             (true, false) | (false, true) => DEFRAG_COOLDOWN,
             (false, false) => DEFRAG_FAILURE_COOLDOWN,
         };
@@ -351,14 +356,14 @@ impl Policy {
     /// Handles the end of any defragmentation, with the new size if it has succeeded.
     pub(crate) fn handle_defragmented(&mut self, now: Duration, size: Option<u64>) {
         self.handle_new_file(now);
-        let removed_rows = self.removed_before_defrag;
-        self.defragmented = Some(Defragmented { ended_at: now, size, removed_rows });
+        let removed_records = self.removed_before_defrag;
+        self.last_defrag = Some(LastDefrag { ended_at: now, size, removed_records });
         self.cooldown_end = Some(self.cooldown_until(false));
     }
 
     /// Records that the database file was replaced, as a snapshot does.
     pub(crate) fn handle_new_file(&mut self, now: Duration) {
-        self.defragmented = None;
+        self.last_defrag = None;
         self.needs_defrag = false;
         self.copy_bytes = 0;
         self.disks.handle_new_file(now);

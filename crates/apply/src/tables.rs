@@ -64,8 +64,8 @@ impl Applier {
 
 /// A lease record without the fields that depend on a member's flags: a short TTL, and the
 /// persisted remaining TTL.
-fn comparable_lease(row: &[u8]) -> Vec<u8> {
-    let Ok(lease) = leasepb::Lease::decode(row) else { return row.to_vec() };
+fn comparable_lease(record: &[u8]) -> Vec<u8> {
+    let Ok(lease) = leasepb::Lease::decode(record) else { return record.to_vec() };
     let ttl = lease.ttl.max(TTL_COMPARABLE_MIN);
     leasepb::Lease { id: lease.id, ttl, remaining_ttl: 0 }.encode_to_vec()
 }

@@ -12,7 +12,7 @@ use mvcc::{KeyMeta, Pinned, RangeArgs, RangeResult, Reader, Row, WriteTxn};
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::request_op::Request;
 
-use crate::scans::Scan;
+use crate::deferred_ranges::DeferredRange;
 use crate::stats::{Operations, needs_prev};
 use crate::{OpOutcome, PutOutcome, RangeOutcome, TxnOutcome, kv, precautions};
 
@@ -93,11 +93,11 @@ impl View for PinnedView<'_> {
         let mut meta = None;
         let args = RangeArgs { key, keys_only: true, ..Default::default() };
         self.range(&args, &mut |raw| {
-            let row = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
+            let record = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
             meta = Some(KeyMeta {
-                create_revision: row.create_revision,
-                mod_revision: row.mod_revision,
-                version: row.version,
+                create_revision: record.create_revision,
+                mod_revision: record.mod_revision,
+                version: record.version,
             });
         })?;
         Ok(meta)
@@ -116,7 +116,7 @@ pub fn evaluate_read_only(
     yield_now: &dyn Fn(),
 ) -> Result<TxnOutcome, api::Error> {
     let view = PinnedView { store: &reader.pin(), yield_now };
-    let succeeded = first_failed(&view, &request.compare)?.is_none();
+    let succeeded = first_failed_compare(&view, &request.compare)?.is_none();
     let ops = if succeeded { &request.success } else { &request.failure };
     let ranges = || {
         ops.iter().map(|op| match &op.request {
@@ -176,7 +176,7 @@ pub(crate) struct Plan<'a> {
     /// The steps, in order.
     pub(crate) steps: Vec<Step<'a>>,
     /// The number of compares that were evaluated.
-    compared: u64,
+    evaluated_compares: u64,
 }
 
 impl Plan<'_> {
@@ -186,7 +186,7 @@ impl Plan<'_> {
         let needs_prev =
             |step: &&Step<'_>| matches!(step, Step::Op(CommittedOp::Put(put)) if needs_prev(put));
         let prev = self.steps.iter().filter(needs_prev).count() as u64;
-        Operations { ranges: self.compared + prev, ..Operations::default() }
+        Operations { ranges: self.evaluated_compares + prev, ..Operations::default() }
     }
 
     /// The operations of the steps. Only the member that responds to the client runs the ranges.
@@ -211,21 +211,22 @@ pub(crate) fn plan<'a, V: View>(
     txns: &'a [CommittedTxn<'a>],
 ) -> Result<Plan<'a>, api::Error> {
     let mut plan = Plan::default();
-    let mut open = Vec::new();
-    let mut next = txns.get(precautions::outermost(txns));
+    let mut branch_stack = Vec::new();
+    let mut next_txn = txns.get(precautions::client_txn_index(txns));
     loop {
-        if let Some(txn) = next.take() {
-            let failed = first_failed(view, &txn.compare)?;
-            plan.compared += failed.map_or(txn.compare.len(), |position| position + 1) as u64;
+        if let Some(txn) = next_txn.take() {
+            let failed = first_failed_compare(view, &txn.compare)?;
+            plan.evaluated_compares +=
+                failed.map_or(txn.compare.len(), |position| position + 1) as u64;
             plan.steps.push(Step::Begin(failed.is_none()));
-            open.push(txn.branch(failed.is_none()).iter());
+            branch_stack.push(txn.branch(failed.is_none()).iter());
         }
-        let Some(ops) = open.last_mut() else { return Ok(plan) };
+        let Some(ops) = branch_stack.last_mut() else { return Ok(plan) };
         match ops.next() {
-            Some(CommittedOp::Txn(inner)) => next = txns.get(*inner),
+            Some(CommittedOp::Txn(inner)) => next_txn = txns.get(*inner),
             Some(op) => plan.steps.push(Step::Op(op)),
             None => {
-                open.pop();
+                branch_stack.pop();
                 plan.steps.push(Step::End);
             }
         }
@@ -233,9 +234,12 @@ pub(crate) fn plan<'a, V: View>(
 }
 
 /// The position of the first compare that does not hold.
-fn first_failed<V: View>(view: &V, compares: &[pb::Compare]) -> Result<Option<usize>, api::Error> {
+fn first_failed_compare<V: View>(
+    view: &V,
+    compares: &[pb::Compare],
+) -> Result<Option<usize>, api::Error> {
     for (position, compare) in compares.iter().enumerate() {
-        if !holds(view, compare)? {
+        if !evaluate_compare(view, compare)? {
             return Ok(Some(position));
         }
     }
@@ -244,24 +248,27 @@ fn first_failed<V: View>(view: &V, compares: &[pb::Compare]) -> Result<Option<us
 
 /// Whether a compare holds for every key of its range or, if the range has no keys, for a key that
 /// was never written.
-fn holds<V: View>(view: &V, compare: &pb::Compare) -> Result<bool, api::Error> {
+fn evaluate_compare<V: View>(view: &V, compare: &pb::Compare) -> Result<bool, api::Error> {
     let target = CompareTarget::try_from(compare.target);
     let args = compare_args(compare);
     if args.range_end.is_empty() && args.keys_only {
         let meta = view.meta(&compare.key)?;
-        return Ok(holds_for(compare, &meta.map_or_else(KeyValueRef::default, without_row)));
+        return Ok(compare_matches(
+            compare,
+            &meta.map_or_else(KeyValueRef::default, key_value_from_meta),
+        ));
     }
-    let mut all = true;
-    let mut any = false;
+    let mut all_match = true;
+    let mut has_keys = false;
     view.range(&args, &mut |raw| {
-        any = true;
-        let row = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
-        all = all && holds_for(compare, &row);
+        has_keys = true;
+        let record = KeyValueRef::decode(&raw).expect("the store returns validly encoded rows");
+        all_match = all_match && compare_matches(compare, &record);
     })?;
     // A compare of values never holds for a missing key, not even with the empty value.
-    let holds_for_none =
-        || target != Ok(CompareTarget::Value) && holds_for(compare, &KeyValueRef::default());
-    Ok(if any { all } else { holds_for_none() })
+    let matches_missing_key =
+        || target != Ok(CompareTarget::Value) && compare_matches(compare, &KeyValueRef::default());
+    Ok(if has_keys { all_match } else { matches_missing_key() })
 }
 
 /// What a compare reads. The index has all but values and leases.
@@ -276,7 +283,7 @@ fn compare_args(compare: &pb::Compare) -> RangeArgs<'_> {
     }
 }
 
-fn without_row(meta: KeyMeta) -> KeyValueRef<'static> {
+fn key_value_from_meta(meta: KeyMeta) -> KeyValueRef<'static> {
     KeyValueRef {
         create_revision: meta.create_revision,
         mod_revision: meta.mod_revision,
@@ -287,26 +294,26 @@ fn without_row(meta: KeyMeta) -> KeyValueRef<'static> {
 
 /// Whether a compare holds for one record. As in etcd, an operand of the wrong kind counts as zero,
 /// an unknown target counts as equal, and a compare with an unknown result holds.
-fn holds_for(compare: &pb::Compare, row: &KeyValueRef<'_>) -> bool {
+fn compare_matches(compare: &pb::Compare, record: &KeyValueRef<'_>) -> bool {
     let operand = compare.target_union.as_ref();
     let ordering = match CompareTarget::try_from(compare.target) {
-        Ok(CompareTarget::Version) => row.version.cmp(&match operand {
+        Ok(CompareTarget::Version) => record.version.cmp(&match operand {
             Some(TargetUnion::Version(version)) => *version,
             _ => 0,
         }),
-        Ok(CompareTarget::Create) => row.create_revision.cmp(&match operand {
+        Ok(CompareTarget::Create) => record.create_revision.cmp(&match operand {
             Some(TargetUnion::CreateRevision(revision)) => *revision,
             _ => 0,
         }),
-        Ok(CompareTarget::Mod) => row.mod_revision.cmp(&match operand {
+        Ok(CompareTarget::Mod) => record.mod_revision.cmp(&match operand {
             Some(TargetUnion::ModRevision(revision)) => *revision,
             _ => 0,
         }),
-        Ok(CompareTarget::Value) => row.value.cmp(match operand {
+        Ok(CompareTarget::Value) => record.value.cmp(match operand {
             Some(TargetUnion::Value(value)) => value,
             _ => &[],
         }),
-        Ok(CompareTarget::Lease) => row.lease.cmp(&match operand {
+        Ok(CompareTarget::Lease) => record.lease.cmp(&match operand {
             Some(TargetUnion::Lease(lease)) => *lease,
             _ => 0,
         }),
@@ -355,8 +362,8 @@ fn check_put<V: View>(
     if put.lease != 0 && !lessor.contains(put.lease) {
         return Err(api::Error::LeaseNotFound);
     }
-    let reuses = put.ignore_value || put.ignore_lease;
-    if reuses && view.meta(put.key)?.is_none() {
+    let needs_existing_key = put.ignore_value || put.ignore_lease;
+    if needs_existing_key && view.meta(put.key)?.is_none() {
         return Err(api::Error::KeyNotFound);
     }
     Ok(())
@@ -368,51 +375,57 @@ fn check_put<V: View>(
 /// processed recursively. No client misses them: this member rejects deeper transactions from its
 /// own clients, and other members respond to theirs.
 ///
-/// With `scans`, expensive ranges are added to it and get empty responses.
+/// With `deferred_ranges`, expensive ranges are added to it and get empty responses.
 pub(crate) fn execute(
     txn: &mut WriteTxn<'_>,
     lessor: &mut Lessor,
     steps: &[Step<'_>],
     compact_revision: i64,
     is_local: bool,
-    mut scans: Option<&mut Vec<Scan>>,
+    mut deferred_ranges: Option<&mut Vec<DeferredRange>>,
 ) -> (bool, Vec<OpOutcome>) {
-    let before = txn.revision();
-    let mut open: Vec<(bool, Vec<OpOutcome>)> = Vec::new();
+    let start_revision = txn.revision();
+    let mut txn_stack: Vec<(bool, Vec<OpOutcome>)> = Vec::new();
     let mut outermost = (true, Vec::new());
     for (position, step) in steps.iter().enumerate() {
         let outcome = match step {
             Step::Begin(succeeded) => {
-                open.push((*succeeded, Vec::new()));
+                txn_stack.push((*succeeded, Vec::new()));
                 continue;
             }
             Step::End => {
-                let (succeeded, responses) = open.pop().expect("every end has a matching begin");
-                if open.is_empty() {
+                let (succeeded, responses) =
+                    txn_stack.pop().expect("every end has a matching begin");
+                if txn_stack.is_empty() {
                     outermost = (succeeded, responses);
                     continue;
                 }
-                if open.len() >= TXN_DEPTH_MAX {
+                if txn_stack.len() >= TXN_DEPTH_MAX {
                     continue;
                 }
                 OpOutcome::Txn { succeeded, responses }
             }
             Step::Op(op) => {
-                let mut reads = is_local;
-                if let (CommittedOp::Range(range), Some(scans)) = (op, &mut scans)
-                    && open.len() < TXN_DEPTH_MAX
+                let mut reads_now = is_local;
+                if let (CommittedOp::Range(range), Some(deferred_ranges)) =
+                    (op, &mut deferred_ranges)
+                    && txn_stack.len() < TXN_DEPTH_MAX
                     && !txn.is_short(&kv::range_args(range))
                 {
-                    let path = open.iter().map(|(_, responses)| responses.len()).collect();
-                    let scan =
-                        Scan::new(range, steps.split_at(position), (before, txn.revision()), path);
-                    reads = scan.is_none();
-                    scans.extend(scan);
+                    let path = txn_stack.iter().map(|(_, responses)| responses.len()).collect();
+                    let deferred_range = DeferredRange::new(
+                        range,
+                        steps.split_at(position),
+                        (start_revision, txn.revision()),
+                        path,
+                    );
+                    reads_now = deferred_range.is_none();
+                    deferred_ranges.extend(deferred_range);
                 }
-                execute_op(txn, lessor, op, compact_revision, reads)
+                execute_op(txn, lessor, op, compact_revision, reads_now)
             }
         };
-        if let Some((_, responses)) = open.last_mut() {
+        if let Some((_, responses)) = txn_stack.last_mut() {
             responses.push(outcome);
         }
     }
@@ -424,10 +437,10 @@ fn execute_op(
     lessor: &mut Lessor,
     op: &CommittedOp<'_>,
     compact_revision: i64,
-    reads: bool,
+    reads_now: bool,
 ) -> OpOutcome {
     match op {
-        CommittedOp::Range(range) if reads => {
+        CommittedOp::Range(range) if reads_now => {
             let view = WriteView { txn, compact_revision };
             OpOutcome::Range(range_outcome(&view, range).expect("the range was checked"))
         }

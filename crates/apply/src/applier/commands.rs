@@ -30,16 +30,17 @@ impl Applier {
                 Answer::Tables { index: self.applied.index, hash: self.hash_tables() }
             }
             Command::View => {
-                self.commits.wait_for_view(token);
+                self.commit_waiters.wait_for_view(token);
                 return;
             }
             Command::Defragment => {
-                self.commits.wait_for_defragment(token, self.store.compact_revision());
+                self.commit_waiters.wait_for_defragment(token, self.store.compact_revision());
                 return;
             }
             Command::DefragmentIfDue => {
-                if self.is_defrag_due(now) && !self.commits.has_defragment() {
-                    self.commits.defragment_automatically(token, self.store.compact_revision());
+                if self.is_defrag_due(now) && !self.commit_waiters.has_pending_defrag() {
+                    self.commit_waiters
+                        .defragment_automatically(token, self.store.compact_revision());
                     return;
                 }
                 Answer::Defragmented(Ok(()))
@@ -51,9 +52,10 @@ impl Applier {
     /// Records whether a write is blocked on a full disk. If it is a backend commit, the operations
     /// that depend on it stop waiting.
     pub(super) fn handle_disk_check(&mut self, is_write_blocked: bool, out: &mut Output) {
-        if self.commits.check_blocked(is_write_blocked) {
-            self.commits.fail_requests(out);
-            self.commits.send_without_commit(&self.backend.reader().snapshot(), &self.conf_state);
+        if self.commit_waiters.check_blocked(is_write_blocked) {
+            self.commit_waiters.fail_requests(out);
+            self.commit_waiters
+                .send_without_commit(&self.backend.reader().snapshot(), &self.conf_state);
         }
     }
 }

@@ -133,13 +133,14 @@ impl Applier {
             let message = encode(&pb::LeaseRevokeRequest { id });
             let op = OpRef::LeaseRevoke(&message);
             if !self.is_unsafe_under_alarm(op) {
-                requests.revocations.push((id, self.request(op)));
+                requests.revocations.push((id, self.encode_internal_request(op)));
             }
         }
         if !due.checkpoints.is_empty() {
             let checkpoints = due.checkpoints.clone();
             let message = encode(&pb::LeaseCheckpointRequest { checkpoints });
-            requests.checkpoints = Some(self.request(OpRef::LeaseCheckpoint(&message)));
+            requests.checkpoints =
+                Some(self.encode_internal_request(OpRef::LeaseCheckpoint(&message)));
         }
         out.lease_requests.push(requests);
     }
@@ -163,7 +164,7 @@ impl Applier {
 
     /// Proposes an internal request.
     pub(crate) fn propose(&mut self, op: OpRef<'_>, out: &mut Output) {
-        let request = self.request(op);
+        let request = self.encode_internal_request(op);
         out.proposals.push(request);
     }
 
@@ -172,12 +173,12 @@ impl Applier {
         if let Some(term) = self.leader_term
             && !self.is_unsafe_under_alarm(op)
         {
-            let request = self.request(op);
+            let request = self.encode_internal_request(op);
             out.leader_proposals.push((term, request));
         }
     }
 
-    fn request(&mut self, op: OpRef<'_>) -> Bytes {
+    fn encode_internal_request(&mut self, op: OpRef<'_>) -> Bytes {
         let mut request =
             InternalRequestRef { id: self.next_request_id, op: Some(op), ..Default::default() };
         // Revoking an expired lease deletes all its keys, regardless of permissions, so the request

@@ -47,27 +47,27 @@ impl Applier {
         }
         let behaves_like_etcd = self.options.learner_space == LearnerSpace::RaisesAlarm
             && self.options.settings.auto_free_retention.is_none();
-        !behaves_like_etcd && !self.has_vote()
+        !behaves_like_etcd && !self.is_local_voter()
     }
 
     /// Whether a write to a full disk must wait for space, even without `--auto-free-retention`.
     #[must_use]
     pub fn waits_for_disk(&self) -> bool {
-        self.options.learner_space == LearnerSpace::FallsBehind && !self.has_vote()
+        self.options.learner_space == LearnerSpace::FallsBehind && !self.is_local_voter()
     }
 
     /// A new member has no vote while it applies the entries from before its addition.
-    fn has_vote(&self) -> bool {
+    fn is_local_voter(&self) -> bool {
         self.conf_state.voters.contains(&self.options.member_id)
     }
 
     /// Whether this member disarms the NOSPACE alarm of the member `id` because that is a learner.
     /// The learner may be down, or run a release that keeps its alarm.
-    pub(super) fn clears_for_learner(&self, id: u64) -> bool {
+    pub(super) fn should_disarm_for_learner(&self, id: u64) -> bool {
         if known_bug!("standby-raises-nospace") {
             return false;
         }
-        self.has_vote() && self.conf_state.learners.contains(&id)
+        self.is_local_voter() && self.conf_state.learners.contains(&id)
     }
 
     /// Sends a snapshot. A snapshot for a learner first waits for an urgent defragmentation, which
@@ -78,7 +78,7 @@ impl Applier {
             let deadline = now + SNAPSHOT_DELAY_MAX;
             self.space.delayed_snapshots.push(DelayedSnapshot { message, deadline });
         } else {
-            self.commits.wait_for_send(message);
+            self.commit_waiters.queue_snapshot_transfer(message);
         }
     }
 
@@ -86,7 +86,7 @@ impl Applier {
         let is_urgent = self.is_defrag_urgent();
         let delayed = &mut self.space.delayed_snapshots;
         for snapshot in delayed.extract_if(.., |snapshot| !is_urgent || now >= snapshot.deadline) {
-            self.commits.wait_for_send(snapshot.message);
+            self.commit_waiters.queue_snapshot_transfer(snapshot.message);
         }
     }
 
@@ -101,9 +101,9 @@ impl Applier {
         if self.alarms.is_empty() || self.alarms.is_raised(CORRUPT) || !self.has_leader {
             return None;
         }
-        let is_due = self.is_exempt_from_alarm()
+        let must_disarm = self.is_exempt_from_alarm()
             && self.alarms.get(NOSPACE).contains(&(self.options.member_id, NOSPACE));
-        is_due.then_some(self.space.disarm_at)
+        if must_disarm { Some(self.space.disarm_at) } else { None }
     }
 
     pub(super) fn disarm_if_due(&mut self, now: Duration, out: &mut Output) {

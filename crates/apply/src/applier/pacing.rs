@@ -57,13 +57,13 @@ const UNWRITTEN_DIVISOR: usize = 8;
 #[derive(Debug)]
 pub(super) struct GrowthBudget {
     /// The bytes in use at the beginning.
-    base: u64,
-    bytes: u64,
+    initial_used_bytes: u64,
+    allowed_bytes: u64,
     /// How far the data may grow after each stall.
-    extension: u64,
+    extension_bytes: u64,
     stall: Stall,
-    /// Whether `base` was measured after the first backend commit. Before that, free pages count as
-    /// in use.
+    /// Whether `initial_used_bytes` was measured after the first backend commit. Before that, free
+    /// pages count as in use.
     is_measured: bool,
     /// Whether half of the budget has been spent at some time.
     is_urgent: bool,
@@ -95,7 +95,7 @@ impl Applier {
     /// How many of `entries` may be applied now. A result of 0 can change after a tick, a commit or
     /// a snapshot installation.
     pub(crate) fn admit(&mut self, entries: &[Entry], now: Duration) -> usize {
-        let mut is_installing = self.installing.is_some();
+        let mut is_installing = self.pending_install.is_some();
         if known_bug!("overlapping-snapshot-installs") {
             is_installing = false;
         }
@@ -106,10 +106,10 @@ impl Applier {
         self.update_growth_budget();
         // A full disk or a corrupted page can persist indefinitely, and one of the entries may be
         // the fix.
-        if self.commits.is_blocked() || now < self.compaction_paused_until {
+        if self.commit_waiters.is_blocked() || now < self.compaction_paused_until {
             return count;
         }
-        if self.is_replay_ahead_of_file() {
+        if self.is_replay_ahead_of_backend() {
             return 0;
         }
         if self.growth_budget.is_none() || self.alarms.is_raised(NOSPACE) {
@@ -118,12 +118,12 @@ impl Applier {
         self.admit_within_budget(count, now)
     }
 
-    fn check_bytes(&self) -> u64 {
+    fn check_interval_bytes(&self) -> u64 {
         CHECK_BYTES_MAX.min(self.options.settings.quota.unwrap_or(u64::MAX) / QUOTA_DIVISOR)
     }
 
     fn count_until_check(&self, entries: &[Entry]) -> usize {
-        let limit = self.check_bytes();
+        let limit = self.check_interval_bytes();
         let mut bytes = 0;
         for (position, entry) in entries.iter().enumerate() {
             bytes += entry.data.len() as u64;
@@ -134,7 +134,7 @@ impl Applier {
         entries.len()
     }
 
-    fn is_replay_ahead_of_file(&self) -> bool {
+    fn is_replay_ahead_of_backend(&self) -> bool {
         !self.has_published
             && self.is_committing()
             && self.backend.unwritten_bytes() > self.options.snapshot_bytes / UNWRITTEN_DIVISOR
@@ -154,23 +154,23 @@ impl Applier {
             self.growth_budget = None;
             return;
         }
-        let is_measured = self.commits.has_had_first_commit();
+        let is_measured = self.commit_waiters.has_had_first_commit();
         if self.growth_budget.as_ref().is_some_and(|budget| budget.is_measured == is_measured) {
             return;
         }
-        let base = self.used_bytes();
-        let mut bytes =
-            (base / USED_DIVISOR).max(self.options.snapshot_bytes as u64 / SNAPSHOT_DIVISOR);
+        let initial_used_bytes = self.used_bytes();
+        let mut allowed_bytes = (initial_used_bytes / USED_DIVISOR)
+            .max(self.options.snapshot_bytes as u64 / SNAPSHOT_DIVISOR);
         if let Some(quota) = self.options.settings.quota
-            && base < quota
+            && initial_used_bytes < quota
         {
-            bytes = bytes.min((quota - base) / HEADROOM_DIVISOR);
+            allowed_bytes = allowed_bytes.min((quota - initial_used_bytes) / HEADROOM_DIVISOR);
         }
         self.growth_budget = Some(GrowthBudget {
-            base,
-            bytes,
+            initial_used_bytes,
+            allowed_bytes,
             is_measured,
-            extension: (bytes / EXTENSION_DIVISOR).max(self.check_bytes()),
+            extension_bytes: (allowed_bytes / EXTENSION_DIVISOR).max(self.check_interval_bytes()),
             stall: Stall::None,
             is_urgent: false,
             entries_since_step: 0,
@@ -178,15 +178,18 @@ impl Applier {
     }
 
     fn admit_within_budget(&mut self, count: usize, now: Duration) -> usize {
-        let used = self.used_bytes();
-        let can_step = self.is_busy() && !self.is_deleting() && !self.is_compaction_ahead_of_file();
+        let used_bytes = self.used_bytes();
+        let can_step =
+            self.is_busy() && !self.is_deleting() && !self.is_compaction_ahead_of_backend();
         let Some(budget) = &mut self.growth_budget else { return count };
-        let growth = used.saturating_sub(budget.base);
-        budget.is_urgent |= growth > budget.bytes / 2;
-        if growth > budget.bytes {
-            let quota = self.options.settings.quota.filter(|quota| budget.base < *quota);
-            let nears_quota =
-                quota.is_some_and(|quota| used + budget.extension > budget.base.midpoint(quota));
+        let growth = used_bytes.saturating_sub(budget.initial_used_bytes);
+        budget.is_urgent |= growth > budget.allowed_bytes / 2;
+        if growth > budget.allowed_bytes {
+            let nears_quota = self.options.settings.quota.is_some_and(|quota| {
+                budget.initial_used_bytes < quota
+                    && used_bytes + budget.extension_bytes
+                        > budget.initial_used_bytes.midpoint(quota)
+            });
             match budget.stall {
                 Stall::None if self.has_published => {
                     budget.stall = Stall::Until(now + STALL_MAX);
@@ -195,7 +198,7 @@ impl Applier {
                 Stall::None | Stall::Until(_) => return 0,
                 Stall::Ended if self.store.compaction_awaits_reads() => return count,
                 Stall::Ended if nears_quota && self.leader_term.is_none() => return 0,
-                Stall::Ended => budget.bytes = growth + budget.extension,
+                Stall::Ended => budget.allowed_bytes = growth + budget.extension_bytes,
             }
         }
         budget.stall = Stall::None;
@@ -210,13 +213,13 @@ impl Applier {
     /// Whether compaction must skip its sleeps, because the database grows too fast or a
     /// defragmentation waits for it.
     pub(super) fn is_compaction_urgent(&self) -> bool {
-        self.commits.is_compaction_awaited()
+        self.commit_waiters.is_compaction_awaited()
             || self.growth_budget.as_ref().is_some_and(|budget| budget.is_urgent)
     }
 
     /// Whether a compaction must wait for a commit. A commit needs a free page for each one that it
     /// changes, so in the last quarter of the quota it gets only one batch of removals.
-    pub(super) fn is_compaction_ahead_of_file(&self) -> bool {
+    pub(super) fn is_compaction_ahead_of_backend(&self) -> bool {
         let is_near_quota = |quota: u64| self.backend.live_size() > quota - quota / 4;
         self.backend.is_behind_compaction()
             || (self.backend.has_queued_removals()

@@ -12,7 +12,7 @@ use raft::{EntryId, Snapshot};
 
 use super::{Applier, Options};
 use crate::Stats;
-use crate::commit::Commits;
+use crate::commit::CommitWaiters;
 use crate::compactor::Compactor;
 use crate::message::Output;
 
@@ -55,10 +55,10 @@ impl Applier {
         let ConsistentIndex { index, term } = backend.consistent_index();
         let mut applier = Self {
             want_prev: hub.want_prev(),
-            commits: Commits::new(index),
+            commit_waiters: CommitWaiters::new(index),
             stats: Stats::default(),
             side_effect: None,
-            scans: None,
+            deferred_ranges: None,
             deletion: None,
             compactor: Compactor::new(options.settings.auto_compaction, now, store.revision()),
             space: Box::default(),
@@ -85,7 +85,7 @@ impl Applier {
             is_catching_up: true,
             has_published: false,
             published_at: None,
-            installing: None,
+            pending_install: None,
             is_snapshot_forced: false,
         };
         applier.configure_space(now);
@@ -117,14 +117,14 @@ impl Applier {
         now: Duration,
         out: &mut Output,
     ) {
-        let (snapshot, waiting) =
-            self.installing.take().expect("a snapshot installation is pending");
+        let super::PendingInstall { snapshot, queued_inputs } =
+            self.pending_install.take().expect("a snapshot installation is pending");
         let metadata = &snapshot.metadata;
         let index = backend.consistent_index().index;
         assert_eq!(index, metadata.index, "the database matches the snapshot");
         // Databases written before etcd 3.5 do not record the term of their last entry.
         backend.set_consistent_index(metadata.index, metadata.term);
-        let written = self.store.save_written(now, now);
+        let write_rate_checkpoint = self.store.save_written(now, now);
         if let Err(err) = self.replace_state(&mut backend, &snapshot, out) {
             panic!("the database of the snapshot at {}: {err}", metadata.index);
         }
@@ -133,12 +133,12 @@ impl Applier {
         self.applied = metadata.entry_id();
         self.tables_changed_at = metadata.index;
         self.snapshot_index = metadata.index;
-        self.commits.handle_installed(metadata.index);
+        self.commit_waiters.handle_installed(metadata.index);
         self.configure_space(now);
         self.start_catching_up();
         // The snapshot may cover the publish request, which is then never applied here.
         self.retry_pending_publish();
-        if let Some(record) = written {
+        if let Some(record) = write_rate_checkpoint {
             self.store.inherit_written(&record, now);
         }
         self.growth_budget = None;
@@ -147,7 +147,7 @@ impl Applier {
         out.is_removed |= self.cluster.is_removed(self.options.member_id);
         out.restored = Some(self.store.reader());
         self.flush_commits(now, out);
-        for input in waiting {
+        for input in queued_inputs {
             self.handle(input, now, out);
         }
     }
@@ -165,8 +165,9 @@ impl Applier {
         self.lessor.replace(lessor);
         let mut cluster = Cluster::restore(backend)?;
         // The member records in a database from an older leader may be wrong.
-        let logged = cluster::LoggedMembers::new(&snapshot.metadata.conf_state, &snapshot.data);
-        cluster.correct(&logged, backend)?;
+        let snapshot_members =
+            cluster::LoggedMembers::new(&snapshot.metadata.conf_state, &snapshot.data);
+        cluster.correct(&snapshot_members, backend)?;
         cluster.set_ids(self.cluster.local_id(), self.cluster.id());
         cluster.set_max_learners(self.cluster.max_learners());
         self.alarms = Alarms::restore(backend)?;

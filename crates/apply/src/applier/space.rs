@@ -28,7 +28,7 @@ pub(super) struct Space {
     pub(super) policy: Policy,
     pub(super) prefix_scan: Option<mvcc::Census>,
     pub(super) disk: Option<DiskSpace>,
-    pub(super) removed_rows: u64,
+    pub(super) removed_records: u64,
     /// When the next check is due; `None` unless the member [watches its
     /// disks](Applier::watches_disks).
     check_at: Option<Duration>,
@@ -46,7 +46,7 @@ impl Space {
 
     /// Counts entries, because fast writes can fill a disk between two checks.
     #[inline]
-    pub(super) fn count(&mut self, entries: &[raft::Entry]) {
+    pub(super) fn count_entry_bytes(&mut self, entries: &[raft::Entry]) {
         let Some(disk) = &self.disk else { return };
         self.unchecked_bytes += entries.iter().map(|entry| entry.data.len() as u64).sum::<u64>();
         if self.unchecked_bytes >= disk.segment_bytes / CHECKS_PER_SEGMENT {
@@ -90,13 +90,18 @@ impl Applier {
     #[must_use]
     pub fn save_revision_ages(&self, now: Duration) -> Option<Vec<u8>> {
         self.options.settings.auto_free_retention?;
-        Some(self.space.policy.times.save(self.cluster.id(), now))
+        Some(self.space.policy.revision_times.save(self.cluster.id(), now))
     }
 
     /// Loads the output of [`Applier::save_revision_ages`], before the first tick. Returns false if
     /// it is corrupted.
     pub fn resume_revision_ages(&mut self, record: &[u8], now: Duration) -> bool {
-        self.space.policy.times.resume(record, self.cluster.id(), self.store.revision(), now)
+        self.space.policy.revision_times.resume(
+            record,
+            self.cluster.id(),
+            self.store.revision(),
+            now,
+        )
     }
 
     /// Whether the disks are measured at intervals, and a write to a full disk waits for space.
@@ -151,7 +156,7 @@ impl Applier {
         if !self.space.policy.is_enabled() {
             return DefragState::default();
         }
-        let need = if self.commits.has_defragment() {
+        let need = if self.commit_waiters.has_pending_defrag() {
             DefragNeed::Running
         } else if self.is_defrag_due(now) && !self.defers_defrag() {
             DefragNeed::Due
@@ -172,7 +177,7 @@ impl Applier {
     /// Whether a defragmentation should wait until no compaction runs. Back-to-back compactions
     /// could starve it.
     fn defers_defrag(&self) -> bool {
-        self.is_busy() && self.commits.compactions_in_a_row() < AWAITED_COMPACTIONS_MAX
+        self.is_busy() && self.commit_waiters.consecutive_compactions() < AWAITED_COMPACTIONS_MAX
     }
 
     pub(super) fn is_defrag_due(&self, now: Duration) -> bool {
@@ -184,9 +189,8 @@ impl Applier {
             self.check_space(now, out);
             self.send_delayed_snapshots(now);
         }
-        let prefix_scan = self.space.prefix_scan.as_mut();
-        if let Some(result) =
-            prefix_scan.and_then(|prefix_scan| prefix_scan.step(&self.store).transpose())
+        if let Some(prefix_scan) = &mut self.space.prefix_scan
+            && let Some(result) = prefix_scan.step(&self.store).transpose()
         {
             self.space.prefix_scan = None;
             // Reads and the scrub report corruption.
@@ -199,16 +203,19 @@ impl Applier {
             self.space.check_at = self.waits_for_disk().then_some(now + CHECK_INTERVAL);
             return;
         }
-        let alarmed: Vec<u64> = self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
-        let input = self.policy_input(&alarmed);
+        let alarmed_members: Vec<u64> =
+            self.alarms.get(NOSPACE).into_iter().map(|(id, _)| id).collect();
+        let input = self.policy_input(&alarmed_members);
         let space = &mut self.space;
         space.check_at = space.policy.check_interval().map(|interval| now + interval);
         space.unchecked_bytes = 0;
         let actions = space.policy.check(now, &input);
-        space.prefix_scan = space.prefix_scan.take().or(actions.prefix_scan);
+        if space.prefix_scan.is_none() {
+            space.prefix_scan = actions.prefix_scan;
+        }
         out.space_events.extend(actions.level.map(SpaceEvent::Disk));
         if actions.is_reminder_due {
-            out.space_events.push(SpaceEvent::Waiting(alarmed.clone()));
+            out.space_events.push(SpaceEvent::Waiting(alarmed_members.clone()));
         }
         out.successors = actions.successors;
         // An etcd 3.4 database has no term until the next entry is applied, and a snapshot needs
@@ -216,7 +223,7 @@ impl Applier {
         if actions.is_snapshot_due
             && self.applied.term > 0
             && self.applied.index > self.snapshot_index
-            && !self.commits.has_snapshot()
+            && !self.commit_waiters.has_snapshot()
         {
             self.force_snapshot();
             self.propose_snapshot();
@@ -247,13 +254,13 @@ impl Applier {
         }
         // Nothing else disarms the alarm of a member that was removed, or that came with the
         // snapshot of another cluster.
-        for id in alarmed {
+        for id in alarmed_members {
             let mut is_unknown = self.cluster.member(id).is_none();
             if known_bug!("unknown-member-alarm-stays") {
                 is_unknown = false;
             }
             if id != local_id
-                && (is_unknown || self.cluster.is_removed(id) || self.clears_for_learner(id))
+                && (is_unknown || self.cluster.is_removed(id) || self.should_disarm_for_learner(id))
             {
                 self.propose_no_space(AlarmAction::Deactivate, id, out);
                 out.space_events.push(SpaceEvent::Clear(id));
@@ -261,7 +268,7 @@ impl Applier {
         }
     }
 
-    fn policy_input(&self, alarmed: &[u64]) -> PolicyInput {
+    fn policy_input(&self, alarmed_members: &[u64]) -> PolicyInput {
         let local_id = self.options.member_id;
         let is_learner = |id: u64| self.cluster.member(id).map(|member| member.is_learner);
         PolicyInput {
@@ -269,10 +276,10 @@ impl Applier {
             applied_index: self.applied.index,
             revision: self.store.revision(),
             compact_revision: self.store.compact_revision(),
-            removed_rows: self.space.removed_rows,
+            removed_records: self.space.removed_records,
             is_leader: self.leader_term.is_some(),
             is_voter: is_learner(local_id) == Some(false),
-            is_exempt: self.is_exempt_from_alarm(),
+            is_exempt_from_alarm: self.is_exempt_from_alarm(),
             other_voters: self
                 .cluster
                 .voters()
@@ -280,11 +287,11 @@ impl Applier {
                 .filter(|id| *id != local_id)
                 .collect(),
             is_compacting: self.is_busy(),
-            is_defragmenting: self.commits.has_defragment(),
+            is_defragmenting: self.commit_waiters.has_pending_defrag(),
             is_file_pinned: self.backend.open_read_txs() > 1,
-            has_any_alarm: !alarmed.is_empty(),
-            has_local_alarm: alarmed.contains(&local_id),
-            has_learner_alarm: alarmed.iter().any(|id| is_learner(*id) == Some(true)),
+            has_any_alarm: !alarmed_members.is_empty(),
+            has_local_alarm: alarmed_members.contains(&local_id),
+            has_learner_alarm: alarmed_members.iter().any(|id| is_learner(*id) == Some(true)),
         }
     }
 

@@ -56,18 +56,21 @@ impl Applier {
         if !self.has_published {
             return;
         }
-        let before = self.startup_defrag;
-        if before == Some(StartupDefrag::CatchingUp) && self.can_free_space() {
+        let previous_state = self.startup_defrag;
+        if previous_state == Some(StartupDefrag::CatchingUp) && self.can_free_space() {
             self.startup_defrag = Some(StartupDefrag::Defragmenting { serves_at: now + DELAY_MAX });
-            if !self.commits.has_defragment() {
-                self.commits.defragment_automatically(DEFRAG_TOKEN, self.store.compact_revision());
+            if !self.commit_waiters.has_pending_defrag() {
+                self.commit_waiters
+                    .defragment_automatically(DEFRAG_TOKEN, self.store.compact_revision());
             }
-        } else if before == Some(StartupDefrag::CatchingUp) || !self.commits.has_defragment() {
+        } else if previous_state == Some(StartupDefrag::CatchingUp)
+            || !self.commit_waiters.has_pending_defrag()
+        {
             self.startup_defrag = None;
-        } else if before.and_then(StartupDefrag::next_tick).is_some_and(|at| now >= at) {
+        } else if previous_state.and_then(StartupDefrag::next_tick).is_some_and(|at| now >= at) {
             self.startup_defrag = Some(StartupDefrag::Overdue);
         }
-        if self.startup_defrag != before {
+        if self.startup_defrag != previous_state {
             // The caller rechecks the member's readiness when this counter changes.
             self.stats.cluster_changes += 1;
         }

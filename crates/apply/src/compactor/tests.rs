@@ -52,6 +52,6 @@ fn a_lost_compaction_is_proposed_again_after_a_step() {
 #[test]
 fn an_idle_store_is_left_alone() {
     let mut compactor = Compactor::new(Some(AutoCompaction::Revision(10)), Duration::ZERO, 50);
-    assert_eq!(compactor.due(REVISION_CHECK, 50, -1), Some(40));
+    assert_eq!(compactor.due(REVISION_CHECK_INTERVAL, 50, -1), Some(40));
     assert_eq!((301..10_000).find_map(|s| compactor.due(Duration::from_secs(s), 50, 40)), None);
 }

@@ -4,14 +4,14 @@ use super::*;
 
 #[test]
 fn a_request_waits_for_the_compactions_before_it_and_no_others() {
-    let mut requests = Defragments::default();
+    let mut requests = DefragQueue::default();
     requests.request(1, Some(10));
     requests.request(2, Some(20));
     requests.handle_compaction(Some(9));
     requests.handle_frozen();
     assert!(!requests.start());
     requests.handle_compaction(Some(10));
-    assert!(requests.await_batch() && requests.await_compaction());
+    assert!(requests.is_waiting_for_batch() && requests.is_waiting_for_compaction());
     assert!(!requests.start(), "the deletions are in the open batch");
     requests.handle_frozen();
     assert!(requests.start());
@@ -24,7 +24,7 @@ fn a_request_waits_for_the_compactions_before_it_and_no_others() {
 
 #[test]
 fn a_request_made_during_a_rewriting_gets_the_next_one() {
-    let mut requests = Defragments::default();
+    let mut requests = DefragQueue::default();
     requests.request(1, None);
     requests.request(2, None);
     requests.handle_frozen();
@@ -40,7 +40,7 @@ fn a_request_made_during_a_rewriting_gets_the_next_one() {
 
 #[test]
 fn an_automatic_request_has_no_client_and_does_not_hide_one() {
-    let mut requests = Defragments::default();
+    let mut requests = DefragQueue::default();
     requests.request_automatic(1, None);
     requests.handle_frozen();
     assert!(requests.start() && !requests.is_running_for_client());

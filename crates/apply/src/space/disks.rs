@@ -56,7 +56,7 @@ struct Watermarks {
     /// The WAL's disk is full below this.
     wal_full: u64,
     /// Either disk is short below this.
-    short: u64,
+    low: u64,
 }
 
 impl Watermarks {
@@ -70,14 +70,14 @@ impl Watermarks {
             reserved,
             full: reserved + full_hysteresis,
             wal_full: segment / 4,
-            short: 2 * segment + short_hysteresis,
+            low: 2 * segment + short_hysteresis,
         }
     }
 }
 
 /// The last response of another voter.
 #[derive(Clone, Copy, Debug)]
-struct Voter {
+struct VoterReport {
     /// Its [`Disks::limit`], if that is known.
     limit: Option<u64>,
     is_unresponsive: bool,
@@ -96,12 +96,12 @@ pub(super) struct Disks {
     /// The size of the database file at the last check, and the last estimate of its copy's size,
     /// which a new file resets.
     size: u64,
-    copy: Option<u64>,
+    copy_estimate: Option<u64>,
     /// The high-water marks of the WAL's size plus its free space, and of the database size.
     wal_capacity_max: u64,
-    size_max: u64,
+    db_size_max: u64,
     encroached_since: Option<Duration>,
-    voters: BTreeMap<u64, Voter>,
+    voter_reports: BTreeMap<u64, VoterReport>,
 }
 
 impl Disks {
@@ -114,10 +114,10 @@ impl Disks {
         if input.is_defragmenting {
             self.handle_new_file(now);
         }
-        let copy = self.copy_bytes(now, usage.size, &disk);
-        let copy = if was_full { 0 } else { copy };
-        let free = disk.free.saturating_add(copy);
-        let wal_free = disk.log_free.saturating_add(copy);
+        let copy_bytes = self.copy_bytes(now, usage.size, &disk);
+        let copy_bytes = if was_full { 0 } else { copy_bytes };
+        let free = disk.free.saturating_add(copy_bytes);
+        let wal_free = disk.log_free.saturating_add(copy_bytes);
         let min_free = free.min(wal_free);
         self.track_other_files(now, &usage, &disk);
 
@@ -131,7 +131,7 @@ impl Disks {
             || is_wal_starved;
         let level = if is_full {
             DiskLevel::Full
-        } else if min_free < watermarks.short || self.encroached_since.is_some() {
+        } else if min_free < watermarks.low || self.encroached_since.is_some() {
             DiskLevel::Short
         } else {
             self.clear_peer_reports();
@@ -165,9 +165,9 @@ impl Disks {
         };
         let missing = without_files(size_before, &before).saturating_sub(without_files(size, disk));
         // A replaced file only shrinks, so what is taken later belongs to other files.
-        let max_copy = self.copy.unwrap_or(size.max(self.size));
+        let max_copy = self.copy_estimate.unwrap_or(size.max(self.size));
         self.size = size;
-        *self.copy.insert(missing.min(max_copy))
+        *self.copy_estimate.insert(missing.min(max_copy))
     }
 
     /// Records since when other files have occupied the space that the WAL will grow into. A volume
@@ -175,10 +175,10 @@ impl Disks {
     fn track_other_files(&mut self, now: Duration, usage: &Room, disk: &DiskSpace) {
         let wal_capacity = disk.log_free.saturating_add(disk.log_bytes);
         self.wal_capacity_max = self.wal_capacity_max.max(wal_capacity);
-        self.size_max = self.size_max.max(usage.size + usage.unwritten);
+        self.db_size_max = self.db_size_max.max(usage.size + usage.unwritten);
         let max_wal_bytes = WAL_SEGMENTS_MAX * disk.segment_bytes;
         let is_encroached = self.wal_capacity_max >= max_wal_bytes + disk.segment_bytes
-            && wal_capacity.saturating_add(2 * self.size_max) < max_wal_bytes
+            && wal_capacity.saturating_add(2 * self.db_size_max) < max_wal_bytes
             && !disk.has_hidden_limit;
         if is_encroached {
             self.encroached_since.get_or_insert(now);
@@ -190,36 +190,38 @@ impl Disks {
     /// Records that a defragmentation or a snapshot writes a new file, or has written it.
     pub(super) fn handle_new_file(&mut self, now: Duration) {
         self.released_at = now + RELEASE_TIME;
-        self.copy = None;
+        self.copy_estimate = None;
     }
 
     /// Records a round of responses. A member that runs etcd or lacks the setting is assumed to
     /// have space while it is up.
     pub(super) fn handle_disk_reports(&mut self, responses: &BTreeMap<u64, SlotAnswer>) {
-        let before = std::mem::take(&mut self.voters);
+        let previous_reports = std::mem::take(&mut self.voter_reports);
         for (id, response) in responses {
-            let limit = match (response, before.get(id)) {
+            let limit = match (response, previous_reports.get(id)) {
                 (SlotAnswer::Report(report), _) => Some(report.disk_limit().unwrap_or(UNLIMITED)),
                 (SlotAnswer::Absent, _) => Some(UNLIMITED),
                 (SlotAnswer::Down, _)
-                | (SlotAnswer::Silent, Some(Voter { is_unresponsive: true, .. })) => {
+                | (SlotAnswer::Silent, Some(VoterReport { is_unresponsive: true, .. })) => {
                     Some(NO_CAPACITY)
                 }
                 // A single lost request must not stop writes.
                 (SlotAnswer::Silent, last) => last.and_then(|last| last.limit),
             };
-            self.voters
-                .insert(*id, Voter { limit, is_unresponsive: *response == SlotAnswer::Silent });
+            self.voter_reports.insert(
+                *id,
+                VoterReport { limit, is_unresponsive: *response == SlotAnswer::Silent },
+            );
         }
     }
 
     /// Discards the responses, because they may date from a network partition.
     pub(super) fn clear_peer_reports(&mut self) {
-        self.voters.clear();
+        self.voter_reports.clear();
     }
 
     fn limit_of(&self, id: u64) -> Option<u64> {
-        self.voters.get(&id)?.limit
+        self.voter_reports.get(&id)?.limit
     }
 
     /// Whether the cluster can accept writes without this member.

@@ -327,7 +327,7 @@ fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
     input.usage = Room { size: 2 * GIB, in_use: 2 * GIB, disk: Some(disk(9 * GIB)), ..input.usage };
     policy.check(at(9000), &input);
     assert!(!is_defrag_due(&policy, 9000, &input));
-    input.removed_rows = 1;
+    input.removed_records = 1;
     policy.check(at(9001), &input);
     assert!(is_defrag_due(&policy, 9001, &input));
 }
@@ -351,7 +351,7 @@ fn under_its_alarm_a_member_pauses_only_after_a_failed_defragmentation() {
         let (mut policy, mut input) = member();
         policy.handle_defragmented(at(0), size);
         input.usage = Room { quota: Some(GIB), in_use: GIB / 2, ..input.usage };
-        input.removed_rows = 1;
+        input.removed_records = 1;
         input.has_any_alarm = has_alarm;
         input.has_local_alarm = has_alarm;
         policy.check(at(1), &input);

@@ -88,19 +88,23 @@ impl Room {
         /// The free space, as a percentage of what is needed, below which the disk counts as low.
         const MARGIN_PERCENT: u64 = 150;
         self.disk.is_some_and(|disk| {
-            !reaches(disk.free, MARGIN_PERCENT, self.copy_bytes() + disk.log_needed())
+            !is_at_least_percent_of(
+                disk.free,
+                MARGIN_PERCENT,
+                self.copy_bytes() + disk.log_needed(),
+            )
         })
     }
 
     pub(super) fn is_in_use_above(&self, percent: u64) -> bool {
-        self.quota.is_some_and(|quota| reaches(self.in_use, percent, quota))
+        self.quota.is_some_and(|quota| is_at_least_percent_of(self.in_use, percent, quota))
     }
 
     pub(super) fn is_file_above(&self, percent: u64) -> bool {
-        self.quota.is_some_and(|quota| reaches(self.size, percent, quota))
+        self.quota.is_some_and(|quota| is_at_least_percent_of(self.size, percent, quota))
     }
 }
 
-fn reaches(part: u64, percent: u64, total: u64) -> bool {
+fn is_at_least_percent_of(part: u64, percent: u64, total: u64) -> bool {
     u128::from(part) * 100 >= u128::from(total) * u128::from(percent)
 }

@@ -18,27 +18,27 @@ use crate::{OpOutcome, Outcome, RangeOutcome, Reply};
 #[derive(Debug)]
 pub struct UnfinishedReply {
     pub(crate) reply: Reply,
-    pub(crate) scans: Scans,
+    pub(crate) deferred_ranges: DeferredRanges,
 }
 
 /// The deferred ranges of one transaction.
 #[derive(Debug)]
-pub(crate) struct Scans {
+pub(crate) struct DeferredRanges {
     /// The store right after the transaction.
     pub(crate) store: Pinned,
-    pub(crate) ranges: Vec<Scan>,
+    pub(crate) ranges: Vec<DeferredRange>,
 }
 
 /// A deferred range.
 #[derive(Debug)]
-pub(crate) struct Scan {
+pub(crate) struct DeferredRange {
     /// The position of its response, in the outermost transaction and then in each nested one.
     path: Vec<usize>,
     /// The encoded `RangeRequest`, which names the revision to read at.
     request: Vec<u8>,
 }
 
-impl Scan {
+impl DeferredRange {
     /// Defers the range that comes between the steps `earlier` and `later`. `revisions` are the one
     /// before the transaction and the one after the earlier steps. Returns `None` if both earlier
     /// and later steps may change keys of the range: no revision has them as the range must see
@@ -49,11 +49,12 @@ impl Scan {
         revisions: (i64, i64),
         path: Vec<usize>,
     ) -> Option<Self> {
-        let changes = |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
+        let may_change_range =
+            |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
         let revision = match revisions {
             _ if range.revision > 0 => range.revision,
-            (before, _) if !changes(earlier) => before,
-            (_, now) if !changes(later) => now,
+            (start_revision, _) if !may_change_range(earlier) => start_revision,
+            (_, current_revision) if !may_change_range(later) => current_revision,
             _ => return None,
         };
         Some(Self { path, request: RangeRequestRef { revision, ..*range }.encode_to_vec() })
@@ -64,9 +65,9 @@ impl UnfinishedReply {
     /// Reads the ranges. Calls `yield_now` after every few keys.
     #[must_use]
     pub fn finish(self, yield_now: &dyn Fn()) -> Reply {
-        let Self { mut reply, scans } = self;
-        let view = PinnedView { store: &scans.store, yield_now };
-        for Scan { path, request } in &scans.ranges {
+        let Self { mut reply, deferred_ranges } = self;
+        let view = PinnedView { store: &deferred_ranges.store, yield_now };
+        for DeferredRange { path, request } in &deferred_ranges.ranges {
             let Ok(Outcome::Txn(outcome)) = &mut reply.result else { break };
             let response = response_at(&mut outcome.responses, path);
             let request = RangeRequestRef::decode(request).expect("apply has encoded it");

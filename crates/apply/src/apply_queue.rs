@@ -17,7 +17,7 @@ pub struct Intake {
     /// The remainder of a partly released batch of entries.
     current_batch: VecDeque<Entry>,
     /// The inputs that follow them.
-    waiting: VecDeque<Input>,
+    queued_inputs: VecDeque<Input>,
     /// Whether [`Input::Stop`] was received. Backpressure is then disabled, so that all entries
     /// reach the backend.
     is_stopping: bool,
@@ -35,14 +35,14 @@ impl Intake {
         ) {
             return Some(input);
         }
-        self.waiting.push_back(input);
+        self.queued_inputs.push_back(input);
         None
     }
 
     /// Takes the next input for `applier`, unless it has to wait.
     pub fn pop(&mut self, applier: &mut Applier, now: Duration) -> Option<Input> {
         if self.current_batch.is_empty() {
-            match self.waiting.pop_front()? {
+            match self.queued_inputs.pop_front()? {
                 Input::Entries(entries) if !entries.is_empty() => {
                     self.current_batch = entries.into()
                 }
@@ -66,6 +66,6 @@ impl Intake {
     /// Whether the queue is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.current_batch.is_empty() && self.waiting.is_empty()
+        self.current_batch.is_empty() && self.queued_inputs.is_empty()
     }
 }
