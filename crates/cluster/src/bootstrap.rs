@@ -38,10 +38,10 @@ impl Cluster {
         let unmatched = |cluster: &Self, others: &Self| {
             let is_unmatched = |member: &&Member| {
                 let mut others = others.members.values();
-                !others.any(|other| names::is_same(&member.peer_urls, &other.peer_urls))
+                !others.any(|other| names::are_same_urls(&member.peer_urls, &other.peer_urls))
             };
             let unmatched = cluster.members.values().filter(is_unmatched);
-            names::named(unmatched.flat_map(|member| &member.peer_urls))
+            names::hostnames_to_resolve(unmatched.flat_map(|member| &member.peer_urls))
         };
         unmatched(self, existing).into_iter().chain(unmatched(existing, self)).collect()
     }

@@ -9,7 +9,7 @@ use raft::ConfState;
 
 use crate::denylist::DENYLIST_KEY;
 use crate::persist::{self, RestoreError};
-use crate::proposal::{is_decided, learner_limit};
+use crate::proposal::{is_version_decided, learner_limit};
 use crate::releases::{LAST_ALARM_DECIDES, OLD_ENTRIES_REPLAYED};
 use crate::{Attributes, Member, Version};
 
@@ -91,13 +91,13 @@ impl Cluster {
 
     /// Whether alarms [lapse](crate::Alarms::is_lapsed) at the cluster's present version.
     pub fn lets_alarms_lapse(&self) -> bool {
-        is_decided(self.version) && LAST_ALARM_DECIDES.concerns(self.version)
+        is_version_decided(self.version) && LAST_ALARM_DECIDES.concerns(self.version)
     }
 
     /// Whether this member's files may be rolled back to a release that must not find membership
     /// changes after the last snapshot.
     pub fn must_snapshot_changes(&self) -> bool {
-        is_decided(self.version) && OLD_ENTRIES_REPLAYED.concerns(self.version)
+        is_version_decided(self.version) && OLD_ENTRIES_REPLAYED.concerns(self.version)
     }
 
     /// This member's ID.
@@ -192,9 +192,9 @@ impl Cluster {
 
     pub(crate) fn put_member(&mut self, member: Member, backend: &mut Backend) {
         persist::save_member(&member, backend);
-        let is_barred = self.is_barred(&member.peer_urls);
+        let is_denylisted = self.is_barred(&member.peer_urls);
         self.members.insert(member.id, member);
-        if is_barred {
+        if is_denylisted {
             self.save_denylist(backend);
         }
     }

@@ -79,18 +79,18 @@ impl Cluster {
                     if !learner.is_learner {
                         return Err(ConfChangeError::MemberNotLearner);
                     }
-                    expect_id(id, &context.member)?;
+                    check_member_id(id, &context.member)?;
                     return Ok(MembershipChange::Promoted(id));
                 }
                 if current.is_some() {
                     return Err(ConfChangeError::IdExists);
                 }
-                self.expect_new_urls(&context.member)?;
+                self.check_peer_urls_unused(&context.member)?;
                 let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
                 if is_learner && context.member.is_learner {
-                    self.expect_learner_slot()?;
+                    self.check_learner_count()?;
                 }
-                expect_id(id, &context.member)?;
+                check_member_id(id, &context.member)?;
                 Ok(MembershipChange::Added(context.member))
             }
             ConfChangeType::RemoveNode => {
@@ -105,8 +105,8 @@ impl Cluster {
             ConfChangeType::UpdateNode => {
                 let mut member = current.ok_or(ConfChangeError::IdNotFound)?.clone();
                 let update = Member::from_json(&change.context)?;
-                expect_id(id, &update)?;
-                self.expect_new_urls(&update)?;
+                check_member_id(id, &update)?;
+                self.check_peer_urls_unused(&update)?;
                 // Only the URLs change: the context does not tell whether the member has a vote
                 // (etcd issue 21694).
                 member.peer_urls = update.peer_urls;
@@ -118,7 +118,7 @@ impl Cluster {
         }
     }
 
-    fn expect_new_urls(&self, member: &Member) -> Result<(), ConfChangeError> {
+    fn check_peer_urls_unused(&self, member: &Member) -> Result<(), ConfChangeError> {
         let mut others = self.members.values().filter(|other| other.id != member.id);
         if others.any(|other| member.peer_urls.iter().any(|url| other.peer_urls.contains(url))) {
             return Err(ConfChangeError::PeerUrlExists);
@@ -126,7 +126,7 @@ impl Cluster {
         Ok(())
     }
 
-    fn expect_learner_slot(&self) -> Result<(), ConfChangeError> {
+    fn check_learner_count(&self) -> Result<(), ConfChangeError> {
         let learners = self.members.values().filter(|member| member.is_learner).count();
         if learners >= self.learner_limit() {
             return Err(ConfChangeError::TooManyLearners);
@@ -160,10 +160,10 @@ impl Cluster {
                 persist::save_member(member, backend);
             }
             MembershipChange::Removed(id) => {
-                let leaving =
+                let denylisted_member =
                     if change.context == PERMANENT { self.member(*id).cloned() } else { None };
                 self.drop_member(*id, backend);
-                if let Some(member) = leaving {
+                if let Some(member) = denylisted_member {
                     self.denylist.extend(member.peer_urls);
                     self.save_denylist(backend);
                 }
@@ -173,6 +173,6 @@ impl Cluster {
     }
 }
 
-fn expect_id(id: u64, member: &Member) -> Result<(), ConfChangeError> {
+fn check_member_id(id: u64, member: &Member) -> Result<(), ConfChangeError> {
     if member.id == id { Ok(()) } else { Err(ConfChangeError::OtherId(id, member.id)) }
 }

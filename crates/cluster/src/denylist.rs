@@ -1,7 +1,7 @@
 //! A denylist that keeps the old voters from rejoining with `--join` after a switchover or a
 //! failover.
 //!
-//! Their peer URLs are barred until an operator assigns them to a member. The list is stored in the
+//! Their peer URLs are denied until an operator assigns them to a member. The list is stored in the
 //! database, so it survives the replacement of all members' disks and flags. etcd ignores that
 //! record, and the marker on the removal that writes it.
 
@@ -17,10 +17,10 @@ use crate::{Cluster, JsonError, RestoreError, members_from_json, members_to_json
 
 /// The key in bucket `cluster`.
 pub(crate) const DENYLIST_KEY: &[u8] = b"barredPeerURLs";
-/// The context of a removal that bars the member's peer URLs.
+/// The context of a removal that denylists the member's peer URLs.
 pub(crate) const PERMANENT: &[u8] = b"for good";
 
-/// The change that removes a member. If `is_permanent` is set, it also bars the member's peer URLs.
+/// The change that removes a member. If `is_permanent` is set, it denylists the peer URLs.
 #[must_use]
 pub fn removal(id: u64, is_permanent: bool) -> ConfChange {
     let context = if is_permanent { Bytes::from_static(PERMANENT) } else { Bytes::new() };
@@ -35,12 +35,12 @@ struct DenylistField {
 }
 
 impl Cluster {
-    /// Whether a member with these peer URLs must not add itself.
+    /// Whether one of these peer URLs is on the denylist, so that the member must not add itself.
     pub fn is_barred(&self, peer_urls: &[String]) -> bool {
         peer_urls.iter().any(|url| self.denylist.contains(url))
     }
 
-    /// Bars the voters of `old`, the cluster before a failover, that this cluster does not have.
+    /// Denylists the voters of `old`, the cluster before a failover, that this cluster lacks.
     /// The denylist of `old` is kept.
     pub fn bar_voters_of(&mut self, old: &Self, backend: &mut Backend) {
         let urls = old.voters().flat_map(|voter| &voter.peer_urls);
@@ -48,7 +48,7 @@ impl Cluster {
         self.save_denylist(backend);
     }
 
-    /// The body of the peer endpoint `/members`. Its last entry also has the barred URLs, in a
+    /// The body of the peer endpoint `/members`. Its last entry also has the denylist, in a
     /// field that other releases skip.
     // DIFF(etcd): etcd bars no URLs.
     pub fn to_page(&self) -> String {
@@ -74,8 +74,8 @@ impl Cluster {
     /// Reads the record. It can name members, if a release that ignores it has applied their
     /// addition.
     pub(crate) fn load_denylist(&mut self, reader: &Reader) -> Result<(), RestoreError> {
-        let Some(row) = reader.get(Bucket::Cluster, DENYLIST_KEY)? else { return Ok(()) };
-        self.denylist = serde_json::from_slice::<BTreeSet<String>>(&row).unwrap_or_default();
+        let Some(record) = reader.get(Bucket::Cluster, DENYLIST_KEY)? else { return Ok(()) };
+        self.denylist = serde_json::from_slice::<BTreeSet<String>>(&record).unwrap_or_default();
         self.remove_members_from_denylist();
         Ok(())
     }

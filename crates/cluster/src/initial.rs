@@ -51,14 +51,14 @@ impl InitialCluster {
     #[must_use]
     pub fn names_to_resolve(&self, name: &str, advertised: &[String]) -> BTreeSet<String> {
         let initial = self.members.get(name).map_or(&[][..], Vec::as_slice);
-        if initial.len() != advertised.len() || names::is_same(advertised, initial) {
+        if initial.len() != advertised.len() || names::are_same_urls(advertised, initial) {
             return BTreeSet::new();
         }
-        names::named(advertised.iter().chain(initial))
+        names::hostnames_to_resolve(advertised.iter().chain(initial))
     }
 
-    /// Checks the list for bootstrapping a new cluster. `discovers` tells whether the members are
-    /// found by discovery.
+    /// Checks the list for bootstrapping a new cluster. `uses_discovery` tells whether the members
+    /// are found by discovery.
     ///
     /// # Errors
     /// See [`InitialError`].
@@ -66,13 +66,13 @@ impl InitialCluster {
         &self,
         name: &str,
         advertised: &[String],
-        discovers: bool,
+        uses_discovery: bool,
         names: &Names,
     ) -> Result<(), InitialError> {
         self.verify_name(name)?;
         self.verify_advertised(name, advertised, names)?;
         self.verify_unique()?;
-        if self.members.is_empty() && !discovers {
+        if self.members.is_empty() && !uses_discovery {
             return Err(InitialError::Unset);
         }
         Ok(())

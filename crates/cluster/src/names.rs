@@ -39,7 +39,7 @@ impl Names {
         if a.len() != b.len() {
             return Err(format!("len({}) != len({})", go_strings(a), go_strings(b)));
         }
-        if is_same(a, b) {
+        if are_same_urls(a, b) {
             return Ok(());
         }
         let resolved = |urls: &[String]| {
@@ -55,19 +55,21 @@ impl Names {
 }
 
 /// Whether two lists of URLs are the same without resolving any names.
-pub(crate) fn is_same(a: &[String], b: &[String]) -> bool {
+pub(crate) fn are_same_urls(a: &[String], b: &[String]) -> bool {
     let normalized = |urls: &[String]| sorted(urls.iter().map(|url| normalized(url)).collect());
     normalized(a) == normalized(b)
 }
 
 /// Each `host:port` of these URLs whose host is a name.
-pub(crate) fn named<'a>(urls: impl IntoIterator<Item = &'a String>) -> BTreeSet<String> {
+pub(crate) fn hostnames_to_resolve<'a>(
+    urls: impl IntoIterator<Item = &'a String>,
+) -> BTreeSet<String> {
     let urls = urls.into_iter().filter_map(|url| Url::parse(url).ok());
-    let is_named = |url: &Url| {
+    let has_hostname = |url: &Url| {
         url.host_port()
             .is_some_and(|(host, _)| host != "localhost" && host.parse::<IpAddr>().is_err())
     };
-    urls.filter(is_named).map(|url| url.address().to_owned()).collect()
+    urls.filter(has_hostname).map(|url| url.address().to_owned()).collect()
 }
 
 /// Writes the IP address in a URL in its canonical form, so that the same address always gives the
@@ -150,6 +152,9 @@ mod tests {
     #[test]
     fn only_names_are_looked_up() {
         let text = "http://b:1 http://10.0.0.1:1 http://[::1]:1 http://localhost:1 unix:///a:1 https://a:2?x";
-        assert_eq!(named(&urls(text)).into_iter().collect::<Vec<_>>(), ["a:2", "b:1"]);
+        assert_eq!(
+            hostnames_to_resolve(&urls(text)).into_iter().collect::<Vec<_>>(),
+            ["a:2", "b:1"]
+        );
     }
 }

@@ -248,11 +248,11 @@ pub fn conf_state_of(file: &bolt::ReadTx) -> Result<ConfState, RestoreError> {
     let bolt_error = |err| RestoreError::Backend(backend::Error::Bolt(err));
     let mut members = BTreeMap::new();
     if let Some(mut cursor) = file.cursor(Bucket::Members.name()).map_err(bolt_error)? {
-        let mut row = cursor.first().map_err(bolt_error)?;
-        while let Some(bolt::Item { key, value, .. }) = row {
+        let mut record = cursor.first().map_err(bolt_error)?;
+        while let Some(bolt::Item { key, value, .. }) = record {
             let member = parse_member(key, value);
             members.extend([member.map_err(|reason| corrupted("members", key, reason))?]);
-            row = cursor.next().map_err(bolt_error)?;
+            record = cursor.next().map_err(bolt_error)?;
         }
     }
     Ok(conf_state_of_members(&members))

@@ -76,19 +76,19 @@ pub fn learner_limit(version: Option<Version>, max_learners: usize) -> usize {
         return max_learners;
     }
     // A new cluster has no version, or 3.0. Its members must be able to add learners.
-    let is_fixed = is_decided(version) && ONE_LEARNER.concerns(version);
+    let is_fixed = is_version_decided(version) && ONE_LEARNER.concerns(version);
     if is_fixed { 1 } else { max_learners }
 }
 
 /// Whether this is the version of a cluster whose leader has once heard from all members.
-pub(crate) fn is_decided(version: Option<Version>) -> bool {
+pub(crate) fn is_version_decided(version: Option<Version>) -> bool {
     version >= Some(Version::STORAGE_MIN)
 }
 
 /// Checks that all members accept another learner. `limit` is the caller's [`learner_limit`], and
-/// `others` are the other members, with their releases as far as those are known. etcd does not
-/// report its limit, so it counts as the default of one. Only the members for which `is_checked`
-/// holds can be in doubt.
+/// `others` are the other members, with their releases as far as those are known. etcd
+/// does not report its limit, so it counts as the default of one. Only the members for which
+/// `is_checked` holds must be known to accept the learner.
 fn check_learner_limit<'a>(
     limit: usize,
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
@@ -104,12 +104,14 @@ fn check_learner_limit<'a>(
     if learners == 0 {
         return Ok(());
     }
-    let unverified = first_unverified(others.filter(|other| is_checked(other)), learners + 1);
-    unverified.map_or(Ok(()), |id| Err(ProposalError::NoRoomAt(id)))
+    match first_unverified(others.filter(|other| is_checked(other)), learners + 1) {
+        Some(id) => Err(ProposalError::NoRoomAt(id)),
+        None => Ok(()),
+    }
 }
 
-/// Checks that the `others` accept the learner with which a member heals or joins. `max_learners`
-/// is the caller's flag.
+/// Checks that the `others` accept the learner with which a member heals or joins.
+/// `max_learners` is the caller's flag.
 ///
 /// A learner of an unknown release does not count, so that a voter is replaced while a site with
 /// standbys is down. That learner may skip the change later, and then warns. Until the version is
@@ -123,7 +125,7 @@ pub fn check_room_for_learner<'a>(
     others: impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone,
 ) -> Result<(), ProposalError> {
     check_learner_limit(learner_limit(version, max_learners), others, |(member, release)| {
-        !member.is_learner || release.is_some() || !is_decided(version)
+        !member.is_learner || release.is_some() || !is_version_decided(version)
     })
 }
 
@@ -171,8 +173,8 @@ impl Cluster {
     /// Whether the result of [`Cluster::check_proposal`] depends on the releases.
     pub fn needs_releases(&self, change: &ConfChange) -> bool {
         let all_running = |release| self.members.keys().map(|id| (*id, release)).collect();
-        let best = all_running(PeerRelease::Quorate { max_learners: usize::MAX });
-        self.check_proposal(change, &best)
+        let best_case = all_running(PeerRelease::Quorate { max_learners: usize::MAX });
+        self.check_proposal(change, &best_case)
             != self.check_proposal(change, &all_running(PeerRelease::Unnamed))
     }
 
@@ -193,13 +195,15 @@ impl Cluster {
             // This member counts, too, because it may be a standby.
             let local_release = Some(PeerRelease::Quorate { max_learners: self.max_learners() });
             let local = self.member(self.local_id).map(|member| (member, local_release));
-            let members = self.others(releases).chain(local);
+            let members = self.peers_with_releases(releases).chain(local);
             return check_learner_limit(self.learner_limit(), members, |_| true);
         }
         self.member(change.node_id).ok_or(ProposalError::NotFound)?;
         // A learner with a wrong URL keeps a new cluster from getting its version, so the members'
         // releases count then.
-        if is_decided(self.version()) || first_unverified(self.others(releases), 0).is_some() {
+        if is_version_decided(self.version())
+            || first_unverified(self.peers_with_releases(releases), 0).is_some()
+        {
             return Err(ProposalError::LearnerUpdate);
         }
         Ok(())
@@ -213,7 +217,11 @@ impl Cluster {
         &self,
         releases: &BTreeMap<u64, PeerRelease>,
     ) -> Result<(), ProposalError> {
-        check_room_for_learner(self.version(), self.max_learners(), self.others(releases))
+        check_room_for_learner(
+            self.version(),
+            self.max_learners(),
+            self.peers_with_releases(releases),
+        )
     }
 
     /// Whether this member is the only voter. etcd panics on an entry that removes it.
@@ -221,7 +229,7 @@ impl Cluster {
         self.voters().map(|voter| voter.id).eq([id])
     }
 
-    fn others<'a>(
+    fn peers_with_releases<'a>(
         &'a self,
         releases: &'a BTreeMap<u64, PeerRelease>,
     ) -> impl Iterator<Item = (&'a Member, Option<PeerRelease>)> + Clone {

@@ -68,35 +68,40 @@ impl Cluster {
         connected: impl Fn(u64) -> Connected,
     ) -> Result<(), ReconfigurationError> {
         let id = change.node_id;
-        let enough = |is_ready: bool| {
+        let require_started_quorum = |is_ready: bool| {
             if is_ready { Ok(()) } else { Err(ReconfigurationError::NotEnoughStarted) }
         };
-        let healthy = |is_healthy: bool| {
+        let require_healthy = |is_healthy: bool| {
             if is_healthy { Ok(()) } else { Err(ReconfigurationError::Unhealthy) }
         };
         let is_active = |id: u64| id == self.local_id || connected(id) == Connected::Long;
         let voters = self.voters().count();
-        let active = || self.voters().filter(|member| is_active(member.id)).count();
+        let active_voters = || self.voters().filter(|member| is_active(member.id)).count();
         match change.change_type {
             ConfChangeType::AddNode if self.member(id).is_some() => {
-                enough(self.is_ready_to_promote())
+                require_started_quorum(self.is_ready_to_promote())
             }
             // DIFF(etcd): etcd counts a new learner as a voter that is down, so it adds none while
             // one of three voters is down. A learner does not change the quorum.
-            ConfChangeType::AddLearnerNode => healthy(voters == 1 || is_majority(active(), voters)),
+            ConfChangeType::AddLearnerNode => {
+                require_healthy(voters == 1 || is_majority(active_voters(), voters))
+            }
             ConfChangeType::AddNode => {
-                enough(self.is_ready_to_add_voter())?;
+                require_started_quorum(self.is_ready_to_add_voter())?;
                 // The new member counts as not active. A single voter may always get a second
                 // member.
-                healthy(voters == 1 || active() > voters.div_ceil(2))
+                require_healthy(voters == 1 || active_voters() > voters.div_ceil(2))
             }
             ConfChangeType::RemoveNode if self.member(id).is_some_and(|m| !m.is_learner) => {
-                enough(self.is_ready_to_remove_voter(id))?;
+                require_started_quorum(self.is_ready_to_remove_voter(id))?;
                 if id != self.local_id && connected(id) == Connected::No {
                     // The member is down, so it does not belong to the active quorum.
                     return Ok(());
                 }
-                healthy(is_majority(active().saturating_sub(1), voters.saturating_sub(1)))
+                require_healthy(is_majority(
+                    active_voters().saturating_sub(1),
+                    voters.saturating_sub(1),
+                ))
             }
             _ => Ok(()),
         }
@@ -116,8 +121,8 @@ impl Cluster {
         self.check_reconfiguration(change, connected)
     }
 
-    fn count_voters(&self, counts: impl Fn(&Member) -> bool) -> VoterCount {
-        let voters = || self.voters().filter(|member| counts(member));
+    fn count_voters(&self, is_counted: impl Fn(&Member) -> bool) -> VoterCount {
+        let voters = || self.voters().filter(|member| is_counted(member));
         let started = voters().filter(|member| member.is_started()).count();
         VoterCount { voters: voters().count(), started }
     }

@@ -27,7 +27,7 @@ pub struct Difference {
     /// What a member with the old rule does.
     pub old_rule: &'static str,
     /// The first patch releases of 3.5, 3.6 and 3.7 without the old rule.
-    ends: [u64; 3],
+    fixed_in_patches: [u64; 3],
     /// What keeps the members consistent.
     pub remedy: Remedy,
     /// For [`Remedy::Upgrade`], the conditions that must all hold for members to diverge.
@@ -117,7 +117,7 @@ macro_rules! differences {
             #[doc = concat!("The old rule: a member ", $old_rule, ".")]
             pub const $name: Difference = Difference {
                 old_rule: $old_rule,
-                ends: $ends,
+                fixed_in_patches: $ends,
                 remedy: Remedy::$remedy,
                 conditions: &[$($(Condition::$condition),+)?],
             };
@@ -192,7 +192,7 @@ impl Difference {
     #[must_use]
     pub fn is_in(&self, release: Version) -> bool {
         let release = release.max(Version::STORAGE_MIN);
-        self.end_in(release).is_some_and(|end| release.patch < end)
+        self.fixed_in_patch(release).is_some_and(|end| release.patch < end)
     }
 
     /// Whether a cluster of this version is old, and may have a member with the old rule. Until the
@@ -206,17 +206,17 @@ impl Difference {
         })
     }
 
-    fn end_in(&self, release: Version) -> Option<u64> {
+    fn fixed_in_patch(&self, release: Version) -> Option<u64> {
         let index = NEWEST_KNOWN.iter().position(|known| known.cluster() == release.cluster())?;
-        Some(self.ends[index])
+        Some(self.fixed_in_patches[index])
     }
 
     /// The first condition that keeps the old rule from taking effect.
-    fn first_unmet(&self, met: &[Condition]) -> Option<Condition> {
+    fn first_unmet_condition(&self, met_conditions: &[Condition]) -> Option<Condition> {
         self.conditions
             .iter()
             .copied()
-            .find(|condition| *condition != Condition::Alarm && !met.contains(condition))
+            .find(|condition| *condition != Condition::Alarm && !met_conditions.contains(condition))
     }
 }
 
@@ -225,7 +225,7 @@ impl Difference {
 #[must_use]
 pub fn oldest_safe(release: Version) -> Version {
     let release = release.max(Version::STORAGE_MIN);
-    let patch = needing_upgrade().filter_map(|difference| difference.end_in(release)).max();
+    let patch = needing_upgrade().filter_map(|difference| difference.fixed_in_patch(release)).max();
     Version { patch: patch.unwrap_or(0), ..release }
 }
 
@@ -258,9 +258,9 @@ pub enum Verdict {
 }
 
 impl Verdict {
-    /// Checks a release for a cluster that is known to meet the conditions `met`.
+    /// Checks a release for a cluster that is known to meet the conditions `met_conditions`.
     #[must_use]
-    pub fn of(release: Version, met: &[Condition]) -> Self {
+    pub fn of(release: Version, met_conditions: &[Condition]) -> Self {
         if NEWEST_KNOWN.iter().all(|known| known.cluster() < release.cluster()) {
             return Self::NewerMinor;
         }
@@ -270,15 +270,17 @@ impl Verdict {
             return Self::NewerPatch(known);
         }
         let Some(old) = UnsafeRelease::of(release) else { return Self::Safe };
-        let rules: Vec<_> =
-            old.differences().filter(|rule| rule.first_unmet(met).is_none()).collect();
+        let rules: Vec<_> = old
+            .differences()
+            .filter(|rule| rule.first_unmet_condition(met_conditions).is_none())
+            .collect();
         if rules.is_empty() {
             return Self::SafeWithout(distinct(
-                old.differences().map(|rule| rule.first_unmet(met)),
+                old.differences().map(|rule| rule.first_unmet_condition(met_conditions)),
             ));
         }
-        let causes = match rules.iter().all(|rule| rule.first_unmet(&[]).is_some()) {
-            true => distinct(rules.iter().map(|rule| rule.first_unmet(&[]))),
+        let causes = match rules.iter().all(|rule| rule.first_unmet_condition(&[]).is_some()) {
+            true => distinct(rules.iter().map(|rule| rule.first_unmet_condition(&[]))),
             false => Vec::new(),
         };
         Self::Unsafe { rules, causes }
@@ -370,13 +372,13 @@ mod tests {
             (&[UpdatedLearner], [31, 12, 0]),
             (&Condition::ALL, [36, 14, 1]),
         ];
-        for (met, floors) in cases {
+        for (met_conditions, floors) in cases {
             for (newest, floor) in NEWEST_KNOWN.into_iter().zip(floors) {
                 for patch in 0..=newest.patch {
                     let release = Version { patch, ..newest };
-                    let verdict = Verdict::of(release, met);
+                    let verdict = Verdict::of(release, met_conditions);
                     let is_accepted = matches!(verdict, Verdict::Safe | Verdict::SafeWithout(_));
-                    assert_eq!(is_accepted, patch >= floor, "{release} {met:?}");
+                    assert_eq!(is_accepted, patch >= floor, "{release} {met_conditions:?}");
                     assert_eq!(verdict == Verdict::Safe, release >= oldest_safe(release));
                 }
             }

@@ -30,7 +30,7 @@ pub struct LoggedMembers {
     details: BTreeMap<u64, Member>,
     /// The members whose addition or new peer URLs may have been rejected. They are described with
     /// all URLs that they may have.
-    uncertain: BTreeSet<u64>,
+    unconfirmed_members: BTreeSet<u64>,
     has_v2_keys: bool,
 }
 
@@ -65,7 +65,7 @@ impl LoggedMembers {
             voters: conf_state.voters.iter().copied().collect(),
             learners: conf_state.learners.iter().copied().collect(),
             details: members.into_iter().map(|member| (member.id, member)).collect(),
-            uncertain: BTreeSet::new(),
+            unconfirmed_members: BTreeSet::new(),
             has_v2_keys,
         }
     }
@@ -90,10 +90,10 @@ impl LoggedMembers {
                 } else if !is_member {
                     let is_learner = change.change_type == ConfChangeType::AddLearnerNode;
                     // The limit is one learner at version 3.5, and later by default.
-                    if self.may_conflict(id, &context.member)
+                    if self.may_have_url_conflict(id, &context.member)
                         || is_learner && !self.learners.is_empty()
                     {
-                        self.uncertain.insert(id);
+                        self.unconfirmed_members.insert(id);
                     }
                     if is_learner { &mut self.learners } else { &mut self.voters }.insert(id);
                     self.details.insert(id, context.member);
@@ -105,10 +105,10 @@ impl LoggedMembers {
             }
             ConfChangeType::UpdateNode => {
                 let Ok(update) = Member::from_json(&change.context) else { return };
-                let may_conflict = self.may_conflict(id, &update);
+                let may_have_url_conflict = self.may_have_url_conflict(id, &update);
                 let Some(member) = self.details.get_mut(&id) else { return };
-                if may_conflict {
-                    self.uncertain.insert(id);
+                if may_have_url_conflict {
+                    self.unconfirmed_members.insert(id);
                 } else {
                     member.peer_urls.clear();
                 }
@@ -126,7 +126,7 @@ impl LoggedMembers {
     }
 
     /// Whether a member other than `id` may have one of the peer URLs of `member`.
-    fn may_conflict(&self, id: u64, member: &Member) -> bool {
+    fn may_have_url_conflict(&self, id: u64, member: &Member) -> bool {
         let has_url =
             |other: &Member| other.peer_urls.iter().any(|url| member.peer_urls.contains(url));
         let mut others = self.voters.union(&self.learners).filter(|other| **other != id);
@@ -137,13 +137,13 @@ impl LoggedMembers {
     /// certain.
     fn update(&self, stored: &Member) -> Member {
         let mut member = stored.clone();
-        let Some(logged) = self.details.get(&stored.id) else { return member };
-        if logged.is_published() {
-            member.name.clone_from(&logged.name);
-            member.client_urls.clone_from(&logged.client_urls);
+        let Some(from_wal) = self.details.get(&stored.id) else { return member };
+        if from_wal.is_published() {
+            member.name.clone_from(&from_wal.name);
+            member.client_urls.clone_from(&from_wal.client_urls);
         }
-        if !logged.peer_urls.is_empty() && !self.uncertain.contains(&stored.id) {
-            member.peer_urls.clone_from(&logged.peer_urls);
+        if !from_wal.peer_urls.is_empty() && !self.unconfirmed_members.contains(&stored.id) {
+            member.peer_urls.clone_from(&from_wal.peer_urls);
         }
         member
     }
@@ -161,42 +161,44 @@ impl Cluster {
     /// If the database is corrupted.
     pub fn correct(
         &mut self,
-        logged: &LoggedMembers,
+        from_wal: &LoggedMembers,
         backend: &mut Backend,
     ) -> Result<Vec<Correction>, RestoreError> {
         if !LoggedMembers::count_in(&backend.reader())? {
             return Ok(Vec::new());
         }
         let mut corrections = Vec::new();
-        for id in logged.voters.iter().chain(&logged.learners) {
-            let Some(member) = logged.details.get(id) else { continue };
-            if self.member(*id).is_none() && !self.is_removed(*id) && !logged.uncertain.contains(id)
+        for id in from_wal.voters.iter().chain(&from_wal.learners) {
+            let Some(member) = from_wal.details.get(id) else { continue };
+            if self.member(*id).is_none()
+                && !self.is_removed(*id)
+                && !from_wal.unconfirmed_members.contains(id)
             {
-                let is_learner = logged.learners.contains(id);
+                let is_learner = from_wal.learners.contains(id);
                 let member = Member { is_learner, ..member.clone() };
                 self.put_member(member.clone(), backend);
                 corrections.push(Correction::Added(member));
             }
         }
-        if !self.members().any(|member| logged.voters.contains(&member.id)) {
+        if !self.members().any(|member| from_wal.voters.contains(&member.id)) {
             return Ok(corrections);
         }
         let stored: Vec<Member> = self.members().cloned().collect();
         for member in stored {
-            if logged.voters.contains(&member.id) {
+            if from_wal.voters.contains(&member.id) {
                 if member.is_learner {
                     corrections.push(Correction::Promoted(member.id));
                     self.put_member(Member { is_learner: false, ..member }, backend);
                 }
-            } else if !logged.learners.contains(&member.id) {
+            } else if !from_wal.learners.contains(&member.id) {
                 self.drop_member(member.id, backend);
                 corrections.push(Correction::Removed(member));
-            } else if !member.is_learner && !logged.uncertain.contains(&member.id) {
+            } else if !member.is_learner && !from_wal.unconfirmed_members.contains(&member.id) {
                 corrections.push(Correction::Demoted(member.id));
                 self.put_member(Member { is_learner: true, ..member }, backend);
             }
         }
-        let updates = self.members().map(|stored| (stored, logged.update(stored)));
+        let updates = self.members().map(|stored| (stored, from_wal.update(stored)));
         let updates = updates.filter_map(|(stored, member)| (*stored != member).then_some(member));
         for member in updates.collect::<Vec<_>>() {
             self.put_member(member, backend);

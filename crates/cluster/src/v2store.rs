@@ -15,7 +15,7 @@ use crate::{Cluster, Member, Url, Version};
 /// The capacity of the event history.
 const HISTORY_CAPACITY: usize = 1000;
 /// Go's zero time: the node never expires.
-const PERMANENT: &str = "0001-01-01T00:00:00Z";
+const NEVER_EXPIRES: &str = "0001-01-01T00:00:00Z";
 
 /// A node of the tree.
 struct Node {
@@ -62,7 +62,7 @@ struct StoredNode {
 }
 
 impl StoredNode {
-    fn at(&self, path: &[&str]) -> Option<&Self> {
+    fn descendant(&self, path: &[&str]) -> Option<&Self> {
         let mut node = self;
         for name in path {
             node = node.children.as_ref()?.get(*name)?;
@@ -73,7 +73,7 @@ impl StoredNode {
     /// Reads a member, whose two sets of attributes are children of this node.
     fn member(&self, id: u64) -> Option<Member> {
         let part = |name| {
-            let json = self.at(&[name])?.value.as_deref()?;
+            let json = self.descendant(&[name])?.value.as_deref()?;
             Member::from_json(json.as_bytes()).ok()
         };
         let Member { peer_urls, is_learner, .. } = part("raftAttributes")?;
@@ -84,7 +84,7 @@ impl StoredNode {
 
 /// The data of a `.snap` file.
 #[derive(Deserialize)]
-struct Stored {
+struct SnapshotJson {
     #[serde(rename = "Root")]
     root: StoredNode,
 }
@@ -93,14 +93,16 @@ struct Stored {
 /// of a `.snap` file.
 #[must_use]
 pub fn is_loadable_v2_store(data: &[u8]) -> bool {
-    let Ok(Stored { root }) = serde_json::from_slice(data) else { return false };
-    let children =
-        |name| root.at(&["0", name]).and_then(|node| node.children.as_ref()).into_iter().flatten();
+    let Ok(SnapshotJson { root }) = serde_json::from_slice(data) else { return false };
+    let children = |name| {
+        root.descendant(&["0", name]).and_then(|node| node.children.as_ref()).into_iter().flatten()
+    };
     let is_member = |(id, node): (&String, &StoredNode)| {
         let member = u64::from_str_radix(id, 16).ok().and_then(|id| node.member(id));
         member.is_some_and(|member| Url::parse_all(&member.peer_urls).is_ok())
     };
-    let version = root.at(&["0", "version"]).map(|node| node.value.as_deref().unwrap_or_default());
+    let version =
+        root.descendant(&["0", "version"]).map(|node| node.value.as_deref().unwrap_or_default());
     children("members").all(is_member)
         && children("removed_members").all(|(id, _)| u64::from_str_radix(id, 16).is_ok())
         && version.is_none_or(|text| Version::parse(text).is_some())
@@ -116,9 +118,11 @@ pub(crate) struct Contents {
 /// Reads the members in the data of a `.snap` file, and whether it has client keys. Data that is
 /// not a v2 store has neither.
 pub(crate) fn read(data: &[u8]) -> Contents {
-    let Ok(Stored { root }) = serde_json::from_slice(data) else { return Contents::default() };
-    let keys = root.at(&["1"]).and_then(|node| node.children.as_ref());
-    let members = root.at(&["0", "members"]).and_then(|node| node.children.as_ref());
+    let Ok(SnapshotJson { root }) = serde_json::from_slice(data) else {
+        return Contents::default();
+    };
+    let keys = root.descendant(&["1"]).and_then(|node| node.children.as_ref());
+    let members = root.descendant(&["0", "members"]).and_then(|node| node.children.as_ref());
     let member = |(id, node): (&String, &StoredNode)| {
         let id = u64::from_str_radix(id, 16).ok()?;
         node.member(id)
@@ -152,11 +156,11 @@ impl Store {
         self.index += 1;
         let index = self.index;
         let mut node = &mut self.root;
-        let mut walked = String::new();
+        let mut current_path = String::new();
         for name in path.split('/').skip(1) {
-            walked.push('/');
-            walked.push_str(name);
-            node = node.child(name, || Node::dir(walked.clone(), index));
+            current_path.push('/');
+            current_path.push_str(name);
+            node = node.child(name, || Node::dir(current_path.clone(), index));
         }
         // The leaf did not exist before, so `node` is a new empty directory. It becomes a value.
         value.clone_into(&mut node.value);
@@ -178,15 +182,15 @@ impl Store {
         let count = self.events.len();
         let back = count % HISTORY_CAPACITY;
         let front = if count > HISTORY_CAPACITY { back } else { 0 };
-        let laps = count - back;
+        let lap_start = count - back;
         for slot in 0..HISTORY_CAPACITY {
             if slot > 0 {
                 out.push(',');
             }
             let newest = if slot < back {
-                Some(laps + slot)
+                Some(lap_start + slot)
             } else {
-                laps.checked_sub(HISTORY_CAPACITY).map(|lap| lap + slot)
+                lap_start.checked_sub(HISTORY_CAPACITY).map(|lap| lap + slot)
             };
             let event = newest.and_then(|position| self.events.get(position));
             out.push_str(event.map_or("null", String::as_str));
@@ -226,7 +230,7 @@ impl Node {
         out.push_str("{\"Path\":");
         put_string(out, &self.path);
         out.push_str(&format!(
-            ",\"CreatedIndex\":{0},\"ModifiedIndex\":{0},\"ExpireTime\":\"{PERMANENT}\",\"Value\":",
+            ",\"CreatedIndex\":{0},\"ModifiedIndex\":{0},\"ExpireTime\":\"{NEVER_EXPIRES}\",\"Value\":",
             self.index
         ));
         put_string(out, &self.value);

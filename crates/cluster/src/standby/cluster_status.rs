@@ -58,24 +58,24 @@ impl Survey {
         urls.into_iter().cloned().collect()
     }
 
-    /// The members on any list and those in `earlier`, each as the newest list has it.
-    pub(super) fn members(&self, earlier: &[Seat]) -> Vec<Seat> {
+    /// The members on any list and those in `earlier_members`, each as the newest list has it.
+    pub(super) fn members(&self, earlier_members: &[Seat]) -> Vec<Seat> {
         // A failover starts a new Raft log, so its indexes are lower.
-        let has_left = |report: &Report| {
-            let old = report.founding().map(|plan| plan.old_cluster_id);
-            self.reports.iter().any(|other| Some(other.cluster_id) == old)
+        let has_failed_over = |report: &Report| {
+            let old_cluster_id = report.founding().map(|plan| plan.old_cluster_id);
+            self.reports.iter().any(|other| Some(other.cluster_id) == old_cluster_id)
         };
         let mut reports: Vec<&Report> = self.reports.iter().collect();
-        reports.sort_by_key(|report| Reverse((has_left(report), report.applied, report.id)));
+        reports.sort_by_key(|report| Reverse((has_failed_over(report), report.applied, report.id)));
         if known_bug!("member-list-mismatch-ignored") {
             reports.truncate(1);
         }
-        Seat::merge(reports.into_iter().flat_map(|report| &report.members).chain(earlier))
+        Seat::merge(reports.into_iter().flat_map(|report| &report.members).chain(earlier_members))
     }
 
     /// Those of [`Self::members`] that are not given.
-    pub(super) fn absent(&self, earlier: &[Seat]) -> Vec<Seat> {
-        let mut members = self.members(earlier);
+    pub(super) fn absent(&self, earlier_members: &[Seat]) -> Vec<Seat> {
+        let mut members = self.members(earlier_members);
         members.retain(|member| self.report(member.id).is_none());
         members
     }
@@ -86,10 +86,10 @@ impl Survey {
         let mut responses = Vec::new();
         let mut urls: Vec<&String> = member.client_urls.iter().collect();
         for report in &self.reports {
-            for same in report.members.iter().filter(|other| other.overlaps(member)) {
-                urls.extend(&same.client_urls);
-                if same.contact != Contact::Silent {
-                    responses.push(report.cluster_of(same));
+            for entry in report.members.iter().filter(|other| other.overlaps(member)) {
+                urls.extend(&entry.client_urls);
+                if entry.contact != Contact::Silent {
+                    responses.push(report.cluster_of(entry));
                 }
             }
         }
@@ -106,12 +106,16 @@ impl Survey {
     /// Whether a response may come from this member, or from one that has replaced it. Its client
     /// URL may also lead to a given standby, or to an unrelated cluster on the operator's machine.
     fn is_from(&self, response: &Heard, member: &Seat) -> bool {
-        let Some((member_id, id)) = response.member_id.zip(response.cluster_id) else {
+        let (Some(member_id), Some(response_cluster_id)) =
+            (response.member_id, response.cluster_id)
+        else {
             return true;
         };
         let is_related = |report: &Report| {
             let cluster_id = report.cluster_id;
-            id == cluster_id || succeeds(id, cluster_id) || succeeds(cluster_id, id)
+            response_cluster_id == cluster_id
+                || succeeds(response_cluster_id, cluster_id)
+                || succeeds(cluster_id, response_cluster_id)
         };
         member_id == member.id
             || (self.report(member_id).is_none() && self.reports.iter().any(is_related))

@@ -64,70 +64,84 @@ impl Survey {
     /// # Errors
     /// If one of them has a [`Shortage`].
     pub fn check_space(&self) -> Result<(), Concern> {
-        self.reports.iter().find_map(|report| self.space_problem(report)).map_or(Ok(()), Err)
+        match self.reports.iter().find_map(|report| self.space_problem(report)) {
+            Some(problem) => Err(problem),
+            None => Ok(()),
+        }
     }
 
-    fn space_problem(&self, local: &Report) -> Option<Concern> {
-        self.shortages.get(&local.id).map(|shortage| Concern::NoSpace(local.name(), *shortage))
+    fn space_problem(&self, member_report: &Report) -> Option<Concern> {
+        self.shortages
+            .get(&member_report.id)
+            .map(|shortage| Concern::NoSpace(member_report.name(), *shortage))
     }
 
-    fn failover_problem(&self, local: &Report) -> Option<Concern> {
+    fn failover_problem(&self, member_report: &Report) -> Option<Concern> {
         let mut plans = self.reports.iter().filter_map(Report::founding);
-        if let Some(plan) = plans.find(|plan| plan.old_cluster_id == local.cluster_id) {
-            return Some(match plan.has(local.id) {
+        if let Some(plan) = plans.find(|plan| plan.old_cluster_id == member_report.cluster_id) {
+            return Some(match plan.has_member(member_report.id) {
                 true => Concern::UnfinishedTakeover(plan.source_name()),
-                false => Concern::LeftBehind(local.name()),
+                false => Concern::LeftBehind(member_report.name()),
             });
         }
-        let plan = local.founding()?;
-        let has_stragglers = local.members.iter().any(|member| {
-            plan.has(member.id) && member.contact == Contact::Standby(plan.old_cluster_id)
+        let plan = member_report.founding()?;
+        let has_stragglers = member_report.members.iter().any(|member| {
+            plan.has_member(member.id) && member.contact == Contact::Standby(plan.old_cluster_id)
         });
         has_stragglers.then(|| Concern::UnfinishedTakeover(plan.source_name()))
     }
 
-    fn cluster_problem(&self, local: &Report) -> Option<Concern> {
+    fn cluster_problem(&self, member_report: &Report) -> Option<Concern> {
         // A given member of the former cluster has a concern of its own.
-        let former = local.founding().map(|plan| plan.old_cluster_id);
+        let old_cluster_id = member_report.founding().map(|plan| plan.old_cluster_id);
         let is_other_cluster = |report: &&Report| {
-            report.cluster_id != local.cluster_id && Some(report.cluster_id) != former
+            report.cluster_id != member_report.cluster_id
+                && Some(report.cluster_id) != old_cluster_id
         };
         let reporting = self.reports.iter().find(is_other_cluster);
-        let is_elsewhere =
-            |member: &&Seat| local.cluster_of(member).is_some_and(|id| id != local.cluster_id);
-        let listed = local.members.iter().find(is_elsewhere);
-        if let Some(other) = reporting.map(Report::name).or(listed.map(ToString::to_string)) {
-            return Some(Concern::Apart(local.name(), other));
+        let is_elsewhere = |member: &&Seat| {
+            member_report.cluster_of(member).is_some_and(|id| id != member_report.cluster_id)
+        };
+        let listed = member_report.members.iter().find(is_elsewhere);
+        if let Some(other) = reporting {
+            return Some(Concern::Apart(member_report.name(), other.name()));
         }
-        if let Some(successor) = &local.successor {
+        if let Some(other) = listed {
+            return Some(Concern::Apart(member_report.name(), other.to_string()));
+        }
+        if let Some(successor) = &member_report.successor {
             return Some(Concern::Obstacle(Refusal::Superseded(
-                local.name(),
+                member_report.name(),
                 successor.cluster_id,
             )));
         }
         // A full disk explains why the member is not current, but an exhausted quota does not.
-        if !local.has_quorum && self.shortages.get(&local.id) != Some(&Shortage::Disk) {
-            return Some(Concern::NotCurrent(local.name()));
+        if !member_report.has_quorum
+            && self.shortages.get(&member_report.id) != Some(&Shortage::Disk)
+        {
+            return Some(Concern::NotCurrent(member_report.name()));
         }
-        self.space_problem(local)
-            .or_else(|| self.member_list_problem(local))
-            .or_else(|| self.switchover_problem(local))
+        self.space_problem(member_report)
+            .or_else(|| self.member_list_problem(member_report))
+            .or_else(|| self.switchover_problem(member_report))
     }
 
     /// Compares the list of a member with those of the voters, and of the given members that are
     /// current.
-    fn member_list_problem(&self, local: &Report) -> Option<Concern> {
+    fn member_list_problem(&self, member_report: &Report) -> Option<Concern> {
         let is_current =
-            |report: &&Report| report.has_quorum && report.cluster_id == local.cluster_id;
+            |report: &&Report| report.has_quorum && report.cluster_id == member_report.cluster_id;
         let reporting = self.reports.iter().filter(is_current).map(Report::to_listing);
         // A member that waits for its data has no list yet.
         let is_relevant = |listing: &&Listing| {
             !listing.members.is_empty()
-                && local.seat(listing.id).is_some_and(|member| self.is_other_voter(member))
+                && member_report.seat(listing.id).is_some_and(|member| self.is_other_voter(member))
         };
-        let mut others = local.listings.iter().filter(is_relevant).cloned().chain(reporting);
-        let listing = local.to_listing();
-        let mut names = [local.name(), others.find(|other| other.differs_from(&listing))?.name()];
+        let mut others =
+            member_report.listings.iter().filter(is_relevant).cloned().chain(reporting);
+        let listing = member_report.to_listing();
+        let mut names =
+            [member_report.name(), others.find(|other| other.differs_from(&listing))?.name()];
         names.sort();
         let [first, second] = names;
         Some(Concern::Obstacle(Refusal::ListsDiffer(first, second)))
@@ -136,10 +150,10 @@ impl Survey {
     /// From the first promotion of a switchover to its last step, the given members share the votes
     /// with others. A switchover of an earlier release is not announced, so any voter that is not
     /// given counts, unless it may be at an endpoint that has not responded.
-    fn switchover_problem(&self, local: &Report) -> Option<Concern> {
-        let mut others = local.members.iter().filter(|member| self.is_other_voter(member));
+    fn switchover_problem(&self, member_report: &Report) -> Option<Concern> {
+        let mut others = member_report.members.iter().filter(|member| self.is_other_voter(member));
         let is_leaving = |member: &&Seat| {
-            local
+            member_report
                 .unfinished_switchover()
                 .is_some_and(|announcement| announcement.is_leaving(member.id))
         };
@@ -148,8 +162,9 @@ impl Survey {
             None if self.gaps == 0 => others.next()?,
             None => return None,
         };
-        let votes = local.seat(local.id).is_some_and(|member| !member.is_learner);
-        votes.then(|| Concern::UnfinishedMove(other.to_string()))
+        let is_voter =
+            member_report.seat(member_report.id).is_some_and(|member| !member.is_learner);
+        if is_voter { Some(Concern::UnfinishedMove(other.to_string())) } else { None }
     }
 
     fn is_other_voter(&self, member: &Seat) -> bool {

@@ -24,7 +24,7 @@ use crate::{Cluster, Member};
 const STANDBY_INTERVAL: Duration = Duration::from_secs(1);
 /// The interval on members without `--standby`. They wait half of it before their first round, so
 /// that they can connect first.
-const INTERVAL: Duration = Duration::from_secs(4);
+const DEFAULT_INTERVAL: Duration = Duration::from_secs(4);
 /// The maximum number of requests in a round. Their URLs come from the network.
 const QUERIES_MAX: usize = 256;
 /// A round that took this many request timeouts was interrupted by a suspend, so its missing
@@ -78,14 +78,14 @@ enum LeaderGate {
 }
 
 #[derive(Debug, Default)]
-struct Round {
+struct PollRound {
     started_at: Duration,
     /// Whether the member was in its own list then. Otherwise that list may lack any of the others.
-    is_listed: bool,
+    is_local_listed: bool,
     /// Whether clients wait for its end.
     is_urgent: bool,
-    queried: BTreeSet<String>,
-    outstanding: usize,
+    queried_urls: BTreeSet<String>,
+    pending_requests: usize,
     /// The URLs at which a member of this cluster has responded.
     same_cluster_urls: BTreeSet<String>,
     successor: Option<Successor>,
@@ -101,7 +101,7 @@ struct SuccessorReport {
 }
 
 /// The failover detector; see the module documentation. All times must come from one clock that
-/// includes suspends, and `own` is the cluster as the member has applied it.
+/// includes suspends, and `local_cluster` is the cluster as the member has applied it.
 #[derive(Debug)]
 pub struct Lookout {
     is_standby: bool,
@@ -114,9 +114,9 @@ pub struct Lookout {
     /// The leader that was last heard from.
     leader: u64,
     leader_gate: LeaderGate,
-    round: Option<Round>,
+    round: Option<PollRound>,
     /// The number of rounds that have begun.
-    rounds: u64,
+    rounds_started: u64,
     due_at: Duration,
     has_polled: bool,
 }
@@ -141,8 +141,8 @@ impl Lookout {
             leader: raft::NONE,
             leader_gate: LeaderGate::NoLeaderYet,
             round: None,
-            rounds: 0,
-            due_at: if is_standby { now } else { now + INTERVAL / 2 },
+            rounds_started: 0,
+            due_at: if is_standby { now } else { now + DEFAULT_INTERVAL / 2 },
             has_polled: false,
         }
     }
@@ -196,10 +196,9 @@ impl Lookout {
                 || (self.is_in_switchover(local_cluster) && successor.urls().any(is_staying))
         };
         self.successor.as_ref().is_some_and(is_of_local_site)
-            || self
-                .voter_report
-                .as_ref()
-                .is_some_and(|voter_report| self.trusts(local_cluster, &voter_report.url))
+            || self.voter_report.as_ref().is_some_and(|voter_report| {
+                self.trusts_voter_report(local_cluster, &voter_report.url)
+            })
     }
 
     /// Whether a round has ended that began when the member was in its own list.
@@ -256,17 +255,18 @@ impl Lookout {
         now: Duration,
     ) -> Vec<Question> {
         self.is_switching_over = self.is_in_switchover(local_cluster);
-        let is_listed = local_cluster.member(local_cluster.local_id()).is_some();
-        let is_first = self.is_standby && is_listed && !self.has_polled;
+        let is_local_listed = local_cluster.member(local_cluster.local_id()).is_some();
+        let is_first_round = self.is_standby && is_local_listed && !self.has_polled;
         let queries_all = self.leader_gate == LeaderGate::RoundDue { queries_all: true };
         if matches!(self.leader_gate, LeaderGate::RoundDue { .. }) {
             self.leader_gate = LeaderGate::InRound;
-        } else if self.round.is_some() || (now < self.due_at && !is_first) {
+        } else if self.round.is_some() || (now < self.due_at && !is_first_round) {
             return Vec::new();
         }
-        let is_urgent = is_first || self.is_holding();
-        self.rounds += 1;
-        self.round = Some(Round { started_at: now, is_listed, is_urgent, ..Round::default() });
+        let is_urgent = is_first_round || self.is_holding();
+        self.rounds_started += 1;
+        self.round =
+            Some(PollRound { started_at: now, is_local_listed, is_urgent, ..PollRound::default() });
 
         let successor_urls = self.successor.iter().flat_map(Successor::urls);
         let successor_urls: Vec<String> = successor_urls
@@ -295,7 +295,7 @@ impl Lookout {
     /// When [`Lookout::poll`] must be called again, if it has just been called with this time.
     #[must_use]
     pub fn due_at(&self, now: Duration) -> Option<Duration> {
-        (self.round.is_none() && self.due_at > now).then_some(self.due_at)
+        if self.round.is_none() && self.due_at > now { Some(self.due_at) } else { None }
     }
 
     /// Takes the response to a request, or `None` after an error or the timeout. Returns further
@@ -307,12 +307,12 @@ impl Lookout {
         response: Option<Sighting>,
         now: Duration,
     ) -> Vec<Question> {
-        let is_trusted = self.trusts(local_cluster, &request.url);
-        if request.round != self.rounds {
+        let is_trusted = self.trusts_voter_report(local_cluster, &request.url);
+        if request.round != self.rounds_started {
             return Vec::new();
         }
         let Some(round) = &mut self.round else { return Vec::new() };
-        round.outstanding -= 1;
+        round.pending_requests -= 1;
         let url = request.url;
         let mut requests = Vec::new();
         let mut response = response;
@@ -355,8 +355,8 @@ impl Lookout {
             }
             None => {}
         }
-        if self.round.as_ref().is_some_and(|round| round.outstanding == 0) {
-            self.due_at = now + if self.is_standby { STANDBY_INTERVAL } else { INTERVAL };
+        if self.round.as_ref().is_some_and(|round| round.pending_requests == 0) {
+            self.due_at = now + if self.is_standby { STANDBY_INTERVAL } else { DEFAULT_INTERVAL };
             self.end_round(local_cluster, now);
         }
         requests
@@ -384,9 +384,13 @@ impl Lookout {
         for url in
             urls.iter().filter(|url| local.is_none_or(|local| !local.peer_urls.contains(url)))
         {
-            if round.queried.len() < QUERIES_MAX && round.queried.insert(url.clone()) {
-                round.outstanding += 1;
-                requests.push(Question { url: url.clone(), limit: timeout, round: self.rounds });
+            if round.queried_urls.len() < QUERIES_MAX && round.queried_urls.insert(url.clone()) {
+                round.pending_requests += 1;
+                requests.push(Question {
+                    url: url.clone(),
+                    limit: timeout,
+                    round: self.rounds_started,
+                });
             }
         }
         requests
@@ -400,7 +404,7 @@ impl Lookout {
             }
             return;
         }
-        self.has_polled |= round.is_listed;
+        self.has_polled |= round.is_local_listed;
         if self.leader_gate == LeaderGate::InRound {
             self.leader_gate = LeaderGate::Open { term: None, at: now };
         }
@@ -408,23 +412,25 @@ impl Lookout {
             !round.same_cluster_urls.contains(&voter_report.url)
                 && local_cluster.voters().any(|voter| voter.peer_urls.contains(&voter_report.url))
         };
-        let earlier = self.voter_report.take().filter(is_only_unreachable);
-        self.voter_report =
-            round.voter_report.or(earlier).filter(|report| self.trusts(local_cluster, &report.url));
+        let earlier_report = self.voter_report.take().filter(is_only_unreachable);
+        self.voter_report = round
+            .voter_report
+            .or(earlier_report)
+            .filter(|report| self.trusts_voter_report(local_cluster, &report.url));
 
         // For a member that only warns, it is enough that an operator has removed those that have
         // left.
-        let only_warns = !self.is_superseded(local_cluster);
-        let is_over = |stored: &Successor| {
+        let is_unfenced = !self.is_superseded(local_cluster);
+        let is_obsolete = |stored: &Successor| {
             stored.is_undone(local_cluster, &round.same_cluster_urls)
-                || (only_warns && !stored.has_member_of(local_cluster))
+                || (is_unfenced && !stored.has_member_of(local_cluster))
         };
-        let earlier = self.successor.take().filter(|stored| !is_over(stored));
-        self.successor = round.successor.or(earlier);
+        let earlier_successor = self.successor.take().filter(|stored| !is_obsolete(stored));
+        self.successor = round.successor.or(earlier_successor);
     }
 
     /// Whether this member stops serving if the voter at this URL knows of a successor.
-    fn trusts(&self, local_cluster: &Cluster, url: &str) -> bool {
+    fn trusts_voter_report(&self, local_cluster: &Cluster, url: &str) -> bool {
         let mut urls = self.announcement.leaving.iter().flat_map(|member| &member.peer_urls);
         self.is_standby_learner(local_cluster)
             || (self.is_in_switchover(local_cluster) && urls.any(|leaving_url| leaving_url == url))

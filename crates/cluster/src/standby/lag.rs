@@ -29,7 +29,7 @@ pub struct Lag {
     /// The start time of the last successful read.
     confirmed_at: Option<Duration>,
     /// The highest commit index that the leader has reported.
-    committed: u64,
+    commit_index: u64,
     /// When the leader last reported its commit index.
     commit_reported_at: Duration,
     /// When the leader last sent any message.
@@ -47,7 +47,7 @@ impl Lag {
             leader_timeout,
             initial_age,
             confirmed_at: None,
-            committed: 0,
+            commit_index: 0,
             commit_reported_at: Duration::ZERO,
             last_message_at: Duration::ZERO,
         }
@@ -86,12 +86,12 @@ impl Lag {
         if matches!(message.msg_type, MessageType::App | MessageType::Heartbeat) {
             self.last_message_at = now;
         }
-        let committed = match message.msg_type {
+        let commit_index = match message.msg_type {
             MessageType::App => message.commit,
             MessageType::ReadIndexResp => message.index,
             _ => return,
         };
-        self.committed = self.committed.max(committed);
+        self.commit_index = self.commit_index.max(commit_index);
         self.commit_reported_at = now;
     }
 
@@ -137,16 +137,18 @@ impl Lag {
     #[must_use]
     pub fn revisions(&self, applied: u64, now: Duration) -> Option<u64> {
         let window = self.interval() * VALID_INTERVALS;
-        let missing = self.committed.saturating_sub(applied);
-        let is_catching_up = missing > 0 && now.saturating_sub(self.commit_reported_at) <= window;
-        (is_catching_up || self.is_confirmed_within(window, now)).then_some(missing)
+        let unapplied_entries = self.commit_index.saturating_sub(applied);
+        let is_catching_up =
+            unapplied_entries > 0 && now.saturating_sub(self.commit_reported_at) <= window;
+        let is_lag_known = is_catching_up || self.is_confirmed_within(window, now);
+        if is_lag_known { Some(unapplied_entries) } else { None }
     }
 
     fn is_partitioned(&self, now: Duration) -> bool {
         now.saturating_sub(self.last_message_at) > self.leader_timeout
     }
 
-    fn is_confirmed_within(&self, span: Duration, now: Duration) -> bool {
-        self.confirmed_at.is_some_and(|at| now.saturating_sub(at) <= span)
+    fn is_confirmed_within(&self, max_age: Duration, now: Duration) -> bool {
+        self.confirmed_at.is_some_and(|at| now.saturating_sub(at) <= max_age)
     }
 }

@@ -23,7 +23,7 @@ pub struct Move {
     pub left_out: Vec<Seat>,
     cluster_id: u64,
     /// The two lists that have differed in the last view.
-    difference: Option<[Listing; 2]>,
+    last_mismatch: Option<[Listing; 2]>,
 }
 
 /// The cluster just before a step.
@@ -73,7 +73,7 @@ impl Move {
             return Err(Refusal::TooFew(staying.len()));
         }
         let (left_out, leaving) = absent.into_iter().partition(|member| member.is_learner);
-        Ok(Self { staying, leaving, left_out, cluster_id, difference: None })
+        Ok(Self { staying, leaving, left_out, cluster_id, last_mismatch: None })
     }
 
     /// The members that the command queries for a [`View`]: those that stay, and the voters.
@@ -102,7 +102,7 @@ impl Move {
         self.check_members(members, |member| {
             is_current(member) && status.report(member.id).is_some()
         })?;
-        if let Some(step) = self.announce(status) {
+        if let Some(step) = self.announcement_step(status) {
             return Ok(Some(step));
         }
         let staying = || members.iter().filter(|member| contains_id(&self.staying, member.id));
@@ -119,16 +119,17 @@ impl Move {
 
     /// The step that announces the switchover to the remaining members, unless all of them know of
     /// it.
-    fn announce(&self, status: &Survey) -> Option<Step> {
+    fn announcement_step(&self, status: &Survey) -> Option<Step> {
         let announcement = Announcement {
             cluster_id: self.cluster_id,
             staying: self.staying.clone(),
             leaving: self.leaving.clone(),
         };
-        let lacks = |report: &&Report| {
+        let lacks_announcement = |report: &&Report| {
             report.announcement.as_ref().is_some_and(|stored| !stored.covers(&announcement))
         };
-        let ids: Vec<u64> = status.reports.iter().filter(lacks).map(|report| report.id).collect();
+        let ids: Vec<u64> =
+            status.reports.iter().filter(lacks_announcement).map(|report| report.id).collect();
         if known_bug!("promoted-standby-miscounted") {
             return None;
         }
@@ -146,13 +147,13 @@ impl Move {
         {
             return Err(Refusal::Elsewhere(other.name(), other.cluster_id));
         }
-        let earlier = self.difference.take();
+        let previous_mismatch = self.last_mismatch.take();
         let Some(first) = view.listing(view.leader).or(view.current.first()) else { return Ok(()) };
         let Some(other) = view.current.iter().find(|other| other.differs_from(first)) else {
             return Ok(());
         };
-        self.difference = Some([other.clone(), first.clone()]);
-        Err(match self.difference == earlier {
+        self.last_mismatch = Some([other.clone(), first.clone()]);
+        Err(match self.last_mismatch == previous_mismatch {
             true => Refusal::ListsDiffer(other.name(), first.name()),
             false => Refusal::Behind(other.name()),
         })

@@ -88,7 +88,8 @@ impl Report {
     /// The announcement of a switchover that is unfinished according to its list.
     pub(super) fn unfinished_switchover(&self) -> Option<&Announcement> {
         let announcement = self.announcement.as_ref()?;
-        self.members.iter().any(|member| announcement.is_leaving(member.id)).then_some(announcement)
+        let is_unfinished = self.members.iter().any(|member| announcement.is_leaving(member.id));
+        if is_unfinished { Some(announcement) } else { None }
     }
 
     /// The cluster ID that a member has reported to this one, if any.
@@ -104,7 +105,10 @@ impl Report {
     }
 
     pub(super) fn check_disks(&self) -> Result<(), Refusal> {
-        self.disk_fault.clone().map_or(Ok(()), |fault| Err(Refusal::Disk(self.name(), fault)))
+        match &self.disk_fault {
+            Some(fault) => Err(Refusal::Disk(self.name(), fault.clone())),
+            None => Ok(()),
+        }
     }
 
     pub(super) fn to_listing(&self) -> Listing {
@@ -166,25 +170,26 @@ pub struct KnownSuccessor {
 }
 
 impl KnownSuccessor {
-    /// Whether it can have had a majority without those of `members` that have `stayed_out` of it.
+    /// Whether it can have had a majority without the `members` for which `is_non_participant`
+    /// holds.
     /// If its voters are not known, all standbys count as such.
     pub(super) fn may_have_served(
         &self,
         members: &[Seat],
-        stayed_out: impl Fn(&Seat) -> bool,
+        is_non_participant: impl Fn(&Seat) -> bool,
     ) -> bool {
-        let (mut outside, others): (Vec<&Seat>, Vec<&Seat>) =
-            members.iter().partition(|member| stayed_out(member));
+        let (mut non_participants, others): (Vec<&Seat>, Vec<&Seat>) =
+            members.iter().partition(|member| is_non_participant(member));
         let possible_voters = if self.peer_urls.is_empty() {
             others.iter().filter(|member| member.is_learner).count()
         } else {
-            outside
+            non_participants
                 .retain(|member| member.peer_urls.iter().any(|url| self.peer_urls.contains(url)));
-            let is_outside =
-                |url: &String| outside.iter().any(|member| member.peer_urls.contains(url));
-            self.peer_urls.iter().filter(|url| !is_outside(url)).count()
+            let is_non_participant_url =
+                |url: &String| non_participants.iter().any(|member| member.peer_urls.contains(url));
+            self.peer_urls.iter().filter(|url| !is_non_participant_url(url)).count()
         };
-        is_majority(possible_voters, possible_voters + outside.len())
+        is_majority(possible_voters, possible_voters + non_participants.len())
     }
 }
 

@@ -34,18 +34,19 @@ impl Successor {
     ) -> Option<Self> {
         // Earlier releases have chosen unrelated IDs. Only a failover carries the ID of a learner
         // into another cluster.
-        let has_learner = || {
+        let has_promoted_local_learner = || {
             other
                 .voters()
                 .any(|voter| local_cluster.member(voter.id).is_some_and(|member| member.is_learner))
                 && !succeeds(local_cluster.id(), other.id())
         };
-        let same = previous.filter(|previous| previous.cluster_id == other.id());
-        let is_later = previous.is_some_and(|previous| succeeds(other.id(), previous.cluster_id));
+        let same_successor = previous.filter(|previous| previous.cluster_id == other.id());
+        let succeeds_previous =
+            previous.is_some_and(|previous| succeeds(other.id(), previous.cluster_id));
         if !(succeeds(other.id(), local_cluster.id())
-            || same.is_some()
-            || is_later
-            || has_learner())
+            || same_successor.is_some()
+            || succeeds_previous
+            || has_promoted_local_learner())
         {
             return None;
         }
@@ -54,7 +55,8 @@ impl Successor {
         if voters.is_empty() {
             // The member has joined the failover, and has no data yet.
             let placeholder = || BTreeMap::from([(UNKNOWN_ID, vec![url.to_owned()])]);
-            voters = same.map_or_else(placeholder, |same| same.voters.clone());
+            voters = same_successor
+                .map_or_else(placeholder, |same_successor| same_successor.voters.clone());
         }
         Some(Self { old_cluster_id: local_cluster.id(), cluster_id: other.id(), voters })
     }
@@ -66,10 +68,11 @@ impl Successor {
 
     /// Whether this record is to be kept rather than `other`.
     pub(super) fn takes_precedence_over(&self, other: &Self) -> bool {
-        let voters =
+        let known_voter_count =
             |successor: &Self| successor.voters.keys().filter(|id| **id != UNKNOWN_ID).count();
         succeeds(self.cluster_id, other.cluster_id)
-            || (self.cluster_id == other.cluster_id && voters(self) > voters(other))
+            || (self.cluster_id == other.cluster_id
+                && known_voter_count(self) > known_voter_count(other))
     }
 
     /// Whether one of its voters has a peer URL of the local member of `local_cluster`.

@@ -66,8 +66,8 @@ impl Plan {
         // A follower that rejected the plan later would leave the source in a cluster of its own.
         status.reports.iter().try_for_each(Report::check_disks)?;
         let source = Self::choose_source(status)?.ok_or_else(|| Refusal::Damaged(newest.name()))?;
-        let seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
-        let revision =
+        let age_seconds = source.age.unwrap_or(AGE_MAX).min(AGE_MAX).as_secs().cast_signed();
+        let max_revision =
             status.reports.iter().fold(0, |highest, report| report.revision.max(highest));
         let reporting =
             status.members(&[]).into_iter().filter(|member| status.report(member.id).is_some());
@@ -77,8 +77,8 @@ impl Plan {
             cluster_id: successor_id(source.cluster_id, entropy),
             source: source.id,
             kept_revision: source.revision,
-            new_revision: revision
-                .saturating_add(REVISION_BUMP_MIN + seconds * REVISION_BUMP_PER_SECOND),
+            new_revision: max_revision
+                .saturating_add(REVISION_BUMP_MIN + age_seconds * REVISION_BUMP_PER_SECOND),
             members: reporting.map(|member| Seat { is_learner: false, ..member }).collect(),
             left_behind,
         })
@@ -86,19 +86,30 @@ impl Plan {
 
     /// Checks that no standby is forgotten, and that the members which are not given are gone.
     /// Returns those.
-    fn check_absent(status: &Survey, without: &[String], id: u64) -> Result<Vec<Seat>, Refusal> {
+    fn check_absent(
+        status: &Survey,
+        without: &[String],
+        current_cluster_id: u64,
+    ) -> Result<Vec<Seat>, Refusal> {
         // Until a cluster has served, its voters are standbys, and the primary site is still what
         // it takes over from.
-        let earlier = Self::unfinished(status);
-        let absent = status.absent(earlier.map(|plan| &plan.left_behind[..]).unwrap_or_default());
+        let earlier_plan = Self::unfinished_failover(status);
+        let absent =
+            status.absent(earlier_plan.map(|plan| &plan.left_behind[..]).unwrap_or_default());
         let is_standby = |member: &Seat| {
             let mut switchovers = status.reports.iter().filter_map(Report::unfinished_switchover);
             member.is_learner
-                || earlier.is_some_and(|plan| plan.has(member.id))
+                || earlier_plan.is_some_and(|plan| plan.has_member(member.id))
                 || switchovers.any(|announcement| announcement.is_staying(member))
         };
         check_without(without, &absent, is_standby)?;
-        status.check_cluster_of(&absent, &[id, earlier.map_or(id, |plan| plan.old_cluster_id)])?;
+        status.check_cluster_of(
+            &absent,
+            &[
+                current_cluster_id,
+                earlier_plan.map_or(current_cluster_id, |plan| plan.old_cluster_id),
+            ],
+        )?;
         if status.is_quorum() {
             return Err(Refusal::HasQuorum);
         }
@@ -143,16 +154,17 @@ impl Plan {
 
     /// The failover that created the cluster of the given members, if none of them shows that this
     /// cluster has served.
-    fn unfinished(status: &Survey) -> Option<&Self> {
+    fn unfinished_failover(status: &Survey) -> Option<&Self> {
         let plan = status.reports.iter().find_map(Report::founding)?;
-        (!plan.has_served(status)).then_some(plan)
+        if plan.has_served(status) { None } else { Some(plan) }
     }
 
     /// Whether a given member shows that the new cluster has had a quorum. Its log begins with one
     /// entry for each member.
     fn has_served(&self, status: &Survey) -> bool {
-        let mut moved = status.reports.iter().filter(|report| report.cluster_id == self.cluster_id);
-        moved.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
+        let mut in_new_cluster =
+            status.reports.iter().filter(|report| report.cluster_id == self.cluster_id);
+        in_new_cluster.any(|report| report.has_quorum || report.applied > self.members.len() as u64)
     }
 
     /// The members that a member queries for [`Plan::accept`]: those of this plan, those that it
@@ -169,7 +181,7 @@ impl Plan {
     /// # Errors
     /// If the member rejects the plan.
     pub fn accept(&self, local: &Report) -> Result<(), Refusal> {
-        if !self.is_valid() || !self.has(local.id) {
+        if !self.is_valid() || !self.has_member(local.id) {
             return Err(Refusal::Invalid);
         }
         if local.cluster_id != self.old_cluster_id || self.has_competing_successor(local) {
@@ -186,16 +198,16 @@ impl Plan {
     /// Whether a member knows of another successor cluster that may have served.
     fn has_competing_successor(&self, local: &Report) -> bool {
         let contacts = [self.old_cluster_id, self.cluster_id].map(Contact::Standby);
-        let stayed_out =
+        let is_non_participant =
             |member: &Seat| member.id == local.id || contacts.contains(&member.contact);
         local.successor.as_ref().is_some_and(|successor| {
             successor.cluster_id != self.cluster_id
-                && successor.may_have_served(&local.members, stayed_out)
+                && successor.may_have_served(&local.members, is_non_participant)
         })
     }
 
     fn accept_as_source(&self, local: &Report) -> Result<(), Refusal> {
-        self.check_old_site_down(local)?;
+        self.check_primary_site_down(local)?;
         if local.revision != self.kept_revision || local.is_damaged {
             return Err(Refusal::Changed(local.name()));
         }
@@ -212,19 +224,20 @@ impl Plan {
     }
 
     fn accept_as_follower(&self, local: &Report) -> Result<(), Refusal> {
-        let has_moved = |member: &&Seat| member.contact == Contact::Standby(self.cluster_id);
-        match self.other_members(local).filter(has_moved).count() {
+        let has_joined_new_cluster =
+            |member: &&Seat| member.contact == Contact::Standby(self.cluster_id);
+        match self.other_members(local).filter(has_joined_new_cluster).count() {
             0 => Err(Refusal::NotFounded(local.name())),
             // The new cluster serves already, so it no longer matters whether the primary site is
             // back.
-            moved if is_majority(moved, self.members.len()) => Ok(()),
+            in_new_cluster if is_majority(in_new_cluster, self.members.len()) => Ok(()),
             _ => self.check_not_outdated(local),
         }
     }
 
     /// Checks that the primary site has not come back since the source left it.
     fn check_not_outdated(&self, local: &Report) -> Result<(), Refusal> {
-        let rejection = if self.check_old_site_down(local).is_err() {
+        let rejection = if self.check_primary_site_down(local).is_err() {
             Refusal::SiteIsBack(self.source_name())
         } else if self.is_older_than(local) {
             Refusal::Newer(local.name(), self.source_name())
@@ -232,10 +245,11 @@ impl Plan {
             return Ok(());
         };
         // Only a cluster that has never had a majority can be abandoned without a loss.
-        let has_stayed = |member: &&Seat| member.contact == Contact::Standby(self.old_cluster_id);
-        let stayed = 1 + self.other_members(local).filter(has_stayed).count();
+        let is_in_old_cluster =
+            |member: &&Seat| member.contact == Contact::Standby(self.old_cluster_id);
+        let old_cluster_count = 1 + self.other_members(local).filter(is_in_old_cluster).count();
         let may_have_served =
-            is_majority(self.members.len().saturating_sub(stayed), self.members.len());
+            is_majority(self.members.len().saturating_sub(old_cluster_count), self.members.len());
         Err(if may_have_served { Refusal::InDoubt(local.name()) } else { rejection })
     }
 
@@ -253,9 +267,9 @@ impl Plan {
     }
 
     /// Checks that a member has heard from none of those that are left behind.
-    fn check_old_site_down(&self, report: &Report) -> Result<(), Refusal> {
+    fn check_primary_site_down(&self, report: &Report) -> Result<(), Refusal> {
         let is_responding =
-            |member: &&Seat| !self.has(member.id) && member.contact != Contact::Silent;
+            |member: &&Seat| !self.has_member(member.id) && member.contact != Contact::Silent;
         match report.members.iter().find(is_responding) {
             Some(member) => Err(Refusal::Answers(member.to_string())),
             None if report.has_quorum => Err(Refusal::HasQuorum),
@@ -303,16 +317,16 @@ impl Plan {
     }
 
     fn other_members<'a>(&self, local: &'a Report) -> impl Iterator<Item = &'a Seat> {
-        local.members.iter().filter(|member| member.id != local.id && self.has(member.id))
+        local.members.iter().filter(|member| member.id != local.id && self.has_member(member.id))
     }
 
-    pub(super) fn has(&self, id: u64) -> bool {
+    pub(super) fn has_member(&self, id: u64) -> bool {
         self.members.iter().any(|member| member.id == id)
     }
 
     /// Whether a member is in the new cluster, or has yet to join it.
     fn covers(&self, report: &Report) -> bool {
         report.cluster_id == self.cluster_id
-            || (report.cluster_id == self.old_cluster_id && self.has(report.id))
+            || (report.cluster_id == self.old_cluster_id && self.has_member(report.id))
     }
 }

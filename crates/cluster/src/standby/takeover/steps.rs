@@ -13,15 +13,15 @@ pub struct Takeover {
     plan: Plan,
     /// The earlier failover that created the old cluster, if that cluster is not known to have
     /// served.
-    earlier: Option<Plan>,
-    without: Vec<String>,
+    earlier_plan: Option<Plan>,
+    excluded_names: Vec<String>,
     seed: u64,
     stage: Stage,
     /// The losses that the operator has been asked to confirm.
-    confirmed: Vec<Loss>,
+    confirmed_losses: Vec<Loss>,
     /// How often followers were chosen. They are chosen round robin, so that one that rejects the
     /// plan does not block the others.
-    offers: usize,
+    follower_attempts: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,7 +29,7 @@ enum Stage {
     /// No member has the plan.
     Planned,
     /// The source may have it.
-    Offered,
+    SentToSource,
     /// A member has responded for the new cluster.
     Bootstrapped,
 }
@@ -60,24 +60,32 @@ pub struct Ending {
 }
 
 impl Takeover {
-    /// Plans a failover, or finds the one that has begun. `without` has the names or IDs of the
-    /// standbys that are left out, and `seed` must differ for each command.
+    /// Plans a failover, or finds the one that has begun. `excluded_names` has the names or IDs of
+    /// the standbys that are left out, and `seed` must differ for each command.
     ///
     /// # Errors
     /// If a failover is not needed, or may lose more than it has to.
-    pub fn begin(status: &Survey, without: &[String], seed: u64) -> Result<Self, Refusal> {
-        let (plan, earlier, stage) = match plan_to_resume(status) {
+    pub fn begin(status: &Survey, excluded_names: &[String], seed: u64) -> Result<Self, Refusal> {
+        let (plan, earlier_plan, stage) = match plan_to_resume(status) {
             Some(plan) => {
-                check_names(plan, status, without)?;
+                check_names(plan, status, excluded_names)?;
                 (plan.clone(), None, Stage::Bootstrapped)
             }
             None => {
-                let plan = Plan::new(status, without, seed)?;
-                (plan, Plan::unfinished(status).cloned(), Stage::Planned)
+                let plan = Plan::new(status, excluded_names, seed)?;
+                (plan, Plan::unfinished_failover(status).cloned(), Stage::Planned)
             }
         };
-        let without = without.to_vec();
-        Ok(Self { plan, earlier, without, seed, stage, confirmed: Vec::new(), offers: 0 })
+        let excluded_names = excluded_names.to_vec();
+        Ok(Self {
+            plan,
+            earlier_plan,
+            excluded_names,
+            seed,
+            stage,
+            confirmed_losses: Vec::new(),
+            follower_attempts: 0,
+        })
     }
 
     /// The plan for the members.
@@ -90,7 +98,7 @@ impl Takeover {
     /// there.
     #[must_use]
     pub fn origin(&self) -> &Plan {
-        self.earlier.as_ref().unwrap_or(&self.plan)
+        self.earlier_plan.as_ref().unwrap_or(&self.plan)
     }
 
     /// Whether the new cluster exists.
@@ -108,9 +116,9 @@ impl Takeover {
         if let Some(outside_plan) = status.reports.iter().find(|report| !self.plan.covers(report)) {
             return Err(Refusal::Overtaken(outside_plan.name()));
         }
-        let moved =
+        let in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
-        let step = match moved.max_by_key(|report| report.applied) {
+        let step = match in_new_cluster.max_by_key(|report| report.applied) {
             Some(newest) => {
                 self.stage = Stage::Bootstrapped;
                 self.complete(status, newest)?
@@ -121,14 +129,16 @@ impl Takeover {
             return Ok(step);
         }
         let losses = self.losses(status);
-        if !losses.iter().all(|loss| self.confirmed.iter().any(|confirmed| confirmed.covers(loss)))
+        if !losses
+            .iter()
+            .all(|loss| self.confirmed_losses.iter().any(|confirmed| confirmed.covers(loss)))
         {
-            self.confirmed.extend(losses.iter().cloned());
+            self.confirmed_losses.extend(losses.iter().cloned());
             return Ok(Step::Confirm(losses));
         }
         match self.stage {
-            Stage::Planned | Stage::Offered => self.stage = Stage::Offered,
-            Stage::Bootstrapped => self.offers += 1,
+            Stage::Planned | Stage::SentToSource => self.stage = Stage::SentToSource,
+            Stage::Bootstrapped => self.follower_attempts += 1,
         }
         Ok(step)
     }
@@ -148,7 +158,7 @@ impl Takeover {
             // A second bootstrap would give one ID to two histories.
             return Err(Refusal::Outdated(self.plan.source_name()));
         }
-        let current_plan = Plan::new(status, &self.without, self.seed)?;
+        let current_plan = Plan::new(status, &self.excluded_names, self.seed)?;
         if !current_plan.keeps_same_data(&self.plan) {
             return Err(Refusal::Changed(current_plan.source_name()));
         }
@@ -166,23 +176,25 @@ impl Takeover {
         status.check_no_duplicates()?;
         let voters: Vec<&Seat> =
             newest.members.iter().filter(|member| !member.is_learner).collect();
-        let votes = |report: &Report| voters.iter().any(|member| member.id == report.id);
-        let (remaining, moved): (Vec<&Report>, Vec<&Report>) =
+        let is_voter = |report: &Report| voters.iter().any(|member| member.id == report.id);
+        let (in_old_cluster, in_new_cluster): (Vec<&Report>, Vec<&Report>) =
             status.reports.iter().partition(|report| report.cluster_id == plan.old_cluster_id);
         if let Some(report) =
-            remaining.iter().find(|report| report.id == plan.source || !votes(report))
+            in_old_cluster.iter().find(|report| report.id == plan.source || !is_voter(report))
         {
             return Err(Refusal::Outdated(report.name()));
         }
         let absent = voters.iter().copied().filter(|member| status.report(member.id).is_none());
         let (left_out, missing): (Vec<&Seat>, Vec<&Seat>) =
-            absent.partition(|member| member.is_among(&self.without));
+            absent.partition(|member| member.is_among(&self.excluded_names));
         self.check_absent(status, &left_out, &missing)?;
 
-        let Some(follower) = remaining.get(self.offers % remaining.len().max(1)) else {
-            let is_done = status.gaps == 0 && moved.iter().all(|report| report.has_quorum);
+        let Some(follower) =
+            in_old_cluster.get(self.follower_attempts % in_old_cluster.len().max(1))
+        else {
+            let is_done = status.gaps == 0 && in_new_cluster.iter().all(|report| report.has_quorum);
             return Ok(if is_done {
-                Step::Done(self.ending(status, &left_out))
+                Step::Done(self.follow_up(status, &left_out))
             } else {
                 Step::Wait
             });
@@ -190,24 +202,28 @@ impl Takeover {
         // A follower may have been in the new cluster before, and have returned with its old
         // directory. It then forgets what it has acknowledged there, so a majority must have all of
         // that without it.
-        let current = moved.iter().filter(|report| report.has_quorum && votes(report));
-        if is_majority(current.count(), voters.len()) {
+        let current_voters =
+            in_new_cluster.iter().filter(|report| report.has_quorum && is_voter(report));
+        if is_majority(current_voters.count(), voters.len()) {
             return Ok(Step::Offer(follower.id));
         }
         // A follower that waits for its data responds only to the other members.
-        let has_moved =
+        let has_joined_new_cluster =
             |member: &&Seat| status.responses_of(member).contains(&Some(plan.cluster_id));
-        let present = moved.iter().filter(|report| votes(report)).count() + missing.len();
-        if !missing.iter().all(has_moved) || is_majority(present, voters.len()) {
+        let present_voters =
+            in_new_cluster.iter().filter(|report| is_voter(report)).count() + missing.len();
+        if !missing.iter().all(has_joined_new_cluster) || is_majority(present_voters, voters.len())
+        {
             return Ok(Step::Wait);
         }
-        let names = || remaining.iter().map(|report| report.name()).collect::<Vec<_>>().join(", ");
+        let names =
+            || in_old_cluster.iter().map(|report| report.name()).collect::<Vec<_>>().join(", ");
         if plan.has_served(status) {
             return Err(Refusal::NoMajority(names()));
         }
         let is_majority_without = |count: usize| is_majority(voters.len() - count, voters.len());
-        match self.reason_to_abandon(status, &remaining) {
-            Some(_) if is_majority_without(remaining.len()) => Err(Refusal::InDoubt(names())),
+        match self.reason_to_abandon(status, &in_old_cluster) {
+            Some(_) if is_majority_without(in_old_cluster.len()) => Err(Refusal::InDoubt(names())),
             Some(rejection) => Err(rejection),
             None if !is_majority_without(left_out.len()) => Err(Refusal::NoMajority(names())),
             None => Ok(Step::Offer(follower.id)),
@@ -235,29 +251,30 @@ impl Takeover {
 
     /// Why a cluster that has never served must not get its majority. After the next follower it
     /// would be too late.
-    fn reason_to_abandon(&self, status: &Survey, remaining: &[&Report]) -> Option<Refusal> {
+    fn reason_to_abandon(&self, status: &Survey, in_old_cluster: &[&Report]) -> Option<Refusal> {
         let source = self.plan.source_name();
-        if let Some(member) = self.responding(status).first() {
+        if let Some(member) = self.responding_old_members(status).first() {
             return Some(Refusal::Returned(member.to_string(), source));
         }
-        if remaining.iter().any(|report| report.has_quorum) {
+        if in_old_cluster.iter().any(|report| report.has_quorum) {
             return Some(Refusal::SiteIsBack(source));
         }
-        let newer = remaining.iter().find(|report| self.plan.is_older_than(report))?;
+        let newer = in_old_cluster.iter().find(|report| self.plan.is_older_than(report))?;
         Some(Refusal::Newer(newer.name(), source))
     }
 
     /// The members that only the old cluster has.
     fn left_behind(&self, status: &Survey) -> Vec<Seat> {
-        let moved =
+        let in_new_cluster =
             status.reports.iter().filter(|report| report.cluster_id == self.plan.cluster_id);
         let mut members = status.absent(&self.plan.left_behind);
-        members.retain(|member| moved.clone().all(|report| report.seat(member.id).is_none()));
+        members
+            .retain(|member| in_new_cluster.clone().all(|report| report.seat(member.id).is_none()));
         members
     }
 
-    /// Those of them that respond to a standby or the command.
-    fn responding(&self, status: &Survey) -> Vec<Seat> {
+    /// The members that only the old cluster has, and that respond to a standby or the command.
+    fn responding_old_members(&self, status: &Survey) -> Vec<Seat> {
         if known_bug!("failover-ignores-live-primary") {
             return Vec::new();
         }
@@ -269,12 +286,12 @@ impl Takeover {
     fn losses(&self, status: &Survey) -> Vec<Loss> {
         let plan = &self.plan;
         let mut losses = vec![Loss::After(plan.kept_revision)];
-        losses.extend(self.earlier.as_ref().map(|earlier| Loss::Earlier {
-            cluster_id: earlier.old_cluster_id,
-            revision: earlier.kept_revision,
+        losses.extend(self.earlier_plan.as_ref().map(|earlier_plan| Loss::Earlier {
+            cluster_id: earlier_plan.old_cluster_id,
+            revision: earlier_plan.kept_revision,
         }));
         let absent = status.absent(&plan.left_behind);
-        let left_out = absent.iter().filter(|member| member.is_among(&self.without));
+        let left_out = absent.iter().filter(|member| member.is_among(&self.excluded_names));
         losses.extend(left_out.map(|member| Loss::LeftOut(member.to_string())));
         let successors = status.reports.iter().filter_map(|report| report.successor.as_ref());
         for id in
@@ -291,19 +308,22 @@ impl Takeover {
             first,
             last: report.revision,
         }));
-        losses.extend(self.live_losses(status));
+        losses.extend(self.losses_from_responding_members(status));
         losses
     }
 
-    fn live_losses(&self, status: &Survey) -> Vec<Loss> {
-        self.responding(status).iter().map(|member| Loss::Answers(member.to_string())).collect()
+    fn losses_from_responding_members(&self, status: &Survey) -> Vec<Loss> {
+        self.responding_old_members(status)
+            .iter()
+            .map(|member| Loss::Answers(member.to_string()))
+            .collect()
     }
 
-    fn ending(&self, status: &Survey, left_out: &[&Seat]) -> Ending {
+    fn follow_up(&self, status: &Survey, left_out: &[&Seat]) -> Ending {
         Ending {
             left_out: left_out.iter().copied().cloned().collect(),
             left_behind: self.left_behind(status),
-            losses: self.live_losses(status),
+            losses: self.losses_from_responding_members(status),
         }
     }
 }
@@ -314,12 +334,12 @@ fn plan_to_resume(status: &Survey) -> Option<&Plan> {
     let mut plans = status.reports.iter().filter_map(Report::founding);
     let plan = plans.find(|plan| status.reports.iter().all(|report| plan.covers(report)))?;
     let is_unfinished = status.reports.iter().any(|report| report.cluster_id != plan.cluster_id);
-    (is_unfinished || status.gaps > 0 || status.is_quorum()).then_some(plan)
+    if is_unfinished || status.gaps > 0 || status.is_quorum() { Some(plan) } else { None }
 }
 
-/// Checks that `without` names no given member, and no unknown one. If the plan does not record the
-/// members that it has left behind, any name may be theirs.
-fn check_names(plan: &Plan, status: &Survey, without: &[String]) -> Result<(), Refusal> {
+/// Checks that `excluded_names` names no given member, and no unknown one. If the plan does not
+/// record the members that it has left behind, any name may be theirs.
+fn check_names(plan: &Plan, status: &Survey, excluded_names: &[String]) -> Result<(), Refusal> {
     let listed = status.reports.iter().flat_map(|report| &report.members);
     let members: Vec<&Seat> = listed.chain(&plan.members).chain(&plan.left_behind).collect();
     let is_wrong = |name: &&String| {
@@ -329,5 +349,8 @@ fn check_names(plan: &Plan, status: &Survey, without: &[String]) -> Result<(), R
             None => !plan.left_behind.is_empty(),
         }
     };
-    without.iter().find(is_wrong).map_or(Ok(()), |name| Err(Refusal::Unknown(name.clone())))
+    match excluded_names.iter().find(is_wrong) {
+        Some(name) => Err(Refusal::Unknown(name.clone())),
+        None => Ok(()),
+    }
 }

@@ -17,25 +17,25 @@ pub struct Partner {
 impl Cluster {
     /// Whether this member may report that it is ready, to a caller that then stops another member.
     ///
-    /// It may if a connected quorum remains whichever partner stops. If the cluster lacks that and
-    /// all partners wait too, then the one with the lowest ID may, because clients would otherwise
+    /// It may if a connected quorum remains whichever peer stops. If the cluster lacks that and
+    /// all peers wait too, then the one with the lowest ID may, because clients would otherwise
     /// reach none although there is a quorum.
-    pub fn is_ready_for_restart(&self, partners: &[Partner]) -> bool {
+    pub fn is_ready_for_restart(&self, peers: &[Partner]) -> bool {
         if self.member(self.local_id).is_none_or(|member| member.is_learner) {
             return false;
         }
         let voters = self.voters().count();
-        let connected = partners.iter().filter(|partner| partner.has_connected).count();
-        let goes_first = |partner: &Partner| partner.is_waiting && self.local_id < partner.id;
+        let connected = peers.iter().filter(|peer| peer.has_connected).count();
+        let goes_first = |peer: &Partner| peer.is_waiting && self.local_id < peer.id;
         voters == 1
             || self.is_quorum(connected)
-            || (partners.len() >= voters / 2 && partners.iter().all(goes_first))
+            || (peers.len() >= voters / 2 && peers.iter().all(goes_first))
     }
 
     /// Like [`Cluster::is_ready_for_restart`], for a member that serves clients without a vote. It
     /// does not count itself, and the only voter of a cluster just has to be up.
-    pub fn is_ready_for_restart_without_vote(&self, partners: &[Partner]) -> bool {
-        let connected = partners.iter().filter(|partner| partner.has_connected).count();
+    pub fn is_ready_for_restart_without_vote(&self, peers: &[Partner]) -> bool {
+        let connected = peers.iter().filter(|peer| peer.has_connected).count();
         if self.voters().count() == 1 {
             return connected == 1;
         }
