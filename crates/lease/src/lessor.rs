@@ -53,12 +53,12 @@ pub enum RestoreError {
 
 /// Writes a lease to the backend.
 fn save(id: i64, lease: Lease, backend: &mut Backend) {
-    let row = leasepb::Lease { id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl };
-    backend.put(Bucket::Lease, &row_key(id), row.encode_to_vec().into());
+    let record = leasepb::Lease { id, ttl: lease.ttl, remaining_ttl: lease.remaining_ttl };
+    backend.put(Bucket::Lease, &record_key(id), record.encode_to_vec().into());
 }
 
 /// The key of a lease in the backend. Negative IDs sort after positive ones.
-fn row_key(id: i64) -> [u8; 8] {
+fn record_key(id: i64) -> [u8; 8] {
     id.to_be_bytes()
 }
 
@@ -163,7 +163,7 @@ impl Lessor {
     /// [`Error::NotFound`].
     pub fn revoke(&mut self, backend: &mut Backend, id: i64) -> Result<BTreeSet<Box<[u8]>>, Error> {
         self.reader.0.write().leases.remove(&id).ok_or(Error::NotFound)?;
-        backend.delete(Bucket::Lease, &row_key(id));
+        backend.delete(Bucket::Lease, &record_key(id));
         Ok(self.reader.0.write().detach_all(id))
     }
 
@@ -171,12 +171,12 @@ impl Lessor {
     /// caller must detach each of them before [`Lessor::end_hiding`], and attach none.
     pub fn hide(&mut self, key: &[u8], range_end: &[u8]) {
         let end = (range_end != b"\0").then(|| range_end.into());
-        self.reader.0.write().hidden = Some(KeyRange { start: key.into(), end });
+        self.reader.0.write().hidden_range = Some(KeyRange { start: key.into(), end });
     }
 
     /// Ends [`Lessor::hide`].
     pub fn end_hiding(&mut self) {
-        self.reader.0.write().hidden = None;
+        self.reader.0.write().hidden_range = None;
     }
 
     /// Attaches a key to a lease. Returns whether the lease exists; if not, nothing changes.

@@ -14,7 +14,7 @@ pub const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(5 * 60);
 const FIRST_CHECKPOINT_AFTER: Duration = Duration::from_secs(2);
 /// The grace period between finding an expired lease and returning it for revocation. If the
 /// process was suspended, the keep-alives that have waited in its sockets arrive meanwhile.
-const GRACE: Duration = Duration::from_millis(100);
+const EXPIRY_GRACE_PERIOD: Duration = Duration::from_millis(100);
 /// The maximum number of leases plus their keys in one revocation batch: a few milliseconds of
 /// work, for which other writes wait.
 const REVOKE_BATCH_MAX: usize = 1000;
@@ -32,7 +32,7 @@ struct Timer {
     /// Its place in [`Primary::expiry_queue`]. A keep-alive leaves it there, so this may be before
     /// `expiry`.
     wake_at: Duration,
-    /// Its place in [`Primary::checkpoints`].
+    /// Its place in [`Primary::checkpoint_queue`].
     checkpoint_at: Option<Duration>,
 }
 
@@ -55,10 +55,10 @@ pub struct Primary {
     has_checkpoints: bool,
     elected_at: Duration,
     timers: BTreeMap<i64, Timer>,
-    /// When to look at each lease. Invariant: holds exactly the `wake_at` of all timers.
+    /// When to check each lease. Invariant: holds exactly the `wake_at` of all timers.
     expiry_queue: BTreeSet<(Duration, i64)>,
     /// Invariant: holds exactly the `checkpoint_at` of all timers.
-    checkpoints: BTreeSet<(Duration, i64)>,
+    checkpoint_queue: BTreeSet<(Duration, i64)>,
     /// When leases were found due, until all of those are handed out.
     expiry_detected_at: Option<Duration>,
 }
@@ -72,11 +72,11 @@ impl Primary {
             elected_at: now,
             timers: BTreeMap::new(),
             expiry_queue: BTreeSet::new(),
-            checkpoints: BTreeSet::new(),
+            checkpoint_queue: BTreeSet::new(),
             expiry_detected_at: None,
         };
         for (&id, &lease) in &table.leases {
-            primary.start(id, lease, now, FIRST_CHECKPOINT_AFTER);
+            primary.start_timer(id, lease, now, FIRST_CHECKPOINT_AFTER);
         }
         primary
     }
@@ -105,22 +105,22 @@ impl Primary {
         if let Some(timer) = self.timers.remove(&id) {
             self.expiry_queue.remove(&(timer.wake_at, id));
             if let Some(at) = timer.checkpoint_at {
-                self.checkpoints.remove(&(at, id));
+                self.checkpoint_queue.remove(&(at, id));
             }
         }
         if let Some(lease) = lease {
-            self.start(id, lease, now, CHECKPOINT_INTERVAL);
+            self.start_timer(id, lease, now, CHECKPOINT_INTERVAL);
         }
     }
 
-    fn start(&mut self, id: i64, lease: Lease, now: Duration, checkpoint_after: Duration) {
+    fn start_timer(&mut self, id: i64, lease: Lease, now: Duration, checkpoint_after: Duration) {
         let is_long = lease.ttl > CHECKPOINT_INTERVAL.as_secs().cast_signed();
         let checkpoint_at = (self.has_checkpoints && is_long).then(|| now + checkpoint_after);
         let mut timer = Timer { lease, expiry: now, wake_at: now, checkpoint_at };
         timer.extend(replicated_ttl(lease), now);
         timer.wake_at = timer.expiry;
         self.expiry_queue.insert((timer.wake_at, id));
-        self.checkpoints.extend(checkpoint_at.map(|at| (at, id)));
+        self.checkpoint_queue.extend(checkpoint_at.map(|at| (at, id)));
         self.timers.insert(id, timer);
     }
 
@@ -173,10 +173,12 @@ impl Primary {
     /// When [`Primary::take_expired`] or [`Primary::take_checkpoints`] should next be called.
     #[must_use]
     pub fn next_due(&self) -> Option<Duration> {
-        let first = |queue: &BTreeSet<(Duration, i64)>| queue.first().map(|(at, _)| *at);
-        let expiry =
-            self.expiry_detected_at.map(|at| at + GRACE).or_else(|| first(&self.expiry_queue));
-        expiry.into_iter().chain(first(&self.checkpoints)).min()
+        let earliest = |queue: &BTreeSet<(Duration, i64)>| queue.first().map(|(at, _)| *at);
+        let next_expiry = match self.expiry_detected_at {
+            Some(detected_at) => Some(detected_at + EXPIRY_GRACE_PERIOD),
+            None => earliest(&self.expiry_queue),
+        };
+        next_expiry.into_iter().chain(earliest(&self.checkpoint_queue)).min()
     }
 
     /// The next expired leases to revoke together. A lease that is neither revoked nor renewed is
@@ -190,20 +192,20 @@ impl Primary {
             }
             return expired;
         };
-        if now < expiry_detected_at + GRACE {
+        if now < expiry_detected_at + EXPIRY_GRACE_PERIOD {
             return expired;
         }
-        let mut work = 0;
-        while work < REVOKE_BATCH_MAX {
+        let mut batch_cost = 0;
+        while batch_cost < REVOKE_BATCH_MAX {
             let Some(id) = take_due(&mut self.expiry_queue, expiry_detected_at) else {
                 self.expiry_detected_at = None;
                 break;
             };
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
-            work += 1;
+            batch_cost += 1;
             if timer.expiry <= expiry_detected_at {
                 timer.wake_at = now + REVOKE_RETRY_INTERVAL;
-                work += table.keys(id).take(REVOKE_BATCH_MAX).count();
+                batch_cost += table.keys(id).take(REVOKE_BATCH_MAX).count();
                 expired.push(id);
             } else {
                 timer.wake_at = timer.expiry;
@@ -216,21 +218,21 @@ impl Primary {
     /// The next checkpoints that are due and fit into one proposal, as lease ID and remaining
     /// seconds.
     pub fn take_checkpoints(&mut self, now: Duration) -> Vec<(i64, i64)> {
-        let mut due = Vec::new();
-        while due.len() < CHECKPOINT_BATCH_MAX
-            && let Some(id) = take_due(&mut self.checkpoints, now)
+        let mut checkpoints = Vec::new();
+        while checkpoints.len() < CHECKPOINT_BATCH_MAX
+            && let Some(id) = take_due(&mut self.checkpoint_queue, now)
         {
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
-            let next = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
-            timer.checkpoint_at = Some(next);
-            self.checkpoints.insert((next, id));
+            let next_checkpoint_at = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
+            timer.checkpoint_at = Some(next_checkpoint_at);
+            self.checkpoint_queue.insert((next_checkpoint_at, id));
             let time_to_expiry = timer.expiry.saturating_sub(now);
-            let remaining = time_to_expiry.as_nanos().div_ceil(1_000_000_000) as i64;
-            if (1..replicated_ttl(timer.lease)).contains(&remaining) {
-                due.push((id, remaining));
+            let remaining_ttl = time_to_expiry.as_nanos().div_ceil(1_000_000_000) as i64;
+            if (1..replicated_ttl(timer.lease)).contains(&remaining_ttl) {
+                checkpoints.push((id, remaining_ttl));
             }
         }
-        due
+        checkpoints
     }
 }
 

@@ -25,7 +25,7 @@ pub struct Table {
     /// The keys of each lease that has some. The lease of a key is stored with the key, in mvcc.
     attachments: BTreeMap<i64, Keys>,
     /// The keys in this range count as detached.
-    pub(crate) hidden: Option<KeyRange>,
+    pub(crate) hidden_range: Option<KeyRange>,
 }
 
 type Key = Box<[u8]>;
@@ -125,7 +125,7 @@ impl Table {
         from: Bound<&[u8]>,
     ) -> impl Iterator<Item = &'a [u8]> + use<'a> {
         let keys = self.attachments.get(&id);
-        let hidden = self.hidden.as_ref();
+        let hidden = self.hidden_range.as_ref();
         let is_before = move |key: &&[u8]| hidden.is_none_or(|range| **key < *range.start);
         let all = keys.map(|keys| keys.iter_from(from));
         let after = keys.and_then(|keys| Some(keys.iter_from(hidden?.skip(from)?)));
@@ -162,7 +162,7 @@ impl Table {
             Some(Keys::One(key)) => [key].into(),
             Some(Keys::Many(keys)) => *keys,
         };
-        if let Some(hidden) = &self.hidden {
+        if let Some(hidden) = &self.hidden_range {
             keys.retain(|key| !hidden.contains(key));
         }
         keys
