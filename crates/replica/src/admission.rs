@@ -30,7 +30,7 @@ use known_bugs::known_bug;
 use rustc_hash::{FxBuildHasher, FxHashMap};
 
 use self::bdp::WindowScaler;
-use self::fair_queue::{QueueHandle, Queued};
+use self::fair_queue::{QueueHandle, QueuedWrite};
 use self::window::{Grant, Window};
 use crate::{ConfProposal, Proposal};
 
@@ -43,7 +43,7 @@ pub const WINDOW: u64 = 2 << 20;
 const RPC_BYTES: usize = 1 << 10;
 
 /// The maximum number of membership changes that wait for a leader. Further ones are rejected.
-const CHANGES_MAX: usize = 4096;
+const PENDING_CONF_CHANGES_MAX: usize = 4096;
 
 /// The fair queueing flow of an RPC. The fields are hashes; two clients whose hashes collide merely
 /// split one share.
@@ -168,7 +168,7 @@ pub struct Ended<C> {
 }
 
 #[derive(Debug)]
-struct Write<C: Call> {
+struct PendingWrite<C: Call> {
     call: C,
     /// When it times out; `None` if it waits as long as its client does.
     deadline: Option<C::Time>,
@@ -178,11 +178,11 @@ struct Write<C: Call> {
 
 /// The location of a write that is cancelled together with its RPC.
 #[derive(Clone, Copy, Debug)]
-enum Location {
+enum WriteLocation {
     /// In the queue.
     Queue(QueueHandle),
     /// Among the membership changes that are not proposed yet.
-    Changes,
+    PendingConfChanges,
     /// In doubt.
     InDoubt,
 }
@@ -192,14 +192,14 @@ enum Location {
 #[derive(Debug)]
 pub struct Admission<C: Call> {
     /// All writes, by the IDs of their proposals.
-    writes: FxHashMap<u64, Write<C>>,
+    writes: FxHashMap<u64, PendingWrite<C>>,
     /// The IDs and locations of the writes that are not simply in flight, by their RPCs.
-    locations: FxHashMap<C::Key, (u64, Location)>,
+    write_locations: FxHashMap<C::Key, (u64, WriteLocation)>,
     window: Window<C::Time>,
-    scaler: WindowScaler<C::Time>,
+    window_scaler: WindowScaler<C::Time>,
     /// The proposals of this event loop iteration.
     batch: Vec<Proposal>,
-    changes: Vec<ConfProposal>,
+    pending_conf_changes: Vec<ConfProposal>,
     /// Whether writes waited for a leader at the end of the last iteration.
     waits_for_leader: bool,
 }
@@ -208,11 +208,11 @@ impl<C: Call> Default for Admission<C> {
     fn default() -> Self {
         Self {
             writes: FxHashMap::default(),
-            locations: FxHashMap::default(),
+            write_locations: FxHashMap::default(),
             window: Window::default(),
-            scaler: WindowScaler::default(),
+            window_scaler: WindowScaler::default(),
             batch: Vec::new(),
-            changes: Vec::new(),
+            pending_conf_changes: Vec::new(),
             waits_for_leader: false,
         }
     }
@@ -239,7 +239,7 @@ impl<C: Call> Admission<C> {
         let deadline = Some(deadline_of(&call, member, now));
         let grant = self.window.admit(&call, cost, is_urgent, member);
         let memory = if matches!(grant, Grant::None) {
-            let item = Queued { id, cost, bytes: RPC_BYTES + bytes };
+            let item = QueuedWrite { id, cost, bytes: RPC_BYTES + bytes };
             Some(self.enqueue(&call, item, user, member)?)
         } else {
             let memory = if bytes >= RPC_BYTES {
@@ -251,7 +251,7 @@ impl<C: Call> Admission<C> {
             self.batch.push(Proposal { id, data: call.data().clone() });
             memory
         };
-        self.writes.insert(id, Write { call, deadline, grant, _memory: memory });
+        self.writes.insert(id, PendingWrite { call, deadline, grant, _memory: memory });
         Ok(())
     }
 
@@ -266,7 +266,7 @@ impl<C: Call> Admission<C> {
     fn enqueue(
         &mut self,
         call: &C,
-        item: Queued,
+        item: QueuedWrite,
         user: &str,
         member: &impl Member<Memory = C::Memory>,
     ) -> Result<C::Memory, Error> {
@@ -277,17 +277,22 @@ impl<C: Call> Admission<C> {
         // Under a leader, the last quarter of the memory is for the clients that have little
         // queued.
         let memory_max = member.memory_max();
-        let shared = memory_max - memory_max / 4;
-        let is_heavy = member.has_leader() && self.window.queue.exceeds_share(flow, shared / 2);
-        let memory = reserve(member, item.bytes, if is_heavy { shared } else { memory_max })?;
+        let shared_memory_max = memory_max - memory_max / 4;
+        let exceeds_fair_share =
+            member.has_leader() && self.window.queue.exceeds_share(flow, shared_memory_max / 2);
+        let memory = reserve(
+            member,
+            item.bytes,
+            if exceeds_fair_share { shared_memory_max } else { memory_max },
+        )?;
         let handle = self.window.queue.push(flow, item);
-        self.set_location(call.key(), item.id, Location::Queue(handle));
+        self.set_location(call.key(), item.id, WriteLocation::Queue(handle));
         Ok(memory)
     }
 
-    fn set_location(&mut self, call: C::Key, id: u64, location: Location) {
-        let earlier = self.locations.insert(call, (id, location));
-        assert!(earlier.is_none(), "a call makes one proposal at a time");
+    fn set_location(&mut self, call: C::Key, id: u64, location: WriteLocation) {
+        let previous_location = self.write_locations.insert(call, (id, location));
+        assert!(previous_location.is_none(), "a call makes one proposal at a time");
     }
 
     /// Adds a membership change. Without a leader it waits as long as its client does, as in etcd;
@@ -296,14 +301,14 @@ impl<C: Call> Admission<C> {
     /// # Errors
     /// If too many changes are pending.
     pub fn add_change(&mut self, proposal: ConfProposal, call: C) -> Result<(), Error> {
-        if self.changes.len() >= CHANGES_MAX {
+        if self.pending_conf_changes.len() >= PENDING_CONF_CHANGES_MAX {
             return Err(Error::TooManyRequests);
         }
         let id = proposal.change.id;
-        self.set_location(call.key(), id, Location::Changes);
+        self.set_location(call.key(), id, WriteLocation::PendingConfChanges);
         let deadline = call.deadline();
-        self.writes.insert(id, Write { call, deadline, grant: Grant::None, _memory: None });
-        self.changes.push(proposal);
+        self.writes.insert(id, PendingWrite { call, deadline, grant: Grant::None, _memory: None });
+        self.pending_conf_changes.push(proposal);
         Ok(())
     }
 
@@ -315,7 +320,7 @@ impl<C: Call> Admission<C> {
     /// Whether this event loop iteration must end with [`Admission::admit_waiting`].
     #[inline]
     pub fn has_waiting(&self) -> bool {
-        !self.locations.is_empty()
+        !self.write_locations.is_empty()
     }
 
     /// Moves the queued writes that now fit the window to the current batch. Returns the membership
@@ -326,20 +331,20 @@ impl<C: Call> Admission<C> {
             self.admit_queued(member, now);
         }
         let is_due = |proposal: &mut ConfProposal| has_leader || proposal.needs_ready_learner;
-        let changes: Vec<_> = self.changes.extract_if(.., is_due).collect();
-        for proposal in &changes {
+        let conf_changes: Vec<_> = self.pending_conf_changes.extract_if(.., is_due).collect();
+        for proposal in &conf_changes {
             let write = self.writes.get_mut(&proposal.change.id).expect("its call waits");
-            self.locations.remove(&write.call.key());
+            self.write_locations.remove(&write.call.key());
             // After this time, consensus drops a change that it could not propose.
             write.deadline = write.deadline.or(Some(now + member.request_timeout()));
         }
         self.waits_for_leader = !has_leader;
-        changes
+        conf_changes
     }
 
     fn admit_queued(&mut self, member: &impl Member, now: C::Time) {
         const HAS_CALL: &str = "the call of a queued write waits";
-        let mut window_size = self.scaler.size(member, now);
+        let mut window_size = self.window_scaler.size(member, now);
         if known_bug!("window-ignores-latency") {
             window_size = member.window();
         }
@@ -352,7 +357,7 @@ impl<C: Call> Admission<C> {
             // As in etcd, the timeout counts from the proposal. Otherwise a write that has waited
             // long would take effect and fail.
             write.deadline = Some(deadline_of(&write.call, member, now));
-            self.locations.remove(&write.call.key());
+            self.write_locations.remove(&write.call.key());
             self.batch.push(Proposal { id, data: write.call.data().clone() });
         }
     }
@@ -369,9 +374,9 @@ impl<C: Call> Admission<C> {
     #[inline]
     pub fn take_batch(&mut self, member: &impl Member, now: C::Time) -> Vec<Proposal> {
         if let Some(last) = self.batch.last() {
-            self.scaler.on_sent(now);
-            if self.scaler.wants_probe() && self.writes.contains_key(&last.id) {
-                self.scaler.start_probe(last.id, self.window.in_flight(), member, now);
+            self.window_scaler.on_sent(now);
+            if self.window_scaler.wants_probe() && self.writes.contains_key(&last.id) {
+                self.window_scaler.start_probe(last.id, self.window.in_flight(), member, now);
             }
         }
         std::mem::take(&mut self.batch)
@@ -388,7 +393,7 @@ impl<C: Call> Admission<C> {
     pub fn take(&mut self, id: u64) -> Option<C> {
         let write = self.writes.remove(&id)?;
         self.window.release(write.grant, write.call.flow());
-        self.scaler.forget(id);
+        self.window_scaler.forget(id);
         // Another member with the same low bits in its ID can cause a reply under the ID of a write
         // that is still queued.
         if matches!(write.grant, Grant::None | Grant::InDoubt(_)) {
@@ -399,19 +404,22 @@ impl<C: Call> Admission<C> {
 
     #[cold]
     fn remove_location(&mut self, call: C::Key) {
-        match self.locations.remove(&call) {
-            Some((_, Location::Queue(handle))) => drop(self.window.queue.remove(handle)),
-            Some((id, Location::Changes)) => {
-                self.changes.retain(|proposal| proposal.change.id != id)
+        match self.write_locations.remove(&call) {
+            Some((_, WriteLocation::Queue(handle))) => drop(self.window.queue.remove(handle)),
+            Some((id, WriteLocation::PendingConfChanges)) => {
+                self.pending_conf_changes.retain(|proposal| proposal.change.id != id)
             }
-            Some((_, Location::InDoubt)) | None => {}
+            Some((_, WriteLocation::InDoubt)) | None => {}
         }
     }
 
     /// Like [`Admission::take`], for a write without a result.
-    fn end(&mut self, id: u64) -> Option<Ended<C>> {
-        let location = self.locations.get(&self.get(id)?.key());
-        let is_unsent = matches!(location, Some((_, Location::Queue(_) | Location::Changes)));
+    fn abort_write(&mut self, id: u64) -> Option<Ended<C>> {
+        let location = self.write_locations.get(&self.get(id)?.key());
+        let is_unsent = matches!(
+            location,
+            Some((_, WriteLocation::Queue(_) | WriteLocation::PendingConfChanges))
+        );
         let stage = if is_unsent { Stage::Unsent } else { Stage::Sent };
         Some(Ended { id, call: self.take(id)?, stage })
     }
@@ -425,7 +433,7 @@ impl<C: Call> Admission<C> {
         member: &impl Member,
         now: C::Time,
     ) -> Option<C> {
-        self.scaler.on_result(id, member, now);
+        self.window_scaler.on_result(id, member, now);
         let call = self.take(id)?;
         if call.reach() != Reach::Keys {
             self.window.on_range_applied(call.flow(), apply_time, now);
@@ -437,7 +445,7 @@ impl<C: Call> Admission<C> {
     /// deadline. `is_open` says whether its RPC has not ended. A client that has given up may have
     /// written something newer since, so its write ends and is returned.
     pub fn on_lost(&mut self, id: u64, is_open: bool, now: C::Time) -> Option<C> {
-        self.scaler.forget(id);
+        self.window_scaler.forget(id);
         let call = self.get(id)?;
         if !is_open || is_expired(call.deadline(), now) {
             return self.take(id);
@@ -453,14 +461,14 @@ impl<C: Call> Admission<C> {
             return None;
         }
         if !is_open {
-            return self.end(id);
+            return self.abort_write(id);
         }
-        self.scaler.forget(id);
+        self.window_scaler.forget(id);
         let write = self.writes.get_mut(&id)?;
         if matches!(write.grant, Grant::Window(_) | Grant::LongRange(_) | Grant::Urgent) {
             write.grant = self.window.mark_in_doubt(write.grant, write.call.flow());
             let call = write.call.key();
-            self.set_location(call, id, Location::InDoubt);
+            self.set_location(call, id, WriteLocation::InDoubt);
         }
         None
     }
@@ -469,11 +477,11 @@ impl<C: Call> Admission<C> {
     /// its part of the window, so that a client cannot get more by cancelling.
     #[inline]
     pub fn withdraw(&mut self, call: C::Key) -> Option<Ended<C>> {
-        if self.locations.is_empty() {
+        if self.write_locations.is_empty() {
             return None;
         }
-        let &(id, _) = self.locations.get(&call)?;
-        self.end(id)
+        let &(id, _) = self.write_locations.get(&call)?;
+        self.abort_write(id)
     }
 
     /// Ends the writes that have timed out, and returns them. For one that `is_running`, only its
@@ -489,7 +497,7 @@ impl<C: Call> Admission<C> {
             is_expired(write.deadline, now)
                 && (is_expired(write.call.deadline(), now) || !is_running(&write.call))
         });
-        let mut ended = self.end_all(expired.map(|(id, _)| *id).collect());
+        let mut ended = self.abort_writes(expired.map(|(id, _)| *id).collect());
         if member.has_leader() {
             self.admit_queued(member, now);
             for ended_write in &mut ended {
@@ -508,14 +516,16 @@ impl<C: Call> Admission<C> {
         if member.has_leader() {
             return Vec::new();
         }
-        let unsent =
-            self.locations.values().filter(|(_, location)| !matches!(location, Location::InDoubt));
-        self.end_all(unsent.map(|(id, _)| *id).collect())
+        let unsent = self
+            .write_locations
+            .values()
+            .filter(|(_, location)| !matches!(location, WriteLocation::InDoubt));
+        self.abort_writes(unsent.map(|(id, _)| *id).collect())
     }
 
-    fn end_all(&mut self, mut ids: Vec<u64>) -> Vec<Ended<C>> {
+    fn abort_writes(&mut self, mut ids: Vec<u64>) -> Vec<Ended<C>> {
         ids.sort_unstable();
-        ids.into_iter().filter_map(|id| self.end(id)).collect()
+        ids.into_iter().filter_map(|id| self.abort_write(id)).collect()
     }
 
     /// Whether writes wait because there is no leader.
@@ -533,7 +543,9 @@ impl<C: Call> Admission<C> {
     /// Whether nothing is queued, and all of the window is free. This must hold whenever there are
     /// no writes.
     pub fn is_unused(&self) -> bool {
-        self.locations.is_empty() && self.changes.is_empty() && self.window.is_unused()
+        self.write_locations.is_empty()
+            && self.pending_conf_changes.is_empty()
+            && self.window.is_unused()
     }
 }
 

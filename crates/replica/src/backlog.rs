@@ -30,11 +30,12 @@ const WARNING_TICKS: u32 = 600;
 pub(crate) struct Backlog {
     log_bytes: usize,
     /// The index of the snapshot, or the one that was applied at startup.
-    base: u64,
-    /// For `base` and each later index, a running total of the bytes of data. Invariant: not empty.
-    totals: VecDeque<u64>,
+    base_index: u64,
+    /// For `base_index` and each later index, a running total of the bytes of data. Invariant: not
+    /// empty.
+    cumulative_bytes: VecDeque<u64>,
     /// The bytes submitted to Raft that it has not yet emitted for the WAL.
-    admitted: usize,
+    admitted_bytes: usize,
     /// The memory of the deferred proposals.
     deferred_bytes: usize,
     ticks_until_warning: u32,
@@ -45,21 +46,21 @@ pub(crate) struct Backlog {
 #[derive(Debug)]
 struct CatchUp {
     /// The highest commit index in an append, or the end of a candidate's log.
-    target: u64,
+    target_index: u64,
     /// If these ticks elapse without a further commit, writes may be waiting for this follower.
     ticks_left: u32,
     /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may
     /// have been reached before.
-    may_be_needed: bool,
+    quorum_may_need_it: bool,
 }
 
 impl Backlog {
-    pub(crate) fn new(log_bytes: usize, base: u64) -> Self {
+    pub(crate) fn new(log_bytes: usize, base_index: u64) -> Self {
         Self {
             log_bytes,
-            base,
-            totals: [0].into(),
-            admitted: 0,
+            base_index,
+            cumulative_bytes: [0].into(),
+            admitted_bytes: 0,
             deferred_bytes: 0,
             ticks_until_warning: 0,
             catch_up: None,
@@ -68,38 +69,39 @@ impl Backlog {
 
     /// Records entries that extend the log, or replace its end.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
-        for entry in entries.iter().filter(|entry| entry.index > self.base) {
+        for entry in entries.iter().filter(|entry| entry.index > self.base_index) {
             let before = self.position(entry.index - 1);
-            self.totals.truncate(before + 1);
-            self.totals.push_back(self.totals[before] + entry.data.len() as u64);
+            self.cumulative_bytes.truncate(before + 1);
+            self.cumulative_bytes
+                .push_back(self.cumulative_bytes[before] + entry.data.len() as u64);
         }
     }
 
     /// Forgets the entries that this member's own snapshot covers.
     pub(crate) fn compact(&mut self, index: u64) {
-        self.totals.drain(..self.position(index));
-        self.base = self.base.max(index);
+        self.cumulative_bytes.drain(..self.position(index));
+        self.base_index = self.base_index.max(index);
     }
 
     /// Forgets all entries, because the leader's snapshot replaces the log.
     pub(crate) fn replace(&mut self, index: u64) {
-        self.totals.truncate(1);
-        self.base = index;
+        self.cumulative_bytes.truncate(1);
+        self.base_index = index;
     }
 
-    /// The position of an index in `totals`, or the nearest one.
+    /// The position of an index in `cumulative_bytes`, or the nearest one.
     fn position(&self, index: u64) -> usize {
-        index.saturating_sub(self.base).min(self.totals.len() as u64 - 1) as usize
+        index.saturating_sub(self.base_index).min(self.cumulative_bytes.len() as u64 - 1) as usize
     }
 
     /// Counts bytes that Raft is about to get, unless the entries up to `index` fill the backlog.
     /// Returns whether it did.
     pub(crate) fn admit(&mut self, bytes: usize, index: u64) -> bool {
-        let logged = self.totals[self.position(index)] - self.totals[0];
-        let fits =
-            logged + self.admitted as u64 <= self.log_bytes.saturating_mul(BACKLOG_FACTOR) as u64;
+        let logged_bytes = self.cumulative_bytes[self.position(index)] - self.cumulative_bytes[0];
+        let fits = logged_bytes + self.admitted_bytes as u64
+            <= self.log_bytes.saturating_mul(BACKLOG_FACTOR) as u64;
         if fits {
-            self.admitted += bytes;
+            self.admitted_bytes += bytes;
         }
         fits
     }
@@ -107,24 +109,25 @@ impl Backlog {
     /// Records the commit index of an append that ends before that index. Returns whether the
     /// leader can commit without this follower.
     pub(crate) fn record_commit(&mut self, commit: u64) -> bool {
-        let unknown = CatchUp { target: 0, ticks_left: 0, may_be_needed: false };
-        let catch_up = self.catch_up.get_or_insert(unknown);
-        if commit > catch_up.target {
-            catch_up.target = commit;
+        let initial = CatchUp { target_index: 0, ticks_left: 0, quorum_may_need_it: false };
+        let catch_up = self.catch_up.get_or_insert(initial);
+        if commit > catch_up.target_index {
+            catch_up.target_index = commit;
             catch_up.ticks_left = PREFETCH_TICKS;
         }
-        catch_up.ticks_left > 0 && !catch_up.may_be_needed
+        catch_up.ticks_left > 0 && !catch_up.quorum_may_need_it
     }
 
     /// Records a request for a vote. The cluster may have had no quorum without this follower.
     pub(crate) fn record_candidate(&mut self, last_index: u64) {
-        self.catch_up = Some(CatchUp { target: last_index, ticks_left: 0, may_be_needed: true });
+        self.catch_up =
+            Some(CatchUp { target_index: last_index, ticks_left: 0, quorum_may_need_it: true });
     }
 
     /// Records that a peer has stopped, so the quorum may need this follower from now on.
     pub(crate) fn record_stopped_peer(&mut self) {
         if let Some(catch_up) = &mut self.catch_up {
-            catch_up.may_be_needed = true;
+            catch_up.quorum_may_need_it = true;
         }
     }
 
@@ -132,16 +135,17 @@ impl Backlog {
     /// more. Those in the log count only while apply or the WAL works on them, because they may be
     /// waiting for further appends.
     pub(crate) fn has_prefetched(&self, applied: u64, is_draining: bool) -> bool {
-        let mut bytes = self.admitted as u64;
+        let mut bytes = self.admitted_bytes as u64;
         if is_draining {
-            bytes += self.totals[self.position(u64::MAX)] - self.totals[self.position(applied)];
+            bytes += self.cumulative_bytes[self.position(u64::MAX)]
+                - self.cumulative_bytes[self.position(applied)];
         }
         bytes > (self.log_bytes / PREFETCH_DIVISOR) as u64
     }
 
     /// Resets the admitted bytes. Raft has emitted or rejected them by now.
     pub(crate) fn end_iteration(&mut self) {
-        self.admitted = 0;
+        self.admitted_bytes = 0;
     }
 
     /// Accounts for a deferred proposal. Returns false if the limit is reached.
@@ -164,8 +168,8 @@ impl Backlog {
     }
 
     pub(crate) fn tick(&mut self) {
-        let last_index = self.base + self.totals.len() as u64 - 1;
-        self.catch_up.take_if(|catch_up| catch_up.target <= last_index);
+        let last_index = self.base_index + self.cumulative_bytes.len() as u64 - 1;
+        self.catch_up.take_if(|catch_up| catch_up.target_index <= last_index);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.ticks_left = catch_up.ticks_left.saturating_sub(1);
         }

@@ -306,11 +306,14 @@ pub fn check_pages(start: &Start, database: &backend::Reader) -> Result<(), Stri
 /// The first corruption that was found.
 pub fn check_all_pages(backend: &backend::Reader) -> Result<(), String> {
     let errors = bolt::check(&backend.snapshot());
-    errors.first().map_or(Ok(()), |error| Err(error.to_string()))
+    match errors.first() {
+        Some(error) => Err(error.to_string()),
+        None => Ok(()),
+    }
 }
 
-/// The members except `local`, with their peer URLs.
-fn other_peers(cluster: &Cluster, local: u64) -> Vec<(u64, Vec<String>)> {
-    let other_peers = cluster.members().filter(|member| member.id != local);
+/// The members except `local_id`, with their peer URLs.
+fn other_peers(cluster: &Cluster, local_id: u64) -> Vec<(u64, Vec<String>)> {
+    let other_peers = cluster.members().filter(|member| member.id != local_id);
     other_peers.map(|member| (member.id, member.peer_urls.clone())).collect()
 }

@@ -32,17 +32,19 @@ struct Probe {
 
 impl Probe {
     /// The context of a probe begins with this. That of a read is shorter.
-    const TAG: [u8; 8] = *b"overdue?";
+    const CONTEXT_PREFIX: [u8; 8] = *b"overdue?";
 
     fn encode(self) -> Vec<u8> {
-        [Self::TAG, self.member.to_be_bytes(), self.tick.to_be_bytes()].concat()
+        [Self::CONTEXT_PREFIX, self.member.to_be_bytes(), self.tick.to_be_bytes()].concat()
     }
 
     /// Returns `None` for the context of any other request.
     #[inline]
     fn decode(context: &[u8]) -> Option<Self> {
-        let ([Self::TAG, member, tick], []) = context.as_chunks() else { return None };
-        Some(Self { member: u64::from_be_bytes(*member), tick: u64::from_be_bytes(*tick) })
+        let ([Self::CONTEXT_PREFIX, member_id, tick], []) = context.as_chunks() else {
+            return None;
+        };
+        Some(Self { member: u64::from_be_bytes(*member_id), tick: u64::from_be_bytes(*tick) })
     }
 }
 
@@ -50,8 +52,8 @@ impl Probe {
 #[derive(Debug)]
 pub(crate) struct Forwarded {
     /// By request ID.
-    sent: BTreeMap<u64, Sent>,
-    /// No proposal in `sent` has a lower term.
+    in_flight: BTreeMap<u64, ForwardedProposal>,
+    /// No proposal in `in_flight` has a lower term.
     term_min: u64,
     /// Ticks since startup.
     ticks: u64,
@@ -62,20 +64,20 @@ pub(crate) struct Forwarded {
     probe_suppressed_until: u64,
     /// The latest send tick of any committed proposal. Proposals sent in earlier ticks have been
     /// overtaken.
-    committed_tick: u64,
+    last_committed_send_tick: u64,
     /// The oldest probe response that is not processed yet.
     probe_response: Option<ProbeResponse>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Sent {
+struct ForwardedProposal {
     term: u64,
     tick: u64,
     /// Whether a probe has found it in the log, or has put it in doubt.
     is_probed: bool,
 }
 
-impl Sent {
+impl ForwardedProposal {
     fn needs_probe(&self, tick: u64) -> bool {
         !self.is_probed && self.tick + OVERDUE_TICKS <= tick
     }
@@ -92,18 +94,18 @@ struct ProbeResponse {
 impl Forwarded {
     pub(crate) fn new(timeout_ticks: u32) -> Self {
         Self {
-            sent: BTreeMap::new(),
+            in_flight: BTreeMap::new(),
             term_min: 0,
             ticks: 0,
             timeout_ticks: timeout_ticks.max(1).into(),
             probe_suppressed_until: 0,
-            committed_tick: 0,
+            last_committed_send_tick: 0,
             probe_response: None,
         }
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.sent.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Records a proposal for the leader of `term`, unless its entry could not be recognized by
@@ -116,20 +118,20 @@ impl Forwarded {
         is_recognized
     }
 
-    /// Records the requests of `member` among the entries that it has appended as the leader of
+    /// Records the requests of `member_id` among the entries that it has appended as the leader of
     /// `term`.
-    pub(crate) fn add_local(&mut self, member: u64, term: u64, entries: &[Entry]) {
+    pub(crate) fn add_local(&mut self, member_id: u64, term: u64, entries: &[Entry]) {
         let ids = entries
             .iter()
             .filter(|entry| entry.term == term)
             .filter_map(|entry| request_id(&entry.data));
-        for id in ids.filter(|id| is_request_of(*id, member)) {
+        for id in ids.filter(|id| is_request_of(*id, member_id)) {
             self.insert(id, term);
         }
     }
 
     fn insert(&mut self, id: u64, term: u64) {
-        self.sent.insert(id, Sent { term, tick: self.ticks, is_probed: false });
+        self.in_flight.insert(id, ForwardedProposal { term, tick: self.ticks, is_probed: false });
         self.term_min = self.term_min.min(term);
     }
 
@@ -137,9 +139,9 @@ impl Forwarded {
     pub(crate) fn handle_committed(&mut self, entries: &[Entry]) -> Vec<u64> {
         // If another member's request has the same ID, ours is never reported. That is safe.
         for id in entries.iter().filter_map(|entry| request_id(&entry.data)) {
-            let Some(sent) = self.sent.remove(&id) else { continue };
-            self.committed_tick = self.committed_tick.max(sent.tick);
-            if sent.tick + OVERDUE_TICKS <= self.ticks {
+            let Some(proposal) = self.in_flight.remove(&id) else { continue };
+            self.last_committed_send_tick = self.last_committed_send_tick.max(proposal.tick);
+            if proposal.tick + OVERDUE_TICKS <= self.ticks {
                 self.probe_suppressed_until = self.ticks + OVERDUE_TICKS;
             }
         }
@@ -147,11 +149,11 @@ impl Forwarded {
         let mut lost = Vec::new();
         if term > self.term_min {
             self.term_min = term;
-            self.sent.retain(|id, sent| {
-                if sent.term < term {
+            self.in_flight.retain(|id, proposal| {
+                if proposal.term < term {
                     lost.push(*id);
                 }
-                sent.term >= term
+                proposal.term >= term
             });
         }
         lost
@@ -160,7 +162,7 @@ impl Forwarded {
     /// Forgets all proposals, because a snapshot hides the entries that would show whether they
     /// were committed. Returns their IDs.
     pub(crate) fn clear(&mut self) -> Vec<u64> {
-        std::mem::take(&mut self.sent).into_keys().collect()
+        std::mem::take(&mut self.in_flight).into_keys().collect()
     }
 
     /// Forgets proposals whose clients have given up, such as those of a message that was lost
@@ -168,17 +170,18 @@ impl Forwarded {
     pub(crate) fn tick(&mut self) {
         self.ticks += 1;
         if self.ticks.is_multiple_of(self.timeout_ticks) {
-            self.sent.retain(|_, sent| sent.tick + self.timeout_ticks >= self.ticks);
+            self.in_flight.retain(|_, proposal| proposal.tick + self.timeout_ticks >= self.ticks);
         }
     }
 
-    /// The context of the probe that `member` must send in this tick, if any.
-    pub(crate) fn probe(&self, member: u64) -> Option<Vec<u8>> {
+    /// The context of the probe that `member_id` must send in this tick, if any.
+    pub(crate) fn probe(&self, member_id: u64) -> Option<Vec<u8>> {
         let is_suppressed = self.ticks < self.probe_suppressed_until;
-        let is_due = self.sent.values().any(|sent| {
-            sent.needs_probe(self.ticks) && (!is_suppressed || sent.tick < self.committed_tick)
+        let is_due = self.in_flight.values().any(|proposal| {
+            proposal.needs_probe(self.ticks)
+                && (!is_suppressed || proposal.tick < self.last_committed_send_tick)
         });
-        is_due.then(|| Probe { member, tick: self.ticks }.encode())
+        if is_due { Some(Probe { member: member_id, tick: self.ticks }.encode()) } else { None }
     }
 
     /// Handles a `ReadIndex` response. Returns whether it was for a probe.
@@ -200,29 +203,31 @@ impl Forwarded {
         self.probe_response.is_some_and(|probe_response| probe_response.index <= index())
     }
 
-    /// Returns the IDs of the proposals that the probe's response puts in doubt. `unsubmitted` is
-    /// the rest of the log.
-    pub(crate) fn take_in_doubt(&mut self, unsubmitted: &[Entry]) -> Vec<u64> {
+    /// Returns the IDs of the proposals that the probe's response puts in doubt.
+    /// `unsubmitted_entries` is the rest of the log.
+    pub(crate) fn take_in_doubt(&mut self, unsubmitted_entries: &[Entry]) -> Vec<u64> {
         let Some(probe_response) = self.probe_response.take() else { return Vec::new() };
-        for id in unsubmitted.iter().filter_map(|entry| request_id(&entry.data)) {
-            self.sent.entry(id).and_modify(|sent| sent.is_probed = true);
+        for id in unsubmitted_entries.iter().filter_map(|entry| request_id(&entry.data)) {
+            self.in_flight.entry(id).and_modify(|proposal| proposal.is_probed = true);
         }
         let mut in_doubt = Vec::new();
-        for (id, sent) in
-            self.sent.iter_mut().filter(|(_, sent)| sent.needs_probe(probe_response.tick))
+        for (id, proposal) in self
+            .in_flight
+            .iter_mut()
+            .filter(|(_, proposal)| proposal.needs_probe(probe_response.tick))
         {
-            sent.is_probed = true;
+            proposal.is_probed = true;
             in_doubt.push(*id);
         }
         in_doubt
     }
 }
 
-/// Whether `member` has generated this request ID. As in etcd, the high 16 bits of a request ID are
-/// the low 16 bits of the member ID.
-fn is_request_of(request_id: u64, member: u64) -> bool {
+/// Whether `member_id` has generated this request ID. As in etcd, the high 16 bits of a request ID
+/// are the low 16 bits of the member ID.
+fn is_request_of(request_id: u64, member_id: u64) -> bool {
     const MEMBER_PREFIX_SHIFT: u32 = 48;
-    request_id >> MEMBER_PREFIX_SHIFT == member & u64::from(u16::MAX)
+    request_id >> MEMBER_PREFIX_SHIFT == member_id & u64::from(u16::MAX)
 }
 
 fn request_id(data: &[u8]) -> Option<u64> {

@@ -5,7 +5,7 @@
 
 mod directory;
 mod entries;
-mod rows;
+mod records;
 
 use std::path::PathBuf;
 
@@ -13,7 +13,7 @@ use backend::Bucket;
 
 pub use directory::{Directory, check_directory};
 pub use entries::EntryFault;
-pub use rows::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
+pub use records::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
 
 /// An assumption of etcd that does not hold. The message names the record or the file, and what
 /// etcd does.

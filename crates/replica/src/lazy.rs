@@ -49,7 +49,7 @@ pub struct Untold {
     proposal_id: u64,
     /// The applied index last reported to consensus.
     reported_index: u64,
-    index: Option<u64>,
+    pending_index: Option<u64>,
     conf_changes: Vec<(u64, ConfChangeV2)>,
     snapshot: Option<raft::Snapshot>,
     /// Requests, which follow the index.
@@ -67,7 +67,7 @@ impl Untold {
     #[inline]
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.index.is_none() && self.requests.is_empty()
+        self.pending_index.is_none() && self.requests.is_empty()
     }
 
     /// The applied index last reported to consensus.
@@ -82,7 +82,7 @@ impl Untold {
     pub fn add(&mut self, out: &mut apply::Output, applied: u64) {
         if applied != self.reported_index || out.snapshot.is_some() || !out.conf_changes.is_empty()
         {
-            self.index = Some(applied);
+            self.pending_index = Some(applied);
         }
         self.conf_changes.append(&mut out.conf_changes);
         if out.snapshot.is_some() {
@@ -113,7 +113,7 @@ impl Untold {
         publish: impl FnOnce(u64) -> bool,
         mut send: impl FnMut(Event) -> Option<Event>,
     ) {
-        if let Some(index) = self.index {
+        if let Some(index) = self.pending_index {
             let is_index_only = self.conf_changes.is_empty() && self.snapshot.is_none();
             if !is_index_only || publish(index) {
                 let conf_changes = std::mem::take(&mut self.conf_changes);
@@ -124,7 +124,7 @@ impl Untold {
                     return;
                 }
             }
-            self.index = None;
+            self.pending_index = None;
             self.reported_index = index;
         }
         while let Some(request) = self.requests.pop_front() {
@@ -142,16 +142,16 @@ impl Untold {
 /// these events is as new.
 #[inline]
 pub fn add_applied(batch: &mut VecDeque<Event>, index: u64) {
-    let last = batch.iter().rposition(|event| reported(event).is_some());
-    if last.and_then(|position| reported(&batch[position])).is_none_or(|reported| reported < index)
-    {
-        let applied = Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
-        batch.insert(last.map_or(0, |position| position + 1), applied);
-    }
+    let position = match batch.iter().rposition(|event| applied_index(event).is_some()) {
+        Some(last) if applied_index(&batch[last]) >= Some(index) => return,
+        Some(last) => last + 1,
+        None => 0,
+    };
+    batch.insert(position, Event::Applied { index, conf_changes: Vec::new(), snapshot: None });
 }
 
 #[inline]
-fn reported(event: &Event) -> Option<u64> {
+fn applied_index(event: &Event) -> Option<u64> {
     if let Event::Applied { index, .. } = event { Some(*index) } else { None }
 }
 
@@ -166,7 +166,7 @@ mod tests {
                 |index| Event::Applied { index, conf_changes: Vec::new(), snapshot: None };
             let mut batch = events.iter().map(|index| index.map_or(Event::Tick, applied)).collect();
             add_applied(&mut batch, 5);
-            batch.iter().map(reported).collect::<Vec<_>>()
+            batch.iter().map(applied_index).collect::<Vec<_>>()
         };
         assert_eq!(added(&[None]), [Some(5), None]);
         assert_eq!(added(&[Some(3), None, Some(4), None]), [Some(3), None, Some(4), Some(5), None]);

@@ -5,8 +5,8 @@
 //! log has an entry for that same lease. The same holds for a TTL query. A lease is reported as
 //! missing or expired only after a fresh confirmation.
 //!
-//! Revocations and checkpoints are proposed in rounds, one at a time. So they are paced by the Raft
-//! log and apply, and never pile up there.
+//! Revocations and checkpoints are proposed in batches, one at a time. So they are paced by the
+//! Raft log and apply, and never pile up there.
 
 mod confirmations;
 mod unapplied;
@@ -21,14 +21,14 @@ use known_bugs::known_bug;
 use lease::Primary;
 use raft::Entry;
 
-use self::confirmations::Confirmations;
-use self::unapplied::Unapplied;
+use self::confirmations::LeadershipConfirmations;
+use self::unapplied::UnappliedLeaseEntries;
 use crate::Options;
 use crate::message::{LeaseAnswer, LeaseQuestion};
 
 /// The type of a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum RequestKind {
     KeepAlive,
     TimeToLive,
     TimeToLiveWithKeys,
@@ -39,7 +39,7 @@ enum Kind {
 struct PendingRequest {
     token: u64,
     id: i64,
-    kind: Kind,
+    kind: RequestKind,
     arrived_at: Duration,
     /// The index that must be applied first; known once the leadership is confirmed.
     awaited_index: u64,
@@ -47,7 +47,7 @@ struct PendingRequest {
 
 /// The progress of the current revocations and checkpoints.
 #[derive(Debug)]
-enum Round {
+enum BatchState {
     Idle,
     /// Apply encodes the requests.
     Encoding,
@@ -62,36 +62,36 @@ pub(crate) struct Leases {
     term: u64,
     table: lease::Reader,
     primary: Primary,
-    unapplied: Unapplied,
+    unapplied: UnappliedLeaseEntries,
     /// The applied index up to which the primary lessor has followed the Raft log.
     applied_index: u64,
     /// Requests that have arrived since the last [`Leases::advance`], which timestamps them.
-    arrived: Vec<PendingRequest>,
+    new_requests: Vec<PendingRequest>,
     /// Those that wait for a confirmation, with its number.
     unconfirmed: VecDeque<(u64, PendingRequest)>,
     /// Those that need no further confirmation, until the next [`Leases::take_responses`].
     confirmed: Vec<PendingRequest>,
-    /// Those that wait for apply, or for the end of a round.
-    waiting: VecDeque<PendingRequest>,
+    /// Those that wait for apply, or for the end of a batch.
+    waiting_requests: VecDeque<PendingRequest>,
     /// The highest index that one of them has awaited.
     awaited_index: u64,
     /// Whether something has happened that they may wait for.
-    has_progress: bool,
-    confirmations: Confirmations,
+    should_retry_waiting: bool,
+    confirmations: LeadershipConfirmations,
     /// The time after which clients give up.
     timeout: Duration,
-    round: Round,
-    /// The leases that the current round checkpoints, or has proposed to revoke. Their keep-alives
+    batch: BatchState,
+    /// The leases that the current batch checkpoints, or has proposed to revoke. Their keep-alives
     /// wait for its end.
-    in_round: BTreeSet<i64>,
-    /// The leases whose keep-alive needs their checkpoint cleared in the next round.
-    to_clear: BTreeSet<i64>,
+    leases_in_batch: BTreeSet<i64>,
+    /// The leases whose keep-alive needs their checkpoint cleared in the next batch.
+    checkpoints_to_clear: BTreeSet<i64>,
     /// The last index of the log at the election.
     inherited_index: u64,
     /// The earliest start of the TTL countdown for the leases granted up to that index.
     extended_until: Duration,
     /// Whether the first extension is not over yet.
-    is_new: bool,
+    is_in_first_extension: bool,
     tick: Duration,
     /// The minimum number of ticks left in the first extension, regardless of the clock. A former
     /// leader relies on them.
@@ -100,7 +100,7 @@ pub(crate) struct Leases {
     has_ticked: bool,
     /// See [`Leases::next_due`]. It is cached, because consensus reads it in every event loop
     /// iteration.
-    due: Option<Duration>,
+    next_due_at: Option<Duration>,
 }
 
 impl Leases {
@@ -124,26 +124,26 @@ impl Leases {
             term,
             table: options.leases.clone(),
             primary,
-            unapplied: Unapplied::default(),
+            unapplied: UnappliedLeaseEntries::default(),
             applied_index: applied,
-            arrived: Vec::new(),
+            new_requests: Vec::new(),
             unconfirmed: VecDeque::new(),
             confirmed: Vec::new(),
-            waiting: VecDeque::new(),
+            waiting_requests: VecDeque::new(),
             awaited_index: 0,
-            has_progress: false,
-            confirmations: Confirmations::new(term, election_timeout),
+            should_retry_waiting: false,
+            confirmations: LeadershipConfirmations::new(term, election_timeout),
             timeout: options.tick * options.change_ticks,
-            round: Round::Idle,
-            in_round: BTreeSet::new(),
-            to_clear: BTreeSet::new(),
+            batch: BatchState::Idle,
+            leases_in_batch: BTreeSet::new(),
+            checkpoints_to_clear: BTreeSet::new(),
             inherited_index: applied + unapplied.len() as u64,
             extended_until,
-            is_new: true,
+            is_in_first_extension: true,
             tick: options.tick,
             extension_ticks: if gets_ticks { options.election_ticks } else { 0 },
             has_ticked: false,
-            due: Some(now),
+            next_due_at: Some(now),
         };
         leases.handle_appended(unapplied);
         leases
@@ -173,51 +173,54 @@ impl Leases {
     #[inline]
     pub(crate) fn awaits_applied(&self) -> bool {
         !self.unapplied.is_empty()
-            || matches!(self.round, Round::Proposed(_))
+            || matches!(self.batch, BatchState::Proposed(_))
             || self.applied_index < self.awaited_index
     }
 
     /// When [`Leases::advance`] is due although nothing has happened.
     #[inline]
     pub(crate) fn next_due(&self) -> Option<Duration> {
-        self.due
+        self.next_due_at
     }
 
     /// Works out [`Leases::next_due`], as the last of the steps that begin with
     /// [`Leases::advance`].
     pub(crate) fn schedule(&mut self) {
-        let round = if matches!(self.round, Round::Idle) { self.primary.next_due() } else { None };
-        self.due = round.into_iter().chain(self.is_new.then_some(self.extended_until)).min();
+        let next_batch_at =
+            if matches!(self.batch, BatchState::Idle) { self.primary.next_due() } else { None };
+        let extension_end =
+            if self.is_in_first_extension { Some(self.extended_until) } else { None };
+        self.next_due_at = next_batch_at.into_iter().chain(extension_end).min();
     }
 
     /// Whether there is work at this time and applied index.
     #[inline]
     pub(crate) fn is_due(&self, applied: u64, now: Duration) -> bool {
         (applied > self.applied_index && self.awaits_applied())
-            || !self.arrived.is_empty()
+            || !self.new_requests.is_empty()
             || self.has_ticked
             || self
                 .unconfirmed
                 .front()
                 .is_some_and(|&(number, _)| self.confirmations.is_confirmed(number))
             || self.needs_confirmation(now)
-            || matches!(self.round, Round::Encoded(_))
-            || self.due.is_some_and(|due| due <= now)
+            || matches!(self.batch, BatchState::Encoded(_))
+            || self.next_due_at.is_some_and(|due| due <= now)
     }
 
     /// Takes a request. Returns the response if that needs no confirmation.
     pub(crate) fn request(&mut self, token: u64, query: LeaseQuestion) -> Option<LeaseAnswer> {
         let (id, kind) = match query {
-            LeaseQuestion::Renew(id) => (id, Kind::KeepAlive),
-            LeaseQuestion::TimeToLive(id) => (id, Kind::TimeToLive),
-            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, Kind::TimeToLiveWithKeys),
+            LeaseQuestion::Renew(id) => (id, RequestKind::KeepAlive),
+            LeaseQuestion::TimeToLive(id) => (id, RequestKind::TimeToLive),
+            LeaseQuestion::TimeToLiveBeforeKeys(id) => (id, RequestKind::TimeToLiveWithKeys),
             LeaseQuestion::Sort(mut ids) => {
                 self.primary.sort(&mut ids);
                 return Some(LeaseAnswer::Sorted(ids));
             }
         };
         let arrived_at = Duration::ZERO;
-        self.arrived.push(PendingRequest { token, id, kind, arrived_at, awaited_index: 0 });
+        self.new_requests.push(PendingRequest { token, id, kind, arrived_at, awaited_index: 0 });
         None
     }
 
@@ -231,23 +234,23 @@ impl Leases {
                 self.extend(end);
             }
         }
-        self.has_progress |= applied > self.applied_index;
+        self.should_retry_waiting |= applied > self.applied_index;
         self.applied_index = applied;
         while let Some((index, id)) = self.unapplied.take_applied(applied) {
             let from = if index <= self.inherited_index { self.extended_until } else { now };
             self.primary.follow(id, &self.table.table(), from.max(now));
         }
-        if matches!(self.round, Round::Proposed(index) if index <= applied) {
-            self.end_round();
+        if matches!(self.batch, BatchState::Proposed(index) if index <= applied) {
+            self.end_batch();
         }
         // DIFF(etcd): an etcd leader responds without a confirmation.
         let mut is_confirmed = self.confirmations.is_recent(now) && !is_transferring;
         if known_bug!("keep-alives-capped") {
             is_confirmed = false;
         }
-        for request in self.arrived.drain(..) {
+        for request in self.new_requests.drain(..) {
             let PendingRequest { id, kind, .. } = request;
-            let mut renews = kind == Kind::KeepAlive;
+            let mut renews = kind == RequestKind::KeepAlive;
             if known_bug!("keep-alive-waits-for-apply") {
                 renews = false;
             }
@@ -265,23 +268,23 @@ impl Leases {
             }
         }
         let timeout = self.timeout;
-        let is_old = |request: &PendingRequest| request.arrived_at + timeout < now;
+        let is_timed_out = |request: &PendingRequest| request.arrived_at + timeout < now;
         while let Some(&(number, request)) = self.unconfirmed.front() {
             if self.confirmations.is_confirmed(number) {
                 self.confirmed.push(request);
-            } else if !is_old(&request) {
+            } else if !is_timed_out(&request) {
                 break;
             }
             self.unconfirmed.pop_front();
         }
-        while self.waiting.front().is_some_and(is_old) {
-            self.waiting.pop_front();
+        while self.waiting_requests.front().is_some_and(is_timed_out) {
+            self.waiting_requests.pop_front();
         }
     }
 
     /// Whether the extension for the election has just ended. This is true once.
     pub(crate) fn take_extension_end(&mut self, now: Duration) -> bool {
-        self.extended_until <= now && std::mem::take(&mut self.is_new)
+        self.extended_until <= now && std::mem::take(&mut self.is_in_first_extension)
     }
 
     /// Extends all leases as if they were renewed at `from`.
@@ -300,14 +303,14 @@ impl Leases {
             .unconfirmed
             .back()
             .is_some_and(|&(number, _)| number == confirmations.next_number());
-        let is_old = !self.primary.is_empty() && confirmations.needs_refresh(now);
-        (is_awaited || is_old) && confirmations.has_capacity()
+        let needs_refresh = !self.primary.is_empty() && confirmations.needs_refresh(now);
+        (is_awaited || needs_refresh) && confirmations.has_capacity()
     }
 
     /// The context of the next read index, if one is needed. All requests of an event loop
     /// iteration share it.
     pub(crate) fn next_confirmation(&mut self, now: Duration) -> Option<Bytes> {
-        self.needs_confirmation(now).then(|| self.confirmations.request(now))
+        if self.needs_confirmation(now) { Some(self.confirmations.request(now)) } else { None }
     }
 
     /// Handles a read index that a quorum has confirmed, which may be that of a read.
@@ -323,8 +326,8 @@ impl Leases {
         now: Duration,
     ) -> Vec<(u64, LeaseAnswer)> {
         let mut requests = VecDeque::new();
-        if std::mem::take(&mut self.has_progress) {
-            std::mem::swap(&mut requests, &mut self.waiting);
+        if std::mem::take(&mut self.should_retry_waiting) {
+            std::mem::swap(&mut requests, &mut self.waiting_requests);
         }
         for request in self.confirmed.drain(..) {
             let exists = self.primary.get(request.id).is_some();
@@ -332,7 +335,7 @@ impl Leases {
             if known_bug!("keep-alive-waits-for-apply") {
                 awaited_index = awaited_index.max(committed);
             }
-            if request.kind == Kind::TimeToLiveWithKeys {
+            if request.kind == RequestKind::TimeToLiveWithKeys {
                 awaited_index = awaited_index.max(committed);
             }
             self.awaited_index = self.awaited_index.max(awaited_index);
@@ -342,7 +345,7 @@ impl Leases {
         for request in requests {
             match self.respond(request, now) {
                 Some(response) => responses.push((request.token, response)),
-                None => self.waiting.push_back(request),
+                None => self.waiting_requests.push_back(request),
             }
         }
         responses
@@ -359,16 +362,16 @@ impl Leases {
             }
             return Some(LeaseAnswer::NotFound);
         };
-        if kind != Kind::KeepAlive {
+        if kind != RequestKind::KeepAlive {
             let remaining = self.primary.remaining(id, now)?;
             return Some(LeaseAnswer::Alive { remaining, granted: lease.ttl });
         }
-        if self.in_round.contains(&id) {
+        if self.leases_in_batch.contains(&id) {
             return None;
         }
         // The next leader would shorten the lease to its checkpoint.
         if lease.remaining_ttl > 0 {
-            self.to_clear.insert(id);
+            self.checkpoints_to_clear.insert(id);
             return None;
         }
         // A client may count the TTL from the response.
@@ -376,9 +379,9 @@ impl Leases {
         Some(LeaseAnswer::Alive { remaining: lease.ttl, granted: lease.ttl })
     }
 
-    /// Begins the next round, if the last one is over and something is due.
-    pub(crate) fn start_round(&mut self, now: Duration) -> Option<LeasesDue> {
-        if !matches!(self.round, Round::Idle) {
+    /// Begins the next batch, if the last one is over and something is due.
+    pub(crate) fn start_batch(&mut self, now: Duration) -> Option<LeasesDue> {
+        if !matches!(self.batch, BatchState::Idle) {
             return None;
         }
         let expired = self.primary.take_expired(&self.table.table(), now);
@@ -388,12 +391,13 @@ impl Leases {
         if self.applied_index < self.inherited_index {
             checkpoints.clear();
         }
-        checkpoints.extend(std::mem::take(&mut self.to_clear).into_iter().map(|id| (id, 0)));
+        checkpoints
+            .extend(std::mem::take(&mut self.checkpoints_to_clear).into_iter().map(|id| (id, 0)));
         if expired.is_empty() && checkpoints.is_empty() {
             return None;
         }
-        self.round = Round::Encoding;
-        self.in_round = checkpoints.iter().map(|(id, _)| *id).collect();
+        self.batch = BatchState::Encoding;
+        self.leases_in_batch = checkpoints.iter().map(|(id, _)| *id).collect();
         let checkpoint = |(id, remaining_ttl)| LeaseCheckpoint { id, remaining_ttl };
         let checkpoints = checkpoints.into_iter().map(checkpoint).collect();
         Some(LeasesDue { term: self.term, expired, checkpoints })
@@ -402,39 +406,39 @@ impl Leases {
     /// Takes the requests that apply has encoded, unless they are for an earlier term.
     pub(crate) fn handle_requests(&mut self, requests: LeaseRequests) {
         if requests.term == self.term {
-            self.round = Round::Encoded(requests);
+            self.batch = BatchState::Encoded(requests);
         }
     }
 
-    /// The entries of the round, to be appended after `last_index`. Revocations are left out if
+    /// The entries of the batch, to be appended after `last_index`. Revocations are left out if
     /// their lease has been renewed or replaced while apply had them.
     pub(crate) fn take_entries(&mut self, last_index: u64, now: Duration) -> Option<Vec<Entry>> {
-        let Round::Encoded(requests) = &mut self.round else { return None };
+        let BatchState::Encoded(requests) = &mut self.batch else { return None };
         let LeaseRequests { mut revocations, checkpoints, .. } = std::mem::take(requests);
         revocations
-            .retain(|&(id, _)| self.primary.is_expired(id, now) && !self.unapplied.may_prolong(id));
-        self.in_round.extend(revocations.iter().map(|(id, _)| *id));
+            .retain(|&(id, _)| self.primary.is_expired(id, now) && !self.unapplied.may_extend(id));
+        self.leases_in_batch.extend(revocations.iter().map(|(id, _)| *id));
         let data = revocations.into_iter().map(|(_, data)| data).chain(checkpoints);
         let entries: Vec<Entry> = data.map(|data| Entry { data, ..Entry::default() }).collect();
         if entries.is_empty() {
-            self.end_round();
+            self.end_batch();
             return None;
         }
-        self.round = Round::Proposed(last_index + entries.len() as u64);
+        self.batch = BatchState::Proposed(last_index + entries.len() as u64);
         Some(entries)
     }
 
-    /// Ends the round. What it has not achieved is due again later.
-    pub(crate) fn end_round(&mut self) {
-        self.round = Round::Idle;
-        self.in_round.clear();
-        self.has_progress = true;
+    /// Ends the batch. What it has not achieved is due again later.
+    pub(crate) fn end_batch(&mut self) {
+        self.batch = BatchState::Idle;
+        self.leases_in_batch.clear();
+        self.should_retry_waiting = true;
     }
 
     /// The tokens of all requests without a response.
     pub(crate) fn into_tokens(self) -> impl Iterator<Item = u64> {
         let unconfirmed = self.unconfirmed.into_iter().map(|(_, request)| request);
-        let all = self.waiting.into_iter().chain(unconfirmed).chain(self.arrived);
+        let all = self.waiting_requests.into_iter().chain(unconfirmed).chain(self.new_requests);
         all.map(|request| request.token)
     }
 }

@@ -13,7 +13,7 @@
 //! Messages that must wait for a write are among the `responses` of its [`Persist`].
 
 pub mod admission;
-mod applying;
+mod apply_progress;
 mod backlog;
 pub mod boot;
 mod forwarded;
@@ -25,21 +25,22 @@ pub mod lazy;
 mod leases;
 mod log_cache;
 mod log_writer;
+mod member_type;
 mod message;
 mod pairing;
 mod reads;
 pub mod relay;
 mod replica;
 mod reserve;
-mod role;
 mod slow_leader;
 pub mod standby;
 mod term_start;
 mod time_limits;
-mod writes;
+mod wal_writes;
 
 pub use hashes::to_hash;
 pub use log_writer::LogWriter;
+pub use member_type::has_added_itself;
 pub use message::{
     ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,
 };
@@ -48,7 +49,6 @@ pub use replica::{
     UNAPPLIED_MAX,
 };
 pub use reserve::{Recourse, Reserve};
-pub use role::has_added_itself;
 pub use term_start::Opening;
 pub use time_limits::TimeLimits;
 

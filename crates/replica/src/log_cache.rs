@@ -15,7 +15,7 @@ use wal::{Excerpt, Lookup};
 use crate::Opening;
 
 /// Entries are evicted in groups of about the byte limit divided by this.
-const GROUPS: usize = 8;
+const EVICTION_GROUPS: usize = 8;
 /// The minimum and maximum number of bytes that are read for a follower at once. Each chunk costs
 /// it a round trip.
 const EXCERPT_BYTES_MIN: usize = 1000;
@@ -27,24 +27,24 @@ pub(crate) struct LogCache {
     hard_state: HardState,
     snapshot: Snapshot,
     /// The entries that are in memory.
-    recent: MemoryStorage,
+    in_memory: MemoryStorage,
     /// The entry before the first, and then the first committed entry of each later term.
     /// Invariant: not empty.
-    terms: VecDeque<EntryId>,
+    term_starts: VecDeque<EntryId>,
     /// The committed entries in memory, oldest first.
-    groups: VecDeque<Group>,
-    /// The sum over `groups`.
+    eviction_groups: VecDeque<EvictionGroup>,
+    /// The sum over `eviction_groups`.
     bytes: usize,
     bytes_max: usize,
     /// The memory of all entries that have been committed since startup.
     committed_bytes: u64,
     opening: Opening,
     /// What has been read for each follower; `None` while a lookup is in flight.
-    excerpts: BTreeMap<u64, Option<Excerpt>>,
+    wal_chunks: BTreeMap<u64, Option<Excerpt>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Group {
+struct EvictionGroup {
     last_index: u64,
     bytes: usize,
 }
@@ -56,14 +56,14 @@ impl LogCache {
         Self {
             hard_state: HardState::default(),
             snapshot: Snapshot::default(),
-            recent: MemoryStorage::new(),
-            terms: [EntryId::default()].into(),
-            groups: VecDeque::new(),
+            in_memory: MemoryStorage::new(),
+            term_starts: [EntryId::default()].into(),
+            eviction_groups: VecDeque::new(),
             bytes: 0,
             bytes_max,
             committed_bytes: 0,
             opening: Opening::default(),
-            excerpts: BTreeMap::new(),
+            wal_chunks: BTreeMap::new(),
         }
     }
 
@@ -85,18 +85,18 @@ impl LogCache {
 
     /// Extends the log, or replaces its uncommitted end.
     pub(crate) fn append(&mut self, entries: &[Entry]) {
-        let recent = &self.recent;
-        self.opening.follow(entries, |index| recent.term(index.checked_sub(1)?).ok());
-        self.recent.append(entries);
+        let in_memory = &self.in_memory;
+        self.opening.follow(entries, |index| in_memory.term(index.checked_sub(1)?).ok());
+        self.in_memory.append(entries);
     }
 
     /// Replaces the whole log by a snapshot.
     pub(crate) fn replace(&mut self, snapshot: Snapshot) -> Result<(), StorageError> {
         self.opening = Opening::default();
-        self.recent.apply_snapshot(snapshot.clone())?;
+        self.in_memory.apply_snapshot(snapshot.clone())?;
         let index = snapshot.metadata.index;
-        self.terms = [EntryId { term: self.recent.term(index)?, index }].into();
-        self.groups.clear();
+        self.term_starts = [EntryId { term: self.in_memory.term(index)?, index }].into();
+        self.eviction_groups.clear();
         self.bytes = 0;
         self.snapshot = snapshot;
         Ok(())
@@ -114,17 +114,19 @@ impl LogCache {
     /// Counts the next committed entries. They are in the WAL already.
     pub(crate) fn commit(&mut self, entries: &[Entry]) {
         for entry in entries {
-            if self.terms.back().is_some_and(|last| last.term != entry.term) {
-                self.terms.push_back(entry.id());
+            if self.term_starts.back().is_some_and(|last| last.term != entry.term) {
+                self.term_starts.push_back(entry.id());
             }
             let bytes = size_of::<Entry>() + entry.data.len();
             self.bytes += bytes;
             self.committed_bytes += bytes as u64;
-            match self.groups.back_mut() {
-                Some(group) if group.bytes < self.bytes_max / GROUPS => {
-                    *group = Group { last_index: entry.index, bytes: group.bytes + bytes };
+            match self.eviction_groups.back_mut() {
+                Some(group) if group.bytes < self.bytes_max / EVICTION_GROUPS => {
+                    *group = EvictionGroup { last_index: entry.index, bytes: group.bytes + bytes };
                 }
-                _ => self.groups.push_back(Group { last_index: entry.index, bytes }),
+                _ => {
+                    self.eviction_groups.push_back(EvictionGroup { last_index: entry.index, bytes })
+                }
             }
         }
     }
@@ -132,12 +134,13 @@ impl LogCache {
     /// Evicts entries up to index `applied`, as far as the limit requires.
     pub(crate) fn evict(&mut self, applied: u64) {
         while self.bytes > self.bytes_max
-            && let Some(&group) = self.groups.front().filter(|group| group.last_index <= applied)
+            && let Some(&group) =
+                self.eviction_groups.front().filter(|group| group.last_index <= applied)
         {
-            self.groups.pop_front();
+            self.eviction_groups.pop_front();
             self.bytes -= group.bytes;
             // This fails if a compaction has dropped them already.
-            let _ = self.recent.compact(group.last_index);
+            let _ = self.in_memory.compact(group.last_index);
         }
     }
 
@@ -145,50 +148,50 @@ impl LogCache {
     /// snapshot.
     pub(crate) fn compact(&mut self, index: u64) {
         let Ok(term) = self.term(index) else { return };
-        self.terms.retain(|first| first.index > index);
-        self.terms.push_front(EntryId { term, index });
+        self.term_starts.retain(|first| first.index > index);
+        self.term_starts.push_front(EntryId { term, index });
         // This fails if they were already evicted.
-        let _ = self.recent.compact(index);
+        let _ = self.in_memory.compact(index);
     }
 
     /// Whether some entries are only in the WAL.
     pub(crate) fn has_evicted(&self) -> bool {
-        self.first_index() < self.recent.first_index()
+        self.first_index() < self.in_memory.first_index()
     }
 
     /// Whether this entry is only in the WAL, or in a chunk read from it.
     pub(crate) fn is_evicted(&self, index: u64) -> bool {
-        (self.first_index()..self.recent.first_index()).contains(&index)
+        (self.first_index()..self.in_memory.first_index()).contains(&index)
     }
 
     /// Begins to read from `index` on for a follower, unless that is not needed or in flight.
     pub(crate) fn look_up(&mut self, follower: u64, index: u64) -> Option<Lookup> {
-        if self.is_loaded(index) || matches!(self.excerpts.get(&follower), Some(None)) {
+        if self.is_loaded(index) || matches!(self.wal_chunks.get(&follower), Some(None)) {
             return None;
         }
         let first = EntryId { term: self.term(index).ok()?, index };
-        let next_term = self.terms.iter().find(|next| next.index > index);
-        let end = next_term.map_or(u64::MAX, |next| next.index).min(self.recent.first_index());
+        let next_term = self.term_starts.iter().find(|next| next.index > index);
+        let end = next_term.map_or(u64::MAX, |next| next.index).min(self.in_memory.first_index());
         let bytes = self.bytes_max.clamp(EXCERPT_BYTES_MIN, EXCERPT_BYTES_MAX);
         let mut lookup = Lookup::new(first, end - 1, bytes);
         lookup.bookmark =
-            self.excerpts.insert(follower, None).flatten().and_then(|excerpt| excerpt.bookmark);
+            self.wal_chunks.insert(follower, None).flatten().and_then(|excerpt| excerpt.bookmark);
         Some(lookup)
     }
 
     /// Keeps the result of a follower's lookup until its next one.
     pub(crate) fn load(&mut self, follower: u64, excerpt: Excerpt) {
-        self.excerpts.insert(follower, Some(excerpt));
+        self.wal_chunks.insert(follower, Some(excerpt));
     }
 
     /// Drops the chunks that their followers no longer need.
     pub(crate) fn unload(&mut self, is_behind: impl Fn(u64) -> bool) {
-        self.excerpts.retain(|follower, excerpt| excerpt.is_none() || is_behind(*follower));
+        self.wal_chunks.retain(|follower, excerpt| excerpt.is_none() || is_behind(*follower));
     }
 
     /// The entries of an excerpt from `index` on.
-    fn loaded(&self, index: u64) -> Option<&[Entry]> {
-        self.excerpts.values().flatten().find_map(|Excerpt { entries, .. }| {
+    fn loaded_entries(&self, index: u64) -> Option<&[Entry]> {
+        self.wal_chunks.values().flatten().find_map(|Excerpt { entries, .. }| {
             let position = index.checked_sub(entries.first()?.index)?;
             entries.get(usize::try_from(position).ok()?..).filter(|rest| !rest.is_empty())
         })
@@ -202,40 +205,40 @@ impl Storage for LogCache {
 
     fn entries(&self, lo: u64, hi: u64, max_size: u64) -> Result<Vec<Entry>, StorageError> {
         if !self.is_evicted(lo) {
-            return self.recent.entries(lo, hi, max_size);
+            return self.in_memory.entries(lo, hi, max_size);
         }
         let mut size = 0;
         let fits = |entry: &&Entry| {
             size += entry.encoded_len() as u64;
             entry.index == lo || (entry.index < hi && size <= max_size)
         };
-        let loaded = self.loaded(lo).ok_or(StorageError::Unavailable)?;
+        let loaded = self.loaded_entries(lo).ok_or(StorageError::Unavailable)?;
         Ok(loaded.iter().take_while(fits).cloned().collect())
     }
 
     fn term(&self, index: u64) -> Result<u64, StorageError> {
-        if index >= self.recent.first_index() {
-            return self.recent.term(index);
+        if index >= self.in_memory.first_index() {
+            return self.in_memory.term(index);
         }
-        let started_terms = self.terms.partition_point(|first| first.index <= index);
+        let started_terms = self.term_starts.partition_point(|first| first.index <= index);
         started_terms
             .checked_sub(1)
-            .map(|position| self.terms[position].term)
+            .map(|position| self.term_starts[position].term)
             .ok_or(StorageError::Compacted)
     }
 
     fn first_index(&self) -> u64 {
-        self.terms[0].index + 1
+        self.term_starts[0].index + 1
     }
 
     fn last_index(&self) -> u64 {
-        self.recent.last_index()
+        self.in_memory.last_index()
     }
 
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         // If a file could not be read, the log may begin after the snapshot. A later state is sent
         // in any case.
-        let EntryId { term, index } = self.terms[0];
+        let EntryId { term, index } = self.term_starts[0];
         let mut snapshot = self.snapshot.clone();
         if snapshot.metadata.index < index {
             snapshot.metadata = SnapshotMetadata { index, term, ..snapshot.metadata };
@@ -244,6 +247,6 @@ impl Storage for LogCache {
     }
 
     fn is_loaded(&self, index: u64) -> bool {
-        !self.is_evicted(index) || self.loaded(index).is_some()
+        !self.is_evicted(index) || self.loaded_entries(index).is_some()
     }
 }

@@ -35,7 +35,7 @@ impl<D: Disk> LogWriter<D> {
     /// As [`LogWriter::append`].
     pub fn perform(&mut self, step: LogStep<'_>) -> Result<(), wal::Error> {
         match step {
-            LogStep::RecordSnapshot(snapshot) => self.record(snapshot),
+            LogStep::RecordSnapshot(snapshot) => self.record_snapshot(snapshot),
             LogStep::Save { hard_state, entries, must_sync } => {
                 self.log.save(&hard_state, entries, must_sync)
             }
@@ -54,13 +54,13 @@ impl<D: Disk> LogWriter<D> {
     /// # Errors
     /// As [`LogWriter::append`].
     pub fn save_snapshot(&mut self, snapshot: &Snapshot, keep_from: u64) -> Result<(), wal::Error> {
-        self.record(snapshot)?;
+        self.record_snapshot(snapshot)?;
         self.log.release(keep_from);
         self.snapshotter.release_dbs(snapshot.metadata.index).map(drop)
     }
 
     /// Saves the file before its record, because a record without a file could not be opened.
-    fn record(&mut self, snapshot: &Snapshot) -> Result<(), wal::Error> {
+    fn record_snapshot(&mut self, snapshot: &Snapshot) -> Result<(), wal::Error> {
         self.snapshotter.save(snapshot)?;
         let metadata = &snapshot.metadata;
         self.log.save_snapshot(&SnapshotRecord {

@@ -50,9 +50,9 @@ pub enum Mismatch {
 
 /// How a database that is older than the newest snapshot relates to the WAL.
 #[derive(Debug)]
-pub(crate) enum Older {
+pub(crate) enum StaleDatabase {
     /// These entries lead from the database to the snapshot.
-    Continued(Vec<Entry>),
+    Replayable(Vec<Entry>),
     Foreign(Mismatch),
     /// The WAL lacks some of those entries.
     Gap,
@@ -92,62 +92,63 @@ impl Database {
         })
     }
 
-    /// Checks a database that has reached the last of `records`, which are the WAL's valid
+    /// Checks a database that has reached the last of `snapshot_records`, which are the WAL's valid
     /// snapshots. `replay` begins there.
     pub(crate) fn mismatch<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
-        records: &[SnapshotRecord],
+        snapshot_records: &[SnapshotRecord],
         replay: &Replay,
     ) -> Option<Mismatch> {
-        let snapshot = &records.last().cloned().unwrap_or_default();
+        let snapshot = &snapshot_records.last().cloned().unwrap_or_default();
         if self.has_other_members(snapshot, replay) {
             return Some(Mismatch::Members);
         }
-        let earlier = up_to(&replay.entries, self.applied.index);
-        let last = earlier.last().map_or(id_of(snapshot), Entry::id);
+        let applied_entries = entries_up_to(&replay.entries, self.applied.index);
+        let last = applied_entries.last().map_or(entry_id_of(snapshot), Entry::id);
         if last.index != self.applied.index {
             return None;
         }
         // A restore by etcdctl 3.4 leaves the term of the backup.
-        let is_just_restored = earlier.is_empty() && may_be_restore(snapshot);
+        let is_just_restored = applied_entries.is_empty() && may_be_restore(snapshot);
         if self.has_exact_term && last.term != self.applied.term && !is_just_restored {
             return Some(Mismatch::Term { applied: self.applied, logged: last.term });
         }
         // Startup does not need the entries before the snapshot, so it is not an error if they
         // cannot be read.
-        let read_after = |index| entries_after(disk, wal_dir, records, index).ok().flatten();
+        let read_after =
+            |index| entries_after(disk, wal_dir, snapshot_records, index).ok().flatten();
         if let Some(request) = self.last_request {
             let is_logged = if request.index > snapshot.index {
-                has_request(earlier, request)?
+                has_request(applied_entries, request)?
             } else {
                 has_request(&read_after(request.index.saturating_sub(1))?, request)?
             };
-            return (!is_logged).then_some(Mismatch::Request(request.index));
+            return if is_logged { None } else { Some(Mismatch::Request(request.index)) };
         }
-        if !starts_empty(records) || has_last_write(&self.reader, &replay.entries) {
+        if !starts_empty(snapshot_records) || has_last_write(&self.reader, &replay.entries) {
             return None;
         }
         let history = read_after(0)?;
         if has_last_write(&self.reader, &history) {
             return None;
         }
-        Overlap::count(&self.reader, &history)?
-            .is_foreign(self.members.len())
-            .then_some(Mismatch::Writes)
+        let overlap = Overlap::count(&self.reader, &history)?;
+        if overlap.is_foreign(self.members.len()) { Some(Mismatch::Writes) } else { None }
     }
 
     fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {
         let in_snapshot = members_of(snapshot);
-        let changed = changed_by(&replay.entries);
+        let changed_members = members_changed_by(&replay.entries);
         let has_all_additions = snapshot.index == 0 && !initial_members(&replay.entries).is_empty();
         // The records of etcd 3.4 list no members, and its restore keeps those of the backup.
         if self.known_ids.is_empty() || (in_snapshot.is_empty() && !has_all_additions) {
             return false;
         }
-        let logged = &in_snapshot | &changed;
-        if self.known_ids.is_disjoint(&logged) && !self.known_ids.contains(&replay.metadata.node_id)
+        let wal_members = &in_snapshot | &changed_members;
+        if self.known_ids.is_disjoint(&wal_members)
+            && !self.known_ids.contains(&replay.metadata.node_id)
         {
             return true;
         }
@@ -156,100 +157,113 @@ impl Database {
         }
         // Clusters with the same token share the IDs of initial members that have the same peer
         // URLs.
-        let earlier = up_to(&replay.entries, self.applied.index);
-        let required = if has_all_additions { initial_members(earlier) } else { in_snapshot };
-        if !required.is_subset(&self.known_ids) {
+        let applied_entries = entries_up_to(&replay.entries, self.applied.index);
+        let required_members =
+            if has_all_additions { initial_members(applied_entries) } else { in_snapshot };
+        if !required_members.is_subset(&self.known_ids) {
             return true;
         }
         // An old release may have left a stray member, but that enters the stored configuration
         // only with a later change.
         let is_change =
             |entry: &Entry| entry.entry_type != EntryType::Normal && entry.term > founding::TERM;
-        let is_within_log = snapshot.index + earlier.len() as u64 == self.applied.index;
-        if !is_within_log || earlier.iter().any(is_change) {
+        let is_within_log = snapshot.index + applied_entries.len() as u64 == self.applied.index;
+        if !is_within_log || applied_entries.iter().any(is_change) {
             return false;
         }
-        let stored = cluster::load_conf_state(&self.reader).ok().flatten().unwrap_or_default();
-        stored.voters.iter().any(|id| self.members.contains(id) && !logged.contains(id))
+        let stored_conf_state =
+            cluster::load_conf_state(&self.reader).ok().flatten().unwrap_or_default();
+        stored_conf_state
+            .voters
+            .iter()
+            .any(|id| self.members.contains(id) && !wal_members.contains(id))
     }
 
-    /// Checks a database that is older than the last of `records`, which are the WAL's valid
-    /// snapshots. `replay` begins there.
-    pub(crate) fn check_older<D: Disk>(
+    /// Checks a database that is older than the last of `snapshot_records`, which are the WAL's
+    /// valid snapshots. `replay` begins there.
+    pub(crate) fn check_stale<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
-        records: &[SnapshotRecord],
+        snapshot_records: &[SnapshotRecord],
         replay: &Replay,
-    ) -> Result<Older, wal::Error> {
-        let Some(newest) = records.last() else { return Ok(Older::Gap) };
+    ) -> Result<StaleDatabase, wal::Error> {
+        let Some(newest) = snapshot_records.last() else { return Ok(StaleDatabase::Gap) };
         // The proof comes first, because the missing entries may have replaced all members.
-        Ok(match self.prove(disk, wal_dir, records, newest)? {
-            Older::Gap | Older::Unproven if self.has_other_members(newest, replay) => {
-                Older::Foreign(Mismatch::Members)
+        Ok(match self.prove_continuity(disk, wal_dir, snapshot_records, newest)? {
+            StaleDatabase::Gap | StaleDatabase::Unproven
+                if self.has_other_members(newest, replay) =>
+            {
+                StaleDatabase::Foreign(Mismatch::Members)
             }
             result => result,
         })
     }
 
-    /// Whether the `later` entries can turn the members of the database into those of the snapshot.
-    fn members_lead_to(&self, snapshot: &SnapshotRecord, later: &[Entry]) -> bool {
-        (&self.members ^ &members_of(snapshot)).is_subset(&changed_by(later))
+    /// Whether the `later_entries` can turn the members of the database into those of the
+    /// snapshot.
+    fn members_lead_to(&self, snapshot: &SnapshotRecord, later_entries: &[Entry]) -> bool {
+        (&self.members ^ &members_of(snapshot)).is_subset(&members_changed_by(later_entries))
     }
 
-    fn prove<D: Disk>(
+    fn prove_continuity<D: Disk>(
         &self,
         disk: &D,
         wal_dir: &Path,
-        records: &[SnapshotRecord],
+        snapshot_records: &[SnapshotRecord],
         newest: &SnapshotRecord,
-    ) -> Result<Older, wal::Error> {
+    ) -> Result<StaleDatabase, wal::Error> {
         let index = self.applied.index;
         // An empty database shows nothing about the data with which the cluster began.
         if index == 0 {
-            return Ok(Older::Unproven);
+            return Ok(StaleDatabase::Unproven);
         }
-        let Some(mut earlier) = entries_around(disk, wal_dir, records, index)? else {
-            return Ok(Older::Gap);
+        let Some(mut applied_entries) = entries_around(disk, wal_dir, snapshot_records, index)?
+        else {
+            return Ok(StaleDatabase::Gap);
         };
-        let later = earlier.split_off(up_to(&earlier, index).len());
-        let Some(last) = earlier.last() else { return Ok(Older::Unproven) };
-        if !self.members_lead_to(newest, &later) {
+        let later_entries = applied_entries.split_off(entries_up_to(&applied_entries, index).len());
+        let Some(last) = applied_entries.last() else { return Ok(StaleDatabase::Unproven) };
+        if !self.members_lead_to(newest, &later_entries) {
             return Ok(if self.has_exact_members {
-                Older::Foreign(Mismatch::Members)
+                StaleDatabase::Foreign(Mismatch::Members)
             } else {
-                Older::Unproven
+                StaleDatabase::Unproven
             });
         }
         if last.term != self.applied.term {
             let mismatch = Mismatch::Term { applied: self.applied, logged: last.term };
             return Ok(if self.has_exact_term {
-                Older::Foreign(mismatch)
+                StaleDatabase::Foreign(mismatch)
             } else {
-                Older::Unproven
+                StaleDatabase::Unproven
             });
         }
         if let Some(request) = self.last_request
-            && let Some(is_logged) = has_request(&earlier, request)
+            && let Some(is_logged) = has_request(&applied_entries, request)
         {
             return Ok(if is_logged {
-                Older::Continued(later)
+                StaleDatabase::Replayable(later_entries)
             } else {
-                Older::Foreign(Mismatch::Request(request.index))
+                StaleDatabase::Foreign(Mismatch::Request(request.index))
             });
         }
-        let mut is_proven = has_last_write(&self.reader, &earlier);
-        if earlier.len() as u64 == index && starts_empty(records) {
-            let Some(overlap) = Overlap::count(&self.reader, &earlier) else {
-                return Ok(Older::Unproven);
+        let mut is_proven = has_last_write(&self.reader, &applied_entries);
+        if applied_entries.len() as u64 == index && starts_empty(snapshot_records) {
+            let Some(overlap) = Overlap::count(&self.reader, &applied_entries) else {
+                return Ok(StaleDatabase::Unproven);
             };
             if overlap.is_foreign(self.members.len()) {
-                return Ok(Older::Foreign(Mismatch::Writes));
+                return Ok(StaleDatabase::Foreign(Mismatch::Writes));
             }
             is_proven = (is_proven && overlap.is_complete())
-                || writes::have_no_puts(&self.reader, &earlier);
+                || writes::have_no_puts(&self.reader, &applied_entries);
         }
-        Ok(if is_proven { Older::Continued(later) } else { Older::Unproven })
+        Ok(if is_proven {
+            StaleDatabase::Replayable(later_entries)
+        } else {
+            StaleDatabase::Unproven
+        })
     }
 }
 
@@ -257,8 +271,9 @@ impl Database {
 /// guarantees it. `None` if the entry is missing or cannot be decoded.
 fn has_request(entries: &[Entry], request: LastRequest) -> Option<bool> {
     let LastRequest { index, term, id } = request;
-    let entry =
-        up_to(entries, index).last().filter(|entry| entry.id() == EntryId { term, index })?;
+    let entry = entries_up_to(entries, index)
+        .last()
+        .filter(|entry| entry.id() == EntryId { term, index })?;
     if entry.entry_type != EntryType::Normal || entry.data.is_empty() {
         return Some(false);
     }
@@ -266,21 +281,23 @@ fn has_request(entries: &[Entry], request: LastRequest) -> Option<bool> {
 }
 
 /// Reads committed entries without a gap, from as far before `index` as possible up to the last of
-/// `records`.
+/// `snapshot_records`.
 fn entries_around<D: Disk>(
     disk: &D,
     wal_dir: &Path,
-    records: &[SnapshotRecord],
+    snapshot_records: &[SnapshotRecord],
     index: u64,
 ) -> Result<Option<Vec<Entry>>, wal::Error> {
-    let Some(newest) = records.last() else { return Ok(None) };
-    let older =
-        records.iter().map(|record| record.index).filter(|record_index| *record_index < index);
+    let Some(newest) = snapshot_records.last() else { return Ok(None) };
+    let older = snapshot_records
+        .iter()
+        .map(|record| record.index)
+        .filter(|record_index| *record_index < index);
     let mut starts = BTreeSet::from([index.saturating_sub(SEARCHED_ENTRIES), index - 1]);
     starts.extend(older.clone().min());
     starts.extend(older.max());
     for after in starts {
-        if let Some(mut entries) = entries_after(disk, wal_dir, records, after)? {
+        if let Some(mut entries) = entries_after(disk, wal_dir, snapshot_records, after)? {
             entries.retain(|entry| entry.index <= newest.index);
             return Ok(Some(entries));
         }
@@ -293,7 +310,7 @@ fn entries_around<D: Disk>(
 fn entries_after<D: Disk>(
     disk: &D,
     wal_dir: &Path,
-    records: &[SnapshotRecord],
+    snapshot_records: &[SnapshotRecord],
     after: u64,
 ) -> Result<Option<Vec<Entry>>, wal::Error> {
     let entries = match wal::read_until_damage(disk, wal_dir, after) {
@@ -306,10 +323,10 @@ fn entries_after<D: Disk>(
     // A leader's snapshot can replace entries that were never committed, without leaving a gap in
     // the indexes.
     let is_reached = |record: &SnapshotRecord| {
-        up_to(&entries, record.index).last().map(Entry::id) == Some(id_of(record))
+        entries_up_to(&entries, record.index).last().map(Entry::id) == Some(entry_id_of(record))
     };
-    let reaches_all = records.iter().filter(|record| record.index > after).all(is_reached);
-    Ok(reaches_all.then_some(entries))
+    let reaches_all = snapshot_records.iter().filter(|record| record.index > after).all(is_reached);
+    Ok(if reaches_all { Some(entries) } else { None })
 }
 
 /// The voters and learners of a snapshot.
@@ -325,11 +342,11 @@ pub(crate) fn members_of(snapshot: &SnapshotRecord) -> BTreeSet<u64> {
 fn initial_members(entries: &[Entry]) -> BTreeSet<u64> {
     let is_bootstrap =
         |entry: &&Entry| entry.term == founding::TERM && entry.entry_type == EntryType::ConfChange;
-    changed_by(entries.iter().take_while(is_bootstrap))
+    members_changed_by(entries.iter().take_while(is_bootstrap))
 }
 
 /// The members that these entries add, update or remove, even if apply rejects the change.
-fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64> {
+fn members_changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64> {
     entries
         .into_iter()
         .filter(|entry| entry.entry_type == EntryType::ConfChange)
@@ -339,18 +356,19 @@ fn changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTreeSet<u64>
 }
 
 /// Whether the WAL still has its first segment, and its cluster began without data.
-fn starts_empty(records: &[SnapshotRecord]) -> bool {
-    records.first().is_some_and(|record| record.index == 0) && !records.iter().any(may_be_restore)
+fn starts_empty(snapshot_records: &[SnapshotRecord]) -> bool {
+    snapshot_records.first().is_some_and(|record| record.index == 0)
+        && !snapshot_records.iter().any(may_be_restore)
 }
 
 fn may_be_restore(snapshot: &SnapshotRecord) -> bool {
     snapshot.term == founding::TERM
 }
 
-fn id_of(snapshot: &SnapshotRecord) -> EntryId {
+fn entry_id_of(snapshot: &SnapshotRecord) -> EntryId {
     EntryId { term: snapshot.term, index: snapshot.index }
 }
 
-fn up_to(entries: &[Entry], index: u64) -> &[Entry] {
+fn entries_up_to(entries: &[Entry], index: u64) -> &[Entry] {
     &entries[..entries.partition_point(|entry| entry.index <= index)]
 }

@@ -16,7 +16,7 @@ const RETENTION_TIMEOUTS: u32 = 3;
 struct Read {
     id: u64,
     /// The tick in which it arrived.
-    since: u64,
+    arrived_tick: u64,
 }
 
 /// Reads in progress. One read index request serves all reads that have arrived since the previous
@@ -36,9 +36,9 @@ pub(crate) struct Reads {
     /// contexts unique in the cluster, so that a response for another member or for an earlier
     /// start never confirms a read here.
     member_id: u64,
-    first: u64,
+    context_seed: u64,
     /// The number of requests made.
-    count: u64,
+    issued_count: u64,
     /// Ticks without a response since the last request.
     ticks_since_request: u32,
     /// Ticks since the oldest request without a response.
@@ -52,16 +52,21 @@ pub(crate) struct Reads {
 impl Reads {
     /// `retry_ticks` is the number of ticks without a response after which the request to the
     /// leader is retried. `timeout_ticks` is the number of ticks after which clients give up. For
-    /// `first`, see [`crate::Options::seed`].
-    pub(crate) fn new(member_id: u64, first: u64, retry_ticks: u32, timeout_ticks: u32) -> Self {
+    /// `context_seed`, see [`crate::Options::seed`].
+    pub(crate) fn new(
+        member_id: u64,
+        context_seed: u64,
+        retry_ticks: u32,
+        timeout_ticks: u32,
+    ) -> Self {
         Self {
             queued: Vec::new(),
             issued: VecDeque::new(),
             confirmed: Vec::new(),
             ticks: 0,
             member_id,
-            first,
-            count: 0,
+            context_seed,
+            issued_count: 0,
             ticks_since_request: 0,
             ticks_without_response: 0,
             retry_ticks: retry_ticks.max(1),
@@ -76,7 +81,7 @@ impl Reads {
             self.ticks_since_request = 0;
             self.ticks_without_response = 0;
         }
-        self.queued.push(Read { id, since: self.ticks });
+        self.queued.push(Read { id, arrived_tick: self.ticks });
     }
 
     /// Retries the request if a response is late, because the request or the response may be lost.
@@ -101,7 +106,7 @@ impl Reads {
         }
         match self.ticks_without_response.cmp(&self.timeout_ticks) {
             Ordering::Less if is_due => {
-                Some(ReadDelay::Retried { request: self.count, ticks: self.retry_ticks })
+                Some(ReadDelay::Retried { request: self.issued_count, ticks: self.retry_ticks })
             }
             Ordering::Equal => Some(ReadDelay::TimedOut { ticks: self.timeout_ticks }),
             _ => None,
@@ -113,7 +118,7 @@ impl Reads {
     fn drop_expired(&mut self) {
         let retention_ticks = u64::from(self.timeout_ticks) * u64::from(RETENTION_TIMEOUTS);
         let oldest = self.ticks.saturating_sub(retention_ticks);
-        let is_live = |read: &Read| read.since >= oldest;
+        let is_live = |read: &Read| read.arrived_tick >= oldest;
         self.queued.retain(is_live);
         self.issued.iter_mut().for_each(|(_, reads)| reads.retain(is_live));
         while self.issued.front().is_some_and(|(_, reads)| reads.is_empty()) {
@@ -151,15 +156,15 @@ impl Reads {
             return None;
         }
         self.needs_retry = false;
-        self.count += 1;
-        self.issued.push_back((self.count, std::mem::take(&mut self.queued)));
-        Some(self.context(self.count))
+        self.issued_count += 1;
+        self.issued.push_back((self.issued_count, std::mem::take(&mut self.queued)));
+        Some(self.context(self.issued_count))
     }
 
     fn context(&self, number: u64) -> [u8; 16] {
         let mut context = [0; 16];
         context[..8].copy_from_slice(&self.member_id.to_be_bytes());
-        context[8..].copy_from_slice(&self.first.wrapping_add(number).to_be_bytes());
+        context[8..].copy_from_slice(&self.context_seed.wrapping_add(number).to_be_bytes());
         context
     }
 

@@ -33,7 +33,7 @@ const BATCHES_PER_DELAY: u32 = 32;
 const DELAY_PER_ATTEMPT: Duration = Duration::from_micros(50);
 /// How long the minimum latency sample stays valid if slower ones follow. Without further samples,
 /// it lasts twice as long.
-const SAMPLE_TIME: Duration = Duration::from_millis(500);
+const SAMPLE_TTL: Duration = Duration::from_millis(500);
 /// A leader starts no attempt while this many of its own requests of that kind are outstanding.
 /// Each uses several times the memory of a queued request. Only responses about missing leases need
 /// a round trip.
@@ -106,14 +106,14 @@ pub enum End {
 
 /// The request types. Each has its own queue and connections, to avoid head-of-line blocking.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum RequestKind {
     KeepAlive,
     /// A keep-alive that the leader has rejected, or has not responded to in time.
     RetriedKeepAlive,
     TimeToLive,
 }
 
-impl Kind {
+impl RequestKind {
     const ALL: [Self; 3] = [Self::KeepAlive, Self::RetriedKeepAlive, Self::TimeToLive];
 
     /// Its part of [`RESERVED_ATTEMPTS`].
@@ -143,7 +143,7 @@ struct Queue {
     /// No attempt begins before this time.
     resume_at: Duration,
     /// The batch whose first responses end the pause.
-    awaited: Option<u64>,
+    awaited_attempt: Option<u64>,
     /// The number of requests that ends the pause, if its only purpose is to fill a batch.
     fill_target: Option<usize>,
 }
@@ -175,8 +175,8 @@ impl Queue {
 
 /// The requests of an attempt.
 #[derive(Debug)]
-struct Sent {
-    kind: Kind,
+struct InFlightAttempt {
+    kind: RequestKind,
     url_index: usize,
     started_at: Duration,
     /// `None` for a request that has completed or timed out.
@@ -200,15 +200,15 @@ pub struct Relay {
     batch_max: usize,
     /// The ID of the member that gets the requests, or 0 while no leader is known.
     leader: u64,
-    /// Whether the leader has shown that it takes no batches, by [`Kind::endpoint`].
+    /// Whether the leader has shown that it takes no batches, by [`RequestKind::endpoint`].
     is_unbatched: [bool; 2],
     /// The fastest of the recent attempts.
-    fastest: Option<LatencySample>,
+    min_latency_sample: Option<LatencySample>,
     /// Counts the failures that have made the attempts change to the leader's next URL.
     url_index: usize,
     queues: [Queue; 3],
-    attempts: BTreeMap<u64, Sent>,
-    last_attempt: u64,
+    attempts: BTreeMap<u64, InFlightAttempt>,
+    last_attempt_id: u64,
     check_at: Duration,
     /// No open request has an earlier deadline.
     first_deadline: Duration,
@@ -234,14 +234,14 @@ impl Relay {
     pub fn next_due(&self, now: Duration) -> Option<Duration> {
         let waiting = self.queues.iter().filter(|queue| !queue.waiting.is_empty());
         let resume_times = waiting.map(|queue| queue.resume_at);
-        let check = (!self.is_empty()).then_some(self.check_at);
+        let check = if self.is_empty() { None } else { Some(self.check_at) };
         resume_times.filter(|time| *time > now).chain(check).min()
     }
 
     /// Takes a client's request.
     pub fn add(&mut self, request: Question) {
         let is_keep_alive = matches!(request.request, Request::Renew(_));
-        let kind = if is_keep_alive { Kind::KeepAlive } else { Kind::TimeToLive };
+        let kind = if is_keep_alive { RequestKind::KeepAlive } else { RequestKind::TimeToLive };
         self.first_deadline = self.first_deadline.min(request.deadline);
         self.queues[kind as usize].add(request);
     }
@@ -253,7 +253,7 @@ impl Relay {
             return false;
         }
         let fresh = Self::new(self.local_id, self.batch_max);
-        let fresh = Self { leader, last_attempt: self.last_attempt, ..fresh };
+        let fresh = Self { leader, last_attempt_id: self.last_attempt_id, ..fresh };
         let old = std::mem::replace(self, fresh);
         let sent = old.attempts.into_values().flat_map(|attempt| attempt.requests).flatten();
         let waiting = old.queues.into_iter().flat_map(|queue| queue.waiting.into_values());
@@ -264,8 +264,8 @@ impl Relay {
     /// The leader's response latency. Without a recent sample, it is at least the age of the oldest
     /// attempt.
     fn delay(&self, now: Duration) -> Duration {
-        match (self.fastest, self.attempts.first_key_value()) {
-            (Some(sample), _) if now < sample.ended_at + 2 * SAMPLE_TIME => sample.latency,
+        match (self.min_latency_sample, self.attempts.first_key_value()) {
+            (Some(sample), _) if now < sample.ended_at + 2 * SAMPLE_TTL => sample.latency,
             (_, Some((_, oldest))) => now.saturating_sub(oldest.started_at),
             (_, None) => Duration::ZERO,
         }
@@ -273,12 +273,12 @@ impl Relay {
 
     /// The attempts of a kind that are in flight beyond its reserved ones; `None` if it has one of
     /// those left.
-    fn extra_attempts(&self, kind: Kind) -> Option<usize> {
+    fn extra_attempts(&self, kind: RequestKind) -> Option<usize> {
         self.queues[kind as usize].attempts.checked_sub(kind.reserved_attempts())
     }
 
     /// The requests of a kind that are in flight without a response.
-    fn outstanding(&self, kind: Kind) -> usize {
+    fn outstanding(&self, kind: RequestKind) -> usize {
         self.attempts
             .values()
             .filter(|attempt| attempt.kind == kind)
@@ -286,29 +286,29 @@ impl Relay {
             .sum()
     }
 
-    fn has_capacity(&self, kind: Kind, extra_max: usize, now: Duration) -> bool {
+    fn has_capacity(&self, kind: RequestKind, extra_attempts_max: usize, now: Duration) -> bool {
         if self.leader == self.local_id && self.outstanding(kind) >= LOCAL_OUTSTANDING_MAX {
             return false;
         }
-        let Some(extra) = self.extra_attempts(kind) else { return true };
+        let Some(extra_attempts) = self.extra_attempts(kind) else { return true };
         if known_bug!("requests-to-etcd-capped") && self.is_unbatched[kind.endpoint()] {
             return false;
         }
-        let total_extra: usize =
-            Kind::ALL.into_iter().filter_map(|other| self.extra_attempts(other)).sum();
-        let useful = self.delay(now).as_micros() / DELAY_PER_ATTEMPT.as_micros();
-        total_extra < extra_max && (extra as u128) < useful
+        let total_extra_attempts: usize =
+            RequestKind::ALL.into_iter().filter_map(|other| self.extra_attempts(other)).sum();
+        let useful_attempts_max = self.delay(now).as_micros() / DELAY_PER_ATTEMPT.as_micros();
+        total_extra_attempts < extra_attempts_max && (extra_attempts as u128) < useful_attempts_max
     }
 
-    /// Begins the next attempt that is due. The member has descriptors for `extra_max` attempts
-    /// beyond [`RESERVED_ATTEMPTS`].
-    pub fn begin(&mut self, extra_max: usize, now: Duration) -> Option<Attempt> {
-        let kind = Kind::ALL.into_iter().find(|&kind| {
+    /// Begins the next attempt that is due. The member has descriptors for `extra_attempts_max`
+    /// attempts beyond [`RESERVED_ATTEMPTS`].
+    pub fn begin(&mut self, extra_attempts_max: usize, now: Duration) -> Option<Attempt> {
+        let kind = RequestKind::ALL.into_iter().find(|&kind| {
             let is_due = self.queues[kind as usize].is_due(now);
-            self.leader != raft::NONE && is_due && self.has_capacity(kind, extra_max, now)
+            self.leader != raft::NONE && is_due && self.has_capacity(kind, extra_attempts_max, now)
         })?;
-        self.last_attempt += 1;
-        let id = self.last_attempt;
+        self.last_attempt_id += 1;
+        let id = self.last_attempt_id;
         let linger = LINGER_TIME.max(self.delay(now) / BATCHES_PER_DELAY);
         let queue = &mut self.queues[kind as usize];
         queue.attempts += 1;
@@ -316,14 +316,20 @@ impl Relay {
         if !self.is_unbatched[kind.endpoint()] {
             count = queue.waiting.len().min(self.batch_max);
             queue.pause_until(now + if count == self.batch_max { LINGER_TIME } else { linger });
-            queue.awaited = Some(id);
+            queue.awaited_attempt = Some(id);
         }
         let batch: Vec<_> = (0..count).map(|_| queue.take()).collect();
         let requests = batch.iter().flatten().map(|request| request.request).collect();
         let url_index = self.url_index;
         self.attempts.insert(
             id,
-            Sent { kind, url_index, started_at: now, requests: batch, outstanding: count },
+            InFlightAttempt {
+                kind,
+                url_index,
+                started_at: now,
+                requests: batch,
+                outstanding: count,
+            },
         );
         Some(Attempt { id, leader: self.leader, url_index, requests })
     }
@@ -333,13 +339,13 @@ impl Relay {
     pub fn on_answer(&mut self, id: u64, position: usize) -> Option<u64> {
         let attempt = self.attempts.get_mut(&id)?;
         let queue = &mut self.queues[attempt.kind as usize];
-        if queue.awaited.take_if(|awaited| *awaited == id).is_some() {
+        if queue.awaited_attempt.take_if(|awaited_attempt| *awaited_attempt == id).is_some() {
             queue.pause_until(attempt.started_at);
             // The leader's own batches need no request, so they are not worth waiting for.
-            if attempt.kind != Kind::RetriedKeepAlive && self.leader != self.local_id {
+            if attempt.kind != RequestKind::RetriedKeepAlive && self.leader != self.local_id {
                 queue.resume_at += LINGER_TIME;
-                let open = attempt.requests.len() + queue.waiting.len();
-                queue.fill_target = Some(open.min(self.batch_max));
+                let pending_count = attempt.requests.len() + queue.waiting.len();
+                queue.fill_target = Some(pending_count.min(self.batch_max));
             }
         }
         attempt.outstanding = attempt.outstanding.saturating_sub(1);
@@ -348,7 +354,7 @@ impl Relay {
 
     /// Ends an attempt. Its pending requests are retried.
     pub fn on_end(&mut self, id: u64, end: End, now: Duration) {
-        let Some(Sent { kind, url_index, started_at, requests: batch, .. }) =
+        let Some(InFlightAttempt { kind, url_index, started_at, requests: batch, .. }) =
             self.attempts.remove(&id)
         else {
             return;
@@ -359,17 +365,17 @@ impl Relay {
             self.is_unbatched[kind.endpoint()] = end == End::Single;
             let latency = now.saturating_sub(started_at);
             if self
-                .fastest
-                .is_none_or(|best| latency <= best.latency || best.ended_at + SAMPLE_TIME <= now)
+                .min_latency_sample
+                .is_none_or(|best| latency <= best.latency || best.ended_at + SAMPLE_TTL <= now)
             {
-                self.fastest = Some(LatencySample { ended_at: now, latency });
+                self.min_latency_sample = Some(LatencySample { ended_at: now, latency });
             }
         }
         let queue = &mut self.queues[kind as usize];
         queue.attempts -= 1;
-        let open = batch.iter().flatten().copied();
+        let pending_requests = batch.iter().flatten().copied();
         if end == End::Single {
-            open.for_each(|request| queue.add(request));
+            pending_requests.for_each(|request| queue.add(request));
             return;
         }
         if batch.iter().all(Option::is_none) {
@@ -378,12 +384,13 @@ impl Relay {
         // The backoff counts from the start of the attempt, so that many slow failures do not add
         // up to a long one.
         queue.pause_until(queue.resume_at.max(started_at + RETRY_INTERVAL));
-        let next_kind = if kind == Kind::KeepAlive { Kind::RetriedKeepAlive } else { kind };
+        let next_kind =
+            if kind == RequestKind::KeepAlive { RequestKind::RetriedKeepAlive } else { kind };
         let next = &mut self.queues[next_kind as usize];
         if next.waiting.is_empty() {
             next.pause_until(now + RETRY_INTERVAL);
         }
-        open.for_each(|request| next.add(request));
+        pending_requests.for_each(|request| next.add(request));
     }
 
     /// Removes the requests whose deadline has passed, and returns their tokens.

@@ -18,16 +18,16 @@ use raft::{
     Storage,
 };
 
-use crate::applying::Applying;
+use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::leases::Leases;
 use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
-use crate::writes::Writes;
+use crate::wal_writes::PendingWalWrites;
 
-use back_pressure::FORWARDED;
+use back_pressure::FORWARDED_PROPOSAL_ID;
 use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
@@ -51,9 +51,9 @@ pub struct Replica {
     pending_proposals: VecDeque<Proposal>,
     /// Membership changes that Raft has not accepted yet, with the number of ticks that they may
     /// still wait.
-    pending_changes: VecDeque<(u32, raft::ConfChange)>,
+    pending_conf_changes: VecDeque<(u32, raft::ConfChange)>,
     /// A follower's membership change that this leader is too new to accept.
-    early_change: Option<Box<Message>>,
+    deferred_conf_change: Option<Box<Message>>,
     /// The ticks for which membership changes may still wait until the new leader's first entry is
     /// applied.
     first_apply_ticks: u32,
@@ -61,12 +61,12 @@ pub struct Replica {
     reads: Reads,
     /// Set while this member leads.
     leases: Option<Box<Leases>>,
-    writes: Writes,
+    wal_writes: PendingWalWrites,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
-    applying: Applying,
+    apply_progress: ApplyProgress,
     /// The disk's last acknowledgement.
-    acknowledged: AppendAck,
+    last_append_ack: AppendAck,
     /// The last acknowledgement of entries for a leader.
     leader_ack: LeaderAck,
     applied: u64,
@@ -74,7 +74,7 @@ pub struct Replica {
     /// applied, Raft rejects an election and logs a warning.
     last_conf_change_index: u64,
     /// Index of the last snapshot that apply was asked to install.
-    installed: u64,
+    installed_snapshot_index: u64,
     /// The number of snapshots being sent to other members. The log is not compacted meanwhile, so
     /// that the receivers find the entries that follow their snapshot.
     snapshots_in_flight: usize,
@@ -89,7 +89,7 @@ pub struct Replica {
     placement: Placement,
     committed: u64,
     /// The members that have exited since a leader was last heard from.
-    exited: BTreeSet<u64>,
+    exited_peers: BTreeSet<u64>,
     candidacy: Option<Candidacy>,
     /// The ticks for which the leader that is gone may still acknowledge lease keep-alives.
     former_leader_ticks: u32,
@@ -131,8 +131,8 @@ impl Replica {
             || self.leases.as_ref().is_some_and(|leases| leases.awaits_applied())
             || self.last_submitted_index() < self.committed
             || !self.pending_proposals.is_empty()
-            || !self.pending_changes.is_empty()
-            || self.early_change.is_some()
+            || !self.pending_conf_changes.is_empty()
+            || self.deferred_conf_change.is_some()
             || self.leadership.leader.is_none()
             || self.is_stopping
     }
@@ -148,14 +148,14 @@ impl Replica {
             || self.applied < self.node.storage().last_index()
             || self.awaits_applied()
             || self.reads.are_waiting()
-            || !self.writes.is_idle()
+            || !self.wal_writes.is_idle()
             || self.former_leader_ticks > 0
             || self.leases.as_ref().is_some_and(|leases| leases.needs_ticks())
     }
 
     /// The last index that apply has been given as an entry, or has reported.
     fn last_submitted_index(&self) -> u64 {
-        self.applying.last_index().unwrap_or(self.applied)
+        self.apply_progress.last_index().unwrap_or(self.applied)
     }
 
     /// The IDs of voters and learners in Raft's current configuration, each in ascending order.
@@ -223,10 +223,10 @@ impl Replica {
                 self.handle_log_read(follower, index, *excerpt);
             }
             Event::Peer(mut message) => {
-                if !self.exited.is_empty()
+                if !self.exited_peers.is_empty()
                     && matches!(message.msg_type, MessageType::App | MessageType::Heartbeat)
                 {
-                    self.exited.clear();
+                    self.exited_peers.clear();
                 }
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
@@ -239,8 +239,9 @@ impl Replica {
                     self.placement
                         .record_message(&message, self.node.basic_status().hard_state.term);
                 }
-                if message.msg_type == MessageType::Prop && self.is_early_change(&message) {
-                    self.early_change = Some(Box::new(message));
+                if message.msg_type == MessageType::Prop && self.should_defer_conf_change(&message)
+                {
+                    self.deferred_conf_change = Some(Box::new(message));
                     return;
                 }
                 // Raft rejects other invalid messages, without any effect.
@@ -269,8 +270,8 @@ impl Replica {
     fn handle_tick(&mut self, out: &mut Vec<Effect>) {
         self.former_leader_ticks = self.former_leader_ticks.saturating_sub(1);
         self.first_apply_ticks = self.first_apply_ticks.saturating_sub(1);
-        self.writes.tick();
-        self.applying.tick();
+        self.wal_writes.tick();
+        self.apply_progress.tick();
         self.forwarded.tick();
         if let Some(leases) = &mut self.leases {
             leases.tick();
@@ -278,12 +279,12 @@ impl Replica {
         if let Some(backlog) = &mut self.backlog {
             backlog.tick();
         }
-        self.pending_changes.retain_mut(|(ticks, _)| {
+        self.pending_conf_changes.retain_mut(|(ticks, _)| {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
         let status = self.node.basic_status();
-        if !self.is_stalled() {
+        if !self.is_disk_stalled() {
             self.node.tick();
         } else if status.soft_state.lead == status.id {
             self.node.tick();
@@ -303,7 +304,7 @@ impl Replica {
             Some(backlog) if self.pending_proposals.is_empty() => backlog.end_iteration(),
             Some(_) => self.propose_within_backlog(out),
         }
-        self.propose_pending_changes();
+        self.propose_pending_conf_changes();
         self.issue_reads(out);
         while self.node.has_ready() {
             let ready = self.node.ready();
@@ -377,7 +378,7 @@ impl Replica {
             LOCAL_APPEND_THREAD => self.persist(message, out),
             LOCAL_APPLY_THREAD => {
                 let last = message.entries.last().expect("an apply message has entries").index;
-                self.applying.submit(last, message.responses);
+                self.apply_progress.submit(last, message.responses);
                 if !self.forwarded.is_empty() {
                     let lost = self.forwarded.handle_committed(&message.entries);
                     if !lost.is_empty() {
@@ -416,7 +417,7 @@ impl Replica {
         out: &mut Vec<Effect>,
     ) {
         for (change_index, change) in conf_changes {
-            if *change_index <= self.installed {
+            if *change_index <= self.installed_snapshot_index {
                 // The configuration of the installed snapshot already includes this change.
                 continue;
             }
@@ -426,7 +427,7 @@ impl Replica {
             }
         }
         self.applied = index;
-        while let Some(response) = self.applying.finish(index) {
+        while let Some(response) = self.apply_progress.finish(index) {
             let _ = self.node.step_local(response);
         }
         self.node.storage_mut().evict(index);
@@ -442,8 +443,8 @@ impl Replica {
             .pending_proposals
             .drain(..)
             .map(|proposal| proposal.id)
-            .filter(|id| *id != FORWARDED);
-        let changes = self.pending_changes.drain(..).map(|(_, change)| change.id);
+            .filter(|id| *id != FORWARDED_PROPOSAL_ID);
+        let changes = self.pending_conf_changes.drain(..).map(|(_, change)| change.id);
         reject(pending.chain(changes).collect(), api::Error::Stopped, out);
         self.transfer_leadership();
     }

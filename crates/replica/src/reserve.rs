@@ -25,14 +25,14 @@ const BALLAST_FILE: &str = "reserve.tmp";
 /// limit meanwhile.
 const RELEASE_TIME: Duration = Duration::from_secs(1);
 /// The delay between a failed allocation and the next attempt.
-const RETRY_TIME: Duration = Duration::from_secs(5);
+const ALLOC_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 /// A hidden limit is probed in steps of the segment size divided by this.
-const STEPS: u64 = 8;
+const PROBE_STEPS: u64 = 8;
 /// A write that has waited for this long counts as blocked. A defragmentation that has filled the
 /// disk gives up sooner.
-const WAIT_TIME: Duration = Duration::from_millis(250);
+const BLOCKED_AFTER: Duration = Duration::from_millis(250);
 /// How long the disk counts as blocked after such a write has failed.
-const BLOCKED_TIME: Duration = Duration::from_secs(1);
+const BLOCKED_FOR: Duration = Duration::from_secs(1);
 
 /// How to handle a file operation that failed because the disk is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +59,7 @@ pub struct Reserve<D> {
     request_timeout: Duration,
     is_dispensable: bool,
     /// When a write has last waited while the cluster needed this member.
-    needed_at: Option<Duration>,
+    last_needed_for_quorum_at: Option<Duration>,
     is_stopping: bool,
 }
 
@@ -74,7 +74,7 @@ impl<D: Disk> Reserve<D> {
             blocked_until: Duration::ZERO,
             request_timeout,
             is_dispensable: false,
-            needed_at: None,
+            last_needed_for_quorum_at: None,
             is_stopping: false,
         };
         reserve.release();
@@ -104,13 +104,13 @@ impl<D: Disk> Reserve<D> {
                 .into_iter()
                 .chain([BALLAST_FILE])
                 .any(|name| self.has_file(name))
-            && self.is_last_failure_older(now, RETRY_TIME)
+            && self.is_last_failure_older(now, ALLOC_RETRY_INTERVAL)
             && self.reported_free(&self.files.wal_dir) >= target_free
         {
             self.allocate_ballast(now, space.log_free);
             space = self.disk_space();
         }
-        while space.log_free < target_free && self.purge(snapshot_index) {
+        while space.log_free < target_free && self.purge_oldest_segment(snapshot_index) {
             space = self.disk_space();
         }
         if space.log_free < wanted_bytes + self.segment_bytes && self.release() {
@@ -128,12 +128,12 @@ impl<D: Disk> Reserve<D> {
         waited: Duration,
         snapshot_index: u64,
     ) -> Recourse {
-        let mut is_hidden =
+        let mut has_hidden_limit =
             self.reported_free(path.parent().unwrap_or(path)) >= 2 * self.segment_bytes;
         if known_bug!("volume-limit-unnoticed") {
-            is_hidden = false;
+            has_hidden_limit = false;
         }
-        if is_hidden && self.is_last_failure_older(now, RELEASE_TIME) {
+        if has_hidden_limit && self.is_last_failure_older(now, RELEASE_TIME) {
             self.alloc_failed_at = Some(now);
             self.hidden_limit = Some(self.used_bytes());
         }
@@ -144,26 +144,26 @@ impl<D: Disk> Reserve<D> {
         }
         // A new segment would take the whole ballast file, and the WAL can do without
         // preallocation.
-        let is_reservation = matches!(call, Call::Preallocate(_));
-        let mut has_freed = !is_reservation && self.release();
-        while self.purge(snapshot_index) {
+        let is_preallocation = matches!(call, Call::Preallocate(_));
+        let mut has_freed = !is_preallocation && self.release();
+        while self.purge_oldest_segment(snapshot_index) {
             has_freed = true;
         }
         if has_freed {
             return Recourse::Repeat;
         }
         if !self.is_dispensable {
-            self.needed_at = Some(now);
+            self.last_needed_for_quorum_at = Some(now);
         }
         // When all disks were full, space does not return to all at the same instant. The last one
         // gets the whole timeout, too.
         let is_timed_out = waited >= self.request_timeout
-            && self.needed_at.is_none_or(|at| now >= at + self.request_timeout);
-        if self.is_stopping || is_timed_out || is_reservation {
+            && self.last_needed_for_quorum_at.is_none_or(|at| now >= at + self.request_timeout);
+        if self.is_stopping || is_timed_out || is_preallocation {
             return Recourse::Fail;
         }
-        if waited >= WAIT_TIME {
-            self.blocked_until = now + BLOCKED_TIME;
+        if waited >= BLOCKED_AFTER {
+            self.blocked_until = now + BLOCKED_FOR;
         }
         Recourse::Wait
     }
@@ -177,7 +177,7 @@ impl<D: Disk> Reserve<D> {
 
     /// Removes the ballast file. Returns whether there was one.
     pub fn release(&self) -> bool {
-        self.files.disk.remove(&self.path()).is_ok()
+        self.files.disk.remove(&self.ballast_path()).is_ok()
     }
 
     /// Allocates the ballast file. Under a hidden limit, twice its size must be free; that also
@@ -185,7 +185,7 @@ impl<D: Disk> Reserve<D> {
     fn allocate_ballast(&mut self, now: Duration, free: u64) {
         let segment = self.segment_bytes;
         let alloc_bytes = if self.hidden_limit.is_some() { 2 * segment } else { segment };
-        let allocated = self.create().and_then(|file| {
+        let allocated = self.create_ballast().and_then(|file| {
             file.preallocate(alloc_bytes)?;
             file.set_len(segment)
         });
@@ -198,8 +198,8 @@ impl<D: Disk> Reserve<D> {
         // The search fills the volume for a moment, so it waits until the estimate would stop
         // writes.
         if platform::is_disk_full(&error) && (self.hidden_limit.is_none() || free < segment) {
-            if let Ok(file) = self.create() {
-                let sizes = (1..2 * STEPS).map(|step| step * segment / STEPS);
+            if let Ok(file) = self.create_ballast() {
+                let sizes = (1..2 * PROBE_STEPS).map(|step| step * segment / PROBE_STEPS);
                 let max_size = sizes.take_while(|size| file.preallocate(*size).is_ok()).last();
                 // A failed preallocation may keep some of the space.
                 let _ = file.set_len(max_size.unwrap_or(0));
@@ -234,7 +234,7 @@ impl<D: Disk> Reserve<D> {
     }
 
     /// Removes the oldest segment if it is not needed, whatever `--max-wals` says.
-    fn purge(&self, snapshot_index: u64) -> bool {
+    fn purge_oldest_segment(&self, snapshot_index: u64) -> bool {
         if known_bug!("released-wal-not-purged") {
             return false;
         }
@@ -270,11 +270,11 @@ impl<D: Disk> Reserve<D> {
         names.iter().filter(is_member_file).filter_map(len).sum()
     }
 
-    fn create(&self) -> io::Result<D::File> {
-        self.files.disk.open(&self.path(), Open::Truncate(FILE_MODE))
+    fn create_ballast(&self) -> io::Result<D::File> {
+        self.files.disk.open(&self.ballast_path(), Open::Truncate(FILE_MODE))
     }
 
-    fn path(&self) -> PathBuf {
+    fn ballast_path(&self) -> PathBuf {
         self.files.wal_dir.join(BALLAST_FILE)
     }
 }

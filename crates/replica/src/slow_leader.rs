@@ -15,9 +15,9 @@ const CHECKS_PER_TICK: u32 = 4;
 const MIN_DELAY_DIVISOR: u32 = 5;
 /// A slow leader delays a write at least this many times as long as a follower takes to store it.
 const SLOWNESS_FACTOR: u32 = 4;
-/// A round with fewer probes proves nothing.
+/// A window with fewer probes proves nothing.
 const PROBES_MIN: usize = 3;
-/// The number of election timeouts for which a leader must be slow in every round.
+/// The number of election timeouts for which a leader must be slow in every window.
 const SLOW_TIMEOUTS_MIN: u32 = 5;
 
 /// The measurements of one leader in one term.
@@ -27,8 +27,8 @@ pub(crate) struct SlowLeaderDetector {
     tick: Duration,
     election_timeout: Duration,
     last_check: Option<LastCheck>,
-    round: Option<Round>,
-    /// How long the leader has been slow in consecutive rounds.
+    window: Option<MeasurementWindow>,
+    /// How long the leader has been slow in consecutive windows.
     slow_for: Duration,
 }
 
@@ -50,10 +50,10 @@ pub(crate) struct Slowness {
     pub(crate) follower_delay: Duration,
 }
 
-/// The measurements of about one election timeout. A round begins with a write, so an idle leader
+/// The measurements of about one election timeout. A window begins with a write, so an idle leader
 /// needs no checks.
 #[derive(Debug)]
-struct Round {
+struct MeasurementWindow {
     started_at: Duration,
     /// When the next check is due.
     due: Duration,
@@ -71,18 +71,25 @@ struct Round {
 struct Probe {
     index: u64,
     /// The voters that have stored it.
-    stored: Vec<u64>,
+    acked_by: Vec<u64>,
 }
 
 impl SlowLeaderDetector {
     pub(crate) fn new(id: u64, tick: Duration, election_ticks: u32) -> Self {
         let election_timeout = tick * election_ticks;
-        Self { id, tick, election_timeout, last_check: None, round: None, slow_for: Duration::ZERO }
+        Self {
+            id,
+            tick,
+            election_timeout,
+            last_check: None,
+            window: None,
+            slow_for: Duration::ZERO,
+        }
     }
 
     /// When [`SlowLeaderDetector::check`] must be called at the latest.
     pub(crate) fn due(&self) -> Option<Duration> {
-        self.round.as_ref().map(|round| round.due)
+        self.window.as_ref().map(|round| round.due)
     }
 
     /// Samples the state before a flush. `last_index` is the end of the Raft log.
@@ -98,31 +105,36 @@ impl SlowLeaderDetector {
         let previous = previous?;
         if last_index > previous.last_index {
             // New entries were sent off by the flush that followed the last check.
-            let sent = previous.at;
-            let round = self.round.get_or_insert_with(|| Round::new(sent, sent + interval));
-            let is_probe_due = round.delays.is_empty() || sent >= round.probe_started_at + interval;
-            if round.probe.is_none() && is_probe_due {
-                round.probe = Some(Probe { index: last_index, stored: Vec::new() });
-                round.probe_started_at = sent;
+            let sent_at = previous.at;
+            let window = self
+                .window
+                .get_or_insert_with(|| MeasurementWindow::new(sent_at, sent_at + interval));
+            let is_probe_due =
+                window.delays.is_empty() || sent_at >= window.probe_started_at + interval;
+            if window.probe.is_none() && is_probe_due {
+                window.probe = Some(Probe { index: last_index, acked_by: Vec::new() });
+                window.probe_started_at = sent_at;
             }
         }
-        let round = self.round.as_mut()?;
-        if let Some(late) = now.checked_sub(round.due) {
-            round.squared_lateness += late.as_micros().pow(2);
-            round.due = now + interval;
+        let window = self.window.as_mut()?;
+        if let Some(lateness) = now.checked_sub(window.due) {
+            window.squared_lateness += lateness.as_micros().pow(2);
+            window.due = now + interval;
         }
-        if round.probe.is_some() {
-            round.update_probe(now, &voters(), self.id, self.tick);
+        if window.probe.is_some() {
+            window.update_probe(now, &voters(), self.id, self.tick);
         }
-        if round.probe.is_some() || now < round.started_at + self.election_timeout {
+        if window.probe.is_some() || now < window.started_at + self.election_timeout {
             return None;
         }
-        if round.probes() < PROBES_MIN && now < round.probe_started_at + self.election_timeout {
+        if window.probe_count() < PROBES_MIN
+            && now < window.probe_started_at + self.election_timeout
+        {
             return None;
         }
-        let round = self.round.take()?;
-        let span = now - round.started_at;
-        let slowness = round
+        let window = self.window.take()?;
+        let span = now - window.started_at;
+        let slowness = window
             .slowness(self.id, span)
             .filter(|slowness| slowness.leader_delay >= self.tick / MIN_DELAY_DIVISOR);
         self.slow_for = match slowness {
@@ -141,7 +153,7 @@ pub(crate) struct Voter {
     pub(crate) match_index: u64,
 }
 
-impl Round {
+impl MeasurementWindow {
     fn new(started_at: Duration, due: Duration) -> Self {
         Self {
             started_at,
@@ -153,7 +165,7 @@ impl Round {
         }
     }
 
-    fn probes(&self) -> usize {
+    fn probe_count(&self) -> usize {
         self.delays.values().map(Vec::len).max().unwrap_or(0)
     }
 
@@ -162,16 +174,16 @@ impl Round {
     fn update_probe(&mut self, now: Duration, voters: &[Voter], leader: u64, limit: Duration) {
         let Some(probe) = &mut self.probe else { return };
         let delay = now - self.probe_started_at;
-        let is_timed_out = delay >= limit && probe.stored.contains(&leader);
+        let is_timed_out = delay >= limit && probe.acked_by.contains(&leader);
         for &Voter { id, match_index } in voters {
-            if (match_index >= probe.index || is_timed_out) && !probe.stored.contains(&id) {
-                probe.stored.push(id);
+            if (match_index >= probe.index || is_timed_out) && !probe.acked_by.contains(&id) {
+                probe.acked_by.push(id);
                 // A follower that has not responded must never look faster than the leader.
                 let delay = if match_index >= probe.index { delay } else { Duration::MAX };
                 self.delays.entry(id).or_default().push(delay);
             }
         }
-        if voters.iter().all(|voter| probe.stored.contains(&voter.id)) {
+        if voters.iter().all(|voter| probe.acked_by.contains(&voter.id)) {
             self.probe = None;
         }
     }
@@ -186,11 +198,8 @@ impl Round {
         let leader_delay =
             medians.remove(&leader)?.saturating_add(Duration::from_micros(scheduling_delay as u64));
         let (follower, follower_delay) = medians.into_iter().min_by_key(|(_, delay)| *delay)?;
-        (leader_delay / SLOWNESS_FACTOR >= follower_delay).then_some(Slowness {
-            leader_delay,
-            follower,
-            follower_delay,
-        })
+        let is_slow = leader_delay / SLOWNESS_FACTOR >= follower_delay;
+        if is_slow { Some(Slowness { leader_delay, follower, follower_delay }) } else { None }
     }
 }
 

@@ -22,7 +22,7 @@ use crate::boot::Files;
 
 /// The file with the last time at which the member was known to be current, in seconds since the
 /// Unix epoch.
-const CURRENT_AT: &str = "standby-current-at";
+const CURRENT_AT_FILE: &str = "standby-current-at";
 
 /// Why a failover cannot be recorded or carried out.
 #[derive(Debug, thiserror::Error)]
@@ -75,7 +75,8 @@ enum Stage {
     /// The files that are in place belong to the old cluster.
     Accepted,
     /// The old files are quarantined, and those in place are incomplete.
-    SetAside,
+    #[serde(rename = "set_aside")]
+    Quarantined,
     /// The member may run in the new cluster.
     Complete,
 }
@@ -116,23 +117,23 @@ impl<D: Disk> StandbyFiles<D> {
             return Ok(Some(record.plan));
         }
         let quarantine = quarantine_name(&record.plan);
-        let old = self.lock_old_database(&quarantine)?;
+        let old_database = self.lock_old_database(&quarantine)?;
         // Another process may have advanced the failover before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
         if known_bug!("failover-overwrites-old-files") && record.stage == Stage::Accepted {
             // The new stage is not persisted.
             self.0.quarantine_all(&quarantine)?;
-            record.stage = Stage::SetAside;
+            record.stage = Stage::Quarantined;
         }
         if record.stage == Stage::Accepted {
             self.0.quarantine_all(&quarantine)?;
-            record.stage = Stage::SetAside;
+            record.stage = Stage::Quarantined;
             self.save(&record)?;
         }
-        if record.stage == Stage::SetAside {
+        if record.stage == Stage::Quarantined {
             self.0.discard_data()?;
             match record.member_id == record.plan.source {
-                true => rebuild::source(&self.0, &old, &record.plan, options, progress)?,
+                true => rebuild::source(&self.0, &old_database, &record.plan, options, progress)?,
                 false => rebuild::follower(&self.0, record.member_id, &record.plan, options)?,
             }
             record.stage = Stage::Complete;
@@ -151,12 +152,15 @@ impl<D: Disk> StandbyFiles<D> {
     /// # Errors
     /// If the disk fails.
     pub fn note_current(&self, time: Duration) -> io::Result<()> {
-        self.0.replace(&self.0.member_dir.join(CURRENT_AT), time.as_secs().to_string().as_bytes())
+        self.0.replace(
+            &self.0.member_dir.join(CURRENT_AT_FILE),
+            time.as_secs().to_string().as_bytes(),
+        )
     }
 
     /// The last time that was [recorded](Self::note_current), if it can be read.
     pub fn current_at(&self) -> Option<Duration> {
-        let bytes = self.0.read(&self.0.member_dir.join(CURRENT_AT)).ok()??;
+        let bytes = self.0.read(&self.0.member_dir.join(CURRENT_AT_FILE)).ok()??;
         str::from_utf8(&bytes).ok()?.parse().ok().map(Duration::from_secs)
     }
 
@@ -168,18 +172,20 @@ impl<D: Disk> StandbyFiles<D> {
     }
 
     fn load(&self) -> Result<Option<Record>, Error> {
-        if !self.0.has_takeover() {
+        if !self.0.has_failover_record() {
             return Ok(None);
         }
-        let path = self.0.takeover_path();
+        let path = self.0.failover_record_path();
         let bytes = self.0.read(&path)?.unwrap_or_default();
-        let record = serde_json::from_slice::<Record>(&bytes).ok();
-        record.filter(|record| record.plan.is_valid()).map(Some).ok_or(Error::Record(path))
+        match serde_json::from_slice::<Record>(&bytes) {
+            Ok(record) if record.plan.is_valid() => Ok(Some(record)),
+            _ => Err(Error::Record(path)),
+        }
     }
 
     fn save(&self, record: &Record) -> Result<(), Error> {
         let json = serde_json::to_vec(record).expect("numbers and text can be written");
-        Ok(self.0.replace(&self.0.takeover_path(), &json)?)
+        Ok(self.0.replace(&self.0.failover_record_path(), &json)?)
     }
 }
 

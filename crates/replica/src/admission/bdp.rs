@@ -18,7 +18,7 @@ use super::{Member, Time};
 
 /// The minimum filter spans at least this period, so that a short stall does not raise the
 /// estimate.
-const PERIOD: Duration = Duration::from_secs(1);
+const FILTER_PERIOD: Duration = Duration::from_secs(1);
 /// The cap on the window, in multiples of delivery rate times delay. Even without queueing a write
 /// often takes two delays, because it waits for the fsync in progress.
 const WINDOW_GAIN: u32 = 4;
@@ -46,7 +46,7 @@ pub(super) struct WindowScaler<T> {
 #[derive(Debug)]
 struct Probe<T> {
     id: u64,
-    sent: T,
+    sent_at: T,
     /// [`Member::apply_time`] at that time.
     apply_time: Duration,
     /// The cost in flight when it was sent, including its own.
@@ -86,8 +86,8 @@ impl<T: Time> WindowScaler<T> {
         });
         // At startup or after an idle period, the wait for the first result is a lower bound on the
         // delay.
-        let is_startup =
-            self.last_result_at.is_none_or(|at| now >= at + PERIOD) && member.unapplied() == 0;
+        let is_startup = self.last_result_at.is_none_or(|at| now >= at + FILTER_PERIOD)
+            && member.unapplied() == 0;
         let startup_window = if is_startup { bandwidth_delay_product(waited, member) } else { 0 };
         startup_window.max(fresh.map_or(0, |estimate| estimate.size)).max(member.window())
     }
@@ -101,7 +101,7 @@ impl<T: Time> WindowScaler<T> {
     /// Starts timing a write. `in_flight` includes its cost.
     #[inline]
     pub(super) fn start_probe(&mut self, id: u64, in_flight: u64, member: &impl Member, now: T) {
-        self.probe = Some(Probe { id, sent: now, apply_time: member.apply_time(), in_flight });
+        self.probe = Some(Probe { id, sent_at: now, apply_time: member.apply_time(), in_flight });
     }
 
     /// Records that writes were proposed.
@@ -122,19 +122,24 @@ impl<T: Time> WindowScaler<T> {
         self.last_result_at = Some(now);
         self.waiting_since = None;
         if let Some(probe) = self.probe.take_if(|probe| probe.id == id) {
-            let applying = member.apply_time().saturating_sub(probe.apply_time);
-            self.measure((now - probe.sent).saturating_sub(applying), probe.in_flight, member, now);
+            let time_in_apply = member.apply_time().saturating_sub(probe.apply_time);
+            self.measure(
+                (now - probe.sent_at).saturating_sub(time_in_apply),
+                probe.in_flight,
+                member,
+                now,
+            );
         }
     }
 
     /// Updates the estimate with a probe's delay sample.
-    fn measure(&mut self, waited: Duration, in_flight: u64, member: &impl Member, now: T) {
+    fn measure(&mut self, delay_sample: Duration, in_flight: u64, member: &impl Member, now: T) {
         let min_window = member.window();
         if in_flight <= min_window {
-            self.measure_delay(waited, in_flight > min_window / 2, now);
+            self.measure_delay(delay_sample, in_flight > min_window / 2, now);
         }
         let Some(estimate) = &mut self.estimate else { return };
-        estimate.delay = estimate.delay.min(waited);
+        estimate.delay = estimate.delay.min(delay_sample);
         let size = if estimate.delay <= WINDOW_TIME {
             min_window
         } else {
@@ -145,7 +150,7 @@ impl<T: Time> WindowScaler<T> {
             estimate.size = size;
             return;
         }
-        let delivery_limit = scale(in_flight, estimate.delay * WINDOW_GAIN, waited);
+        let delivery_limit = scale_by_ratio(in_flight, estimate.delay * WINDOW_GAIN, delay_sample);
         estimate.size = size.min(if in_flight <= min_window {
             delivery_limit.max(estimate.size)
         } else {
@@ -153,11 +158,11 @@ impl<T: Time> WindowScaler<T> {
         });
     }
 
-    fn measure_delay(&mut self, waited: Duration, is_loaded: bool, now: T) {
-        let period_end = now + PERIOD;
+    fn measure_delay(&mut self, delay_sample: Duration, is_loaded: bool, now: T) {
+        let period_end = now + FILTER_PERIOD;
         let estimate = self.estimate.get_or_insert(Estimate {
-            delay: waited,
-            period_min: waited,
+            delay: delay_sample,
+            period_min: delay_sample,
             period_end,
             measured_at: now,
             size: 0,
@@ -166,15 +171,15 @@ impl<T: Time> WindowScaler<T> {
         let end = estimate.period_end;
         estimate.measured_at = now;
         if now < end {
-            estimate.period_min = period_min.min(waited);
+            estimate.period_min = period_min.min(delay_sample);
         } else {
-            let sample = if now < end + PERIOD { period_min } else { waited };
+            let sample = if now < end + FILTER_PERIOD { period_min } else { delay_sample };
             // A sample this short may be queueing delay, caused by this window and those of other
             // threads and members.
             let is_queueing_delay =
                 is_loaded && sample <= estimate.delay.max(WINDOW_TIME) * (WINDOW_GAIN + 1);
             estimate.delay = if is_queueing_delay { estimate.delay.min(sample) } else { sample };
-            estimate.period_min = waited;
+            estimate.period_min = delay_sample;
             estimate.period_end = period_end;
         }
     }
@@ -183,10 +188,10 @@ impl<T: Time> WindowScaler<T> {
 /// The member's nominal bandwidth times `delay`, capped by its memory limit and by [`WINDOWS_MAX`].
 fn bandwidth_delay_product(delay: Duration, member: &impl Member) -> u64 {
     let max = (member.memory_max() as u64 / MEMORY_DIVISOR).min(member.window() * WINDOWS_MAX);
-    scale(member.window(), delay, WINDOW_TIME).min(max)
+    scale_by_ratio(member.window(), delay, WINDOW_TIME).min(max)
 }
 
 /// Returns `size` times `time` divided by `unit`, which is a microsecond or more.
-fn scale(size: u64, time: Duration, unit: Duration) -> u64 {
+fn scale_by_ratio(size: u64, time: Duration, unit: Duration) -> u64 {
     size.saturating_mul(time.as_micros() as u64) / unit.as_micros() as u64
 }

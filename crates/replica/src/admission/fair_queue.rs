@@ -14,7 +14,7 @@ use super::Flow;
 
 /// A queued proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Queued {
+pub(super) struct QueuedWrite {
     /// The ID of the proposal.
     pub(super) id: u64,
     /// How much of its flow's share it uses.
@@ -38,7 +38,7 @@ pub(super) struct FairQueue {
     clients: FxHashMap<u32, Client>,
     last_sequence: u64,
     /// The flows that have been paused.
-    paused: Vec<Flow>,
+    paused_flows: Vec<Flow>,
 }
 
 #[derive(Debug, Default)]
@@ -51,7 +51,7 @@ struct Client {
 #[derive(Debug, Default)]
 struct Connection {
     /// By sequence number.
-    items: BTreeMap<u64, Queued>,
+    items: BTreeMap<u64, QueuedWrite>,
     bytes: usize,
     /// Whether the scheduler skips it.
     is_paused: bool,
@@ -61,11 +61,11 @@ struct Connection {
 #[derive(Debug, Default)]
 struct Schedule {
     /// The virtual time: the finish tag of the last quantum served.
-    now: u64,
+    virtual_time: u64,
     /// The tags of each class's next quantum.
     tags_by_class: FxHashMap<u32, Tags>,
     /// The classes, ordered by finish tag.
-    order: BTreeSet<(u64, u32)>,
+    by_finish_tag: BTreeSet<(u64, u32)>,
 }
 
 /// The virtual start and finish times of a quantum.
@@ -81,7 +81,7 @@ impl FairQueue {
         self.clients.is_empty()
     }
 
-    pub(super) fn push(&mut self, flow: Flow, item: Queued) -> QueueHandle {
+    pub(super) fn push(&mut self, flow: Flow, item: QueuedWrite) -> QueueHandle {
         self.last_sequence += 1;
         let client = self.clients.entry(flow.client).or_default();
         let connection = client.connections.entry(flow.connection).or_default();
@@ -93,7 +93,7 @@ impl FairQueue {
     }
 
     /// The item that is served next.
-    pub(super) fn first(&self) -> Option<Queued> {
+    pub(super) fn first(&self) -> Option<QueuedWrite> {
         Some(self.clients.get(&self.schedule.first()?)?.first()?.item)
     }
 
@@ -102,11 +102,11 @@ impl FairQueue {
         let Some(client) = self.schedule.first() else { return };
         let Some(connection) = self.clients[&client].schedule.first() else { return };
         self.set_paused(Flow { client, connection }, true);
-        self.paused.push(Flow { client, connection });
+        self.paused_flows.push(Flow { client, connection });
     }
 
     pub(super) fn resume_all(&mut self) {
-        for flow in std::mem::take(&mut self.paused) {
+        for flow in std::mem::take(&mut self.paused_flows) {
             self.set_paused(flow, false);
         }
     }
@@ -122,7 +122,7 @@ impl FairQueue {
     }
 
     /// Removes the item that is next.
-    pub(super) fn pop(&mut self) -> Option<Queued> {
+    pub(super) fn pop(&mut self) -> Option<QueuedWrite> {
         let id = self.schedule.first()?;
         let client = self.clients.get_mut(&id)?;
         let Head { connection, sequence, .. } = client.first()?;
@@ -132,7 +132,10 @@ impl FairQueue {
     }
 
     /// Removes an item, without a charge to its flow.
-    pub(super) fn remove(&mut self, QueueHandle { flow, sequence }: QueueHandle) -> Option<Queued> {
+    pub(super) fn remove(
+        &mut self,
+        QueueHandle { flow, sequence }: QueueHandle,
+    ) -> Option<QueuedWrite> {
         let client = self.clients.get_mut(&flow.client)?;
         let connection = client.connections.get_mut(&flow.connection)?;
         let item = connection.items.remove(&sequence)?;
@@ -170,7 +173,7 @@ impl FairQueue {
 struct Head {
     connection: u32,
     sequence: u64,
-    item: Queued,
+    item: QueuedWrite,
 }
 
 impl Client {
@@ -183,25 +186,28 @@ impl Client {
 
 impl Schedule {
     fn first(&self) -> Option<u32> {
-        self.order.first().map(|(_, class)| *class)
+        self.by_finish_tag.first().map(|(_, class)| *class)
     }
 
     /// Sets the cost of a class's next quantum; `None` if it needs no more.
     fn set_cost(&mut self, class: u32, cost: Option<u64>) {
-        let start = self.tags_by_class.remove(&class).map_or(self.now, |tags| {
-            self.order.remove(&(tags.finish, class));
-            tags.start
-        });
+        let start = match self.tags_by_class.remove(&class) {
+            Some(tags) => {
+                self.by_finish_tag.remove(&(tags.finish, class));
+                tags.start
+            }
+            None => self.virtual_time,
+        };
         if let Some(finish) = cost.map(|cost| start.saturating_add(cost)) {
             self.tags_by_class.insert(class, Tags { start, finish });
-            self.order.insert((finish, class));
+            self.by_finish_tag.insert((finish, class));
         }
     }
 
     /// Charges the first class for its quantum. [`Schedule::set_cost`] must follow.
     fn serve_first(&mut self) {
-        if let Some(&(finish, class)) = self.order.first() {
-            self.now = self.now.max(finish);
+        if let Some(&(finish, class)) = self.by_finish_tag.first() {
+            self.virtual_time = self.virtual_time.max(finish);
             self.tags_by_class.insert(class, Tags { start: finish, finish });
         }
     }

@@ -51,25 +51,33 @@ pub(super) enum Grant {
 pub(super) struct Window<T> {
     /// The part of the window that is in use, and the share of it held by long ranges.
     in_flight: u64,
-    long_ranges: u64,
-    urgent: usize,
+    long_range_weight: u64,
+    urgent_writes: usize,
     pub(super) queue: FairQueue,
     /// The weight of each connection's writes in doubt. They may be waiting in an overloaded
     /// leader, so a connection with more than a whole window of them gets no further quantum. One
     /// broken connection to the leader loses at most that much.
-    in_doubt: FxHashMap<Flow, u64>,
+    in_doubt_weights: FxHashMap<Flow, u64>,
     /// How long the ranges of each connection take to apply, and when one was last applied.
-    apply_times: FxHashMap<Flow, (Duration, T)>,
+    apply_times: FxHashMap<Flow, ApplyTime<T>>,
+}
+
+/// The time that the ranges of one connection take to apply.
+#[derive(Debug)]
+struct ApplyTime<T> {
+    /// An exponentially weighted moving average.
+    average: Duration,
+    updated_at: T,
 }
 
 impl<T> Default for Window<T> {
     fn default() -> Self {
         Self {
             in_flight: 0,
-            long_ranges: 0,
-            urgent: 0,
+            long_range_weight: 0,
+            urgent_writes: 0,
             queue: FairQueue::default(),
-            in_doubt: FxHashMap::default(),
+            in_doubt_weights: FxHashMap::default(),
             apply_times: FxHashMap::default(),
         }
     }
@@ -85,12 +93,12 @@ impl<T: Time> Window<T> {
     /// The current cost estimate for a write.
     #[inline]
     pub(super) fn cost(&self, call: &impl Call) -> u64 {
-        let measured = || self.apply_times.get(&call.flow()).map(|(time, _)| *time);
-        let mut reach = call.reach();
-        if known_bug!("window-ignores-latency") && reach == Reach::ShortRange {
-            reach = Reach::LongRange;
+        let measured = || self.apply_times.get(&call.flow()).map(|time| time.average);
+        let mut key_scope = call.reach();
+        if known_bug!("window-ignores-latency") && key_scope == Reach::ShortRange {
+            key_scope = Reach::LongRange;
         }
-        let time = match reach {
+        let time = match key_scope {
             Reach::Keys => Duration::ZERO,
             Reach::ShortRange => measured().unwrap_or_default(),
             Reach::LongRange => measured().unwrap_or(LONG_RANGE_TIME),
@@ -111,31 +119,32 @@ impl<T: Time> Window<T> {
         if !member.has_leader() {
             return Grant::None;
         }
-        if is_urgent && self.urgent < URGENT_MAX {
-            self.urgent += 1;
+        if is_urgent && self.urgent_writes < URGENT_MAX {
+            self.urgent_writes += 1;
             return Grant::Urgent;
         }
         let window_size = member.window();
         let weight = weight(cost, window_size);
         let fits = self.queue.is_empty()
-            && self.used_for(call.reach(), window_size) + weight
+            && self.effective_in_flight(call.reach(), window_size) + weight
                 <= usable_size(window_size, member)
-            && (self.in_doubt.is_empty() || !self.has_too_much_in_doubt(call.flow(), window_size));
+            && (self.in_doubt_weights.is_empty()
+                || !self.has_too_much_in_doubt(call.flow(), window_size));
         if fits { self.occupy(weight, call.reach()) } else { Grant::None }
     }
 
     #[cold]
     fn has_too_much_in_doubt(&self, connection: Flow, window_size: u64) -> bool {
-        self.in_doubt.get(&connection).is_some_and(|weight| *weight > window_size)
+        self.in_doubt_weights.get(&connection).is_some_and(|weight| *weight > window_size)
     }
 
     #[inline]
-    fn occupy(&mut self, weight: u64, reach: Reach) -> Grant {
+    fn occupy(&mut self, weight: u64, key_scope: Reach) -> Grant {
         self.in_flight += weight;
-        if reach != Reach::LongRange {
+        if key_scope != Reach::LongRange {
             return Grant::Window(weight as u32);
         }
-        self.long_ranges += weight;
+        self.long_range_weight += weight;
         Grant::LongRange(weight as u32)
     }
 
@@ -143,11 +152,11 @@ impl<T: Time> Window<T> {
     /// reach. Long ranges may run for seconds, and the window may have shrunk meanwhile. So for
     /// other writes, their total is capped at twice the maximum weight.
     #[inline]
-    fn used_for(&self, reach: Reach, window_size: u64) -> u64 {
-        if self.long_ranges == 0 || reach == Reach::LongRange {
+    fn effective_in_flight(&self, key_scope: Reach, window_size: u64) -> u64 {
+        if self.long_range_weight == 0 || key_scope == Reach::LongRange {
             return self.in_flight;
         }
-        self.in_flight - self.long_ranges.saturating_sub(2 * weight(window_size, window_size))
+        self.in_flight - self.long_range_weight.saturating_sub(2 * weight(window_size, window_size))
     }
 
     /// The ID of the next queued write that fits a window of size `window_size`. `call_of` looks up
@@ -160,14 +169,18 @@ impl<T: Time> Window<T> {
     ) -> Option<(u64, Grant)> {
         let call = loop {
             let call = call_of(self.queue.first()?.id);
-            if self.in_doubt.is_empty() || !self.has_too_much_in_doubt(call.flow(), window_size) {
+            if self.in_doubt_weights.is_empty()
+                || !self.has_too_much_in_doubt(call.flow(), window_size)
+            {
                 break call;
             }
             self.queue.pause_first();
         };
         // The connection's apply time may have been measured while this write was queued.
         let weight = weight(self.cost(call), window_size);
-        if self.used_for(call.reach(), window_size) + weight > usable_size(window_size, member) {
+        if self.effective_in_flight(call.reach(), window_size) + weight
+            > usable_size(window_size, member)
+        {
             return None;
         }
         Some((self.queue.pop()?.id, self.occupy(weight, call.reach())))
@@ -181,9 +194,9 @@ impl<T: Time> Window<T> {
             Grant::Window(weight) => self.in_flight -= u64::from(weight),
             Grant::LongRange(weight) => {
                 self.in_flight -= u64::from(weight);
-                self.long_ranges -= u64::from(weight);
+                self.long_range_weight -= u64::from(weight);
             }
-            Grant::Urgent => self.urgent -= 1,
+            Grant::Urgent => self.urgent_writes -= 1,
             Grant::InDoubt(weight) => self.release_in_doubt(weight, connection),
         }
     }
@@ -195,13 +208,13 @@ impl<T: Time> Window<T> {
             Grant::Window(weight) | Grant::LongRange(weight) => weight,
             _ => BASE_COST as u32,
         };
-        *self.in_doubt.entry(connection).or_default() += u64::from(weight);
+        *self.in_doubt_weights.entry(connection).or_default() += u64::from(weight);
         Grant::InDoubt(weight)
     }
 
     #[cold]
     fn release_in_doubt(&mut self, weight: u32, connection: Flow) {
-        if let Entry::Occupied(mut in_doubt) = self.in_doubt.entry(connection) {
+        if let Entry::Occupied(mut in_doubt) = self.in_doubt_weights.entry(connection) {
             *in_doubt.get_mut() -= u64::from(weight);
             if *in_doubt.get() == 0 {
                 in_doubt.remove();
@@ -212,24 +225,28 @@ impl<T: Time> Window<T> {
 
     /// Whether the ranges of a connection have taken as long as is assumed for a long one.
     pub(super) fn has_shown_long_ranges(&self, connection: Flow) -> bool {
-        self.apply_times.get(&connection).is_some_and(|(time, _)| *time >= LONG_RANGE_TIME)
+        self.apply_times.get(&connection).is_some_and(|time| time.average >= LONG_RANGE_TIME)
     }
 
     /// Records how long a write with a range took to apply. One quick write does not make up for
     /// slow ones.
     pub(super) fn on_range_applied(&mut self, connection: Flow, apply_time: Duration, now: T) {
-        let (time, at) = self.apply_times.entry(connection).or_insert((apply_time, now));
-        *time = (*time * 3 + apply_time) / 4;
-        *at = now;
+        let first_sample = ApplyTime { average: apply_time, updated_at: now };
+        let time = self.apply_times.entry(connection).or_insert(first_sample);
+        time.average = (time.average * 3 + apply_time) / 4;
+        time.updated_at = now;
     }
 
     /// Forgets the connections that have sent no range for a while.
     pub(super) fn evict_expired(&mut self, now: T) {
-        self.apply_times.retain(|_, (_, at)| now < *at + APPLY_TIME_TTL);
+        self.apply_times.retain(|_, time| now < time.updated_at + APPLY_TIME_TTL);
     }
 
     pub(super) fn is_unused(&self) -> bool {
-        self.in_flight == 0 && self.urgent == 0 && self.queue.is_empty() && self.in_doubt.is_empty()
+        self.in_flight == 0
+            && self.urgent_writes == 0
+            && self.queue.is_empty()
+            && self.in_doubt_weights.is_empty()
     }
 }
 
@@ -248,6 +265,6 @@ fn usable_size(window_size: u64, member: &impl Member) -> u64 {
         return 0;
     }
     let min_window = member.window();
-    let open = min_window.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO);
-    open.max(min_window / SHRINK_RATIO) * window_size / min_window
+    let usable_min_window = min_window.saturating_sub(member.unwritten_bytes() / SHRINK_RATIO);
+    usable_min_window.max(min_window / SHRINK_RATIO) * window_size / min_window
 }

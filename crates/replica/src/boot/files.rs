@@ -39,14 +39,14 @@ impl<D: Disk> Files<D> {
         self.member_dir.join(JOURNAL)
     }
 
-    pub(crate) fn takeover_path(&self) -> PathBuf {
+    pub(crate) fn failover_record_path(&self) -> PathBuf {
         self.member_dir.join("takeover")
     }
 
     /// Whether the member has ever accepted a failover. A data directory that cannot be examined
     /// fails later during startup, with etcd's error.
-    pub(crate) fn has_takeover(&self) -> bool {
-        self.disk.exists(&self.takeover_path()).unwrap_or(false)
+    pub(crate) fn has_failover_record(&self) -> bool {
+        self.disk.exists(&self.failover_record_path()).unwrap_or(false)
     }
 
     pub(crate) fn has_wal(&self) -> io::Result<bool> {

@@ -21,17 +21,17 @@ pub struct Beginning {
 }
 
 impl Beginning {
-    /// The member `local` bootstraps this cluster.
-    pub fn found(cluster: &Cluster, local: u64) -> Self {
+    /// The member `local_id` bootstraps this cluster.
+    pub fn found(cluster: &Cluster, local_id: u64) -> Self {
         let to_peer = |member: &Member| Peer { id: member.id, context: member.to_json().into() };
         let boot = Boot::New(cluster.members().map(to_peer).collect());
-        Self { boot, ..Self::join(cluster, local) }
+        Self { boot, ..Self::join(cluster, local_id) }
     }
 
-    /// The member `local` joins this cluster.
-    pub fn join(cluster: &Cluster, local: u64) -> Self {
-        let ids = Metadata { node_id: local, cluster_id: cluster.id() };
-        Self { ids, boot: Boot::Join, peers: other_peers(cluster, local) }
+    /// The member `local_id` joins this cluster.
+    pub fn join(cluster: &Cluster, local_id: u64) -> Self {
+        let ids = Metadata { node_id: local_id, cluster_id: cluster.id() };
+        Self { ids, boot: Boot::Join, peers: other_peers(cluster, local_id) }
     }
 
     /// How self-healing has decided to start the member. `None` if the flags decide.

@@ -113,7 +113,7 @@ pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
     let Some(mut state) = read_state(files) else { return Ok(()) };
     // A standby that follows a failover begins without data, and would serve an empty cluster under
     // the new ID.
-    if force_new_cluster(&mut state)?.adds_member && files.has_takeover() {
+    if force_new_cluster(&mut state)?.adds_member && files.has_failover_record() {
         return Err(ForceError::NoData);
     }
     Ok(())
@@ -121,7 +121,7 @@ pub fn check_force<D: Disk>(files: &Files<D>) -> Result<(), ForceError> {
 
 fn read_state<D: Disk>(files: &Files<D>) -> Option<State> {
     let Files { disk, wal_dir, .. } = files;
-    let record = wal::valid_snapshots(disk, wal_dir).ok()?.pop().unwrap_or_default();
+    let snapshot_record = wal::valid_snapshots(disk, wal_dir).ok()?.pop().unwrap_or_default();
     let snapshotter = Snapshotter::new(disk.clone(), &files.snap_dir());
     let db = files.database_path();
     // Opening would create a database that is missing.
@@ -130,11 +130,11 @@ fn read_state<D: Disk>(files: &Files<D>) -> Option<State> {
     }
     let (mut backend, _lock) =
         Backend::open(disk.clone(), &db, backend::Options::default()).ok()?;
-    if let Some(path) = newer_database(&backend, &snapshotter, &record).ok()? {
+    if let Some(path) = newer_database(&backend, &snapshotter, &snapshot_record).ok()? {
         backend = Backend::open(disk.clone(), &path, backend::Options::default()).ok()?.0;
     }
-    let replay = wal::open_for_read(disk, wal_dir, &record).ok()?;
-    State::restore(&mut backend, &snapshotter, &record, replay).ok()?
+    let replay = wal::open_for_read(disk, wal_dir, &snapshot_record).ok()?;
+    State::restore(&mut backend, &snapshotter, &snapshot_record, replay).ok()?
 }
 
 /// Commits all entries, and further ones that remove the other members. Only `state` changes here,
@@ -164,9 +164,9 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
         entry_type: EntryType::ConfChange,
         data: change.encode_to_vec().into(),
     };
-    let changes = removals(&members, cluster.local_id())?;
-    let new_commit = last.index + changes.len() as u64;
-    entries.extend(changes.into_iter().zip(last.index + 1..).map(as_entry));
+    let conf_changes = single_member_changes(&members, cluster.local_id())?;
+    let new_commit = last.index + conf_changes.len() as u64;
+    entries.extend(conf_changes.into_iter().zip(last.index + 1..).map(as_entry));
     hard_state.commit = new_commit;
     Ok(Forced {
         hard_state: *hard_state,
@@ -179,20 +179,20 @@ pub(super) fn force_new_cluster(state: &mut State) -> Result<Forced, ForceError>
 
 /// Empties the entries after `commit` that would remove the member which is to survive. Returns
 /// how many entries at the beginning are unchanged.
-fn cancel_removal(local: u64, entries: &mut [Entry], commit: u64) -> usize {
-    let mut unchanged = entries.len();
+fn cancel_removal(local_id: u64, entries: &mut [Entry], commit: u64) -> usize {
+    let mut unchanged_count = entries.len();
     for (position, entry) in entries.iter_mut().enumerate() {
         if entry.index > commit
             && entry.entry_type == EntryType::ConfChange
             && let Ok(change) = ConfChange::decode(entry.data.clone())
             && change.change_type == RemoveNode
-            && change.node_id == local
+            && change.node_id == local_id
         {
             *entry = Entry { term: entry.term, index: entry.index, ..Entry::default() };
-            unchanged = unchanged.min(position);
+            unchanged_count = unchanged_count.min(position);
         }
     }
-    unchanged
+    unchanged_count
 }
 
 /// The members once these entries are applied. An addition that apply will reject counts, too,
@@ -228,14 +228,17 @@ fn members_after<'a>(
     if is_removed { Err(ForceError::Removed) } else { Ok(members) }
 }
 
-/// The configuration changes after which `local` is the only member, and a voter.
-fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChange>, ForceError> {
+/// The configuration changes after which `local_id` is the only member, and a voter.
+fn single_member_changes(
+    members: &BTreeMap<u64, Member>,
+    local_id: u64,
+) -> Result<Vec<ConfChange>, ForceError> {
     let change =
         |change_type, node_id, context| ConfChange { change_type, node_id, context, id: 0 };
     let has_default_url =
         |member: &Member| member.peer_urls.iter().any(|url| url == DEFAULT_PEER_URL);
-    let mut changes = Vec::new();
-    match members.get(&local) {
+    let mut conf_changes = Vec::new();
+    match members.get(&local_id) {
         Some(member) if member.is_learner => return Err(ForceError::Learner),
         Some(_) => {}
         // Apply would reject the addition.
@@ -243,11 +246,11 @@ fn removals(members: &BTreeMap<u64, Member>, local: u64) -> Result<Vec<ConfChang
         None => {
             // This comes first, because a configuration is never empty.
             let peer_urls = vec![DEFAULT_PEER_URL.to_owned()];
-            let member = Member { id: local, peer_urls, ..Member::default() };
-            changes.push(change(AddNode, local, Bytes::from(member.to_json())));
+            let member = Member { id: local_id, peer_urls, ..Member::default() };
+            conf_changes.push(change(AddNode, local_id, Bytes::from(member.to_json())));
         }
     }
-    let other_peers = members.keys().filter(|id| **id != local);
-    changes.extend(other_peers.map(|id| change(RemoveNode, *id, Bytes::new())));
-    Ok(changes)
+    let other_peers = members.keys().filter(|id| **id != local_id);
+    conf_changes.extend(other_peers.map(|id| change(RemoveNode, *id, Bytes::new())));
+    Ok(conf_changes)
 }

@@ -11,13 +11,13 @@ use wal::SnapshotRecord;
 
 use super::restart::newer_database;
 use super::{Error, Files, Opened, Options};
-use crate::pairing::{Database, Older};
+use crate::pairing::{Database, StaleDatabase};
 
 /// A WAL that matches the database; the argument of [`Opened::open_log`].
 #[derive(Debug)]
 pub struct Inspection {
     /// The newest snapshot.
-    pub(super) record: SnapshotRecord,
+    pub(super) snapshot_record: SnapshotRecord,
     pub(super) catch_up: CatchUp,
 }
 
@@ -57,36 +57,39 @@ impl<D: Disk> Opened<D> {
             let db = self.files.database_path();
             return Err(Error::LostLog { wal_dir: wal_dir.clone(), db, applied });
         }
-        let records = wal::valid_snapshots(disk, wal_dir)?;
-        let record = records.last().cloned().unwrap_or_default();
-        let is_older = match newer_database(&self.backend, &self.snapshotter, &record) {
+        let snapshot_records = wal::valid_snapshots(disk, wal_dir)?;
+        let snapshot_record = snapshot_records.last().cloned().unwrap_or_default();
+        let is_older = match newer_database(&self.backend, &self.snapshotter, &snapshot_record) {
             Ok(Some(path)) => {
-                return Ok(Some(Inspection { record, catch_up: CatchUp::Install(path) }));
+                return Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::Install(path) }));
             }
             Ok(None) => false,
             Err(wal::Error::NoDbSnapshot) => true,
             Err(error) => return Err(error.into()),
         };
-        let database = describe(&self.backend)?;
-        let replay = wal::open_for_read(disk, wal_dir, &record)?;
+        let database = describe_database(&self.backend)?;
+        let replay = wal::open_for_read(disk, wal_dir, &snapshot_record)?;
         if !is_older {
-            if let Some(mismatch) = database.mismatch(disk, wal_dir, &records, &replay) {
+            if let Some(mismatch) = database.mismatch(disk, wal_dir, &snapshot_records, &replay) {
                 return Err(Error::Foreign(mismatch));
             }
-            let last = replay.entries.last().map_or(record.index, |entry| entry.index);
+            let last = replay.entries.last().map_or(snapshot_record.index, |entry| entry.index);
             if applied > last {
                 return Err(Error::DatabaseAhead { wal_dir: wal_dir.clone(), applied, last });
             }
-            return Ok(Some(Inspection { record, catch_up: CatchUp::NotNeeded }));
+            return Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::NotNeeded }));
         }
-        let behind = |reason| Error::DatabaseBehind { applied, snapshot: record.index, reason };
-        match database.check_older(disk, wal_dir, &records, &replay)? {
-            Older::Continued(entries) => {
-                Ok(Some(Inspection { record, catch_up: CatchUp::Replay(entries) }))
+        let behind_error =
+            |reason| Error::DatabaseBehind { applied, snapshot: snapshot_record.index, reason };
+        match database.check_stale(disk, wal_dir, &snapshot_records, &replay)? {
+            StaleDatabase::Replayable(entries) => {
+                Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::Replay(entries) }))
             }
-            Older::Foreign(mismatch) => Err(Error::Foreign(mismatch)),
-            Older::Gap => Err(behind("the WAL lacks entries in between")),
-            Older::Unproven => Err(behind("nothing proves that the WAL continues this database")),
+            StaleDatabase::Foreign(mismatch) => Err(Error::Foreign(mismatch)),
+            StaleDatabase::Gap => Err(behind_error("the WAL lacks entries in between")),
+            StaleDatabase::Unproven => {
+                Err(behind_error("nothing proves that the WAL continues this database"))
+            }
         }
     }
 }
@@ -107,7 +110,7 @@ pub(crate) fn has_foreign_database<D: Disk>(files: &Files<D>) -> bool {
     matches!(inspected, Err(Error::Foreign(_)))
 }
 
-fn describe(backend: &Backend) -> Result<Database, cluster::RestoreError> {
+fn describe_database(backend: &Backend) -> Result<Database, cluster::RestoreError> {
     let applied = backend.consistent_index();
     Database::read(backend.reader(), EntryId { term: applied.term, index: applied.index })
 }

@@ -54,22 +54,23 @@ impl<D: Disk> Opened<D> {
         inspection: Inspection,
         options: apply::Options,
     ) -> Result<Option<State>, Error> {
-        let Inspection { record, catch_up } = inspection;
+        let Inspection { snapshot_record, catch_up } = inspection;
         let disk = self.files.disk.clone();
         // Opening fsyncs the WAL. A killed process may have left the record unsynced, and the
         // database must not get ahead of it.
-        let (wal, replay) = Wal::open(disk, &self.files.wal_dir, &record, self.options.log)?;
+        let (wal, replay) =
+            Wal::open(disk, &self.files.wal_dir, &snapshot_record, self.options.log)?;
         match catch_up {
             CatchUp::NotNeeded => {}
             CatchUp::Install(path) => {
                 self.backend = self.committer.install(&path, self.backend.options().clone())?;
             }
-            CatchUp::Replay(entries) => self.replay(&entries, &record, options)?,
+            CatchUp::Replay(entries) => self.replay(&entries, &snapshot_record, options)?,
         }
         self.log = Some(wal);
         self.logged_ids = Some(replay.metadata);
         self.is_repaired = replay.is_repaired;
-        State::restore(&mut self.backend, &self.snapshotter, &record, replay)
+        State::restore(&mut self.backend, &self.snapshotter, &snapshot_record, replay)
     }
 
     /// Starts a member with the state that [`Opened::read_log`] has found.
@@ -81,14 +82,14 @@ impl<D: Disk> Opened<D> {
             return Err(Error::TooManyLearners);
         }
         let is_forced = matches!(start, Start::Forced);
-        let forced = is_forced.then(|| force::force_new_cluster(&mut state)).transpose()?;
+        let forced = if is_forced { Some(force::force_new_cluster(&mut state)?) } else { None };
         let State { mut cluster, hard_state, snapshot, entries, applied, .. } = state;
         cluster.set_max_learners(self.options.max_learners);
-        follow_cluster_version(&cluster, &mut self.backend)?;
+        sync_storage_version(&cluster, &mut self.backend)?;
         // etcd 3.4 does not store this term. A snapshot takes it from the database, and with a
         // wrong one its receiver would reject all later appends.
-        let mut logged = entries.iter().map(Entry::id).chain([snapshot]);
-        if let Some(entry) = logged.find(|entry| entry.index == applied) {
+        let mut entry_ids = entries.iter().map(Entry::id).chain([snapshot]);
+        if let Some(entry) = entry_ids.find(|entry| entry.index == applied) {
             self.backend.set_consistent_index(applied, entry.term);
         }
         let ids = Metadata { node_id: cluster.local_id(), cluster_id: cluster.id() };
@@ -124,15 +125,15 @@ impl<D: Disk> Opened<D> {
 pub(super) fn newer_database<D: Disk>(
     backend: &Backend,
     snapshotter: &Snapshotter<D>,
-    record: &SnapshotRecord,
+    snapshot_record: &SnapshotRecord,
 ) -> Result<Option<PathBuf>, wal::Error> {
     if known_bug!("restart-keeps-old-database") {
         return Ok(None);
     }
-    if backend.consistent_index().index >= record.index {
+    if backend.consistent_index().index >= snapshot_record.index {
         return Ok(None);
     }
-    snapshotter.db_path(record.index).map(Some)
+    snapshotter.db_path(snapshot_record.index).map(Some)
 }
 
 impl State {
@@ -141,12 +142,12 @@ impl State {
     pub(super) fn restore<D: Disk>(
         backend: &mut Backend,
         snapshotter: &Snapshotter<D>,
-        record: &SnapshotRecord,
+        snapshot_record: &SnapshotRecord,
         replay: Replay,
     ) -> Result<Option<Self>, Error> {
         let Replay { metadata, hard_state, entries, .. } = replay;
         let applied = backend.consistent_index().index;
-        if applied == 0 && record.index == 0 && hard_state.is_empty() {
+        if applied == 0 && snapshot_record.index == 0 && hard_state.is_empty() {
             return Ok(None);
         }
         let mut cluster = Cluster::restore(backend)?;
@@ -154,20 +155,21 @@ impl State {
         let mut corrections = Vec::new();
         let mut has_v2_keys = false;
         if LoggedMembers::count_in(&backend.reader())?
-            && let Some(logged) = logged_members(snapshotter, record, &entries, applied)?
+            && let Some(wal_members) =
+                members_from_wal(snapshotter, snapshot_record, &entries, applied)?
         {
-            corrections = cluster.correct(&logged, backend)?;
-            has_v2_keys = logged.has_v2_keys()
+            corrections = cluster.correct(&wal_members, backend)?;
+            has_v2_keys = wal_members.has_v2_keys()
                 || entries.iter().any(|entry| apply::legacy::writes_v2_key(&entry.data));
         }
-        let snapshot = EntryId { term: record.term, index: record.index };
+        let snapshot = EntryId { term: snapshot_record.term, index: snapshot_record.index };
         Ok(Some(Self { has_v2_keys, cluster, corrections, hard_state, snapshot, entries, applied }))
     }
 }
 
 /// Sets the database's storage version to that of the cluster. etcd writes it some time after the
 /// cluster's version, and may have stopped in between.
-fn follow_cluster_version(
+fn sync_storage_version(
     cluster: &Cluster,
     backend: &mut Backend,
 ) -> Result<(), cluster::RestoreError> {
@@ -183,34 +185,36 @@ fn follow_cluster_version(
 /// The members at the last applied entry, according to the snapshot and the WAL. `None` if it is
 /// unknown who was a member when the snapshot was taken: releases before 3.5 store this only in the
 /// `.snap` file.
-fn logged_members<D: Disk>(
+fn members_from_wal<D: Disk>(
     snapshotter: &Snapshotter<D>,
-    record: &SnapshotRecord,
+    snapshot_record: &SnapshotRecord,
     entries: &[Entry],
     applied: u64,
 ) -> Result<Option<LoggedMembers>, wal::Error> {
-    let mut logged = if record.index == 0 {
+    let mut wal_members = if snapshot_record.index == 0 {
         LoggedMembers::default()
     } else {
-        let file = match snapshotter.load_newest_available(std::slice::from_ref(record)) {
+        let file = match snapshotter.load_newest_available(std::slice::from_ref(snapshot_record)) {
             Ok(file) => Some(file),
             Err(wal::Error::NoSnapshot) => None,
             Err(err) => return Err(err),
         };
-        let in_file = file.as_ref().map(|file| &file.metadata.conf_state);
-        let Some(conf_state) = record.conf_state.as_ref().or(in_file) else { return Ok(None) };
+        let file_conf_state = file.as_ref().map(|file| &file.metadata.conf_state);
+        let Some(conf_state) = snapshot_record.conf_state.as_ref().or(file_conf_state) else {
+            return Ok(None);
+        };
         LoggedMembers::new(conf_state, file.as_ref().map_or(&[], |file| &file.data))
     };
     for entry in entries.iter().take_while(|entry| entry.index <= applied) {
         if entry.entry_type == EntryType::ConfChange
             && let Ok(change) = ConfChange::decode(entry.data.clone())
         {
-            logged.change(&change);
+            wal_members.change(&change);
         } else if entry.entry_type == EntryType::Normal
             && let Some((id, attributes)) = apply::legacy::published(&entry.data)
         {
-            logged.publish(id, attributes);
+            wal_members.publish(id, attributes);
         }
     }
-    Ok(Some(logged))
+    Ok(Some(wal_members))
 }

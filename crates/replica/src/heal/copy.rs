@@ -67,30 +67,34 @@ impl DatabaseCopy {
         let staged_path = dir.join(db_name(self.applied.index));
         disk.rename(&files.copy_path(), &staged_path)?;
         disk.sync_dir(&dir)?;
-        self.record(files, wal_state).map_err(io::Error::other)?;
+        self.record_in_wal(files, wal_state).map_err(io::Error::other)?;
         files.quarantine_database()?;
         disk.rename(&staged_path, &files.database_path())?;
         disk.sync_dir(&dir)
     }
 
-    fn record<D: Disk>(&self, files: &Files<D>, wal_state: &IntactWal) -> Result<(), wal::Error> {
+    fn record_in_wal<D: Disk>(
+        &self,
+        files: &Files<D>,
+        wal_state: &IntactWal,
+    ) -> Result<(), wal::Error> {
         let EntryId { term, index } = self.applied;
         let metadata = SnapshotMetadata { conf_state: self.cluster.conf_state(), index, term };
         let snapshot = Snapshot { data: self.cluster.v2_snapshot(), metadata };
-        let (wal_state, replay) = Wal::open(
+        let (wal, replay) = Wal::open(
             files.disk.clone(),
             &files.wal_dir,
             &wal_state.snapshot,
             wal::Options::default(),
         )?;
-        let stored = replay.hard_state;
+        let stored_hard_state = replay.hard_state;
         let hard_state = HardState {
-            term: stored.term.max(term),
-            vote: if term > stored.term { raft::NONE } else { stored.vote },
-            commit: stored.commit.max(index),
+            term: stored_hard_state.term.max(term),
+            vote: if term > stored_hard_state.term { raft::NONE } else { stored_hard_state.vote },
+            commit: stored_hard_state.commit.max(index),
         };
         let snapshotter = Snapshotter::new(files.disk.clone(), &files.snap_dir());
-        let mut writer = LogWriter { log: wal_state, snapshotter };
+        let mut writer = LogWriter { log: wal, snapshotter };
         writer.perform(LogStep::RecordSnapshot(&snapshot))?;
         writer.perform(LogStep::Save { hard_state, entries: &[], must_sync: true })?;
         writer.log.close()

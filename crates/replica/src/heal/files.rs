@@ -127,7 +127,7 @@ impl<D: Disk> Files<D> {
             return Ok(());
         }
         self.discard_quarantine()?;
-        let quarantine_dir = self.snap_dir_pair(QUARANTINE_DIR).quarantine_dir;
+        let quarantine_dir = self.snap_data_dir(QUARANTINE_DIR).quarantine_dir;
         self.make_dir(&quarantine_dir)?;
         self.disk.rename(&self.database_path(), &quarantine_dir.join("db"))?;
         self.disk.sync_dir(&quarantine_dir)

@@ -141,13 +141,15 @@ impl Audit {
         let first = results.next().unwrap_or(Verdict::Unknown);
         // The hash of leases, users and roles counts only if a majority contradicts it: in etcd
         // 3.4, each member computed its own password hashes.
-        let tables =
+        let tables_result =
             Some(self.compare_tables(cluster)).filter(|result| *result == Verdict::Outvoted);
-        let others = results.chain(tables).filter(|result| *result != Verdict::Confirmed);
+        let others = results.chain(tables_result).filter(|result| *result != Verdict::Confirmed);
         match others.fold(first, Ord::max) {
             Verdict::Confirmed if !self.is_current => Verdict::Unknown,
             Verdict::Outvoted if !self.is_current => Verdict::Disputed,
-            Verdict::Disputed if tables.is_none() && self.are_differing_voters_corrupted() => {
+            Verdict::Disputed
+                if tables_result.is_none() && self.are_differing_voters_corrupted() =>
+            {
                 if self.is_tie_breaking_learner(cluster) {
                     Verdict::Confirmed
                 } else {
@@ -170,7 +172,7 @@ impl Audit {
     /// one. The corrupted ones cannot be replaced until it votes, so each would wait for the other.
     fn is_tie_breaking_learner(&self, cluster: &Cluster) -> bool {
         let votes = self.votes(0);
-        let has_healthy_match = self.agreeing().any(|(_, report)| report.is_sound);
+        let has_healthy_match = self.peers_with_same_hash().any(|(_, report)| report.is_sound);
         let have_all_responded = cluster.voters().all(|voter| votes.others.contains_key(&voter.id));
         cluster.is_local_learner() && self.is_current && has_healthy_match && have_all_responded
     }
@@ -186,9 +188,10 @@ impl Audit {
     fn votes(&self, position: usize) -> Votes<Option<u32>> {
         let local = to_hash(self.hashes[position]);
         let vote = |peer: &Witness| match peer.hashes.get(position).copied()?? {
-            PeerHash::Known(hash) => local.is_comparable(to_hash(hash)).then_some(Some(hash.hash)),
-            PeerHash::Future => peer.is_current.then_some(None),
-            PeerHash::Compacted => None,
+            PeerHash::Known(hash) if local.is_comparable(to_hash(hash)) => Some(Some(hash.hash)),
+            PeerHash::Future if peer.is_current => Some(None),
+            // The peer has no vote.
+            PeerHash::Known(_) | PeerHash::Future | PeerHash::Compacted => None,
         };
         let others = self.witnesses.iter().filter_map(|(id, peer)| Some((*id, vote(peer)?)));
         Votes { local: Some(local.value), others: others.collect() }
@@ -226,16 +229,17 @@ impl Audit {
     /// Whether the healthy voters have a quorum, but too few of them prove that they have all of
     /// this member's data. The proof of a corrupted voter is of no use, since it cannot supply that
     /// data.
-    pub(super) fn lacks_healthy_proof(
+    pub(super) fn lacks_proof_from_healthy_voters(
         &self,
         local_state: &LocalState<'_>,
         cluster: &Cluster,
     ) -> bool {
-        let healthy = || self.voters(cluster).filter(|peer| peer.is_healthy());
-        let current =
-            healthy().filter(|peer| peer.is_current && peer.hash_at_local_revision().is_some());
-        let proving = healthy().filter(|peer| local_state.relation(peer) == Relation::Contains);
-        cluster.is_quorum(current.count()) && !cluster.is_quorum(proving.count())
+        let healthy_voters = || self.voters(cluster).filter(|peer| peer.is_healthy());
+        let current_voters = healthy_voters()
+            .filter(|peer| peer.is_current && peer.hash_at_local_revision().is_some());
+        let containing_voters =
+            healthy_voters().filter(|peer| local_state.relation(peer) == Relation::Contains);
+        cluster.is_quorum(current_voters.count()) && !cluster.is_quorum(containing_voters.count())
     }
 
     /// The other voters that could take this member's place: they are healthy, agree with each
@@ -266,10 +270,11 @@ impl Audit {
         let is_eligible = |peer: &Witness| peer.is_healthy() && peer.has_any_hash();
         let voters = cluster.voters().filter_map(|voter| self.witnesses.get_key_value(&voter.id));
         let index = |peer: &Witness| peer.testimony.as_ref().map(|report| report.index);
-        let furthest =
+        let most_up_to_date =
             voters.filter(|(_, peer)| is_eligible(peer)).max_by_key(|(_, peer)| index(peer));
         let source = self.sources(local_state, cluster).first().copied();
-        source.or(furthest.map(|(id, _)| *id))
+        let fallback = most_up_to_date.map(|(id, _)| *id);
+        source.or(fallback)
     }
 
     /// The voters whose history contradicts this member's.
@@ -291,11 +296,11 @@ impl Audit {
     }
 
     /// The other members that have this member's hash, with their status reports.
-    pub(super) fn agreeing(&self) -> impl Iterator<Item = (u64, &Testimony)> {
+    pub(super) fn peers_with_same_hash(&self) -> impl Iterator<Item = (u64, &Testimony)> {
         let local = self.hashes.first().copied().map(PeerHash::Known);
-        let same =
+        let matching_peers =
             self.witnesses.iter().filter(move |(_, peer)| peer.hash_at_local_revision() == local);
-        same.filter_map(|(id, peer)| Some((*id, peer.testimony.as_ref()?)))
+        matching_peers.filter_map(|(id, peer)| Some((*id, peer.testimony.as_ref()?)))
     }
 
     fn voters<'a>(&'a self, cluster: &'a Cluster) -> impl Iterator<Item = &'a Witness> {
@@ -304,17 +309,17 @@ impl Audit {
 
     /// Whether the CORRUPT alarm of a member no longer applies: no voter differs, and the member is
     /// gone or has the same data. The ID 0 stands for all voters.
-    pub(super) fn refutes_alarm(&self, id: u64, cluster: &Cluster) -> bool {
+    pub(super) fn is_alarm_obsolete(&self, id: u64, cluster: &Cluster) -> bool {
         let votes: Vec<_> = (0..self.hashes.len()).map(|position| self.votes(position)).collect();
         let Some(latest) = votes.first() else { return false };
         let has_responded = |id| id == cluster.local_id() || latest.others.contains_key(&id);
         let is_for_all_voters = id == 0;
-        let mut alarmed = cluster
+        let mut alarmed_members = cluster
             .members()
             .filter(|member| member.id == id || (is_for_all_voters && !member.is_learner));
         let is_unanimous =
             votes.iter().all(|votes| votes.others.values().all(|vote| *vote == votes.local));
-        is_unanimous && alarmed.all(|member| has_responded(member.id))
+        is_unanimous && alarmed_members.all(|member| has_responded(member.id))
     }
 }
 

@@ -34,7 +34,7 @@ const NO_CHECKSUM: u64 = u64::MAX;
 
 /// The indexes that are known to belong to a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-struct Span {
+struct TermSpan {
     term: u64,
     first: u64,
     last: u64,
@@ -43,19 +43,19 @@ struct Span {
     checksum: Option<u32>,
 }
 
-impl Span {
+impl TermSpan {
     fn encode(&self, out: &mut Vec<u8>) {
         [self.term, self.first, self.last].into_iter().for_each(|number| out.put_u64(number));
         out.put_u64(self.checksum.map_or(NO_CHECKSUM, u64::from));
     }
 
     fn decode(bytes: &[u8; 32]) -> Self {
-        let number = |position: usize| u64::from_be_bytes(bytes.as_chunks().0[position]);
+        let field_at = |position: usize| u64::from_be_bytes(bytes.as_chunks().0[position]);
         Self {
-            term: number(0),
-            first: number(1),
-            last: number(2),
-            checksum: number(3).try_into().ok(),
+            term: field_at(0),
+            first: field_at(1),
+            last: field_at(2),
+            checksum: field_at(3).try_into().ok(),
         }
     }
 
@@ -71,9 +71,9 @@ impl Span {
 
 /// The start of the last term and the spans in a [`History::introduction`]; nothing if it has
 /// another format version.
-fn decode_summary(summary: &[u8]) -> impl Iterator<Item = Span> + Clone {
+fn decode_summary(summary: &[u8]) -> impl Iterator<Item = TermSpan> + Clone {
     let spans = summary.strip_prefix(&[SUMMARY_VERSION]).unwrap_or_default();
-    spans.as_chunks().0.iter().map(Span::decode)
+    spans.as_chunks().0.iter().map(TermSpan::decode)
 }
 
 fn checksums_differ(one: Option<u32>, other: Option<u32>) -> bool {
@@ -85,14 +85,14 @@ fn checksums_differ(one: Option<u32>, other: Option<u32>) -> bool {
 #[serde(from = "Stored", into = "Stored")]
 pub struct History {
     /// One for each term, in order.
-    spans: Vec<Span>,
+    spans: Vec<TermSpan>,
     /// The reservations that these entries leave open.
     pub(super) reservations: Reservations,
     /// The beginning of the last term in this process's log, which may not be applied yet.
     term_start: Opening,
     /// The spans of the member whose snapshot has last begun to arrive, or of the cluster that an
     /// empty member has entered.
-    offered: Vec<Span>,
+    offered: Vec<TermSpan>,
     /// The entry that this process has recorded last.
     last_recorded: Option<EntryId>,
     /// Whether the term of `last_recorded` is known to have had only empty entries.
@@ -106,11 +106,11 @@ pub struct History {
 /// The persistent part of a history, which is also what other members see.
 #[derive(Serialize, Deserialize)]
 struct Stored {
-    spans: Vec<Span>,
+    spans: Vec<TermSpan>,
     #[serde(rename = "vacancies")]
     reservations: Reservations,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    offered: Vec<Span>,
+    offered: Vec<TermSpan>,
 }
 
 impl From<Stored> for History {
@@ -118,7 +118,7 @@ impl From<Stored> for History {
     fn from(Stored { spans, reservations, mut offered }: Stored) -> Self {
         offered.truncate(SPANS_MAX);
         let mut history = Self { reservations, offered, ..Self::default() };
-        spans.into_iter().rev().take(SPANS_MAX).for_each(|span| history.add(span));
+        spans.into_iter().rev().take(SPANS_MAX).for_each(|span| history.add_span(span));
         history
     }
 }
@@ -151,7 +151,7 @@ impl History {
     fn record_bootstrap_revision(&mut self, index: u64, revision: i64) {
         // Only equality counts, so the low bits are enough.
         let checksum = Some(revision as u32);
-        self.add(Span { term: BOOTSTRAP_TERM, first: index, last: index, checksum });
+        self.add_span(TermSpan { term: BOOTSTRAP_TERM, first: index, last: index, checksum });
     }
 
     /// Records that the data is now at this entry.
@@ -160,7 +160,7 @@ impl History {
         self.is_from_start = false;
         // Databases of etcd 3.4 do not have the term.
         if entry.index > 0 && entry.term > 0 {
-            self.add(Span {
+            self.add_span(TermSpan {
                 term: entry.term,
                 first: entry.index,
                 last: entry.index,
@@ -192,11 +192,11 @@ impl History {
 
     fn install(&mut self, snapshot: EntryId) {
         self.replace_by(snapshot);
-        let offered = std::mem::take(&mut self.offered);
-        let conflicts_with_offered =
-            |local: &Span| offered.iter().any(|span| local.conflicts_with(span));
-        if !self.spans.iter().any(conflicts_with_offered) {
-            self.add_spans_up_to(&offered, snapshot.index);
+        let source_spans = std::mem::take(&mut self.offered);
+        let conflicts_with_source =
+            |local: &TermSpan| source_spans.iter().any(|span| local.conflicts_with(span));
+        if !self.spans.iter().any(conflicts_with_source) {
+            self.add_spans_up_to(&source_spans, snapshot.index);
             self.jump_to(snapshot);
         }
     }
@@ -246,17 +246,22 @@ impl History {
 
     fn record_term(&mut self, entries: &[Entry]) {
         let (Some(first), Some(last)) = (entries.first(), entries.last()) else { return };
-        let before = self.last_recorded.filter(|last_recorded| {
+        let previous_entry = self.last_recorded.filter(|last_recorded| {
             last_recorded.index + 1 == first.index && last_recorded.term > 0
         });
-        self.awaits_checksum = before
+        self.awaits_checksum = previous_entry
             .is_some_and(|last_recorded| last_recorded.term != first.term || self.awaits_checksum);
         let checksum = if self.awaits_checksum { term_start::checksum(entries) } else { None };
         if checksum.is_some() {
             self.awaits_checksum = false;
         }
         self.last_recorded = Some(last.id());
-        self.add(Span { term: first.term, first: first.index, last: last.index, checksum });
+        self.add_span(TermSpan {
+            term: first.term,
+            first: first.index,
+            last: last.index,
+            checksum,
+        });
         if first.id() == (EntryId { term: BOOTSTRAP_TERM, index: 1 }) {
             self.is_from_start = true;
             self.record_bootstrap_revision(first.index, EMPTY_REVISION);
@@ -265,7 +270,7 @@ impl History {
 
     /// Adds a span. If it contradicts the history, this member's files were replaced, and the
     /// history is reset.
-    fn add(&mut self, span: Span) {
+    fn add_span(&mut self, span: TermSpan) {
         if self.spans.iter().any(|existing| existing.conflicts_with(&span)) {
             self.spans.clear();
             self.rewrites = self.rewrites.saturating_add(1);
@@ -298,26 +303,26 @@ impl History {
     }
 
     /// Adds what these spans say about the entries up to the index `end`.
-    fn add_spans_up_to(&mut self, spans: &[Span], end: u64) {
+    fn add_spans_up_to(&mut self, spans: &[TermSpan], end: u64) {
         for span in spans.iter().filter(|span| span.first <= end) {
-            self.add(Span { last: span.last.min(end), ..*span });
+            self.add_span(TermSpan { last: span.last.min(end), ..*span });
         }
     }
 
     /// Whether the two members have applied different entries at some index, or the same entries to
     /// different data.
     pub(super) fn conflicts_with(&self, other: &Self) -> bool {
-        self.contradicts(other.spans.iter().copied())
+        self.conflicts_with_spans(other.spans.iter().copied())
             || other.cannot_verify_origin_of(self.spans.first())
     }
 
-    fn contradicts(&self, spans: impl Iterator<Item = Span> + Clone) -> bool {
+    fn conflicts_with_spans(&self, spans: impl Iterator<Item = TermSpan> + Clone) -> bool {
         let first = spans.clone().next();
         self.cannot_verify_origin_of(first.as_ref())
-            || spans.into_iter().any(|span| self.contradicts_span(&span))
+            || spans.into_iter().any(|span| self.conflicts_with_span(&span))
     }
 
-    fn contradicts_span(&self, span: &Span) -> bool {
+    fn conflicts_with_span(&self, span: &TermSpan) -> bool {
         if self.term_start.term == span.term
             && checksums_differ(self.term_start.checksum, span.checksum)
         {
@@ -331,14 +336,14 @@ impl History {
 
     /// Whether this is a restored backup, and the history with this first span does not show which
     /// data it began with.
-    fn cannot_verify_origin_of(&self, first: Option<&Span>) -> bool {
+    fn cannot_verify_origin_of(&self, first: Option<&TermSpan>) -> bool {
         self.is_restored()
             && first.is_some_and(|span| span.term > BOOTSTRAP_TERM || span.checksum.is_none())
     }
 
     /// Whether the data is a restored backup to which no leader has added anything.
     pub(super) fn is_restored(&self) -> bool {
-        matches!(self.spans[..], [Span { term: BOOTSTRAP_TERM, checksum: Some(revision), .. }]
+        matches!(self.spans[..], [TermSpan { term: BOOTSTRAP_TERM, checksum: Some(revision), .. }]
             if i64::from(revision) != EMPTY_REVISION)
     }
 
@@ -351,11 +356,11 @@ impl History {
         let (old, recent) = earlier.split_at(earlier.len().saturating_sub(SUMMARY_TERMS_MAX));
         let mut out = vec![SUMMARY_VERSION];
         let Opening { term, index, checksum } = self.term_start;
-        Span { term, first: index, last: index, checksum }.encode(&mut out);
+        TermSpan { term, first: index, last: index, checksum }.encode(&mut out);
         for span in old.first().into_iter().chain(recent) {
             span.encode(&mut out);
         }
-        Span { last: newest.first, ..*newest }.encode(&mut out);
+        TermSpan { last: newest.first, ..*newest }.encode(&mut out);
         out.into()
     }
 
@@ -368,13 +373,13 @@ impl History {
         let mut spans = decode_summary(summary);
         let term_start = spans.next();
         let has_diverged = term_start.is_some_and(|remote| self.has_other_term_start(&remote))
-            || self.contradicts(spans);
+            || self.conflicts_with_spans(spans);
         !has_diverged
     }
 
     /// Whether this member knows a different start of the same term, or has applied an earlier term
     /// where a new one begins.
-    fn has_other_term_start(&self, remote: &Span) -> bool {
+    fn has_other_term_start(&self, remote: &TermSpan) -> bool {
         let Opening { term, index, checksum } = self.term_start;
         let applied = self.spans.binary_search_by_key(&remote.term, |span| span.term);
         let has_applied_another = applied
@@ -399,8 +404,8 @@ impl History {
     /// Whether the two differ at most in the length of the last term. That alone is not worth a
     /// disk write.
     pub(super) fn has_same_terms(&self, other: &Self) -> bool {
-        let outline = |span: &Span| (span.term, span.first, span.checksum);
-        self.spans.iter().map(outline).eq(other.spans.iter().map(outline))
+        let without_last_index = |span: &TermSpan| (span.term, span.first, span.checksum);
+        self.spans.iter().map(without_last_index).eq(other.spans.iter().map(without_last_index))
             && self.reservations == other.reservations
     }
 

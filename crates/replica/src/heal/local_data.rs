@@ -67,7 +67,7 @@ impl LocalData {
 
     /// Whether all that the member holds is a restored backup.
     pub(super) fn is_restored(&self) -> bool {
-        self.history.is_restored() && self.wal.as_ref().is_none_or(|replay| replay.last_term <= 1)
+        self.history.is_restored() && self.wal.as_ref().is_none_or(|wal| wal.last_term <= 1)
     }
 
     fn intact_wal<D: Disk>(&self, files: &Files<D>) -> Option<IntactWal> {
@@ -78,7 +78,10 @@ impl LocalData {
         let is_complete = last.index >= self.history.last_index().max(1)
             && last.term >= self.history.last_term()
             && self.history.rewrites() == 0;
-        is_complete.then_some(IntactWal { ids: replay.metadata, snapshot, last_term: last.term })
+        if !is_complete {
+            return None;
+        }
+        Some(IntactWal { ids: replay.metadata, snapshot, last_term: last.term })
     }
 
     /// Returns the last entry that the database has applied.

@@ -20,7 +20,7 @@ use super::peer_report::{LocalState, Relation, Witness};
 use super::{
     Audit, Files, History, LastAudit, LearnerLimit, Loss, Obstacle, Repairs, Start, Status, Verdict,
 };
-use crate::role::Role;
+use crate::member_type::MemberType;
 use crate::{ConfProposal, Event};
 
 /// The minimum delay before an inconclusive hash check, or a promotion, is retried.
@@ -31,8 +31,8 @@ const DOUBLINGS_MAX: u32 = 4;
 const STABLE_AFTER: Duration = Duration::from_secs(60 * 60);
 /// How long a member runs on corrupted data after a stop that has not led to a repair. The time
 /// doubles with each such stop, up to 85 minutes.
-const RESUMED_BACKOFF: Duration = Duration::from_secs(5);
-const RESUMED_DOUBLINGS_MAX: u32 = 10;
+const RESUME_BACKOFF: Duration = Duration::from_secs(5);
+const RESUME_DOUBLINGS_MAX: u32 = 10;
 /// After this many hash checks that could compare nothing, a snapshot is sent anyway. Members of
 /// some releases never give a comparable hash.
 const MISSED_COMPARISONS_MAX: u32 = 5;
@@ -41,11 +41,11 @@ const REJECTION_REPORT_RESET: Duration = Duration::from_secs(60);
 /// How long a learner that has added itself may stay unreachable before an alarm is raised.
 const LEARNER_RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
 
-const DISPUTED: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
+const NO_MAJORITY_ALARM: &str = "the hashes differ, and none has a majority. Start all voters. If that does not decide it, find the \
                         damaged members with `etcdctl endpoint hashkv --cluster --rev REVISION` and a backup. Remove each with \
                         `etcdctl member remove` while it still runs, and then add it again with an empty data directory";
 const HASH_CHANGED: &str = "revisions that an audit has confirmed have another hash now";
-const DRY_RUN: &str =
+const DRY_RUN_ADVICE: &str =
     "with --self-heal and no dry run, this member would now be repaired or replaced";
 const JOURNAL_UNWRITABLE: &str = "this member cannot write its journal, so it cannot heal yet. Free some space on its disk, or repair the disk";
 const HELD_BY_OTHER_HISTORY: &str = "members of another history have all of this member's data";
@@ -103,7 +103,7 @@ pub enum Action {
 pub struct Monitor<D> {
     files: Files<D>,
     /// The journal as it is on the disk.
-    stored: StoredJournal,
+    stored_journal: StoredJournal,
     /// The journal as it should be.
     journal: Journal,
     options: MonitorOptions,
@@ -132,7 +132,7 @@ pub struct Monitor<D> {
     rewrites: u32,
     alarms: Vec<u64>,
     /// Snapshots for other members, which wait for a hash check.
-    snapshots: Vec<Message>,
+    deferred_snapshots: Vec<Message>,
     unresponsive_learner: Option<UnresponsiveLearner>,
     learner_alarm: Option<String>,
 }
@@ -158,12 +158,12 @@ impl<D: Disk> Monitor<D> {
         if matches!(start, Start::Damaged(_)) {
             journal.stage = Stage::Healthy;
             earliest_stop =
-                RESUMED_BACKOFF * (1 << journal.meta.resumptions.min(RESUMED_DOUBLINGS_MAX));
+                RESUME_BACKOFF * (1 << journal.meta.resumptions.min(RESUME_DOUBLINGS_MAX));
             journal.meta.resumptions = journal.meta.resumptions.saturating_add(1);
         }
         Ok(Self {
             files,
-            stored: StoredJournal::new(stored),
+            stored_journal: StoredJournal::new(stored),
             journal,
             options,
             status: Status { is_dry_run: options.is_dry_run, ..Status::default() },
@@ -179,7 +179,7 @@ impl<D: Disk> Monitor<D> {
             rejected_at: None,
             rewrites: 0,
             alarms: Vec::new(),
-            snapshots: Vec::new(),
+            deferred_snapshots: Vec::new(),
             unresponsive_learner: None,
             learner_alarm: None,
         })
@@ -188,17 +188,17 @@ impl<D: Disk> Monitor<D> {
     /// Whether clients may be served. A successor must first have verified its data and got its
     /// predecessor's vote.
     pub fn may_serve(&self, cluster: &Cluster) -> bool {
-        !self.stored.is_provisional() && !awaits_promotion(cluster)
+        !self.stored_journal.is_provisional() && !awaits_promotion(cluster)
     }
 
     /// Why the last write of the journal has failed, if it has. Polls retry it.
     pub fn journal_error(&self) -> Option<&io::Error> {
-        self.stored.error()
+        self.stored_journal.error()
     }
 
     /// The result of the last hash check.
     pub fn verdict(&self) -> Option<Verdict> {
-        self.status.last_audit.map(|check| check.verdict)
+        self.status.last_audit.map(|hash_check| hash_check.verdict)
     }
 
     /// The value of [`Testimony::is_sound`](super::Testimony::is_sound). Other members must see it
@@ -278,7 +278,7 @@ impl<D: Disk> Monitor<D> {
     /// Defers a snapshot until a hash check has finished. Otherwise a corrupted leader could spread
     /// its data to a majority.
     pub fn hold_snapshot(&mut self, message: Message) {
-        self.snapshots.push(message);
+        self.deferred_snapshots.push(message);
         if self.verdict() < Some(Verdict::Disputed) {
             self.audit_soon();
         }
@@ -309,7 +309,7 @@ impl<D: Disk> Monitor<D> {
         self.check_learners(state);
         let is_verified = self.verdict() == Some(Verdict::Confirmed) || self.is_correct_minority;
         let may_promote = is_verified
-            && !self.stored.is_provisional()
+            && !self.stored_journal.is_provisional()
             && !self.options.is_dry_run
             && uptime >= self.promotion_at;
         if may_promote && awaits_promotion(cluster) {
@@ -323,14 +323,14 @@ impl<D: Disk> Monitor<D> {
         // have them.
         let is_trusted = self.verdict() < Some(Verdict::Disputed);
         let must_skip_check =
-            !self.snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
+            !self.deferred_snapshots.is_empty() && !self.has_quorum_without_receivers(cluster);
         if is_trusted && must_skip_check {
-            return Ok(self.snapshots.pop().map(Action::SendSnapshot));
+            return Ok(self.deferred_snapshots.pop().map(Action::SendSnapshot));
         }
         let may_check = is_local_published(cluster)
             || is_corrupted
             || self.rejected_at.is_some()
-            || !self.snapshots.is_empty();
+            || !self.deferred_snapshots.is_empty();
         if uptime >= self.hash_check_at && may_check {
             return Ok(Some(self.start_hash_check(state)));
         }
@@ -355,12 +355,12 @@ impl<D: Disk> Monitor<D> {
         let unresponsive = cluster.members().find(|member| {
             let is_new =
                 member.is_learner && !member.is_started() && member.id != cluster.local_id();
-            is_new && !releases.contains_key(&member.id) && Role::of(member.id).is_some()
+            is_new && !releases.contains_key(&member.id) && MemberType::from_id(member.id).is_some()
         });
-        let previous = self
-            .unresponsive_learner
-            .filter(|previous| unresponsive.is_some_and(|member| member.id == previous.id));
-        let since = previous.map_or(uptime, |previous| previous.since);
+        let since = match (self.unresponsive_learner, unresponsive) {
+            (Some(previous), Some(learner)) if learner.id == previous.id => previous.since,
+            _ => uptime,
+        };
         self.unresponsive_learner =
             unresponsive.map(|learner| UnresponsiveLearner { id: learner.id, since });
         let overdue = if uptime >= since + LEARNER_RESPONSE_TIMEOUT { unresponsive } else { None };
@@ -375,15 +375,16 @@ impl<D: Disk> Monitor<D> {
 
     /// Whether the voters that are not waiting for a snapshot form a majority.
     fn has_quorum_without_receivers(&self, cluster: &Cluster) -> bool {
-        let waits = |voter: &Member| self.snapshots.iter().any(|message| message.to == voter.id);
-        cluster.is_quorum(cluster.voters().filter(|voter| !waits(voter)).count())
+        let awaits_snapshot =
+            |voter: &Member| self.deferred_snapshots.iter().any(|message| message.to == voter.id);
+        cluster.is_quorum(cluster.voters().filter(|voter| !awaits_snapshot(voter)).count())
     }
 
     fn corruption_outside_hash_checks(&self, state: Facts<'_>) -> Option<&'static str> {
         if state.reader.has_met_damaged_row() {
             return Some("a read has met a damaged row");
         }
-        self.files.is_database_gone().then_some("its file was deleted")
+        if self.files.is_database_gone() { Some("its file was deleted") } else { None }
     }
 
     fn update_journal(&mut self, state: Facts<'_>) -> io::Result<()> {
@@ -406,15 +407,15 @@ impl<D: Disk> Monitor<D> {
         if self.journal.stage == Stage::New {
             return Ok(());
         }
-        let updated = self.stored.update(&self.files, &self.journal, state.uptime);
+        let updated = self.stored_journal.update(&self.files, &self.journal, state.uptime);
         if self.options.is_dry_run { Ok(()) } else { updated }
     }
 
     /// Tests whether the journal is writable. A member that stopped without recording its loss
     /// would restart unchanged.
     fn can_record_loss(&mut self, uptime: Duration) -> bool {
-        self.stored.write(&self.files, &self.journal, uptime);
-        self.stored.error().is_none()
+        self.stored_journal.write(&self.files, &self.journal, uptime);
+        self.stored_journal.error().is_none()
     }
 
     /// Takes the findings of a hash check. A successor serves and votes only when its verification
@@ -422,17 +423,18 @@ impl<D: Disk> Monitor<D> {
     ///
     /// # Errors
     /// As [`Monitor::poll`].
-    pub fn on_audit(&mut self, state: Facts<'_>, mut check: Audit) -> io::Result<Vec<Action>> {
+    pub fn on_audit(&mut self, state: Facts<'_>, mut hash_check: Audit) -> io::Result<Vec<Action>> {
         let cluster = state.cluster;
-        self.add_other_corruption(state, &mut check);
-        let local_state = self.local_state(&check);
+        self.add_other_corruption(state, &mut hash_check);
+        let local_state = self.local_state(&hash_check);
         let was_healthy = self.is_sound();
-        let mut result = self.evaluate(&check, &local_state, cluster);
-        self.is_correct_minority =
-            result == Verdict::Outvoted && !was_healthy && self.is_proven_correct(&check, cluster);
+        let mut result = self.evaluate(&hash_check, &local_state, cluster);
+        self.is_correct_minority = result == Verdict::Outvoted
+            && !was_healthy
+            && self.is_proven_correct(&hash_check, cluster);
         let is_unproven = result == Verdict::Outvoted
             && !self.is_verifying()
-            && check.lacks_healthy_proof(&local_state, cluster);
+            && hash_check.lacks_proof_from_healthy_voters(&local_state, cluster);
         if self.is_correct_minority || is_unproven {
             result = Verdict::Diverged;
         }
@@ -445,9 +447,10 @@ impl<D: Disk> Monitor<D> {
         }
         // Voters with a different history, whose messages this member rejects, matter only if it
         // has no quorum without them.
-        let is_isolated = !check.is_current && check.diverged_voters(cluster).next().is_some();
+        let is_isolated =
+            !hash_check.is_current && hash_check.diverged_voters(cluster).next().is_some();
         if is_isolated
-            && self.can_yield_to_other_history(state, &check)
+            && self.can_adopt_other_history(state, &hash_check)
             && self.can_record_loss(state.uptime)
         {
             self.journal.meta.resumptions = self.journal.meta.resumptions.saturating_add(1);
@@ -460,16 +463,16 @@ impl<D: Disk> Monitor<D> {
                 self.status.alarm = Some(Obstacle::OtherHistory.to_string());
             }
             Verdict::Unknown => {}
-            Verdict::Confirmed => actions = self.on_confirmed(state, &check),
-            Verdict::Disputed => self.status.alarm = Some(DISPUTED.to_owned()),
-            Verdict::Diverged => self.on_diverged(&check, &local_state, cluster),
+            Verdict::Confirmed => actions = self.on_confirmed(state, &hash_check),
+            Verdict::Disputed => self.status.alarm = Some(NO_MAJORITY_ALARM.to_owned()),
+            Verdict::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
             Verdict::Outvoted | Verdict::Damaged if was_healthy => {}
             Verdict::Outvoted | Verdict::Damaged => {
-                let reason = self.describe(&check);
-                let advice = match self.stop_blocker(state, &check, &local_state) {
-                    None if self.options.is_dry_run => DRY_RUN.to_owned(),
+                let reason = self.describe_corruption(&hash_check);
+                let advice = match self.stop_blocker(state, &hash_check, &local_state) {
+                    None if self.options.is_dry_run => DRY_RUN_ADVICE.to_owned(),
                     None if self.can_record_loss(state.uptime) => {
                         return Ok(vec![Action::Stop(Loss::Damage, reason)]);
                     }
@@ -479,27 +482,27 @@ impl<D: Disk> Monitor<D> {
                 self.status.alarm = Some(format!("{reason}; {advice}"));
             }
         }
-        if check.has_diverged_voter() {
+        if hash_check.has_diverged_voter() {
             self.journal.meta.has_known_origin = false;
         }
-        let snapshot_actions = self.release_snapshots(&check, &local_state, result, cluster);
+        let snapshot_actions = self.release_snapshots(&hash_check, &local_state, result, cluster);
         actions.extend(snapshot_actions);
-        self.schedule(state.uptime, result, was_healthy);
+        self.schedule_hash_check(state.uptime, result, was_healthy);
         self.update_journal(state)?;
         Ok(actions)
     }
 
     /// Adds corruption that was detected outside a hash check, or by a change of a confirmed hash.
-    fn add_other_corruption(&mut self, state: Facts<'_>, check: &mut Audit) {
-        let outside = self.corruption_outside_hash_checks(state);
-        if check.damage.is_none() {
-            check.damage = outside.map(str::to_owned);
+    fn add_other_corruption(&mut self, state: Facts<'_>, hash_check: &mut Audit) {
+        let other_corruption = self.corruption_outside_hash_checks(state);
+        if hash_check.damage.is_none() {
+            hash_check.damage = other_corruption.map(str::to_owned);
         }
-        self.is_corrupted = check.damage.is_some();
+        self.is_corrupted = hash_check.damage.is_some();
         let is_undecided =
-            matches!(check.evaluate(state.cluster), Verdict::Unknown | Verdict::Disputed);
-        if is_undecided && self.confirmed_hash().is_some_and(|hash| check.has_changed(hash)) {
-            check.damage = Some(HASH_CHANGED.to_owned());
+            matches!(hash_check.evaluate(state.cluster), Verdict::Unknown | Verdict::Disputed);
+        if is_undecided && self.confirmed_hash().is_some_and(|hash| hash_check.has_changed(hash)) {
+            hash_check.damage = Some(HASH_CHANGED.to_owned());
         }
     }
 
@@ -507,36 +510,41 @@ impl<D: Disk> Monitor<D> {
     /// them: a majority, or any voter if the data is only a restored backup. Startup recovery may
     /// decide otherwise after the stop, so each such stop doubles the time for which the member
     /// must have run.
-    fn can_yield_to_other_history(&self, state: Facts<'_>, check: &Audit) -> bool {
-        let hash = check.hashes.first().copied();
+    fn can_adopt_other_history(&self, state: Facts<'_>, hash_check: &Audit) -> bool {
+        let hash = hash_check.hashes.first().copied();
         let matching_voters =
-            check.diverged_voters(state.cluster).filter(|peer| peer.has_hash(hash)).count();
-        let are_enough = state.cluster.is_quorum(matching_voters)
-            || (matching_voters > 0 && check.own.history.is_restored());
-        let stops = self.journal.meta.resumptions.min(RESUMED_DOUBLINGS_MAX);
-        let has_run_long_enough = state.uptime >= RESUMED_BACKOFF * ((1 << stops) - 1);
-        are_enough && has_run_long_enough && !self.options.is_dry_run
+            hash_check.diverged_voters(state.cluster).filter(|peer| peer.has_hash(hash)).count();
+        let has_enough_matching = state.cluster.is_quorum(matching_voters)
+            || (matching_voters > 0 && hash_check.own.history.is_restored());
+        let previous_stops = self.journal.meta.resumptions.min(RESUME_DOUBLINGS_MAX);
+        let has_run_long_enough = state.uptime >= RESUME_BACKOFF * ((1 << previous_stops) - 1);
+        has_enough_matching && has_run_long_enough && !self.options.is_dry_run
     }
 
-    fn local_state<'a>(&self, check: &'a Audit) -> LocalState<'a> {
+    fn local_state<'a>(&self, hash_check: &'a Audit) -> LocalState<'a> {
         let meta = &self.journal.meta;
         // Members without self-healing show no history. But histories fork only at elections, so
         // they still share this member's if the term has not changed since a majority confirmed the
         // data.
-        let is_same_term = meta.confirmed_term == check.own.history.last_term();
-        let is_presumed = is_same_term || check.damage.is_some() || self.is_verifying();
+        let is_same_term = meta.confirmed_term == hash_check.own.history.last_term();
+        let is_presumed = is_same_term || hash_check.damage.is_some() || self.is_verifying();
         LocalState {
-            index: check.own.index,
-            history: &check.own.history,
-            hash: check.hashes.first().copied(),
+            index: hash_check.own.index,
+            history: &hash_check.own.history,
+            hash: hash_check.hashes.first().copied(),
             has_known_origin: meta.has_known_origin,
-            presumed: if is_presumed { Relation::Contains } else { Relation::Unknown },
+            default_relation: if is_presumed { Relation::Contains } else { Relation::Unknown },
         }
     }
 
-    fn evaluate(&self, check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) -> Verdict {
-        let result = check.evaluate(cluster);
-        let has_majority = |relation| check.has_majority(local_state, relation, cluster);
+    fn evaluate(
+        &self,
+        hash_check: &Audit,
+        local_state: &LocalState<'_>,
+        cluster: &Cluster,
+    ) -> Verdict {
+        let result = hash_check.evaluate(cluster);
+        let has_majority = |relation| hash_check.has_majority(local_state, relation, cluster);
         match result {
             // An unverified copy from the leader has no changes that the others could lack, so it
             // never counts as diverged.
@@ -551,9 +559,9 @@ impl<D: Disk> Monitor<D> {
     /// Whether the data is correct although it is outvoted, which happens if several members have
     /// the same corruption. A successor knows that if it has built its data from the Raft log.
     /// Others know it if a confirmed hash has changed only on the other side.
-    fn is_proven_correct(&self, check: &Audit, cluster: &Cluster) -> bool {
-        (self.is_verifying() && check.own.history.is_from_start())
-            || self.confirmed_hash().is_some_and(|hash| check.is_outvoted_on(hash, cluster))
+    fn is_proven_correct(&self, hash_check: &Audit, cluster: &Cluster) -> bool {
+        (self.is_verifying() && hash_check.own.history.is_from_start())
+            || self.confirmed_hash().is_some_and(|hash| hash_check.is_outvoted_on(hash, cluster))
     }
 
     fn confirmed_hash(&self) -> Option<KvHash> {
@@ -561,15 +569,18 @@ impl<D: Disk> Monitor<D> {
         Some(KvHash { hash, compact_revision, revision })
     }
 
-    fn on_confirmed(&mut self, state: Facts<'_>, check: &Audit) -> Vec<Action> {
+    fn on_confirmed(&mut self, state: Facts<'_>, hash_check: &Audit) -> Vec<Action> {
         self.status.alarm = None;
         self.was_correct_minority = false;
         let meta = &mut self.journal.meta;
         meta.has_known_origin = true;
-        meta.confirmed_term = check.own.history.last_term();
-        let stable =
-            check.hashes.first().filter(|hash| !may_change_by_compaction(state.reader, **hash));
-        meta.confirmed_hash = stable.map(|hash| (hash.hash, hash.compact_revision, hash.revision));
+        meta.confirmed_term = hash_check.own.history.last_term();
+        let stable_hash = hash_check
+            .hashes
+            .first()
+            .filter(|hash| !may_change_by_compaction(state.reader, **hash));
+        meta.confirmed_hash =
+            stable_hash.map(|hash| (hash.hash, hash.compact_revision, hash.revision));
         meta.resumptions = 0;
         if meta.is_provisional
             && let Some(replacement) = &mut meta.last_replacement
@@ -582,21 +593,22 @@ impl<D: Disk> Monitor<D> {
         // hash check began.
         let is_unchanged = state.reader.current_revision() == self.revision;
         let local_id = state.cluster.local_id();
-        let adopted = check.agreeing().filter(|(id, report)| {
-            let prevails = is_unchanged && *id < local_id && check.witnesses[id].is_current;
-            prevails || !report.history.conflicts_with(&check.own.history)
+        let adoptable_peers = hash_check.peers_with_same_hash().filter(|(id, report)| {
+            let prevails = is_unchanged && *id < local_id && hash_check.witnesses[id].is_current;
+            prevails || !report.history.conflicts_with(&hash_check.own.history)
         });
         let mut actions: Vec<_> =
-            adopted.map(|(_, report)| Action::Adopt(report.history.clone())).collect();
+            adoptable_peers.map(|(_, report)| Action::Adopt(report.history.clone())).collect();
         if !self.options.is_dry_run {
-            let refuted = self.alarms.iter().filter(|id| check.refutes_alarm(**id, state.cluster));
-            actions.extend(refuted.copied().map(Action::ClearAlarm));
+            let obsolete_alarms =
+                self.alarms.iter().filter(|id| hash_check.is_alarm_obsolete(**id, state.cluster));
+            actions.extend(obsolete_alarms.copied().map(Action::ClearAlarm));
         }
         actions
     }
 
     /// Raises the alarm of a member that keeps its data although a majority has other data.
-    fn on_diverged(&mut self, check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) {
+    fn on_diverged(&mut self, hash_check: &Audit, local_state: &LocalState<'_>, cluster: &Cluster) {
         let meta = &mut self.journal.meta;
         let blocker = if self.is_correct_minority {
             // A successor regains its predecessor's vote. Only an operator can discard the data,
@@ -608,7 +620,7 @@ impl<D: Disk> Monitor<D> {
         } else if self.was_correct_minority {
             self.is_correct_minority = true;
             Obstacle::MajorityInDoubt
-        } else if check.has_majority(local_state, Relation::Differs, cluster) {
+        } else if hash_check.has_majority(local_state, Relation::Differs, cluster) {
             // The others may overtake this member, and it would then look merely corrupted.
             meta.has_known_origin = false;
             Obstacle::OtherHistory
@@ -619,12 +631,12 @@ impl<D: Disk> Monitor<D> {
         self.status.alarm = Some(blocker.to_string());
     }
 
-    fn describe(&self, check: &Audit) -> String {
+    fn describe_corruption(&self, hash_check: &Audit) -> String {
         let summary = match self.is_verifying() {
             true => "the data from the leader failed verification",
             false => "the database is damaged",
         };
-        let corruption = check.damage.as_deref();
+        let corruption = hash_check.damage.as_deref();
         format!(
             "{summary}: {}",
             corruption.unwrap_or("its hash differs from that of a majority of the voters")
@@ -636,7 +648,7 @@ impl<D: Disk> Monitor<D> {
     fn stop_blocker(
         &self,
         state: Facts<'_>,
-        check: &Audit,
+        hash_check: &Audit,
         local_state: &LocalState<'_>,
     ) -> Option<Obstacle> {
         let cluster = state.cluster;
@@ -651,17 +663,17 @@ impl<D: Disk> Monitor<D> {
             has_known_origin: local_state.has_known_origin || self.is_verifying(),
             ..*local_state
         };
-        let sources = check.sources(&local_state, cluster);
+        let sources = hash_check.sources(&local_state, cluster);
         if !cluster.is_quorum(sources.len()) {
-            let is_unproven = check.lacks_healthy_proof(&local_state, cluster);
+            let is_unproven = hash_check.lacks_proof_from_healthy_voters(&local_state, cluster);
             return Some(if is_unproven { Obstacle::Unproven } else { Obstacle::Needed });
         }
         let gets_copy =
-            !self.is_verifying() && sources.iter().any(|id| check.witnesses[id].repairs());
+            !self.is_verifying() && sources.iter().any(|id| hash_check.witnesses[id].repairs());
         if !gets_copy && let Err(error) = cluster.check_room_for_learner(state.releases) {
             return Some(Obstacle::NoRoom(LearnerLimit::behind(error, cluster.version())));
         }
-        (state.uptime < self.earliest_stop).then_some(Obstacle::Pause)
+        if state.uptime < self.earliest_stop { Some(Obstacle::Pause) } else { None }
     }
 
     /// Sends or withholds the snapshots. A leader whose data is in doubt sends none, even if the
@@ -669,7 +681,7 @@ impl<D: Disk> Monitor<D> {
     /// leadership.
     fn release_snapshots(
         &mut self,
-        check: &Audit,
+        hash_check: &Audit,
         local_state: &LocalState<'_>,
         result: Verdict,
         cluster: &Cluster,
@@ -679,26 +691,30 @@ impl<D: Disk> Monitor<D> {
         let is_suspect = match result {
             Verdict::Diverged => {
                 !self.is_correct_minority
-                    && !check.has_majority(local_state, Relation::Differs, cluster)
+                    && !hash_check.has_majority(local_state, Relation::Differs, cluster)
             }
             result => matches!(result, Verdict::Outvoted | Verdict::Damaged),
         };
         // A compaction during the hash check invalidates the comparison, but the next hash check
         // can query the same voter.
-        let is_no_receiver = |id: u64| self.snapshots.iter().all(|message| message.to != id);
+        let is_no_receiver =
+            |id: u64| self.deferred_snapshots.iter().all(|message| message.to != id);
         let may_differ = |peer: &Witness| {
             peer.is_current && peer.is_healthy() && !peer.has_hash(local_state.hash)
         };
         let awaits_comparison = result == Verdict::Unknown
-            && !self.snapshots.is_empty()
+            && !self.deferred_snapshots.is_empty()
             && self.missed_comparisons < MISSED_COMPARISONS_MAX
-            && check.witnesses.iter().any(|(id, peer)| is_no_receiver(*id) && may_differ(peer));
+            && hash_check
+                .witnesses
+                .iter()
+                .any(|(id, peer)| is_no_receiver(*id) && may_differ(peer));
         if awaits_comparison {
             self.missed_comparisons += 1;
-        } else if result != Verdict::Unknown || !self.snapshots.is_empty() {
+        } else if result != Verdict::Unknown || !self.deferred_snapshots.is_empty() {
             self.missed_comparisons = 0;
         }
-        let snapshots = self.snapshots.drain(..);
+        let snapshots = self.deferred_snapshots.drain(..);
         let is_trusted = result < Verdict::Disputed && !awaits_comparison;
         if is_trusted || self.is_correct_minority {
             return snapshots.map(Action::SendSnapshot).collect();
@@ -707,14 +723,14 @@ impl<D: Disk> Monitor<D> {
         let mut events: Vec<_> =
             snapshots.map(|message| Event::SnapshotSent { to: message.to, status }).collect();
         if is_suspect && !events.is_empty() {
-            events.extend(check.next_leader(local_state, cluster).map(Event::TransferLeader));
+            events.extend(hash_check.next_leader(local_state, cluster).map(Event::TransferLeader));
         }
         events.into_iter().map(Action::Consensus).collect()
     }
 
     /// Sets the time of the next hash check. The retry delay grows with the duration of a hash
     /// check, so that members with a large database do not hash all the time.
-    fn schedule(&mut self, now: Duration, result: Verdict, was_healthy: bool) {
+    fn schedule_hash_check(&mut self, now: Duration, result: Verdict, was_healthy: bool) {
         let elapsed = now.saturating_sub(self.hash_check_at);
         let retries = self.retries;
         self.retries = 0;
@@ -738,7 +754,7 @@ fn is_local_published(cluster: &Cluster) -> bool {
 }
 
 fn awaits_promotion(cluster: &Cluster) -> bool {
-    cluster.is_local_learner() && Role::of(cluster.local_id()) == Some(Role::Voter)
+    cluster.is_local_learner() && MemberType::from_id(cluster.local_id()) == Some(MemberType::Voter)
 }
 
 /// The newest revision, and during an alarm that of the last compaction, whose hash may have caused

@@ -149,7 +149,7 @@ pub(super) struct LocalState<'a> {
     /// log proves nothing.
     pub(super) has_known_origin: bool,
     /// The relation to a member that is not behind, if the histories cannot be compared.
-    pub(super) presumed: Relation,
+    pub(super) default_relation: Relation,
 }
 
 impl LocalState<'_> {
@@ -177,7 +177,7 @@ impl LocalState<'_> {
         }
         let shares_a_term =
             report.is_some_and(|report| report.history.shares_a_term_with(self.history));
-        let relation = if shares_a_term { Relation::Contains } else { self.presumed };
+        let relation = if shares_a_term { Relation::Contains } else { self.default_relation };
         // An unknown origin voids a proof, but not the evidence against one.
         if relation == Relation::Contains && !self.has_known_origin {
             return Relation::Unknown;

@@ -140,7 +140,7 @@ pub struct Clearance<D> {
     unverified_copy: Option<LocalData>,
     repair: Repair,
     /// Whether a quorum of the peers has proved that it has all of the local data.
-    is_proven: bool,
+    is_data_proven_replicated: bool,
     /// Whether a quorum of the peers has lacked some of it. A later compaction hides that, but it
     /// must still be reported to the operator.
     was_ahead: bool,
@@ -200,7 +200,8 @@ impl<D: Disk> Clearance<D> {
         }
         Ok(match journal.stage {
             Stage::Verifying { id } => Some(start_as(id, &journal)),
-            _ => is_intact.then_some(Start::Ordinary),
+            _ if is_intact => Some(Start::Ordinary),
+            _ => None,
         })
     }
 
@@ -234,7 +235,7 @@ impl<D: Disk> Clearance<D> {
             journal,
             config,
             join: None,
-            is_proven: local_data.is_none(),
+            is_data_proven_replicated: local_data.is_none(),
             was_ahead: false,
             local_data,
             unverified_copy,
@@ -251,10 +252,10 @@ impl<D: Disk> Clearance<D> {
 
     /// Whether this member responds to its peers with [`Answer::Empty`].
     pub fn is_empty_founder(&self) -> bool {
-        self.is_new() && self.config.is_founder
+        self.is_empty_without_journal() && self.config.is_founder
     }
 
-    fn is_new(&self) -> bool {
+    fn is_empty_without_journal(&self) -> bool {
         self.journal.stage == Stage::New && self.local_data.is_none()
     }
 
@@ -302,7 +303,8 @@ impl<D: Disk> Clearance<D> {
     /// The revision at which each responding peer must also be queried for its hash and status
     /// ([`Witness`]).
     pub fn revision_to_compare(&self) -> Option<i64> {
-        let local_data = if self.is_proven { None } else { self.local_data.as_ref() };
+        let local_data =
+            if self.is_data_proven_replicated { None } else { self.local_data.as_ref() };
         let revision =
             local_data.or(self.unverified_copy.as_ref()).map(|local_data| local_data.revision);
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
@@ -327,7 +329,7 @@ impl<D: Disk> Clearance<D> {
     /// # Errors
     /// If the disk fails.
     pub fn step(&mut self, round: &Round) -> io::Result<Step> {
-        if self.stays_removed() {
+        if self.must_stay_removed() {
             return Ok(Step::Refuse(Refusal::Removed));
         }
         if self.repair.is_repaired() {
@@ -354,11 +356,12 @@ impl<D: Disk> Clearance<D> {
                 | Step::Wait(Obstacle::NoQuorum | Obstacle::NoCopy)
         );
         if invalidates_proof {
-            self.is_proven = self.local_data.is_none();
+            self.is_data_proven_replicated = self.local_data.is_none();
         }
-        let is_needed = matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
-            && round.answers.values().any(|response| self.member_list(response).is_some());
-        if is_needed {
+        let is_needed_for_quorum =
+            matches!(step, Step::Wait(Obstacle::NoQuorum | Obstacle::Overtaken))
+                && round.answers.values().any(|response| self.member_list(response).is_some());
+        if is_needed_for_quorum {
             self.no_quorum_since.get_or_insert(round.elapsed);
         } else {
             self.no_quorum_since = None;
@@ -453,7 +456,7 @@ impl<D: Disk> Clearance<D> {
         }
         Ok(match current_peer {
             Some(current_peer) => self.decide_with_peer(&current_peer, round)?,
-            None if self.is_new() => self.first_start_without_quorum(round)?,
+            None if self.is_empty_without_journal() => self.first_start_without_quorum(round)?,
             None if !self.knows_others() => Step::Refuse(Refusal::Alone),
             None => Step::Wait(Obstacle::NoQuorum),
         })
@@ -464,7 +467,7 @@ impl<D: Disk> Clearance<D> {
         let cluster = response.cluster()?;
         let local_cluster_id = self.journal.cluster_id;
         let is_same_cluster = local_cluster_id == 0 || local_cluster_id == cluster.id();
-        (is_same_cluster && cluster.members().len() > 0).then_some(cluster)
+        if is_same_cluster && cluster.members().len() > 0 { Some(cluster) } else { None }
     }
 
     fn is_local(&self, member: &Member) -> bool {
@@ -495,10 +498,10 @@ impl<D: Disk> Clearance<D> {
             _ => false,
         };
         let others = cluster.voters().filter(|voter| !self.is_local(voter));
-        let counted = others.filter(|voter| {
+        let matching_voters = others.filter(|voter| {
             voter.peer_urls.iter().any(|url| is_current(url) && condition(voter, url))
         });
-        cluster.is_quorum(counted.count())
+        cluster.is_quorum(matching_voters.count())
     }
 
     /// Decides the next step if another member has given a current response.
@@ -507,22 +510,22 @@ impl<D: Disk> Clearance<D> {
         current_peer: &CurrentPeer<'_>,
         round: &Round,
     ) -> io::Result<Step> {
-        if let Some(step) = self.withdraw(current_peer, round) {
+        if let Some(step) = self.remove_stale_learner(current_peer, round) {
             return Ok(step);
         }
         let cluster = current_peer.cluster;
-        let listed = cluster.members().find(|member| self.is_local(member));
-        if listed.is_none() && cluster.is_barred(&self.config.peer_urls) {
+        let listed_member = cluster.members().find(|member| self.is_local(member));
+        if listed_member.is_none() && cluster.is_barred(&self.config.peer_urls) {
             return Ok(Step::Refuse(Refusal::Barred));
         }
         let is_replacing = matches!(self.journal.stage, Stage::Replacing { .. });
         let reservation = self.reservation(round);
         let was_unlisted = self.is_unlisted;
-        self.is_unlisted = listed.is_none() && !is_replacing;
+        self.is_unlisted = listed_member.is_none() && !is_replacing;
         let has_no_slot = self.is_unlisted && reservation.is_none();
 
-        if let Some(member) = listed {
-            if self.is_new() && !may_have_run(member, cluster) {
+        if let Some(member) = listed_member {
+            if self.is_empty_without_journal() && !may_have_run(member, cluster) {
                 return Ok(Step::Start(Start::First(member.id)));
             }
             if member.is_started() && member.name != self.config.name {
@@ -539,35 +542,37 @@ impl<D: Disk> Clearance<D> {
         if !self.has_quorum(cluster, round, |_, _| true) {
             return Ok(Step::Wait(Obstacle::NoQuorum));
         }
-        if !is_replacing && let Some(blocker) = self.check_rejoin(cluster, listed, round) {
+        if !is_replacing && let Some(blocker) = self.check_rejoin(cluster, listed_member, round) {
             return Ok(Step::Wait(blocker));
         }
-        if !self.is_proven {
+        if !self.is_data_proven_replicated {
             return Ok(Step::Wait(Obstacle::Unproven));
         }
 
         if let Stage::Replacing { old, new } = self.journal.stage
-            && listed.is_some_and(|member| member.id == new && !member.is_published())
+            && listed_member.is_some_and(|member| member.id == new && !member.is_published())
         {
             return self.start_successor(Reservation { old, new }, current_peer, round);
         }
-        if let Some(step) = listed.and_then(|member| self.plan_copy(member, current_peer, round)) {
+        if let Some(step) =
+            listed_member.and_then(|member| self.plan_copy(member, current_peer, round))
+        {
             return Ok(step);
         }
         if let Err(limit) = self.check_learner_limit(cluster, round) {
             return Ok(Step::Wait(Obstacle::NoRoom(limit)));
         }
-        Ok(match (self.journal.stage, listed) {
-            (_, Some(member)) => self.remove(member, current_peer, round)?,
+        Ok(match (self.journal.stage, listed_member) {
+            (_, Some(member)) => self.propose_removal(member, current_peer, round)?,
             (_, None) if has_no_slot || self.is_joining() => self.join(current_peer, round)?,
-            (Stage::Replacing { new, .. }, None) => self.add(new, current_peer),
+            (Stage::Replacing { new, .. }, None) => self.propose_add_learner(new, current_peer),
             (_, None) => {
                 let Reservation { old, new } = reservation.expect("others were refused");
                 let peer_urls = self.local_urls();
                 self.start_replacement(old, new, cluster)?;
                 self.journal.members.push(Member { id: old, peer_urls, ..Member::default() });
                 self.files.save(&self.journal)?;
-                self.add(new, current_peer)
+                self.propose_add_learner(new, current_peer)
             }
         })
     }
@@ -614,14 +619,15 @@ impl<D: Disk> Clearance<D> {
             .map_err(|error| LearnerLimit::behind(error, round.cluster_version))
     }
 
-    /// The reservation that an up-to-date peer has reserved for this member's successor.
+    /// The reservation that an up-to-date peer holds for this member's successor.
     fn reservation(&self, round: &Round) -> Option<Reservation> {
         let urls = self.local_urls();
-        let mut current = round.witnesses.iter().filter(|(url, peer)| {
+        let mut current_peers = round.witnesses.iter().filter(|(url, peer)| {
             let list = round.answers.get(*url).and_then(|response| self.member_list(response));
             peer.is_current && list.is_some()
         });
-        current.find_map(|(_, peer)| peer.testimony.as_ref()?.history.reservations.find(&urls))
+        current_peers
+            .find_map(|(_, peer)| peer.testimony.as_ref()?.history.reservations.find(&urls))
     }
 
     /// The member's URLs as the cluster has last listed them, or else as the flags give them.
@@ -634,7 +640,7 @@ impl<D: Disk> Clearance<D> {
 
     /// Removes the old member. This cannot cause quorum loss: a majority is up without the member,
     /// and dials this process under the member's ID, so it is not connected to another instance.
-    fn remove(
+    fn propose_removal(
         &mut self,
         old: &Member,
         current_peer: &CurrentPeer<'_>,
@@ -705,7 +711,7 @@ impl<D: Disk> Clearance<D> {
     }
 
     /// Adds the successor as a learner, with the URLs of the old member.
-    fn add(&self, new: u64, current_peer: &CurrentPeer<'_>) -> Step {
+    fn propose_add_learner(&self, new: u64, current_peer: &CurrentPeer<'_>) -> Step {
         let peer_urls = self.local_urls();
         let member = Member { id: new, peer_urls, is_learner: true, ..Member::default() };
         let change = ConfChange {

@@ -9,7 +9,7 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType};
 use serde::{Deserialize, Serialize};
 
 use super::successor;
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 /// More members than any cluster can lose.
 const RESERVATIONS_MAX: usize = 16;
@@ -29,7 +29,7 @@ impl Reservation {
     }
 
     /// Whether the member had these URLs, from which the ID of its successor follows.
-    fn is_at(self, peer_urls: &[String]) -> bool {
+    fn matches_peer_urls(self, peer_urls: &[String]) -> bool {
         let old = Member { id: self.old, peer_urls: peer_urls.to_vec(), ..Member::default() };
         let with_role = |is_learner| Member { is_learner, ..old.clone() };
         [false, true]
@@ -56,13 +56,13 @@ impl Reservations {
         let changes = entries.iter().filter(|entry| entry.entry_type == EntryType::ConfChange);
         for change in changes.filter_map(|entry| ConfChange::decode(entry.data.clone()).ok()) {
             let is_removal = change.change_type == ConfChangeType::RemoveNode;
-            if is_removal && Role::of(change.id).is_some() {
+            if is_removal && MemberType::from_id(change.id).is_some() {
                 let reservation = Reservation { old: change.node_id, new: change.id };
                 self.0
                     .retain(|existing| *existing != reservation && existing.new != reservation.old);
                 self.0.drain(..self.0.len().saturating_sub(RESERVATIONS_MAX - 1));
                 self.0.push(reservation);
-            } else if Role::of(change.node_id).is_some() {
+            } else if MemberType::from_id(change.node_id).is_some() {
                 // An addition may be rejected, so only a promotion, an update or a removal shows
                 // that the successor has joined.
                 let is_addition = change.change_type == ConfChangeType::AddLearnerNode;
@@ -82,7 +82,7 @@ impl Reservations {
 
     /// The reservation of the member with these URLs.
     pub(super) fn find(&self, peer_urls: &[String]) -> Option<Reservation> {
-        self.0.iter().copied().rfind(|reservation| reservation.is_at(peer_urls))
+        self.0.iter().copied().rfind(|reservation| reservation.matches_peer_urls(peer_urls))
     }
 }
 

@@ -5,17 +5,17 @@
 use cluster::{Cluster, Member, member_id};
 use known_bugs::known_bug;
 
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 /// The ID of the member that replaces `old`.
 pub(super) fn id_after(old: &Member) -> u64 {
-    Role::after(old).id(member_id(&old.peer_urls, &old.id_text()))
+    MemberType::for_successor_of(old).id(member_id(&old.peer_urls, &old.id_text()))
 }
 
 /// The ID of a member that joins by itself. It has no predecessor, but verifies its data and takes
-/// its role as a successor does.
-pub(super) fn id_to_join(peer_urls: &[String], seed: u64, role: Role) -> u64 {
-    role.id(member_id(peer_urls, &seed.to_string()))
+/// its member type as a successor does.
+pub(super) fn id_to_join(peer_urls: &[String], seed: u64, member_type: MemberType) -> u64 {
+    member_type.id(member_id(peer_urls, &seed.to_string()))
 }
 
 /// Whether `remote_view`, the members as another one lists them, has a successor in the place of
@@ -28,7 +28,7 @@ pub fn is_replaced(local_view: &Cluster, remote_view: &Cluster) -> bool {
     let Some(local) = local_view.member(local_view.local_id()) else { return false };
     let is_successor = |member: &Member| {
         let has_same_url = member.peer_urls.iter().any(|url| local.peer_urls.contains(url));
-        has_same_url && member.id != local.id && Role::of(member.id).is_some()
+        has_same_url && member.id != local.id && MemberType::from_id(member.id).is_some()
     };
     remote_view.id() == local_view.id() && remote_view.members().any(is_successor)
 }
@@ -40,12 +40,12 @@ mod tests {
     #[test]
     fn the_role_survives_the_replacement_of_a_successor() {
         let after = |id, is_learner| id_after(&Member { id, is_learner, ..Member::default() });
-        assert_eq!(Role::of(7), None);
-        for (is_learner, role) in [(false, Role::Voter), (true, Role::Learner)] {
+        assert_eq!(MemberType::from_id(7), None);
+        for (is_learner, member_type) in [(false, MemberType::Voter), (true, MemberType::Learner)] {
             let first = after(7, is_learner);
             let second = after(first, true);
             assert_ne!(first, second);
-            assert_eq!([first, second].map(Role::of), [Some(role); 2]);
+            assert_eq!([first, second].map(MemberType::from_id), [Some(member_type); 2]);
         }
     }
 }

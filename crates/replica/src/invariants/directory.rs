@@ -12,15 +12,15 @@ use raft::{ConfState, EntryId, Snapshot};
 use wal::snap::{self, Snapshotter};
 use wal::{Replay, SnapshotRecord};
 
-use super::entries::Replayer;
-use super::rows::has_only_learners;
+use super::entries::EntryChecker;
+use super::records::has_only_learners;
 use super::{Finding, check_rows};
-use crate::pairing::{Database, Older};
+use crate::pairing::{Database, StaleDatabase};
 
 /// The first release that needs no `.snap` file.
-const WITHOUT_SNAP_FILES: Version = Version::new(3, 7, 0);
+const NO_SNAP_FILES_SINCE: Version = Version::new(3, 7, 0);
 /// The first release without the v2 API.
-const WITHOUT_V2: Version = Version::new(3, 6, 0);
+const NO_V2_API_SINCE: Version = Version::new(3, 6, 0);
 
 /// The files of a member that has a WAL.
 #[derive(Debug)]
@@ -50,39 +50,42 @@ pub fn check_directory<D: Disk>(directory: &Directory<'_, D>, file: &ReadTx) -> 
 impl<D: Disk> Directory<'_, D> {
     /// Fails with a finding after which nothing more can be checked.
     fn check(&self, file: &ReadTx, findings: &mut Vec<Finding>) -> Result<(), Finding> {
-        let records = wal::valid_snapshots(self.disk, self.wal_dir)?;
-        let newest = records.last().cloned().unwrap_or_default();
-        let replay = wal::open_for_read(self.disk, self.wal_dir, &newest)?;
-        let file = match self.database_at(newest.index, file, findings) {
+        let snapshot_records = wal::valid_snapshots(self.disk, self.wal_dir)?;
+        let newest_snapshot = snapshot_records.last().cloned().unwrap_or_default();
+        let replay = wal::open_for_read(self.disk, self.wal_dir, &newest_snapshot)?;
+        let file = match self.database_at(newest_snapshot.index, file, findings) {
             Err(behind @ Finding::DatabaseBehind { .. }) => {
-                return Err(self.check_older(file, &records, &replay).unwrap_or(behind));
+                return Err(self.check_stale(file, &snapshot_records, &replay).unwrap_or(behind));
             }
             other => other?,
         };
-        findings.extend(compare(&replay, &newest, &file)?);
-        if let Some(database) = describe(&file)
-            && let Some(mismatch) = database.mismatch(self.disk, self.wal_dir, &records, &replay)
+        findings.extend(check_wal_against_database(&replay, &newest_snapshot, &file)?);
+        if let Some(database) = describe_database(&file)
+            && let Some(mismatch) =
+                database.mismatch(self.disk, self.wal_dir, &snapshot_records, &replay)
         {
             return Err(Finding::Foreign(mismatch));
         }
 
         // Records that cannot be read are reported by `check_rows`.
-        let rows = backend::Reader::of_file(file);
+        let reader = backend::Reader::of_file(file);
         let (Ok(version), Ok(is_old_storage), Ok((members, mut known_ids))) = (
-            cluster::load_version(&rows),
-            LoggedMembers::count_in(&rows),
-            cluster::load_members(&rows),
+            cluster::load_version(&reader),
+            LoggedMembers::count_in(&reader),
+            cluster::load_members(&reader),
         ) else {
             return Ok(());
         };
         let is_before = |release| is_old_storage && version.is_none_or(|version| version < release);
         known_ids.extend(members.into_keys());
-        known_ids.extend(newest.conf_state.iter().flat_map(ids));
-        if is_before(WITHOUT_SNAP_FILES) {
-            match self.legacy_start_snapshot(&records, &newest) {
+        known_ids.extend(newest_snapshot.conf_state.iter().flat_map(member_ids));
+        if is_before(NO_SNAP_FILES_SINCE) {
+            match self.legacy_start_snapshot(&snapshot_records, &newest_snapshot) {
                 Ok(snapshot) => {
                     known_ids.extend(
-                        snapshot.iter().flat_map(|snapshot| ids(&snapshot.metadata.conf_state)),
+                        snapshot
+                            .iter()
+                            .flat_map(|snapshot| member_ids(&snapshot.metadata.conf_state)),
                     );
                     findings.extend(snapshot.iter().flat_map(check_snapshot));
                 }
@@ -90,22 +93,23 @@ impl<D: Disk> Directory<'_, D> {
             }
         }
         let local_id = replay.metadata.node_id;
-        let replayer = Replayer { local_id, known_ids, allows_v2: is_before(WITHOUT_V2) };
-        findings.extend(replayer.check(&replay.entries));
+        let entry_checker =
+            EntryChecker { local_id, known_ids, allows_v2: is_before(NO_V2_API_SINCE) };
+        findings.extend(entry_checker.check(&replay.entries));
         Ok(())
     }
 
     /// What else is known about a database that is older than the newest snapshot.
-    fn check_older(
+    fn check_stale(
         &self,
         file: &ReadTx,
         records: &[SnapshotRecord],
         replay: &Replay,
     ) -> Option<Finding> {
-        match describe(file)?.check_older(self.disk, self.wal_dir, records, replay).ok()? {
-            Older::Continued(entries) => Some(Finding::NeedsReplay(entries.len())),
-            Older::Foreign(mismatch) => Some(Finding::Foreign(mismatch)),
-            Older::Gap | Older::Unproven => None,
+        match describe_database(file)?.check_stale(self.disk, self.wal_dir, records, replay).ok()? {
+            StaleDatabase::Replayable(entries) => Some(Finding::NeedsReplay(entries.len())),
+            StaleDatabase::Foreign(mismatch) => Some(Finding::Foreign(mismatch)),
+            StaleDatabase::Gap | StaleDatabase::Unproven => None,
         }
     }
 
@@ -161,28 +165,35 @@ impl<D: Disk> Directory<'_, D> {
 }
 
 /// Records that cannot be read are reported by [`check_rows`].
-fn describe(file: &ReadTx) -> Option<Database> {
+fn describe_database(file: &ReadTx) -> Option<Database> {
     let ConsistentIndex { index, term } = ConsistentIndex::of_file(file).ok()?;
     Database::read(backend::Reader::of_file(file.clone()), EntryId { term, index }).ok()
 }
 
 /// Compares the end of the WAL with its hard state, and with the database.
-fn compare(
+fn check_wal_against_database(
     replay: &Replay,
     from: &SnapshotRecord,
     file: &ReadTx,
 ) -> Result<Vec<Finding>, bolt::Error> {
     let last = last_index(replay, from);
     let commit = replay.hard_state.commit;
-    let logged = replay.hard_state.term;
+    let wal_term = replay.hard_state.term;
     let ConsistentIndex { index: applied, term } = ConsistentIndex::of_file(file)?;
-    let findings = [
-        (replay.metadata.node_id == 0).then_some(Finding::NoMemberId),
-        (commit > last).then_some(Finding::CommitBeyondLog { commit, last }),
-        (applied > last).then_some(Finding::AppliedBeyondLog { applied, last }),
-        (term > logged).then_some(Finding::TermBeyondLog { applied: term, logged }),
-    ];
-    Ok(findings.into_iter().flatten().collect())
+    let mut findings = Vec::new();
+    if replay.metadata.node_id == 0 {
+        findings.push(Finding::NoMemberId);
+    }
+    if commit > last {
+        findings.push(Finding::CommitBeyondLog { commit, last });
+    }
+    if applied > last {
+        findings.push(Finding::AppliedBeyondLog { applied, last });
+    }
+    if term > wal_term {
+        findings.push(Finding::TermBeyondLog { applied: term, logged: wal_term });
+    }
+    Ok(findings)
 }
 
 /// Checks what etcd 3.5 and 3.6 take from a `.snap` file.
@@ -190,7 +201,8 @@ fn check_snapshot(snapshot: &Snapshot) -> impl Iterator<Item = Finding> {
     let name = || snap::snap_name(snapshot.metadata.term, snapshot.metadata.index);
     let conf_state = &snapshot.metadata.conf_state;
     let mut seen = BTreeSet::from([0]);
-    let is_restorable = ids(conf_state).all(|id| seen.insert(id)) && !has_only_learners(conf_state);
+    let is_restorable =
+        member_ids(conf_state).all(|id| seen.insert(id)) && !has_only_learners(conf_state);
     let findings = [
         (!cluster::is_loadable_v2_store(&snapshot.data)).then(|| Finding::V2Store(name())),
         (!is_restorable).then(|| Finding::ConfState(name())),
@@ -198,7 +210,7 @@ fn check_snapshot(snapshot: &Snapshot) -> impl Iterator<Item = Finding> {
     findings.into_iter().flatten()
 }
 
-fn ids(conf_state: &ConfState) -> impl Iterator<Item = u64> {
+fn member_ids(conf_state: &ConfState) -> impl Iterator<Item = u64> {
     conf_state.voters.iter().chain(&conf_state.learners).copied()
 }
 

@@ -34,7 +34,7 @@ pub enum EntryFault {
 }
 
 /// What the entries are checked against.
-pub(super) struct Replayer {
+pub(super) struct EntryChecker {
     /// The member whose log it is.
     pub(super) local_id: u64,
     /// The present and the removed members.
@@ -43,7 +43,7 @@ pub(super) struct Replayer {
     pub(super) allows_v2: bool,
 }
 
-impl Replayer {
+impl EntryChecker {
     pub(super) fn check(mut self, entries: &[Entry]) -> Vec<Finding> {
         let check = |entry: &Entry| {
             let checked = match entry.entry_type {
@@ -73,7 +73,7 @@ impl Replayer {
     fn check_change(&mut self, entry: &Entry) -> Result<(), EntryFault> {
         let change = ConfChange::decode(entry.data.clone()).map_err(|_| EntryFault::Change)?;
         let id = change.node_id;
-        let connects = match change.change_type {
+        let dials_member = match change.change_type {
             ConfChangeType::RemoveNode => return Ok(()),
             // etcd rejects the update of an unknown member before it reads the context.
             ConfChangeType::UpdateNode if !self.known_ids.contains(&id) => return Ok(()),
@@ -85,7 +85,7 @@ impl Replayer {
         };
         let member = Member::from_json(&change.context).map_err(|_| EntryFault::Context(id))?;
         let is_reachable =
-            !connects || id == self.local_id || Url::parse_all(&member.peer_urls).is_ok();
+            !dials_member || id == self.local_id || Url::parse_all(&member.peer_urls).is_ok();
         if member.id == id && is_reachable { Ok(()) } else { Err(EntryFault::Context(id)) }
     }
 }

@@ -17,30 +17,30 @@ const CONTEXT_PREFIX: &[u8] = b"leases of the leader";
 /// quorum do not pile up in Raft.
 const IN_FLIGHT_MAX: usize = 16;
 /// The number of refreshes per election timeout.
-const PER_ELECTION_TIMEOUT: u32 = 5;
+const REFRESHES_PER_ELECTION_TIMEOUT: u32 = 5;
 
 /// The confirmations of one term. They are numbered from 1, and each also stands for the earlier
 /// ones.
 #[derive(Debug)]
-pub(super) struct Confirmations {
+pub(super) struct LeadershipConfirmations {
     term: u64,
     election_timeout: Duration,
     /// The number of the last confirmation received.
-    last: u64,
+    last_confirmed: u64,
     /// When the later ones were requested.
     requested_at: VecDeque<Duration>,
-    recent_until: Duration,
+    valid_until: Duration,
     refresh_at: Duration,
 }
 
-impl Confirmations {
+impl LeadershipConfirmations {
     pub(super) fn new(term: u64, election_timeout: Duration) -> Self {
         Self {
             term,
             election_timeout,
-            last: 0,
+            last_confirmed: 0,
             requested_at: VecDeque::new(),
-            recent_until: Duration::ZERO,
+            valid_until: Duration::ZERO,
             refresh_at: Duration::ZERO,
         }
     }
@@ -48,17 +48,17 @@ impl Confirmations {
     /// The number of the next request.
     #[inline]
     pub(super) fn next_number(&self) -> u64 {
-        self.last + self.requested_at.len() as u64 + 1
+        self.last_confirmed + self.requested_at.len() as u64 + 1
     }
 
     #[inline]
     pub(super) fn is_confirmed(&self, number: u64) -> bool {
-        number <= self.last
+        number <= self.last_confirmed
     }
 
     /// Whether any successor would still honour a keep-alive that is acknowledged now.
     pub(super) fn is_recent(&self, now: Duration) -> bool {
-        now < self.recent_until
+        now < self.valid_until
     }
 
     /// Whether another one is needed to keep the last one recent.
@@ -77,7 +77,7 @@ impl Confirmations {
     pub(super) fn request(&mut self, now: Duration) -> Bytes {
         let number = self.next_number();
         self.requested_at.push_back(now);
-        self.refresh_at = now + self.election_timeout / PER_ELECTION_TIMEOUT;
+        self.refresh_at = now + self.election_timeout / REFRESHES_PER_ELECTION_TIMEOUT;
         [CONTEXT_PREFIX, &self.term.to_be_bytes(), &number.to_be_bytes()].concat().into()
     }
 
@@ -85,12 +85,12 @@ impl Confirmations {
     #[inline]
     pub(super) fn handle(&mut self, context: &[u8]) {
         let Some(number) = self.number_in(context) else { return };
-        while self.last < number
+        while self.last_confirmed < number
             && let Some(requested_at) = self.requested_at.pop_front()
         {
-            self.last += 1;
+            self.last_confirmed += 1;
             // The last quarter is a margin for clock drift.
-            self.recent_until = requested_at + self.election_timeout * 3 / 4;
+            self.valid_until = requested_at + self.election_timeout * 3 / 4;
         }
     }
 

@@ -11,23 +11,23 @@ use raft::Entry;
 
 /// The entries, by index and by lease.
 #[derive(Debug, Default)]
-pub(super) struct Unapplied {
+pub(super) struct UnappliedLeaseEntries {
     /// Index and lease, in the order of the log.
     entries: VecDeque<(u64, i64)>,
-    leases: BTreeMap<i64, Changes>,
+    leases: BTreeMap<i64, LastChanges>,
 }
 
 /// The indexes of the last entries about a lease; 0 for none.
 #[derive(Clone, Copy, Debug, Default)]
-struct Changes {
-    any: u64,
+struct LastChanges {
+    last_index: u64,
     /// A revocation or a checkpoint.
-    shortening: u64,
+    last_shortening: u64,
     /// A grant after a revocation, or a checkpoint, which may clear an earlier one.
-    prolonging: u64,
+    last_extension: u64,
 }
 
-impl Unapplied {
+impl UnappliedLeaseEntries {
     #[inline]
     pub(super) fn is_empty(&self) -> bool {
         self.entries.is_empty()
@@ -47,15 +47,15 @@ impl Unapplied {
         for id in ids {
             self.entries.push_back((index, id));
             let changes = self.leases.entry(id).or_default();
-            changes.any = index;
+            changes.last_index = index;
             match change {
                 // A grant for an existing lease is rejected.
-                LeaseChange::Grant if changes.shortening == 0 => {}
-                LeaseChange::Grant => changes.prolonging = index,
-                LeaseChange::Revoke => changes.shortening = index,
+                LeaseChange::Grant if changes.last_shortening == 0 => {}
+                LeaseChange::Grant => changes.last_extension = index,
+                LeaseChange::Revoke => changes.last_shortening = index,
                 LeaseChange::Checkpoint => {
-                    changes.shortening = index;
-                    changes.prolonging = index;
+                    changes.last_shortening = index;
+                    changes.last_extension = index;
                 }
             }
         }
@@ -66,11 +66,12 @@ impl Unapplied {
         let &(index, id) = self.entries.front().filter(|(index, _)| *index <= applied)?;
         self.entries.pop_front();
         if let Slot::Occupied(mut slot) = self.leases.entry(id) {
-            let Changes { any, shortening, prolonging } = slot.get_mut();
-            for last in [shortening, prolonging].into_iter().filter(|last| **last == index) {
+            let LastChanges { last_index, last_shortening, last_extension } = slot.get_mut();
+            for last in [last_shortening, last_extension].into_iter().filter(|last| **last == index)
+            {
                 *last = 0;
             }
-            if *any == index {
+            if *last_index == index {
                 slot.remove();
             }
         }
@@ -80,13 +81,13 @@ impl Unapplied {
     /// The index that must be applied before a request about a lease is served. `exists` says
     /// whether the lease exists so far.
     pub(super) fn awaited_index(&self, id: i64, exists: bool) -> u64 {
-        let changes = self.leases.get(&id).filter(|changes| !exists || changes.shortening > 0);
-        changes.map_or(0, |changes| changes.any)
+        let changes = self.leases.get(&id).filter(|changes| !exists || changes.last_shortening > 0);
+        changes.map_or(0, |changes| changes.last_index)
     }
 
     /// Whether a revocation that is appended now could revoke a lease that is no longer expired
     /// when it is applied.
-    pub(super) fn may_prolong(&self, id: i64) -> bool {
-        self.leases.get(&id).is_some_and(|changes| changes.prolonging > 0)
+    pub(super) fn may_extend(&self, id: i64) -> bool {
+        self.leases.get(&id).is_some_and(|changes| changes.last_extension > 0)
     }
 }

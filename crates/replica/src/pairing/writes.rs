@@ -19,13 +19,13 @@ use rustc_hash::FxHashSet;
 #[derive(Debug, Default)]
 pub(super) struct Overlap {
     /// The number of puts in the WAL.
-    logged: usize,
+    wal_puts: usize,
     /// The number of puts in the database.
-    stored: usize,
+    database_puts: usize,
     /// How many of these have the key and the value of a logged put.
-    equal: usize,
+    equal_puts: usize,
     /// How many have the key or the sizes of a logged put, and so may be corrupted copies.
-    similar: usize,
+    similar_puts: usize,
 }
 
 impl Overlap {
@@ -34,16 +34,16 @@ impl Overlap {
         let pairs: FxHashSet<_> = puts.iter().map(|put| (put.key, put.value)).collect();
         let keys: FxHashSet<_> = puts.iter().map(|put| put.key).collect();
         let sizes: FxHashSet<_> = puts.iter().map(|put| (put.key.len(), put.value.len())).collect();
-        let mut overlap = Self { logged: puts.len(), ..Self::default() };
+        let mut overlap = Self { wal_puts: puts.len(), ..Self::default() };
         // A new cluster is at revision 1.
         let first = Rev::first_of(2).to_key();
-        let scanned = reader.scan(Bucket::Key, &first, &[], 0, |revision, row| {
+        let scanned = reader.scan(Bucket::Key, &first, &[], 0, |revision, record| {
             if let Some((_, false)) = Rev::from_key(revision)
-                && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(row)
+                && let Ok(KeyValueRef { key, value, .. }) = KeyValueRef::decode(record)
             {
-                overlap.stored += 1;
-                overlap.equal += usize::from(pairs.contains(&(key, value)));
-                overlap.similar +=
+                overlap.database_puts += 1;
+                overlap.equal_puts += usize::from(pairs.contains(&(key, value)));
+                overlap.similar_puts +=
                     usize::from(keys.contains(key) || sizes.contains(&(key.len(), value.len())));
             }
             ControlFlow::Continue(())
@@ -53,19 +53,19 @@ impl Overlap {
 
     /// Whether the WAL has every stored put.
     pub(super) fn is_complete(&self) -> bool {
-        self.equal == self.stored
+        self.equal_puts == self.database_puts
     }
 
     /// Whether the two have too little in common for corruption to explain it.
     pub(super) fn is_foreign(&self, members: usize) -> bool {
-        let expected = self.stored.min(self.logged);
-        if expected > 0 && self.similar == 0 {
+        let expected = self.database_puts.min(self.wal_puts);
+        if expected > 0 && self.similar_puts == 0 {
             return true;
         }
         // A multi-member cluster detects and repairs corruption by comparing hashes, so its members
         // must be allowed to start.
-        let differing = expected.saturating_sub(self.equal);
-        members == 1 && differing > 1 && differing > self.equal
+        let differing = expected.saturating_sub(self.equal_puts);
+        members == 1 && differing > 1 && differing > self.equal_puts
     }
 }
 
@@ -80,9 +80,9 @@ fn find_last_write<'a>(reader: &Reader, entries: &'a [Entry]) -> Option<&'a Entr
     let file = reader.snapshot();
     let mut cursor = file.cursor(Bucket::Key.name()).ok()??;
     let is_tombstone = |key: &[u8]| matches!(Rev::from_key(key), Some((_, true)));
-    let mut row = cursor.last().ok()??;
-    if is_tombstone(row.key) {
-        let key = KeyValueRef::decode(row.value).ok()?.key;
+    let mut record = cursor.last().ok()??;
+    if is_tombstone(record.key) {
+        let key = KeyValueRef::decode(record.value).ok()?.key;
         let names_key = |entry: &&Entry| deletions(entry).any(|deletion| deletion.key == key);
         if let Some(entry) = entries.iter().rfind(names_key) {
             return Some(entry);
@@ -91,12 +91,13 @@ fn find_last_write<'a>(reader: &Reader, entries: &'a [Entry]) -> Option<&'a Entr
             return None;
         }
     }
-    while is_tombstone(row.key) {
-        row = cursor.prev().ok()??;
+    while is_tombstone(record.key) {
+        record = cursor.prev().ok()??;
     }
-    let row = KeyValueRef::decode(row.value).ok()?;
+    let record = KeyValueRef::decode(record.value).ok()?;
     entries.iter().rfind(|entry| {
-        puts(entry).any(|put| put.key == row.key && (put.ignore_value || put.value == row.value))
+        puts(entry)
+            .any(|put| put.key == record.key && (put.ignore_value || put.value == record.value))
     })
 }
 

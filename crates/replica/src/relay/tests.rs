@@ -110,7 +110,7 @@ fn etcd_gets_as_many_requests_at_once_as_the_delay_needs_and_the_descriptors_all
     for (millis, extra_max, expected) in
         [(1, usize::MAX, 36), (200, usize::MAX, 2000), (200, 84, 100)]
     {
-        follower.now += 2 * SAMPLE_TIME;
+        follower.now += 2 * SAMPLE_TTL;
         follower.extra_max = extra_max;
         follower.renew(0..2000);
         assert_eq!(follower.serve(Duration::from_millis(millis), End::Single).1, expected);
@@ -124,7 +124,7 @@ fn no_request_waits_for_the_responses_to_others() {
     for id in 0..1000 {
         follower.renew(id..id + 1);
         attempts += follower.start_all().len();
-        let waiting = follower.relay.queues[Kind::KeepAlive as usize].waiting.len() as u64;
+        let waiting = follower.relay.queues[RequestKind::KeepAlive as usize].waiting.len() as u64;
         assert!(waiting <= 3 + id / 32, "{waiting} after {id} ms");
         follower.now += Duration::from_millis(1);
     }
@@ -261,7 +261,7 @@ fn etcd_gets_the_rest_of_a_batch_one_by_one() {
     follower.relay.on_end(attempt, End::Single, follower.now);
     follower.now += LINGER_TIME;
     let attempts = follower.start_all();
-    assert_eq!(attempts.len(), Kind::KeepAlive.reserved_attempts());
+    assert_eq!(attempts.len(), RequestKind::KeepAlive.reserved_attempts());
     assert!(attempts.iter().zip(0..).all(|((_, leases), id)| *leases == [id]));
 }
 
@@ -274,7 +274,7 @@ fn requests_that_get_no_response_leave_connections_for_new_keep_alives() {
     }
     assert_eq!(follower.begin(), None);
     (100..200).for_each(|id| follower.submit(id, Request::TimeToLive { id: 0, keys: true }));
-    follower.relay.is_unbatched[Kind::TimeToLive.endpoint()] = true;
+    follower.relay.is_unbatched[RequestKind::TimeToLive.endpoint()] = true;
     follower.now += RETRY_INTERVAL;
     assert_eq!(follower.start_all().len(), 16);
     follower.renew(500..501);
@@ -308,7 +308,7 @@ fn each_request_ends_once_when_the_leader_is_unresponsive() {
         attempts.extend(follower.start_all());
         follower.now += TIMEOUT / 20;
     }
-    assert_eq!(attempts.len(), Kind::KeepAlive.reserved_attempts());
+    assert_eq!(attempts.len(), RequestKind::KeepAlive.reserved_attempts());
     assert!(follower.relay.expire(deadline - CHECK_INTERVAL).is_empty());
     assert!(follower.relay.expire(deadline).into_iter().eq(0..count));
     for (attempt, leases) in attempts {

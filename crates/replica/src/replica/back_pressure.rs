@@ -8,7 +8,7 @@ use crate::backlog::Backlog;
 use crate::message::{Effect, Proposal};
 
 /// The ID under which a leader holds the proposals of other members. No request has it.
-pub(super) const FORWARDED: u64 = 0;
+pub(super) const FORWARDED_PROPOSAL_ID: u64 = 0;
 
 impl Replica {
     /// Whether proposals wait here for Raft to take them, or count against the memory for such
@@ -25,10 +25,11 @@ impl Replica {
         // Raft must check the proposals that were meant for the leader of another term.
         let term = self.node.basic_status().hard_state.term;
         let is_leader = self.is_leader() && [0, term].contains(&message.term);
-        let is_stalled = self.is_stalled();
+        let is_disk_stalled = self.is_disk_stalled();
         let applied = self.applied();
-        let waits_for_wal = self.applying.last_index().is_none() && !self.writes.is_idle();
-        let is_draining = self.applying.is_working() || waits_for_wal;
+        let waits_for_wal =
+            self.apply_progress.last_index().is_none() && !self.wal_writes.is_idle();
+        let is_draining = self.apply_progress.is_working() || waits_for_wal;
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
@@ -39,7 +40,7 @@ impl Replica {
             {
                 // A probe follows each heartbeat, and its response would wait in the queue of the
                 // disk.
-                if entries.is_empty() && is_stalled {
+                if entries.is_empty() && is_disk_stalled {
                     return false;
                 }
                 // While the leader commits without this member, the entries that it has missed need
@@ -52,9 +53,10 @@ impl Replica {
                 }
                 // Uncommitted entries leave the backlog only after further appends, so they must
                 // not stop those permanently.
-                let counted = if self.writes.is_idle() { self.committed } else { u64::MAX };
+                let counted_index =
+                    if self.wal_writes.is_idle() { self.committed } else { u64::MAX };
                 let bytes = entries.iter().map(|entry| entry.data.len()).sum();
-                let is_admitted = backlog.admit(bytes, counted);
+                let is_admitted = backlog.admit(bytes, counted_index);
                 if !is_admitted {
                     self.warn_of_backlog("takes no entries from the leader", out);
                 }
@@ -67,8 +69,9 @@ impl Replica {
                 // A proposal that does not fit is dropped, as Raft drops one. Its client's request
                 // times out.
                 let pending = entries.drain(..).filter(|entry| backlog.try_defer(entry.data.len()));
-                self.pending_proposals
-                    .extend(pending.map(|entry| Proposal { id: FORWARDED, data: entry.data }));
+                self.pending_proposals.extend(
+                    pending.map(|entry| Proposal { id: FORWARDED_PROPOSAL_ID, data: entry.data }),
+                );
                 false
             }
             MessageType::Vote => {
@@ -88,15 +91,15 @@ impl Replica {
             // Their sender may propose them again, so they must not reach the next leader from
             // here.
             self.pending_proposals.retain(|proposal| {
-                if proposal.id == FORWARDED {
+                if proposal.id == FORWARDED_PROPOSAL_ID {
                     backlog.release(proposal.data.len());
                 }
-                proposal.id != FORWARDED
+                proposal.id != FORWARDED_PROPOSAL_ID
             });
         }
         // The leader's reads and writes wait for its apply, so the writes of other members must not
         // overload it.
-        if is_leader && self.applying.is_overloaded() {
+        if is_leader && self.apply_progress.is_overloaded() {
             return backlog.end_iteration();
         }
         let fits =

@@ -18,14 +18,14 @@ struct SlowFollower {
 impl Replica {
     /// Requests the next entries of each such follower that could be sent more.
     pub(super) fn read_for_followers(&mut self, out: &mut Vec<Effect>) {
-        let mut behind = Vec::new();
+        let mut slow_followers = Vec::new();
         if self.leadership.leader == Some(self.options.id) {
             self.node.with_progress(|id, progress| {
                 // Until a follower has responded to a probe, it may be gone, or need other entries.
                 if progress.state == ProgressState::Replicate
                     && self.node.storage().is_evicted(progress.next_index)
                 {
-                    behind.push(SlowFollower {
+                    slow_followers.push(SlowFollower {
                         id,
                         next_index: progress.next_index,
                         is_inflight_full: progress.inflights.is_full(),
@@ -34,8 +34,8 @@ impl Replica {
             });
         }
         let log = self.node.storage_mut();
-        log.unload(|follower| behind.iter().any(|slow| slow.id == follower));
-        for SlowFollower { id: follower, next_index, is_inflight_full } in behind {
+        log.unload(|follower| slow_followers.iter().any(|slow| slow.id == follower));
+        for SlowFollower { id: follower, next_index, is_inflight_full } in slow_followers {
             if is_inflight_full {
                 continue;
             }

@@ -53,8 +53,8 @@ impl Replica {
 
     /// Whether the disk has not finished a write for an election timeout. Such a member should not
     /// lead.
-    pub(super) fn is_stalled(&self) -> bool {
-        self.writes.oldest() >= u64::from(self.options.election_ticks)
+    pub(super) fn is_disk_stalled(&self) -> bool {
+        self.wal_writes.oldest_age_ticks() >= u64::from(self.options.election_ticks)
     }
 
     /// Transfers the leadership if the other members have committed entries without this member's
@@ -76,7 +76,7 @@ impl Replica {
         let text = format!(
             "{:x} has stored nothing for {} ticks while the others have committed: its disk has stalled. Transferring leadership to {successor:x}",
             status.id,
-            self.writes.oldest()
+            self.wal_writes.oldest_age_ticks()
         );
         out.push(Effect::Log(vec![raft::LogLine { level: raft::Level::Warning, text }]));
         self.node.transfer_leader(successor);
@@ -94,16 +94,16 @@ impl Replica {
         if id == status.id || self.is_leader() || !self.options.pre_vote {
             return;
         }
-        self.exited.insert(id);
+        self.exited_peers.insert(id);
         let mut voters = 0;
-        let mut remaining = Vec::new();
+        let mut remaining_voters = Vec::new();
         self.node.with_progress(|other, progress| {
             voters += usize::from(!progress.is_learner);
-            if !progress.is_learner && !self.exited.contains(&other) {
-                remaining.push(other);
+            if !progress.is_learner && !self.exited_peers.contains(&other) {
+                remaining_voters.push(other);
             }
         });
-        let has_quorum = cluster::is_majority(remaining.len(), voters);
+        let has_quorum = cluster::is_majority(remaining_voters.len(), voters);
         if !has_quorum {
             self.candidacy = None;
         }
@@ -113,10 +113,11 @@ impl Replica {
         // This can only fail on a leader, and this member is not the leader.
         let _ = self.node.forget_leader();
         self.former_leader_ticks = self.options.election_ticks;
-        if has_quorum && remaining.contains(&status.id) {
-            let before = remaining.iter().filter(|other| **other < status.id).count();
-            let first = before as u32 * CANDIDACY_TICKS;
-            let ticks = first..first + CANDIDACY_TICKS;
+        if has_quorum && remaining_voters.contains(&status.id) {
+            let lower_id_voters =
+                remaining_voters.iter().filter(|other| **other < status.id).count();
+            let first_tick = lower_id_voters as u32 * CANDIDACY_TICKS;
+            let ticks = first_tick..first_tick + CANDIDACY_TICKS;
             self.candidacy = Some(Candidacy { term: status.hard_state.term, ticks });
             self.campaign_if_due();
         }
@@ -134,7 +135,7 @@ impl Replica {
         }
         let is_due = ticks.start == 0;
         *ticks = ticks.start.saturating_sub(1)..ticks.end - 1;
-        if is_due && !self.is_stalled() {
+        if is_due && !self.is_disk_stalled() {
             // Raft rejects it if this member must not start an election now.
             let _ = self.node.campaign();
         }
@@ -199,7 +200,8 @@ impl Replica {
         let status = self.node.basic_status();
         let term = status.hard_state.term;
         let leader = status.soft_state.lead;
-        let leadership = Leadership { term, leader: Some(leader).filter(|&id| id != raft::NONE) };
+        let known_leader = if leader == raft::NONE { None } else { Some(leader) };
+        let leadership = Leadership { term, leader: known_leader };
         if leadership == self.leadership {
             return;
         }

@@ -74,9 +74,9 @@ impl Replica {
         if let Some(entries) = leases.take_entries(self.node.storage().last_index(), now)
             && self.node.propose_entries(entries).is_err()
         {
-            leases.end_round();
+            leases.end_batch();
         }
-        out.extend(leases.start_round(now).map(Effect::LeasesDue));
+        out.extend(leases.start_batch(now).map(Effect::LeasesDue));
         if let Some(context) = leases.next_confirmation(now) {
             self.node.read_index(context);
         }

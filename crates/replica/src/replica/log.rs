@@ -28,7 +28,7 @@ pub(super) struct LeaderAck {
 
 impl Replica {
     pub(super) fn handle_persisted(&mut self, responses: Vec<Message>, out: &mut Vec<Effect>) {
-        self.writes.end(responses.len());
+        self.wal_writes.end(responses.len());
         for response in responses {
             if response.to != self.options.id {
                 out.push(Effect::Send(response));
@@ -39,7 +39,7 @@ impl Replica {
             }
             if let Some(snapshot) = &response.snapshot {
                 // Until now, a restart would not have found the snapshot.
-                self.installed = snapshot.metadata.index;
+                self.installed_snapshot_index = snapshot.metadata.index;
                 out.push(Effect::Install((**snapshot).clone()));
             }
             // It is not an error if another leader has replaced the entries of this response.
@@ -54,7 +54,7 @@ impl Replica {
             return true;
         }
         let acknowledged = AppendAck { term: response.term, last: response.entry_id() };
-        let before = std::mem::replace(&mut self.acknowledged, acknowledged);
+        let before = std::mem::replace(&mut self.last_append_ack, acknowledged);
         before != acknowledged
     }
 
@@ -83,9 +83,10 @@ impl Replica {
         let hard_state =
             HardState { term: message.term, vote: message.vote, commit: message.commit };
         let hard_state = Some(hard_state).filter(|state| !state.is_empty());
-        let before = self.node.storage().hard_state();
-        let mut changes_term_or_vote =
-            hard_state.is_some_and(|state| state.term != before.term || state.vote != before.vote);
+        let previous_hard_state = self.node.storage().hard_state();
+        let mut changes_term_or_vote = hard_state.is_some_and(|state| {
+            state.term != previous_hard_state.term || state.vote != previous_hard_state.vote
+        });
         if known_bug!("term-not-fsynced") {
             changes_term_or_vote = false;
         }
@@ -93,10 +94,11 @@ impl Replica {
             self.node.storage_mut().set_hard_state(state);
         }
         if self.leadership.leader != Some(self.options.id) {
-            let has_committed = hard_state.is_some_and(|state| state.commit > before.commit);
+            let has_committed =
+                hard_state.is_some_and(|state| state.commit > previous_hard_state.commit);
             self.drop_repeated_acks(&mut message.responses, has_committed);
         }
-        self.writes.submit(message.responses.len());
+        self.wal_writes.submit(message.responses.len());
         out.push(Effect::Persist(Persist {
             must_sync: changes_term_or_vote || !message.entries.is_empty() || snapshot.is_some(),
             snapshot,
@@ -140,11 +142,11 @@ impl Replica {
     pub(super) fn compact_log(&mut self, snapshot: Snapshot, out: &mut Vec<Effect>) {
         let index = snapshot.metadata.index;
         // On a full disk, the entries that would end the wait for a receiver may never come.
-        let mut is_awaited = false;
+        let mut has_lagging_follower = false;
         self.node.with_progress(|id, progress| {
-            is_awaited |= id != self.options.id && progress.match_index < index
+            has_lagging_follower |= id != self.options.id && progress.match_index < index
         });
-        if !is_awaited || self.leadership.leader != Some(self.options.id) {
+        if !has_lagging_follower || self.leadership.leader != Some(self.options.id) {
             self.keep_log_until = 0;
         }
         let log = self.node.storage_mut();

@@ -35,9 +35,9 @@ pub(super) struct Placement {
     ticks: u32,
     /// The remaining cooldown rounds, in which this member neither advertises its priority nor
     /// transfers leadership for being slow.
-    cooldown: u32,
+    cooldown_rounds: u32,
     /// The number of cooldowns so far.
-    cooldowns: u32,
+    cooldown_count: u32,
     /// The remaining ticks in which this member advertises no priority, because it is short of disk
     /// space.
     low_space_ticks: u32,
@@ -76,7 +76,7 @@ struct LeaderState {
     /// The remaining rounds in which low disk space triggers no transfer.
     space_backoff: u32,
     /// How many transfers it has tried for either reason.
-    attempts: u32,
+    transfer_attempts: u32,
     detector: Option<SlowLeaderDetector>,
 }
 
@@ -140,11 +140,12 @@ impl Replica {
         };
         let last_index = self.node.storage().last_index();
         let Some(slowness) = detector.check(now, last_index, || voters(&self.node)) else { return };
-        if self.placement.cooldown > 0 || !self.may_transfer() {
+        if self.placement.cooldown_rounds > 0 || !self.may_transfer() {
             return;
         }
-        self.placement.cooldown = COOLDOWN_ROUNDS << self.placement.cooldowns.min(DOUBLINGS_MAX);
-        self.placement.cooldowns += 1;
+        self.placement.cooldown_rounds =
+            COOLDOWN_ROUNDS << self.placement.cooldown_count.min(DOUBLINGS_MAX);
+        self.placement.cooldown_count += 1;
         let Slowness { leader_delay, follower, follower_delay } = slowness;
         let text = format!(
             "{:x} is a slow leader: writes wait {} ms for its disk or its processor, and {} ms for {follower:x}. Transferring leadership to {follower:x}",
@@ -191,8 +192,10 @@ impl Replica {
     /// otherwise the lowest.
     pub(super) fn advertised_priority(&self) -> u64 {
         let is_behind = self.committed.saturating_sub(self.applied) > UNAPPLIED_MAX;
-        let is_cooling_down = self.placement.cooldown > 0 || self.placement.low_space_ticks > 0;
-        let is_ineligible = is_cooling_down || self.is_stopping || self.is_stalled() || is_behind;
+        let is_cooling_down =
+            self.placement.cooldown_rounds > 0 || self.placement.low_space_ticks > 0;
+        let is_ineligible =
+            is_cooling_down || self.is_stopping || self.is_disk_stalled() || is_behind;
         if is_ineligible { 0 } else { self.options.leader_priority }
     }
 
@@ -205,7 +208,7 @@ impl Replica {
             return;
         }
         self.placement.ticks = 0;
-        self.placement.cooldown = self.placement.cooldown.saturating_sub(1);
+        self.placement.cooldown_rounds = self.placement.cooldown_rounds.saturating_sub(1);
         let mut followers = voters(&self.node);
         followers.retain(|voter| voter.id != self.options.id);
         if !self.is_leader() || followers.is_empty() {
@@ -232,8 +235,9 @@ impl Replica {
 
     /// Starts tracking the other voters, if this member has just become their leader.
     pub(super) fn start_leader_state(&mut self) {
+        let has_other_voters = voters(&self.node).len() > 1;
         self.placement.leader_state =
-            (voters(&self.node).len() > 1).then(|| self.new_leader_state());
+            if has_other_voters { Some(self.new_leader_state()) } else { None };
     }
 
     fn new_leader_state(&self) -> LeaderState {
@@ -258,8 +262,8 @@ impl Replica {
 impl LeaderState {
     /// Counts a transfer. Returns the rounds for which the next one waits.
     fn record_attempt(&mut self) -> u32 {
-        self.attempts += 1;
-        (2 * ELIGIBLE_ROUNDS) << (self.attempts - 1).min(DOUBLINGS_MAX)
+        self.transfer_attempts += 1;
+        (2 * ELIGIBLE_ROUNDS) << (self.transfer_attempts - 1).min(DOUBLINGS_MAX)
     }
 
     /// Returns the follower that should lead, once it has been eligible for long enough.
@@ -288,7 +292,7 @@ impl LeaderState {
         }
         // Wait for the best follower, so that leadership is transferred only once.
         let (priority, eligible_rounds, id) = best?;
-        (eligible_rounds >= ELIGIBLE_ROUNDS).then_some(Transferee { id, priority })
+        if eligible_rounds >= ELIGIBLE_ROUNDS { Some(Transferee { id, priority }) } else { None }
     }
 }
 

@@ -3,7 +3,7 @@
 use cluster::{Cluster, Member};
 
 use super::Replica;
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 /// Finds learners that have caught up. It works in rounds of one election timeout: a learner has
 /// caught up if it stores, within a round, all entries that were committed when the round began. As
@@ -13,7 +13,7 @@ use crate::role::Role;
 pub struct Promoter {
     ticks_left: u32,
     /// The commit index when the round began; `None` after this round's promotion.
-    target: Option<u64>,
+    target_index: Option<u64>,
 }
 
 impl Promoter {
@@ -31,22 +31,27 @@ impl Promoter {
         }
         if self.ticks_left == 0 {
             self.ticks_left = replica.options.election_ticks;
-            self.target = Some(replica.committed);
+            self.target_index = Some(replica.committed);
         }
         self.ticks_left -= 1;
-        let target = self.target?;
+        let target_index = self.target_index?;
         let mut chosen = None;
         replica.node.with_progress(|id, progress| {
-            let has_caught_up = progress.recent_active && progress.match_index >= target;
+            let has_caught_up = progress.recent_active && progress.match_index >= target_index;
             if has_caught_up && cluster.member(id).is_some_and(is_candidate) && may_vote(id) {
                 chosen = chosen.or(Some(id));
             }
         });
-        chosen.inspect(|_| self.target = None)
+        if chosen.is_some() {
+            self.target_index = None;
+        }
+        chosen
     }
 }
 
 /// The successor of a voter is no candidate: it promotes itself when it has verified its data.
 fn is_candidate(member: &Member) -> bool {
-    member.is_learner && member.is_published() && Role::of(member.id) != Some(Role::Voter)
+    member.is_learner
+        && member.is_published()
+        && MemberType::from_id(member.id) != Some(MemberType::Voter)
 }

@@ -12,7 +12,7 @@ use crate::message::{ConfProposal, Effect, Proposal};
 pub const HELD_PROPOSALS_MAX: usize = 4096;
 
 /// The maximum number of membership changes that wait. Only one can be in progress at a time.
-const PENDING_CHANGES_MAX: usize = 64;
+const PENDING_CONF_CHANGES_MAX: usize = 64;
 
 /// The fraction of the leader's log that a learner must have to be promoted, as in etcd.
 const READY_PERCENT: f64 = 0.9;
@@ -36,10 +36,10 @@ impl Replica {
             Some(api::Error::Stopped)
         } else if proposal.needs_ready_learner {
             self.promote(&proposal.change)
-        } else if self.pending_changes.len() >= PENDING_CHANGES_MAX {
+        } else if self.pending_conf_changes.len() >= PENDING_CONF_CHANGES_MAX {
             Some(api::Error::TooManyRequests)
         } else {
-            self.pending_changes.push_back((self.options.change_ticks, proposal.change));
+            self.pending_conf_changes.push_back((self.options.change_ticks, proposal.change));
             None
         };
         if let Some(rejection) = rejection {
@@ -52,31 +52,35 @@ impl Replica {
         if self.node.basic_status().soft_state.lead == 0 {
             return Some(api::Error::NoLeader);
         }
-        self.check_learner_ready(change.node_id).or_else(|| {
+        if let Some(error) = self.check_learner_ready(change.node_id) {
+            return Some(error);
+        }
+        match self.node.propose_conf_change(change) {
+            Ok(()) => None,
             // Raft rejects it if too much is uncommitted or leadership is being transferred.
-            self.node.propose_conf_change(change).err().map(|_| api::Error::NoLeader)
-        })
+            Err(_) => Some(api::Error::NoLeader),
+        }
     }
 
     /// Proposes the waiting membership changes. A leader rejects them until it has applied the
     /// entries that were in its log when it was elected.
-    pub(super) fn propose_pending_changes(&mut self) {
-        if self.pending_changes.is_empty() && self.early_change.is_none() {
+    pub(super) fn propose_pending_conf_changes(&mut self) {
+        if self.pending_conf_changes.is_empty() && self.deferred_conf_change.is_none() {
             return;
         }
         let awaits_first_apply = self.awaits_first_apply();
         if !self.is_leader() {
-            self.early_change = None;
-        } else if let Some(message) = self.early_change.take_if(|_| !awaits_first_apply) {
+            self.deferred_conf_change = None;
+        } else if !awaits_first_apply && let Some(message) = self.deferred_conf_change.take() {
             // If Raft rejects it, the client's request times out.
             let _ = self.node.step(*message);
         }
-        while let Some((_, change)) = self.pending_changes.front()
+        while let Some((_, change)) = self.pending_conf_changes.front()
             && self.leadership.leader.is_some()
             && !awaits_first_apply
             && self.node.propose_conf_change(change).is_ok()
         {
-            self.pending_changes.pop_front();
+            self.pending_conf_changes.pop_front();
         }
     }
 
@@ -93,11 +97,11 @@ impl Replica {
     /// against the earlier members.
     // DIFF(etcd): in etcd, a change times out if it reaches a new leader that has not yet applied
     // its log.
-    pub(super) fn is_early_change(&self, message: &Message) -> bool {
+    pub(super) fn should_defer_conf_change(&self, message: &Message) -> bool {
         let is_change = |entry: &Entry| entry.entry_type.is_conf_change();
         let first_unapplied = || self.node.storage().first_index().max(self.applied + 1);
         matches!(&message.entries[..], [entry] if is_change(entry))
-            && self.early_change.is_none()
+            && self.deferred_conf_change.is_none()
             && self.is_leader()
             && self.awaits_first_apply()
             && !self.entries_from(first_unapplied()).iter().any(is_change)
@@ -189,12 +193,12 @@ impl Replica {
     // can only time out.
     fn forward(&mut self, count: usize, leader: u64, term: u64, out: &mut Vec<Effect>) {
         let mut tracked = Vec::with_capacity(count);
-        let mut others = Vec::new();
+        let mut untracked = Vec::new();
         for proposal in self.pending_proposals.range(..count) {
             let is_tracked = self.forwarded.add(proposal.id, &proposal.data, term);
-            if is_tracked { &mut tracked } else { &mut others }.push(entry_of(proposal));
+            if is_tracked { &mut tracked } else { &mut untracked }.push(entry_of(proposal));
         }
-        for (term, entries) in [(term, tracked), (0, others)] {
+        for (term, entries) in [(term, tracked), (0, untracked)] {
             if !entries.is_empty() {
                 out.push(Effect::Send(Message {
                     msg_type: MessageType::Prop,

@@ -9,12 +9,12 @@ use super::Replica;
 use super::leadership::Leadership;
 use super::log::{AppendAck, LeaderAck};
 use super::placement::Placement;
-use crate::applying::Applying;
+use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::log_cache::LogCache;
 use crate::reads::Reads;
-use crate::writes::Writes;
+use crate::wal_writes::PendingWalWrites;
 
 /// The maximum size of a message to a peer in bytes, as in etcd.
 const MESSAGE_BYTES_MAX: u64 = 1 << 20;
@@ -168,20 +168,20 @@ impl Replica {
             ),
             forwarded: Forwarded::new(options.change_ticks),
             leases: None,
-            writes: Writes::default(),
+            wal_writes: PendingWalWrites::default(),
             backlog,
             options,
             node,
             pending_proposals: VecDeque::new(),
-            pending_changes: VecDeque::new(),
-            early_change: None,
+            pending_conf_changes: VecDeque::new(),
+            deferred_conf_change: None,
             first_apply_ticks: 0,
-            applying: Applying::default(),
-            acknowledged: AppendAck::default(),
+            apply_progress: ApplyProgress::default(),
+            last_append_ack: AppendAck::default(),
             leader_ack: LeaderAck::default(),
             applied,
             last_conf_change_index,
-            installed: 0,
+            installed_snapshot_index: 0,
             snapshots_in_flight: 0,
             snapshots_start_index: 0,
             snapshots_start_bytes: 0,
@@ -189,7 +189,7 @@ impl Replica {
             leadership: Leadership::default(),
             placement: Placement::default(),
             committed: 0,
-            exited: BTreeSet::new(),
+            exited_peers: BTreeSet::new(),
             candidacy: None,
             former_leader_ticks: 0,
             is_stopping: false,

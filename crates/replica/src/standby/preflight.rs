@@ -57,11 +57,12 @@ impl<D: Disk> StandbyFiles<D> {
 fn try_move<D: Disk>(disk: &D, dir: &Path, quarantine_parent: &Path) -> Result<(), Error> {
     let probe = dir.join(PROBE);
     let quarantine = quarantine_parent.join(PROBE_DIR);
-    let failed = |path: &Path, error: io::Error| match error.kind() {
+    let to_error = |path: &Path, error: io::Error| match error.kind() {
         ErrorKind::CrossesDevices => Error::OtherDisk(dir.to_owned()),
         _ => Error::Unwritable(path.to_owned(), error),
     };
-    disk.create_dir_all(&quarantine, DIR_MODE).map_err(|error| failed(quarantine_parent, error))?;
+    disk.create_dir_all(&quarantine, DIR_MODE)
+        .map_err(|error| to_error(quarantine_parent, error))?;
     let moved = disk.open(&probe, Open::Truncate(FILE_MODE)).and_then(|file| {
         file.write_all_at(&[0], 0)?;
         file.sync_all()?;
@@ -72,6 +73,6 @@ fn try_move<D: Disk>(disk: &D, dir: &Path, quarantine_parent: &Path) -> Result<(
         let _ = disk.remove(&probe);
     }
     let removed = disk.remove_dir_all(&quarantine);
-    moved.map_err(|error| failed(dir, error))?;
-    removed.map_err(|error| failed(quarantine_parent, error))
+    moved.map_err(|error| to_error(dir, error))?;
+    removed.map_err(|error| to_error(quarantine_parent, error))
 }

@@ -10,15 +10,15 @@ use platform::Disk;
 
 use super::StandbyFiles;
 
-const ANNOUNCEMENT: &str = "move";
-const SUCCESSOR: &str = "successor";
+const ANNOUNCEMENT_FILE: &str = "move";
+const SUCCESSOR_FILE: &str = "successor";
 /// The file with the readings of two clocks at one moment, in seconds: the time since the Unix
 /// epoch, and since the start of the machine.
-const CLOCKS: &str = "standby-clocks";
+const CLOCKS_FILE: &str = "standby-clocks";
 /// By how much two clocks may differ because their readings are rounded.
-const ROUNDING: Duration = Duration::from_secs(2);
+const ROUNDING_TOLERANCE: Duration = Duration::from_secs(2);
 
-/// The contents of the file [`CLOCKS`].
+/// The contents of the file [`CLOCKS_FILE`].
 struct Clocks {
     time: Duration,
     uptime: Duration,
@@ -31,13 +31,13 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_announcement(&self, announcement: &Announcement) -> io::Result<()> {
         let json = serde_json::to_vec(announcement).expect("numbers and text can be written");
-        self.0.replace(&self.0.member_dir.join(ANNOUNCEMENT), &json)
+        self.0.replace(&self.0.member_dir.join(ANNOUNCEMENT_FILE), &json)
     }
 
     /// The announcement that was [recorded](Self::note_announcement) for this cluster, or else the
     /// default.
     pub fn announcement(&self, cluster_id: u64) -> Announcement {
-        let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT)).ok().flatten();
+        let bytes = self.0.read(&self.0.member_dir.join(ANNOUNCEMENT_FILE)).ok().flatten();
         let stored = bytes.and_then(|bytes| serde_json::from_slice::<Announcement>(&bytes).ok());
         stored.filter(|announcement| announcement.cluster_id == cluster_id).unwrap_or_default()
     }
@@ -49,12 +49,12 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_successor(&self, successor: Option<&Successor>) -> io::Result<()> {
         let json = serde_json::to_vec(&successor).expect("numbers and text can be written");
-        self.0.replace(&self.0.member_dir.join(SUCCESSOR), &json)
+        self.0.replace(&self.0.member_dir.join(SUCCESSOR_FILE), &json)
     }
 
     /// The successor that was [recorded](Self::note_successor) for this cluster, if it can be read.
     pub fn successor(&self, cluster_id: u64) -> Option<Successor> {
-        let bytes = self.0.read(&self.0.member_dir.join(SUCCESSOR)).ok()??;
+        let bytes = self.0.read(&self.0.member_dir.join(SUCCESSOR_FILE)).ok()??;
         let successor: Successor = serde_json::from_slice(&bytes).ok()?;
         (successor.old_cluster_id == cluster_id).then_some(successor)
     }
@@ -66,7 +66,7 @@ impl<D: Disk> StandbyFiles<D> {
     /// If the disk fails.
     pub fn note_clocks(&self, time: Duration, uptime: Duration) -> io::Result<()> {
         let text = format!("{} {}", time.as_secs(), uptime.as_secs());
-        self.0.replace(&self.0.member_dir.join(CLOCKS), text.as_bytes())
+        self.0.replace(&self.0.member_dir.join(CLOCKS_FILE), text.as_bytes())
     }
 
     /// The age of the data that an earlier run has left. It is unknown if the wall clock has
@@ -75,7 +75,7 @@ impl<D: Disk> StandbyFiles<D> {
         if let Some(Clocks { time: stored_time, uptime: stored_uptime }) = self.clocks() {
             // A lower uptime means that the machine has rebooted since.
             let min_elapsed = uptime.checked_sub(stored_uptime).unwrap_or(uptime);
-            if time.saturating_add(ROUNDING) < stored_time.saturating_add(min_elapsed) {
+            if time.saturating_add(ROUNDING_TOLERANCE) < stored_time.saturating_add(min_elapsed) {
                 return None;
             }
         }
@@ -83,7 +83,7 @@ impl<D: Disk> StandbyFiles<D> {
     }
 
     fn clocks(&self) -> Option<Clocks> {
-        let bytes = self.0.read(&self.0.member_dir.join(CLOCKS)).ok()??;
+        let bytes = self.0.read(&self.0.member_dir.join(CLOCKS_FILE)).ok()??;
         let (time, uptime) = str::from_utf8(&bytes).ok()?.split_once(' ')?;
         let seconds = |text: &str| text.parse().ok().map(Duration::from_secs);
         Some(Clocks { time: seconds(time)?, uptime: seconds(uptime)? })

@@ -6,10 +6,10 @@ fn flow(client: u32, connection: u32) -> Flow {
 
 /// Queues `count` items whose ID is `id`, and whose cost and memory are `cost`.
 fn push(queue: &mut FairQueue, flow: Flow, id: u64, cost: u64, count: usize) -> Vec<QueueHandle> {
-    (0..count).map(|_| queue.push(flow, Queued { id, cost, bytes: cost as usize })).collect()
+    (0..count).map(|_| queue.push(flow, QueuedWrite { id, cost, bytes: cost as usize })).collect()
 }
 
-fn pop(queue: &mut FairQueue) -> Queued {
+fn pop(queue: &mut FairQueue) -> QueuedWrite {
     queue.pop().expect("an item")
 }
 
@@ -80,7 +80,7 @@ fn a_flow_keeps_its_order_and_leaves_nothing_behind() {
     assert!(
         queue.is_empty()
             && queue.schedule.tags_by_class.is_empty()
-            && queue.schedule.order.is_empty()
+            && queue.schedule.by_finish_tag.is_empty()
     );
 }
 

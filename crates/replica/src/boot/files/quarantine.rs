@@ -8,7 +8,7 @@ use platform::Disk;
 use super::{Files, JOURNAL};
 
 /// A directory with data, and its quarantine directory.
-pub(crate) struct DirPair {
+pub(crate) struct DataDir {
     path: PathBuf,
     /// The quarantine directory, on the same file system.
     pub(crate) quarantine_dir: PathBuf,
@@ -18,8 +18,8 @@ impl<D: Disk> Files<D> {
     /// Moves the WAL, the database and the snapshots into a directory with this name. Their own
     /// directories stay, because they may be mount points.
     pub(crate) fn move_data(&self, quarantine_name: &str) -> io::Result<()> {
-        for DirPair { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
-            let names = self.data_in(&dir)?;
+        for DataDir { path: dir, quarantine_dir } in self.data_dirs(quarantine_name) {
+            let names = self.data_file_names(&dir)?;
             if names.is_empty() {
                 continue;
             }
@@ -52,7 +52,7 @@ impl<D: Disk> Files<D> {
     /// Deletes the WAL, the database and the snapshots.
     pub(crate) fn discard_data(&self) -> io::Result<()> {
         for dir in [self.wal_dir.clone(), self.snap_dir()] {
-            for name in self.data_in(&dir)? {
+            for name in self.data_file_names(&dir)? {
                 self.disk.remove(&dir.join(&name))?;
             }
             if self.disk.exists(&dir)? {
@@ -62,7 +62,7 @@ impl<D: Disk> Files<D> {
         Ok(())
     }
 
-    fn data_in(&self, dir: &Path) -> io::Result<Vec<String>> {
+    fn data_file_names(&self, dir: &Path) -> io::Result<Vec<String>> {
         let mut names = if self.disk.exists(dir)? { self.disk.list(dir)? } else { Vec::new() };
         names.retain(|name| {
             matches!(name.rsplit('.').next(), Some("wal" | "snap" | "db" | "broken"))
@@ -70,22 +70,22 @@ impl<D: Disk> Files<D> {
         Ok(names)
     }
 
-    pub(crate) fn data_dirs(&self, quarantine_name: &str) -> [DirPair; 2] {
-        [self.wal_dir_pair(quarantine_name), self.snap_dir_pair(quarantine_name)]
+    pub(crate) fn data_dirs(&self, quarantine_name: &str) -> [DataDir; 2] {
+        [self.wal_data_dir(quarantine_name), self.snap_data_dir(quarantine_name)]
     }
 
-    fn wal_dir_pair(&self, quarantine_name: &str) -> DirPair {
+    fn wal_data_dir(&self, quarantine_name: &str) -> DataDir {
         let is_inside = self.wal_dir.starts_with(&self.member_dir);
         let quarantine_dir = if is_inside {
             self.member_dir.join(quarantine_name).join("wal")
         } else {
             self.wal_dir.join(quarantine_name)
         };
-        DirPair { path: self.wal_dir.clone(), quarantine_dir }
+        DataDir { path: self.wal_dir.clone(), quarantine_dir }
     }
 
-    pub(crate) fn snap_dir_pair(&self, quarantine_name: &str) -> DirPair {
-        DirPair {
+    pub(crate) fn snap_data_dir(&self, quarantine_name: &str) -> DataDir {
+        DataDir {
             path: self.snap_dir(),
             quarantine_dir: self.member_dir.join(quarantine_name).join("snap"),
         }

@@ -8,7 +8,7 @@ use platform::Disk;
 
 use super::{Answer, Clearance, Round, Start, Step};
 use crate::heal::Obstacle;
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 impl<D: Disk> Clearance<D> {
     /// A new cluster has no quorum yet, and neither has one that grows to two voters. Then every
@@ -19,21 +19,23 @@ impl<D: Disk> Clearance<D> {
     /// timeout, since the quorum may need it.
     pub(super) fn first_start_without_quorum(&mut self, round: &Round) -> io::Result<Step> {
         let responses = &round.answers;
-        let lists: Vec<&Cluster> =
+        let member_lists: Vec<&Cluster> =
             responses.values().filter_map(|response| self.member_list(response)).collect();
-        let (local, others): (Vec<&Member>, Vec<&Member>) =
-            lists.iter().flat_map(|list| list.members()).partition(|member| self.is_local(member));
-        let mut restored =
+        let (local_entries, others): (Vec<&Member>, Vec<&Member>) = member_lists
+            .iter()
+            .flat_map(|list| list.members())
+            .partition(|member| self.is_local(member));
+        let mut restored_peer =
             responses.values().find(|response| matches!(response, Answer::Restored(_)));
         if known_bug!("heal-bootstraps-second-cluster") {
-            restored = None;
+            restored_peer = None;
         }
         let wait = |blocker| {
-            Step::Wait(if restored.is_some() { Obstacle::BesideRestored } else { blocker })
+            Step::Wait(if restored_peer.is_some() { Obstacle::BesideRestored } else { blocker })
         };
         let shows_earlier_run =
-            |list: &&Cluster| local.iter().any(|member| may_have_run(member, list));
-        if lists.iter().any(shows_earlier_run) {
+            |list: &&Cluster| local_entries.iter().any(|member| may_have_run(member, list));
+        if member_lists.iter().any(shows_earlier_run) {
             return Ok(wait(Obstacle::NoQuorum));
         }
         let is_valid = |response: &Answer| {
@@ -41,39 +43,45 @@ impl<D: Disk> Clearance<D> {
         };
         // A member with `--initial-cluster-state=existing` bootstraps no empty cluster, but waits
         // for the restored data, too.
-        let awaits_backup = |url: &String| restored.is_some() && round.waiting_urls.contains(url);
+        let awaits_backup =
+            |url: &String| restored_peer.is_some() && round.waiting_urls.contains(url);
         let has_responded = |member: &Member| {
             member
                 .peer_urls
                 .iter()
                 .any(|url| responses.get(url).is_some_and(is_valid) || awaits_backup(url))
         };
-        let is_in_all_lists = local.len() == lists.len();
+        let is_in_all_lists = local_entries.len() == member_lists.len();
         let is_unanimous =
             is_in_all_lists && others.into_iter().chain(&self.config.others).all(has_responded);
-        let is_needed = |list: &&Cluster| {
-            let present =
+        let has_quorum_with_local = |list: &&Cluster| {
+            let present_voters =
                 list.voters().filter(|voter| self.is_local(voter) || has_responded(voter));
-            list.members().any(Member::is_published) && list.is_quorum(present.count())
+            list.members().any(Member::is_published) && list.is_quorum(present_voters.count())
         };
-        let is_added = is_in_all_lists
-            && local.iter().all(|member| member.id == local[0].id)
-            && lists.iter().all(is_needed);
-        if let Some(member) = local.first()
-            && is_added
+        let was_added_by_operator = is_in_all_lists
+            && local_entries.iter().all(|member| member.id == local_entries[0].id)
+            && member_lists.iter().all(has_quorum_with_local);
+        if let Some(member) = local_entries.first()
+            && was_added_by_operator
             && round.elapsed >= self.config.patience
         {
             return Ok(Step::Start(Start::First(member.id)));
         }
-        Ok(match (local.first(), restored.and_then(|response| self.member_list(response))) {
-            _ if !is_unanimous => wait(Obstacle::Unanswered),
-            // An initial member would have the same log as the restored member, but not its data.
-            // Without a log it gets a snapshot.
-            (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
-            (Some(member), None) => Step::Start(Start::First(member.id)),
-            (None, _) if self.config.is_founder => Step::Start(Start::Founder),
-            (None, _) => Step::Wait(Obstacle::Unanswered),
-        })
+        Ok(
+            match (
+                local_entries.first(),
+                restored_peer.and_then(|response| self.member_list(response)),
+            ) {
+                _ if !is_unanimous => wait(Obstacle::Unanswered),
+                // An initial member would have the same log as the restored member, but not its
+                // data. Without a log it gets a snapshot.
+                (Some(member), Some(cluster)) => self.take_data_from(cluster, member.id, None)?,
+                (Some(member), None) => Step::Start(Start::First(member.id)),
+                (None, _) if self.config.is_founder => Step::Start(Start::Founder),
+                (None, _) => Step::Wait(Obstacle::Unanswered),
+            },
+        )
     }
 }
 
@@ -82,5 +90,5 @@ impl<D: Disk> Clearance<D> {
 /// starts as soon as it is added. A member that an operator has added has no name until it has run.
 pub(super) fn may_have_run(member: &Member, cluster: &Cluster) -> bool {
     let has_served = cluster.members().any(Member::is_published);
-    (member.is_started() && has_served) || Role::of(member.id).is_some()
+    (member.is_started() && has_served) || MemberType::from_id(member.id).is_some()
 }

@@ -10,7 +10,7 @@ use raft::{ConfChange, ConfChangeType};
 use super::{Clearance, CurrentPeer, Round, Step};
 use crate::heal::journal::Stage;
 use crate::heal::{Obstacle, Refusal, successor};
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 /// The old ID in [`Stage::Replacing`] for a member that joins. No member has it.
 const NO_PREDECESSOR: u64 = 0;
@@ -48,7 +48,7 @@ impl<D: Disk> Clearance<D> {
         self.journal.meta.removed_in.as_ref()
     }
 
-    pub(super) fn stays_removed(&self) -> bool {
+    pub(super) fn must_stay_removed(&self) -> bool {
         self.join.as_ref().is_some_and(|join| self.removed_in() == Some(&join.incarnation))
     }
 
@@ -75,21 +75,27 @@ impl<D: Disk> Clearance<D> {
 
     /// Removes the learner that this member has added under other peer URLs, and has never run as.
     /// It would count against `--max-learners`.
-    pub(super) fn withdraw(&self, current_peer: &CurrentPeer<'_>, round: &Round) -> Option<Step> {
-        let Stage::Replacing { old: NO_PREDECESSOR, new } = self.journal.stage else { return None };
+    pub(super) fn remove_stale_learner(
+        &self,
+        current_peer: &CurrentPeer<'_>,
+        round: &Round,
+    ) -> Option<Step> {
+        let Stage::Replacing { old: NO_PREDECESSOR, new: new_id } = self.journal.stage else {
+            return None;
+        };
         let learner = current_peer
             .cluster
-            .member(new)
+            .member(new_id)
             .filter(|member| member.is_learner && !member.is_started())?;
         let is_running = learner.peer_urls.iter().any(|url| round.answers.contains_key(url));
         if self.is_local(learner) || is_running {
             return None;
         }
         let change_type = ConfChangeType::RemoveNode;
-        let change = ConfChange { change_type, node_id: new, ..ConfChange::default() };
+        let change = ConfChange { change_type, node_id: new_id, ..ConfChange::default() };
         let purpose =
-            format!("remove the learner {new:x}, which has this member's former peer URLs");
-        Some(current_peer.propose(new, &change, purpose))
+            format!("remove the learner {new_id:x}, which has this member's former peer URLs");
+        Some(current_peer.propose(new_id, &change, purpose))
     }
 
     /// Whether the cluster seems to have another token. A token shows only in the IDs of initial
@@ -121,22 +127,23 @@ impl<D: Disk> Clearance<D> {
         if self.has_other_token(cluster) {
             return Ok(Step::Refuse(Refusal::OtherToken(current_peer.url.to_owned())));
         }
-        // Only the peers' status responses show whether a reservation is reserved for this member.
+        // Only the peers' status responses show whether there is a reservation for this member.
         let has_responded = |_: &Member, url: &str| round.witnesses.contains_key(url);
         if !self.is_joining() && !self.has_quorum(cluster, round, has_responded) {
             return Ok(Step::Wait(Obstacle::Unlisted));
         }
-        let role = if self.config.is_standby { Role::Learner } else { Role::Voter };
+        let member_type =
+            if self.config.is_standby { MemberType::Learner } else { MemberType::Voter };
         // The ID of an earlier start is not tried again, because an operator may have removed it
         // since.
-        let new = successor::id_to_join(&self.config.peer_urls, seed, role);
-        let stage = Stage::Replacing { old: NO_PREDECESSOR, new };
+        let new_id = successor::id_to_join(&self.config.peer_urls, seed, member_type);
+        let stage = Stage::Replacing { old: NO_PREDECESSOR, new: new_id };
         if self.journal.stage != stage {
             self.prepare_quarantine()?;
             self.journal.advance(stage, cluster);
             self.files.save(&self.journal)?;
         }
-        Ok(self.add(new, current_peer))
+        Ok(self.propose_add_learner(new_id, current_peer))
     }
 }
 

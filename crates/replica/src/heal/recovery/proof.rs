@@ -29,8 +29,9 @@ impl<D: Disk> Clearance<D> {
         }
     }
 
-    /// Sets `is_proven` if the others have all of this member's data. Returns a step if they have a
-    /// different history, or if a member that was isolated for that reason may run again.
+    /// Sets `is_data_proven_replicated` if the others have all of this member's data. Returns a
+    /// step if they have a different history, or if a member that was isolated for that reason may
+    /// run again.
     pub(super) fn compare_histories(
         &mut self,
         round: &Round,
@@ -38,23 +39,24 @@ impl<D: Disk> Clearance<D> {
     ) -> io::Result<Option<Step>> {
         let relation = |url: &str| self.relation(round.witnesses.get(url)?);
         let is_ahead = self.is_ahead(round);
-        if self.is_proven {
+        if self.is_data_proven_replicated {
             let is_last_copy = self.unverified_copy.is_some() && is_ahead;
-            return Ok(is_last_copy.then_some(Step::Wait(Obstacle::OtherHistory)));
+            return Ok(if is_last_copy { Some(Step::Wait(Obstacle::OtherHistory)) } else { None });
         }
-        let contains = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
-        let is_proven =
-            current_peer.is_some_and(|peer| self.has_quorum(peer.cluster, round, contains));
-        let same_cluster =
+        let has_all_local_data = |_: &Member, url: &str| relation(url) == Some(Relation::Contains);
+        let is_data_proven_replicated = current_peer
+            .is_some_and(|peer| self.has_quorum(peer.cluster, round, has_all_local_data));
+        let same_cluster_responses =
             || round.answers.iter().filter(|(_, response)| self.member_list(response).is_some());
-        let differs =
-            !is_proven && same_cluster().any(|(url, _)| relation(url) == Some(Relation::Differs));
-        let have_all_responded = same_cluster().all(|(url, _)| round.witnesses.contains_key(url));
+        let has_diverged_peer = !is_data_proven_replicated
+            && same_cluster_responses().any(|(url, _)| relation(url) == Some(Relation::Differs));
+        let have_all_responded =
+            same_cluster_responses().all(|(url, _)| round.witnesses.contains_key(url));
         // A cluster that has overtaken this member and compacted no longer shows the difference,
         // and would overwrite its data.
         let is_unrelated =
             current_peer.is_some_and(|peer| !self.shares_a_term_with_quorum(peer.cluster, round));
-        self.was_ahead = !is_proven && (is_ahead || self.was_ahead);
+        self.was_ahead = !is_data_proven_replicated && (is_ahead || self.was_ahead);
         if is_ahead && self.journal.meta.has_known_origin {
             // The others may overtake this member, and it would then look merely corrupted.
             self.journal.meta.has_known_origin = false;
@@ -77,20 +79,20 @@ impl<D: Disk> Clearance<D> {
         match self.journal.stage {
             // The others have come to the same data by another history. The member loses nothing,
             // but its log is of no use.
-            Stage::Isolated if is_proven && is_isolated => {
+            Stage::Isolated if is_data_proven_replicated && is_isolated => {
                 self.set_stage(Stage::Lost)?;
-                self.is_proven = true;
+                self.is_data_proven_replicated = true;
             }
-            Stage::Isolated if is_proven || may_rejoin => {
+            Stage::Isolated if is_data_proven_replicated || may_rejoin => {
                 self.set_stage(Stage::Healthy)?;
                 return Ok(Some(Step::Start(Start::Ordinary)));
             }
             Stage::Isolated => return Ok(Some(Step::Wait(Obstacle::OtherHistory))),
             // The entries or the removal that have stopped this member are not of its history.
-            Stage::Lost | Stage::Removed if differs => self.set_stage(Stage::Isolated)?,
-            _ => self.is_proven = is_proven,
+            Stage::Lost | Stage::Removed if has_diverged_peer => self.set_stage(Stage::Isolated)?,
+            _ => self.is_data_proven_replicated = is_data_proven_replicated,
         }
-        Ok(differs.then_some(Step::Wait(Obstacle::OtherHistory)))
+        Ok(if has_diverged_peer { Some(Step::Wait(Obstacle::OtherHistory)) } else { None })
     }
 
     fn shares_a_term_with_quorum(&self, cluster: &Cluster, round: &Round) -> bool {
@@ -141,7 +143,7 @@ impl<D: Disk> Clearance<D> {
         sources.find_map(|(url, _)| {
             let list = self.member_list(round.answers.get(url)?)?;
             let is_listed = list.member(ids.node_id).is_some_and(|member| self.is_local(member));
-            (is_listed && list.id() == ids.cluster_id).then_some((ids.node_id, list))
+            if is_listed && list.id() == ids.cluster_id { Some((ids.node_id, list)) } else { None }
         })
     }
 
@@ -155,10 +157,11 @@ impl<D: Disk> Clearance<D> {
 
     /// Whether a quorum of the others lacks changes that this member holds.
     pub(super) fn is_ahead(&self, round: &Round) -> bool {
-        let lacks = |_: &Member, url: &str| {
+        let lacks_local_changes = |_: &Member, url: &str| {
             round.witnesses.get(url).and_then(|peer| self.relation(peer)) == Some(Relation::Differs)
         };
-        self.current_peer(round).is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks))
+        self.current_peer(round)
+            .is_some_and(|peer| self.has_quorum(peer.cluster, round, lacks_local_changes))
     }
 
     fn relation(&self, peer: &Witness) -> Option<Relation> {
@@ -174,11 +177,11 @@ impl<D: Disk> Clearance<D> {
             history: &local_data.history,
             hash: local_data.hash,
             has_known_origin: self.journal.meta.has_known_origin && !is_rewritten,
-            presumed: Relation::Contains,
+            default_relation: Relation::Contains,
         };
         let is_corrupted = matches!(self.journal.stage, Stage::Corrupted | Stage::Replacing { .. });
         if !is_corrupted && local_state.is_contradicted_by(peer) {
-            local_state.presumed = Relation::Differs;
+            local_state.default_relation = Relation::Differs;
         }
         Some(local_state.relation(peer))
     }

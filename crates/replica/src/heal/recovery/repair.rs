@@ -29,7 +29,7 @@ pub(super) struct Repair {
     /// Set if the member has stopped because of corrupted pages.
     page_repairer: Option<Mender>,
     failed_copies: u32,
-    copy_at: Duration,
+    next_copy_at: Duration,
 }
 
 impl Repair {
@@ -104,7 +104,7 @@ impl<D: Disk> Clearance<D> {
     /// that they hold all of its data.
     pub(super) fn plan_copy(
         &self,
-        listed: &Member,
+        listed_member: &Member,
         current_peer: &CurrentPeer<'_>,
         round: &Round,
     ) -> Option<Step> {
@@ -112,7 +112,7 @@ impl<D: Disk> Clearance<D> {
         let wal_state = self.intact_wal()?;
         let may_copy = self.journal.stage == Stage::Corrupted
             && self.journal.meta.copies < COPIES_MAX
-            && wal_state.ids.node_id == listed.id
+            && wal_state.ids.node_id == listed_member.id
             && wal_state.ids.cluster_id == current_peer.cluster.id();
         let urls = current_peer.cluster.voters().flat_map(|voter| &voter.peer_urls);
         let mut sources: Vec<(&String, &Witness)> = urls
@@ -123,9 +123,9 @@ impl<D: Disk> Clearance<D> {
             return None;
         }
         sources.retain(|(_, peer)| peer.is_current && peer.is_healthy());
-        let next = self.repair.failed_copies as usize % sources.len().max(1);
-        let is_due = round.elapsed >= self.repair.copy_at;
-        Some(match sources.get(next) {
+        let source_index = self.repair.failed_copies as usize % sources.len().max(1);
+        let is_due = round.elapsed >= self.repair.next_copy_at;
+        Some(match sources.get(source_index) {
             Some((url, _)) if is_due => Step::Copy(String::clone(url)),
             _ => Step::Wait(Obstacle::NoCopy),
         })
@@ -143,7 +143,7 @@ impl<D: Disk> Clearance<D> {
         let Some(copy) = copy.filter(|copy| self.is_confirmed(copy, round)) else {
             self.files.discard_copy()?;
             let repair = &mut self.repair;
-            repair.copy_at =
+            repair.next_copy_at =
                 round.elapsed + COPY_BACKOFF * (1 << repair.failed_copies.min(DOUBLINGS_MAX));
             repair.failed_copies = repair.failed_copies.saturating_add(1);
             return Ok(Step::Wait(Obstacle::NoCopy));
@@ -151,8 +151,9 @@ impl<D: Disk> Clearance<D> {
         copy.install(&self.files, &wal_state)?;
         let meta = &mut self.journal.meta;
         meta.history.replace_by(copy.applied);
-        let agreeing = round.witnesses.values().filter(|peer| peer.has_hash(Some(copy.hash)));
-        for report in agreeing.filter_map(|peer| peer.testimony.as_ref()) {
+        let peers_with_same_hash =
+            round.witnesses.values().filter(|peer| peer.has_hash(Some(copy.hash)));
+        for report in peers_with_same_hash.filter_map(|peer| peer.testimony.as_ref()) {
             meta.history.adopt(&report.history);
         }
         meta.confirmed_hash = None;

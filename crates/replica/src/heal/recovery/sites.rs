@@ -16,7 +16,7 @@ use super::first_start::may_have_run;
 use super::join::initial_members;
 use super::{Answer, Clearance, Round};
 use crate::heal::Obstacle;
-use crate::role::Role;
+use crate::member_type::MemberType;
 
 /// The maximum number of cluster IDs to track. Healthy members never report this many.
 const CLUSTER_IDS_MAX: usize = 256;
@@ -77,38 +77,44 @@ impl<D: Disk> Clearance<D> {
         if has_other_name || !may_have_run(local, cluster) {
             return false;
         }
-        let named = &self.config.others;
-        let listed = cluster.peer_urls();
-        if named.iter().flat_map(|member| &member.peer_urls).any(|url| listed.contains(url)) {
+        let configured_members = &self.config.others;
+        let listed_urls = cluster.peer_urls();
+        if configured_members
+            .iter()
+            .flat_map(|member| &member.peer_urls)
+            .any(|url| listed_urls.contains(url))
+        {
             return false;
         }
         // A standby may have taken over alone, and name members that it has added since. Those
         // would not be barred.
-        let is_standby = self.config.is_standby && Role::after(local) == Role::Learner;
-        !is_standby || named.iter().any(|member| cluster.is_barred(&member.peer_urls))
+        let is_standby =
+            self.config.is_standby && MemberType::for_successor_of(local) == MemberType::Learner;
+        !is_standby || configured_members.iter().any(|member| cluster.is_barred(&member.peer_urls))
     }
 
     /// Collects the URLs for the next round from responses and incoming connections. Returns
     /// whether `round` has not queried one of them.
     pub(super) fn learn_urls(&mut self, round: &Round) -> bool {
-        let queried = self.known_urls();
-        let lists: Vec<&Cluster> =
+        let queried_urls = self.known_urls();
+        let member_lists: Vec<&Cluster> =
             round.answers.values().filter_map(|response| self.member_list(response)).collect();
-        self.learned_urls = lists.iter().flat_map(|list| list.peer_urls()).collect();
-        let named = self.known_urls();
-        let mut unlisted = BTreeSet::new();
+        self.learned_urls = member_lists.iter().flat_map(|list| list.peer_urls()).collect();
+        let known_urls = self.known_urls();
+        let mut unlisted_urls = BTreeSet::new();
         // The members in a journal are more recent than the flags, and need no such help.
         if self.journal.members.is_empty() {
             for (id, url) in &self.dialer_urls {
-                let is_listed = lists.iter().any(|list| list.member(*id).is_some());
-                if !is_listed && !named.contains(url) && !self.config.peer_urls.contains(url) {
-                    unlisted.insert(url.clone());
+                let is_listed = member_lists.iter().any(|list| list.member(*id).is_some());
+                if !is_listed && !known_urls.contains(url) && !self.config.peer_urls.contains(url) {
+                    unlisted_urls.insert(url.clone());
                 }
             }
         }
-        let has_unqueried = named.difference(&queried).any(|url| !round.answers.contains_key(url))
-            || !unlisted.is_subset(&self.unlisted_urls);
-        self.unlisted_urls = unlisted;
+        let has_unqueried =
+            known_urls.difference(&queried_urls).any(|url| !round.answers.contains_key(url))
+                || !unlisted_urls.is_subset(&self.unlisted_urls);
+        self.unlisted_urls = unlisted_urls;
         has_unqueried
     }
 
@@ -133,26 +139,29 @@ impl<D: Disk> Clearance<D> {
         if ids.len() > 1 {
             return Some(Obstacle::TwoClusters);
         }
-        has_unqueried.then_some(Obstacle::Unasked)
+        if has_unqueried { Some(Obstacle::Unasked) } else { None }
     }
 
     /// What keeps a member that may be of the standby site from getting new data in `cluster`,
-    /// where it is `listed`. The voters of the primary site heal regardless, since a failover may
-    /// have been a drill.
+    /// where its entry is `listed_member`. The voters of the primary site heal regardless, since a
+    /// failover may have been a drill.
     pub(super) fn check_rejoin(
         &self,
         cluster: &Cluster,
-        listed: Option<&Member>,
+        listed_member: Option<&Member>,
         round: &Round,
     ) -> Option<Obstacle> {
-        let is_learner = listed.is_some_and(|member| Role::after(member) == Role::Learner);
+        let is_learner = listed_member
+            .is_some_and(|member| MemberType::for_successor_of(member) == MemberType::Learner);
         // A switchover promotes standbys, and may have ended in a failover. Initial members have
         // voted from the start.
-        let has_flag = self.config.is_standby && !self.knows_cluster();
-        let initial_ids = if has_flag { initial_members(cluster) } else { Vec::new() };
-        let may_be_standby = |member: &Member| has_flag && !initial_ids.contains(&member.id);
+        let is_standby_without_cluster = self.config.is_standby && !self.knows_cluster();
+        let initial_ids =
+            if is_standby_without_cluster { initial_members(cluster) } else { Vec::new() };
+        let may_be_standby =
+            |member: &Member| is_standby_without_cluster && !initial_ids.contains(&member.id);
         let is_in_primary_site =
-            listed.is_some_and(|member| !is_learner && !may_be_standby(member));
+            listed_member.is_some_and(|member| !is_learner && !may_be_standby(member));
         if known_bug!("heal-rejoins-fenced-cluster") {
             return None;
         }
@@ -162,11 +171,11 @@ impl<D: Disk> Clearance<D> {
         if self.is_superseded(cluster, round) {
             return Some(Obstacle::TakenOver);
         }
-        if has_flag && round.elapsed < self.config.patience / 2 {
+        if is_standby_without_cluster && round.elapsed < self.config.patience / 2 {
             // Unlisted peers may still be about to connect.
             return Some(Obstacle::Unasked);
         }
-        if self.knows_cluster() || listed.is_none() {
+        if self.knows_cluster() || listed_member.is_none() {
             return None;
         }
         // Once a switchover is complete, all voters have the flag, and the learners are in the
@@ -187,7 +196,7 @@ impl<D: Disk> Clearance<D> {
             cluster.members().filter(|other| other.is_started() && !self.is_local(other));
         let is_unverified =
             others.any(|other| may_share_site(other) && !other.peer_urls.iter().any(is_reachable));
-        is_unverified.then_some(Obstacle::SilentPartner)
+        if is_unverified { Some(Obstacle::SilentPartner) } else { None }
     }
 
     /// Whether a failover has fenced this cluster.

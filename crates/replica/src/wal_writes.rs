@@ -4,9 +4,9 @@ use std::collections::VecDeque;
 
 /// Writes that the disk has not acknowledged yet.
 #[derive(Debug, Default)]
-pub(crate) struct Writes {
+pub(crate) struct PendingWalWrites {
     /// Ticks since startup.
-    now: u64,
+    current_tick: u64,
     /// The tick in which writes were begun, and the number of responses still expected for them.
     /// Invariant: ascending, with no more than one item for each tick.
     pending: VecDeque<Pending>,
@@ -18,17 +18,17 @@ struct Pending {
     responses: usize,
 }
 
-impl Writes {
+impl PendingWalWrites {
     pub(crate) fn tick(&mut self) {
-        self.now += 1;
+        self.current_tick += 1;
     }
 
     /// Records a write that will return this number of responses.
     pub(crate) fn submit(&mut self, responses: usize) {
         match self.pending.back_mut() {
             _ if responses == 0 => {}
-            Some(last) if last.tick == self.now => last.responses += responses,
-            _ => self.pending.push_back(Pending { tick: self.now, responses }),
+            Some(last) if last.tick == self.current_tick => last.responses += responses,
+            _ => self.pending.push_back(Pending { tick: self.current_tick, responses }),
         }
     }
 
@@ -51,8 +51,8 @@ impl Writes {
     }
 
     /// The age of the oldest unacknowledged write in ticks; 0 if all writes are acknowledged.
-    pub(crate) fn oldest(&self) -> u64 {
-        self.pending.front().map_or(0, |oldest| self.now - oldest.tick)
+    pub(crate) fn oldest_age_ticks(&self) -> u64 {
+        self.pending.front().map_or(0, |oldest| self.current_tick - oldest.tick)
     }
 }
 

@@ -102,22 +102,22 @@ pub fn check_rows(file: &ReadTx) -> Vec<Finding> {
 }
 
 /// Like [`check_rows`], for a caller that knows which records are new. For each of [`Bucket::ALL`],
-/// `starts` has the key at which to begin, or `None` to skip the bucket.
+/// `start_keys` has the key at which to begin, or `None` to skip the bucket.
 #[must_use]
-pub fn check_rows_from(file: &ReadTx, starts: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
+pub fn check_rows_from(file: &ReadTx, start_keys: &[Option<&[u8]>; Bucket::COUNT]) -> Vec<Finding> {
     let is_old = LoggedMembers::count_in(&backend::Reader::of_file(file.clone()));
     let is_upgraded = is_old.is_ok_and(|is_old| !is_old);
-    let mut scan = Scan { is_upgraded, findings: Vec::new(), omitted: 0 };
-    let read = scan.read(file, starts);
-    let Scan { mut findings, omitted, .. } = scan;
-    if omitted > 0 {
-        findings.push(Finding::MoreRows(omitted));
+    let mut scan = RecordScan { is_upgraded, findings: Vec::new(), omitted_findings: 0 };
+    let scan_result = scan.read(file, start_keys);
+    let RecordScan { mut findings, omitted_findings, .. } = scan;
+    if omitted_findings > 0 {
+        findings.push(Finding::MoreRows(omitted_findings));
     }
-    findings.extend(read.err().map(Finding::from));
+    findings.extend(scan_result.err().map(Finding::from));
     // Releases before 3.7 take Raft's configuration from the Raft log, and some of them have left
     // promoted learners in the records.
     if is_upgraded
-        && starts[Bucket::Members as usize].is_some()
+        && start_keys[Bucket::Members as usize].is_some()
         && cluster::conf_state_of(file).is_ok_and(|conf_state| has_only_learners(&conf_state))
     {
         findings.push(Finding::NoVoter);
@@ -133,27 +133,28 @@ fn has_binary_role(user: &[u8]) -> bool {
     User::decode(user).is_ok_and(|user| user.roles.iter().any(|role| str::from_utf8(role).is_err()))
 }
 
-struct Scan {
+struct RecordScan {
     /// Whether the storage version is 3.7 or later.
     is_upgraded: bool,
     findings: Vec<Finding>,
-    omitted: u64,
+    omitted_findings: u64,
 }
 
-impl Scan {
+impl RecordScan {
     fn read(
         &mut self,
         file: &ReadTx,
-        starts: &[Option<&[u8]>; Bucket::COUNT],
+        start_keys: &[Option<&[u8]>; Bucket::COUNT],
     ) -> Result<(), bolt::Error> {
         let mut buckets = file.root()?.cursor();
         while let Some(Item { key: name, .. }) = buckets.next()? {
             let etcd_bucket = Bucket::ALL.into_iter().find(|bucket| bucket.name() == name);
-            let to_scan = etcd_bucket.and_then(|bucket| Some((bucket, starts[bucket as usize]?)));
+            let to_scan =
+                etcd_bucket.and_then(|bucket| Some((bucket, start_keys[bucket as usize]?)));
             match (buckets.bucket()?, to_scan) {
                 (None, _) => self.record(|| Finding::NotABucket(name.to_vec())),
-                (Some(rows), Some((bucket, start))) => {
-                    self.read_bucket(bucket, start, rows.cursor().in_bulk())?
+                (Some(records), Some((bucket, start))) => {
+                    self.read_bucket(bucket, start, records.cursor().in_bulk())?
                 }
                 (Some(_), None) => {}
             }
@@ -165,11 +166,11 @@ impl Scan {
         &mut self,
         bucket: Bucket,
         start: &[u8],
-        mut rows: bolt::Cursor<'_>,
+        mut cursor: bolt::Cursor<'_>,
     ) -> Result<(), bolt::Error> {
         let mut previous = None;
-        let mut row = rows.seek(start)?;
-        while let Some(Item { key, value, is_bucket }) = row {
+        let mut item = cursor.seek(start)?;
+        while let Some(Item { key, value, is_bucket }) = item {
             let checked = match bucket {
                 _ if is_bucket => Err(RowFault::Bucket),
                 // Keys are unique and ascend, so only a tombstone directly after a put can repeat a
@@ -186,7 +187,7 @@ impl Scan {
             if let Err(fault) = checked {
                 self.record(|| Finding::Row { bucket, key: key.to_vec(), fault });
             }
-            row = rows.next()?;
+            item = cursor.next()?;
         }
         Ok(())
     }
@@ -195,7 +196,7 @@ impl Scan {
         if self.findings.len() < ROW_FINDINGS_MAX {
             self.findings.push(finding());
         } else {
-            self.omitted += 1;
+            self.omitted_findings += 1;
         }
     }
 }

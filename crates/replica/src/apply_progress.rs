@@ -11,11 +11,11 @@ const STALLED_TICKS: u64 = 6;
 
 /// Raft's acknowledgements, which wait until their entries are applied.
 #[derive(Debug, Default)]
-pub(crate) struct Applying {
+pub(crate) struct ApplyProgress {
     /// Invariant: the indexes ascend.
     batches: VecDeque<Batch>,
     /// Ticks since startup.
-    now: u64,
+    current_tick: u64,
     /// The tick in which apply last made progress.
     progressed_at: u64,
 }
@@ -24,14 +24,14 @@ pub(crate) struct Applying {
 struct Batch {
     last_index: u64,
     /// The tick in which it was submitted to apply.
-    since: u64,
+    submitted_at: u64,
     response: Message,
 }
 
 impl Batch {
     /// Splits off a response for the entries up to `applied`.
     #[cold]
-    fn take_part(&mut self, applied: u64) -> Message {
+    fn split_applied(&mut self, applied: u64) -> Message {
         let mut rest = std::mem::take(&mut self.response.entries);
         let count = rest.partition_point(|entry| entry.index <= applied);
         let part = Message { entries: rest.drain(..count).collect(), ..self.response.clone() };
@@ -40,9 +40,9 @@ impl Batch {
     }
 }
 
-impl Applying {
+impl ApplyProgress {
     pub(crate) fn tick(&mut self) {
-        self.now += 1;
+        self.current_tick += 1;
     }
 
     /// The last index that apply has been given, unless that is applied.
@@ -54,7 +54,7 @@ impl Applying {
     pub(crate) fn submit(&mut self, last_index: u64, responses: Vec<Message>) {
         assert!(self.last_index() < Some(last_index), "entries are handed to apply in order");
         for response in responses {
-            self.batches.push_back(Batch { last_index, since: self.now, response });
+            self.batches.push_back(Batch { last_index, submitted_at: self.current_tick, response });
         }
     }
 
@@ -64,26 +64,28 @@ impl Applying {
     pub(crate) fn finish(&mut self, applied: u64) -> Option<Message> {
         let batch = self.batches.front_mut()?;
         if batch.last_index <= applied {
-            self.progressed_at = self.now;
+            self.progressed_at = self.current_tick;
             return self.batches.pop_front().map(|batch| batch.response);
         }
         if batch.response.entries.first()?.index > applied {
             return None;
         }
-        self.progressed_at = self.now;
-        Some(batch.take_part(applied))
+        self.progressed_at = self.current_tick;
+        Some(batch.split_applied(applied))
     }
 
     /// Whether apply has entries, and has not stalled on them.
     pub(crate) fn is_working(&self) -> bool {
         let Some(oldest) = self.batches.front() else { return false };
-        self.now - oldest.since.max(self.progressed_at) < STALLED_TICKS
+        self.current_tick - oldest.submitted_at.max(self.progressed_at) < STALLED_TICKS
     }
 
     /// Whether apply makes progress but cannot keep up. Backpressure would not help if it has
     /// stalled.
     pub(crate) fn is_overloaded(&self) -> bool {
-        self.batches.front().is_some_and(|oldest| self.now - oldest.since >= BEHIND_TICKS)
-            && self.now - self.progressed_at < STALLED_TICKS
+        self.batches
+            .front()
+            .is_some_and(|oldest| self.current_tick - oldest.submitted_at >= BEHIND_TICKS)
+            && self.current_tick - self.progressed_at < STALLED_TICKS
     }
 }

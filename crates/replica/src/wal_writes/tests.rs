@@ -4,7 +4,7 @@ use super::*;
 
 #[test]
 fn the_age_is_that_of_the_oldest_pending_write() {
-    let mut writes = Writes::default();
+    let mut writes = PendingWalWrites::default();
     let ages = [
         // Responses begun and ended before a tick, and the expected age afterwards.
         (0, 0, 0),
@@ -22,6 +22,6 @@ fn the_age_is_that_of_the_oldest_pending_write() {
         writes.submit(started);
         writes.end(ended);
         writes.tick();
-        assert_eq!(writes.oldest(), expected, "{number}: {writes:?}");
+        assert_eq!(writes.oldest_age_ticks(), expected, "{number}: {writes:?}");
     }
 }
