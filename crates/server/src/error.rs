@@ -178,15 +178,19 @@ mod tests {
     #[track_caller]
     fn check(error: LaunchError, advice: Option<&str>, exit_code: u8) -> StartError {
         let text = error.to_string();
-        let given = error.advice().expect("every error has advice");
-        assert!(given.contains(advice.unwrap_or("`")), "{text}: {given}");
-        assert_eq!(given.contains("chown"), advice == Some("chown"), "{text}: {given}");
+        let actual_advice = error.advice().expect("every error has advice");
+        assert!(actual_advice.contains(advice.unwrap_or("`")), "{text}: {actual_advice}");
+        assert_eq!(
+            actual_advice.contains("chown"),
+            advice == Some("chown"),
+            "{text}: {actual_advice}"
+        );
         assert_eq!(error.exit_code(), exit_code, "{text}");
-        let released = StartError::from(error);
-        assert_eq!(released.to_string(), text);
-        assert_eq!(released.advice(), advice.and(Some(given)), "{text}");
-        assert_eq!(released.exit_code(), exit_code, "{text}");
-        released
+        let start_error = StartError::from(error);
+        assert_eq!(start_error.to_string(), text);
+        assert_eq!(start_error.advice(), advice.and(Some(actual_advice)), "{text}");
+        assert_eq!(start_error.exit_code(), exit_code, "{text}");
+        start_error
     }
 
     #[test]
@@ -229,8 +233,8 @@ mod tests {
         let (mut backend, _) = opened.expect("a file in memory");
         cluster.set_version(Version::new(3, 99, 0), &mut backend);
         let text = cluster.verify_server_version(crate::VERSION).expect_err("too high");
-        let released = check(LaunchError::InvalidDowngrade(text.to_owned()), None, 2);
-        assert!(matches!(released, StartError::Unsupported(_)));
+        let start_error = check(LaunchError::InvalidDowngrade(text.to_owned()), None, 2);
+        assert!(matches!(start_error, StartError::Unsupported(_)));
         check(LaunchError::Unsupported("version 3.8".into()), None, 1);
     }
 
@@ -253,7 +257,7 @@ mod tests {
     fn a_launch_distinguishes_what_the_released_error_calls_listen() {
         let dir = tempfile::tempdir().expect("a directory");
         let urls = |text: &str| vec![Url::parse(text).expect("a URL")];
-        let sound = || Config {
+        let valid_config = || Config {
             data_dir: dir.path().join("data"),
             listen_client_urls: urls("http://127.0.0.1:0"),
             listen_peer_urls: urls("http://127.0.0.1:0"),
@@ -262,18 +266,19 @@ mod tests {
         let launch = |config: Config| {
             Member::try_launch(&config, drop, &LaunchOptions::default()).expect_err("a refusal")
         };
-        let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
-        let taken_url = format!("http://{}", taken.local_addr().expect("an address"));
-        let bind = launch(Config { listen_peer_urls: urls(&taken_url), ..sound() });
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let used_url = format!("http://{}", listener.local_addr().expect("an address"));
+        let bind = launch(Config { listen_peer_urls: urls(&used_url), ..valid_config() });
         assert!(matches!(bind, LaunchError::Bind { kind: Some(io::ErrorKind::AddrInUse), .. }));
         assert!(matches!(check(bind, Some("another process listens"), 1), StartError::Listen(_)));
 
-        let tls = launch(Config { listen_peer_urls: urls("https://127.0.0.1:0"), ..sound() });
+        let tls =
+            launch(Config { listen_peer_urls: urls("https://127.0.0.1:0"), ..valid_config() });
         assert!(matches!(tls, LaunchError::Tls(_)), "{tls:?}");
-        let login = launch(Config { auth_token: "other".to_owned(), ..sound() });
+        let login = launch(Config { auth_token: "other".to_owned(), ..valid_config() });
         assert!(matches!(login, LaunchError::Login(_)), "{login:?}");
         let file = AccessLogFile { path: dir.path().into(), rotation: Default::default() };
-        let access_log = launch(Config { access_log: Some(file), ..sound() });
+        let access_log = launch(Config { access_log: Some(file), ..valid_config() });
         assert!(matches!(access_log, LaunchError::AccessLog { .. }), "{access_log:?}");
         for error in [tls, login, access_log] {
             assert!(matches!(check(error, None, 1), StartError::Listen(_)));

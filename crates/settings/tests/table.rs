@@ -88,23 +88,23 @@ fn type_name(kind: Kind) -> String {
         Kind::Duration => "duration",
         Kind::List | Kind::Names => "list",
         Kind::Urls => "list of URLs",
-        Kind::Choice(words) => {
-            return words.iter().map(|word| code(word)).collect::<Vec<_>>().join(", ");
+        Kind::Choice(choices) => {
+            return choices.iter().map(|choice| code(choice)).collect::<Vec<_>>().join(", ");
         }
     };
     name.to_owned()
 }
 
 fn notes(setting: &Declaration) -> String {
-    let marks = [
+    let labels = [
         (setting.is_changeable(), "changeable"),
         (!setting.is_in_etcd, "not in etcd"),
         (setting.deprecation.is_some(), "deprecated"),
         (setting.sources == Sources::FileOnly, "no flag or variable"),
         (setting.sources == Sources::NotInFile, "not in the file"),
     ];
-    let marks = marks.into_iter().filter(|(applies, _)| *applies);
-    let mut notes: Vec<String> = marks.map(|(_, mark)| mark.to_owned()).collect();
+    let labels = labels.into_iter().filter(|(applies, _)| *applies);
+    let mut notes: Vec<String> = labels.map(|(_, label)| label.to_owned()).collect();
     if let Some(key) = setting.file_key().filter(|key| key != setting.name) {
         notes.push(format!("key {}", code(&key)));
     }

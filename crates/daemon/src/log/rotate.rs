@@ -360,7 +360,7 @@ mod tests {
     }
 
     /// Opens a file with room for two lines, and writes the first.
-    fn begin(path: &Path) -> RotatedFile {
+    fn open_with_one_line(path: &Path) -> RotatedFile {
         let mut file = RotatedFile::with_max_bytes(path, &Rotation::default(), 4).expect("a file");
         write(&mut file, "1");
         file
@@ -397,7 +397,7 @@ mod tests {
             let outer = TestDir::new("changed");
             let dir = TestDir(outer.0.join("logs"));
             let path = dir.0.join("etcd.log");
-            let mut file = begin(&path);
+            let mut file = open_with_one_line(&path);
             change(&path, &dir.0, &outer.0.join("away")).expect(name);
             write(&mut file, "2345");
             assert_eq!(dir.texts(), expected, "{name}");
@@ -408,7 +408,7 @@ mod tests {
     fn a_removed_file_does_not_grow_while_no_new_one_can_be_created() {
         let outer = TestDir::new("blocked");
         let dir = TestDir(outer.0.join("logs"));
-        let mut file = begin(&dir.0.join("etcd.log"));
+        let mut file = open_with_one_line(&dir.0.join("etcd.log"));
         fs::remove_dir_all(&dir.0).expect("removed");
         fs::write(&dir.0, "").expect("a file in the dir's place");
         write(&mut file, "2");
@@ -426,7 +426,7 @@ mod tests {
         fs::write(&target, "").expect("a file");
         fs::set_permissions(&target, fs::Permissions::from_mode(0o700)).expect("permissions");
         symlink(&target, &path).expect("a link");
-        write(&mut begin(&path), "23");
+        write(&mut open_with_one_line(&path), "23");
         assert_eq!(dir.texts(), ["1\n2\n", "3\n", "1\n2\n"]);
         assert!(dir.0.join(&dir.names()[0]).is_symlink() && !path.is_symlink());
         assert_eq!(fs::metadata(&path).expect("a file").mode() & 0o777, 0o700);
@@ -437,12 +437,12 @@ mod tests {
         let dir = TestDir::new("device");
         let path = dir.0.join("etcd.log");
         symlink("/dev/null", &path).expect("a link");
-        write(&mut begin(&path), "2345");
+        write(&mut open_with_one_line(&path), "2345");
         assert!(dir.names() == ["etcd.log"] && path.is_symlink());
     }
 
     #[test]
-    fn old_and_supernumerary_files_are_removed_and_others_stay() {
+    fn old_and_excess_backups_are_removed_and_other_files_stay() {
         let dir = TestDir::new("old");
         let all = [
             "etcd-2020-01-01T00-00-00.000.log",

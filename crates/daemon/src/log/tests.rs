@@ -78,19 +78,19 @@ fn stuck_outputs_hold_up_neither_the_caller_nor_another_output_nor_a_flush() {
 #[test]
 fn a_late_reader_gets_a_whole_queue_in_order_and_the_fatal_line_and_the_rest_is_counted() {
     const LINE_BYTES: usize = 1024;
-    const KEPT: usize = QUEUE_BYTES_MAX / LINE_BYTES;
+    const QUEUED_LINES: usize = QUEUE_BYTES_MAX / LINE_BYTES;
     let text = |number: usize| format!("{number:08}{}", " ".repeat(LINE_BYTES - 9));
     // Without a reader, even opening the output blocks.
     let fifo = TempPath::fifo("late");
     let log = log_to(vec![Output::File(fifo.0.clone())], None);
-    (0..KEPT + 7).for_each(|number| log.writers.push(line("info", &text(number))));
+    (0..QUEUED_LINES + 7).for_each(|number| log.writers.push(line("info", &text(number))));
     log.writers.push(line("fatal", "why"));
     log.writers.flush(Timeouts { total: Some(Duration::ZERO), ..LONG_TIMEOUTS });
     // The output is known to be stalled, so this does not wait.
     log.writers.flush(LONG_TIMEOUTS);
 
-    let lines = fifo.open().lines().take(KEPT + 1).map(|line| line.expect("text"));
-    assert!(lines.eq((0..KEPT).map(text).chain(["why".to_owned()])));
+    let lines = fifo.open().lines().take(QUEUED_LINES + 1).map(|line| line.expect("text"));
+    assert!(lines.eq((0..QUEUED_LINES).map(text).chain(["why".to_owned()])));
     assert_eq!(log.writers.dropped.load(Ordering::Relaxed), 7);
 }
 

@@ -65,8 +65,8 @@ fn each_rejected_flag_is_reported_and_the_others_are_kept() {
     let line =
         "--nope 1 --name --x --gone --pre-vote --max-txn-ops many --old=1 --data-dir=d --wal-dir";
     let arguments: Vec<String> = line.split(' ').map(str::to_owned).collect();
-    let (kept, problems) = split_invalid_flags(&arguments);
-    assert_eq!(kept, ["--name", "--x", "--pre-vote", "--data-dir=d"]);
+    let (valid_flags, problems) = split_invalid_flags(&arguments);
+    assert_eq!(valid_flags, ["--name", "--x", "--pre-vote", "--data-dir=d"]);
     let flags = ["-nope", "-gone", "-max-txn-ops", "-old", "-wal-dir"];
     assert_eq!(problems.len(), flags.len(), "{problems:?}");
     for (problem, flag) in problems.iter().zip(flags) {
@@ -94,8 +94,8 @@ fn the_default_tokens_are_no_problem_and_a_wrong_cost_is_one() {
     assert!(matches!(&problems[..], [only] if only.message.contains("bcrypt")), "{problems:?}");
 }
 
-fn shown(launch: Result<Invocation, String>) -> String {
-    launch
+fn describe(invocation: Result<Invocation, String>) -> String {
+    invocation
         .map_or_else(|reason| reason, |parsed| format!("{:?} {:?}", parsed.flags, parsed.variables))
 }
 
@@ -117,8 +117,8 @@ fn a_unit_is_read_as_by_systemd() {
         ("EnvironmentFile=/no/such/file", "/no/such/file: no such file"),
     ] {
         let files = [unit.to_owned(), format!("[Service]\n{drop_in}")];
-        let found = shown(unit::parse("etcd@1.service", "h.example", &files));
-        assert!(found.starts_with(expected), "{drop_in}: {found}");
+        let actual = describe(unit::parse("etcd@1.service", "h.example", &files));
+        assert!(actual.starts_with(expected), "{drop_in}: {actual}");
     }
 }
 
@@ -146,10 +146,10 @@ fn a_pod_is_read_as_by_the_kubelet() {
         let pod = format!(
             "metadata: {{name: p}}\nspec: {{containers: [{{name: a}}, {{name: etcd, {fields}}}]}}"
         );
-        let found = shown(pod::parse(&pod));
-        assert!(found.starts_with(expected), "{fields}: {found}");
+        let actual = describe(pod::parse(&pod));
+        assert!(actual.starts_with(expected), "{fields}: {actual}");
     }
-    assert!(shown(pod::parse("name: a")).starts_with("expected a pod"));
+    assert!(describe(pod::parse("name: a")).starts_with("expected a pod"));
 }
 
 #[test]
@@ -161,10 +161,10 @@ fn lines_that_systemd_ignores_are_named() {
         "[Service]\nEnvironmentFile={}\nExecStart=/etcd\n  --token secret\n",
         file.display()
     );
-    let launch =
+    let invocation =
         unit::parse("etcd.service", "h", &[unit, "Environment=C=3".to_owned()]).expect("a unit");
-    assert_eq!(Vec::from_iter(launch.variables.keys()), ["ETCD_B"]);
-    let warnings = launch.warnings.join("\n");
+    assert_eq!(Vec::from_iter(invocation.variables.keys()), ["ETCD_B"]);
+    let warnings = invocation.warnings.join("\n");
     for start in ["with --token;", "with Environment;", "with export"] {
         assert!(warnings.contains(start), "{warnings}");
     }

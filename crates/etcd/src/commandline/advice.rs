@@ -163,13 +163,13 @@ mod tests {
     #[test]
     fn every_flag_of_an_earlier_release_has_a_successor_that_works() {
         for name in STABILISED.split_whitespace() {
-            let found = advice(&format!("experimental-{name}"), Origin::Flag);
-            assert_eq!(found, Some(format!("it is now called --{name}")));
+            let hint = advice(&format!("experimental-{name}"), Origin::Flag);
+            assert_eq!(hint, Some(format!("it is now called --{name}")));
         }
         for (name, _) in REMOVED_FLAGS {
             assert!(settings::find(name).is_none(), "{name} exists");
-            let found = advice(name, Origin::Flag).expect(name);
-            if let Some(flag) = found.split(' ').find(|word| word.starts_with("--")) {
+            let hint = advice(name, Origin::Flag).expect(name);
+            if let Some(flag) = hint.split(' ').find(|word| word.starts_with("--")) {
                 let line = [flag.to_owned(), "value".to_owned()];
                 crate::commandline::parse(&line).expect(name);
             }

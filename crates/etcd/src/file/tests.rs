@@ -3,8 +3,11 @@ use super::*;
 /// The settings of a file, written as flags.
 fn read(bytes: &[u8]) -> Result<String, String> {
     let contents = parse(bytes)?;
-    let flags =
-        contents.values.0.iter().map(|given| format!("{}={}", given.setting.name, given.text));
+    let flags = contents
+        .values
+        .0
+        .iter()
+        .map(|assignment| format!("{}={}", assignment.setting.name, assignment.text));
     Ok(flags.collect::<Vec<_>>().join(" "))
 }
 
@@ -174,8 +177,8 @@ fn sections_stand_for_flags() {
 #[test]
 fn encodings_and_line_ends_do_not_matter() {
     let text = "name: é\nsnapshot-count: 7\n";
-    let utf16 = |unit: fn(u16) -> [u8; 2], mark: &[u8]| {
-        [mark, &text.encode_utf16().flat_map(unit).collect::<Vec<u8>>()].concat()
+    let utf16 = |unit: fn(u16) -> [u8; 2], bom: &[u8]| {
+        [bom, &text.encode_utf16().flat_map(unit).collect::<Vec<u8>>()].concat()
     };
     for bytes in [
         text.as_bytes().to_vec(),

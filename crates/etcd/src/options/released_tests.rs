@@ -25,8 +25,9 @@ fn meaning(command_line: &str) -> Vec<String> {
         .iter()
         .any(|diagnostic| matches!(diagnostic, Diagnostic::UnknownKey { .. }));
     assert!(!has_unknown_key, "{:?}", options.diagnostics);
-    let launch = LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
-    let errors = options.config.launch_errors(&launch);
+    let launch_options =
+        LaunchOptions::default().with_extra_settings(options.extra_settings.clone());
+    let errors = options.config.launch_errors(&launch_options);
     assert!(errors.is_empty(), "{command_line}: {errors:?}");
 
     let value = |setting: &settings::Declaration| {
@@ -37,8 +38,8 @@ fn meaning(command_line: &str) -> Vec<String> {
             gotext::parse_duration(text).map_or_else(|_| text.to_owned(), |nanos| nanos.to_string())
         }
     };
-    let given = settings::all().filter(|setting| options.values.given(setting).is_some());
-    given.map(|setting| format!("{}={}", setting.name, value(setting))).collect()
+    let configured = settings::all().filter(|setting| options.values.given(setting).is_some());
+    configured.map(|setting| format!("{}={}", setting.name, value(setting))).collect()
 }
 
 #[test]

@@ -35,8 +35,8 @@ fn defaults_are_etcds() {
     assert_eq!(options.diagnostics, []);
     // These types belong to crates that do not read the table.
     assert_eq!(format!("{:?}", options.log), format!("{:?}", LogOptions::default()));
-    let pages = debug_endpoints(&options.values);
-    assert_eq!(format!("{pages:?}"), format!("{:?}", DebugPages::default()));
+    let endpoints = debug_endpoints(&options.values);
+    assert_eq!(format!("{endpoints:?}"), format!("{:?}", DebugPages::default()));
 }
 
 #[test]
@@ -77,11 +77,11 @@ fn settings_of_tls_are_those_of_clients_or_of_members() {
     let options = run(line, &[]).expect("options");
     assert_eq!((options.validation_error, options.diagnostics), (None, Vec::new()));
     let config = options.config;
-    let shown = "cert = a, key = b, client-cert=, client-key=, trusted-ca = c, client-cert-auth = true, crl-file = d";
-    assert_eq!(config.client_tls.to_string(), shown);
+    let expected_text = "cert = a, key = b, client-cert=, client-key=, trusted-ca = c, client-cert-auth = true, crl-file = d";
+    assert_eq!(config.client_tls.to_string(), expected_text);
     assert_eq!(config.client_tls.allowed_host_names, ["e", "f"]);
-    let shown = "cert = g, key = h, client-cert=i, client-key=j, trusted-ca = , client-cert-auth = false, crl-file = ";
-    assert_eq!(config.peer_security.to_string(), shown);
+    let expected_text = "cert = g, key = h, client-cert=i, client-key=j, trusted-ca = , client-cert-auth = false, crl-file = ";
+    assert_eq!(config.peer_security.to_string(), expected_text);
     assert_eq!(config.peer_security.allowed_common_names, ["k"]);
     assert!(config.peer_security.skip_client_san_verification);
     assert_eq!(config.client_tls.min_version, Some(tls::Version::V13));
@@ -191,8 +191,8 @@ fn the_discovery_user_may_include_the_password() {
     service.endpoints = vec!["a:1".to_owned()];
     service.login = Some(DiscoveryLogin::Password("u".to_owned(), "p:q".to_owned()));
     assert_eq!(config.discovery, Some(Discovery::Service(Box::new(service))));
-    let shown = crate::secrets::redact_args(line.split(' ')).last();
-    assert_eq!(shown.as_deref(), Some("--discovery-user=u:(secret)"));
+    let expected_text = crate::secrets::redact_args(line.split(' ')).last();
+    assert_eq!(expected_text.as_deref(), Some("--discovery-user=u:(secret)"));
 }
 
 #[test]

@@ -17,11 +17,11 @@ use crate::frames::{
     PADDED, PING, PREFACE, PRIORITY, Received, SETTINGS, block, call, frame, head, message, reset,
     settings, window_update,
 };
-use crate::measure::{be_honest, calls, usage, wait_until};
+use crate::measure::{calls, run_well_behaved_client, usage, wait_until};
 use crate::processors::Processor;
 
 /// The number of RPCs that the well-behaved client sends during each attack.
-const HONEST_CALLS: usize = 6;
+const WELL_BEHAVED_CALLS: usize = 6;
 /// The number of connections that attack at the same time.
 const ATTACKERS: usize = 2;
 /// The CPU time that the server may need for well-behaved RPCs, new connections and the HTTP
@@ -38,11 +38,11 @@ const MEMORY_MIB: u64 = 32;
 
 /// How the server ends an attacker's connection.
 #[derive(Clone, Copy)]
-enum End {
+enum ConnectionEnd {
     /// It sends a GOAWAY with this code, and this in its debug data.
-    SentAway(u32, &'static str),
+    GoAway(u32, &'static str),
     /// It keeps the connection open. It may reset streams, but only with these codes.
-    Stays(&'static [u32]),
+    StaysOpen(&'static [u32]),
 }
 
 struct Attack {
@@ -50,24 +50,25 @@ struct Attack {
     memory_mib: u64,
     /// The CPU time that one frame may cost.
     frame_cpu: Duration,
-    end: End,
+    end: ConnectionEnd,
     /// What each attacking connection does.
-    act: fn(&str) -> Attacker,
+    run: fn(&str) -> Attacker,
 }
 
 /// An attack that does not end the connection.
-fn row(name: &'static str, memory_mib: u64, act: fn(&str) -> Attacker) -> Attack {
-    Attack { name, memory_mib, frame_cpu: CPU_PER_FRAME, end: End::Stays(&[]), act }
+fn row(name: &'static str, memory_mib: u64, run: fn(&str) -> Attacker) -> Attack {
+    Attack { name, memory_mib, frame_cpu: CPU_PER_FRAME, end: ConnectionEnd::StaysOpen(&[]), run }
 }
 
 const PROTOCOL_ERROR: u32 = 1;
 const FLOW_CONTROL_ERROR: u32 = 3;
 const STREAM_CLOSED: u32 = 5;
 const FRAME_SIZE_ERROR: u32 = 6;
-const CALM: u32 = 11;
+const ENHANCE_YOUR_CALM: u32 = 11;
 
-const RESETS: End = End::SentAway(CALM, "too many resets");
-const IDLE: End = End::SentAway(CALM, "too many frames that make no progress");
+const RESETS: ConnectionEnd = ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "too many resets");
+const IDLE: ConnectionEnd =
+    ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "too many frames that make no progress");
 
 /// Stops the well-behaved client even if a wait fails. The test would otherwise hang instead of
 /// failing.
@@ -81,28 +82,29 @@ impl Drop for SetOnDrop<'_> {
 
 /// Runs an attack until the well-behaved client has completed its RPCs and each attacker has
 /// finished at least one pass.
-fn withstand(server: &Server, attack: &Attack) {
+fn run_attack(server: &Server, attack: &Attack) {
     let name = attack.name;
     let address = &*server.address;
     let before = usage(server.pid());
     let started_at = Instant::now();
     let calls_done = AtomicUsize::new(0);
-    let is_over = AtomicBool::new(false);
+    let has_ended = AtomicBool::new(false);
     let frames = AtomicUsize::new(0);
     let bytes = AtomicUsize::new(0);
     let mut peak_mib = before.memory_mib;
     thread::scope(|scope| {
-        let _end = SetOnDrop(&is_over);
-        let honest = scope.spawn(|| be_honest(address, &calls_done, &is_over));
+        let _end = SetOnDrop(&has_ended);
+        let well_behaved =
+            scope.spawn(|| run_well_behaved_client(address, &calls_done, &has_ended));
         let attackers: Vec<_> = (0..ATTACKERS)
             .map(|_| {
                 scope.spawn(|| {
                     loop {
-                        let attacker = (attack.act)(address);
+                        let attacker = (attack.run)(address);
                         frames.fetch_add(attacker.frames as usize, Ordering::Relaxed);
                         bytes.fetch_add(attacker.bytes as usize, Ordering::Relaxed);
-                        check_outcome(attack, &attacker.leave());
-                        if calls_done.load(Ordering::Relaxed) >= HONEST_CALLS {
+                        check_outcome(attack, &attacker.close());
+                        if calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS {
                             return;
                         }
                     }
@@ -111,8 +113,9 @@ fn withstand(server: &Server, attack: &Attack) {
             .collect();
         wait_until(&format!("{name}: the honest client waits"), || {
             peak_mib = peak_mib.max(usage(server.pid()).memory_mib);
-            let is_done = calls_done.load(Ordering::Relaxed) >= HONEST_CALLS;
-            honest.is_finished() || (is_done && attackers.iter().all(|thread| thread.is_finished()))
+            let is_done = calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS;
+            well_behaved.is_finished()
+                || (is_done && attackers.iter().all(|thread| thread.is_finished()))
         });
     });
     wait_until(&format!("{name}: connections and calls are left over"), || {
@@ -133,10 +136,13 @@ fn withstand(server: &Server, attack: &Attack) {
 fn check_outcome(attack: &Attack, received: &Received) {
     let name = attack.name;
     match (attack.end, &received.go_away) {
-        (End::SentAway(code, text), Some((found, reason))) => {
-            assert!(*found == code && reason.contains(text), "{name}: {found} {reason}");
+        (ConnectionEnd::GoAway(code, text), Some((actual_code, reason))) => {
+            assert!(
+                *actual_code == code && reason.contains(text),
+                "{name}: {actual_code} {reason}"
+            );
         }
-        (End::Stays(codes), None) => {
+        (ConnectionEnd::StaysOpen(codes), None) => {
             assert!(
                 received.resets.iter().all(|code| codes.contains(code)),
                 "{name}: {received:?}"
@@ -151,7 +157,7 @@ pub(crate) fn range(key: &[u8]) -> pb::RangeRequest {
 }
 
 /// A complete RPC that gets an immediate response.
-fn whole_call(stream: u32) -> Vec<u8> {
+fn complete_call(stream: u32) -> Vec<u8> {
     [call(stream, "KV/Range"), message(stream, &range(b"a"), END_STREAM)].concat()
 }
 
@@ -163,7 +169,7 @@ fn request_large(stream: u32) -> Vec<u8> {
 /// Starts a server that has values of 1 MiB whose keys begin with `large`. It is restarted after
 /// the puts: the commit that follows them needs tens of MiB, which would count as the cost of
 /// whatever a test does next.
-pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
+pub(crate) fn start_with_large_values(scratch: &Scratch, rows: u64) -> Server {
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
     let client = server.client();
@@ -175,13 +181,13 @@ pub(crate) fn start_with_large_rows(scratch: &Scratch, rows: u64) -> Server {
     launch.start()
 }
 
-fn withstand_all(name: &str, attacks: &[Attack]) {
+fn run_attacks(name: &str, attacks: &[Attack]) {
     let _processor = Processor::reserve();
     let scratch = Scratch::new(name);
     let server = Launch::new(&scratch.data()).start();
     server.client().put(b"large", &vec![b'x'; LARGE_BYTES]).expect("a put");
     for attack in attacks {
-        withstand(&server, attack);
+        run_attack(&server, attack);
     }
     server.terminate();
 }
@@ -197,13 +203,13 @@ macro_rules! flood {
             memory_mib: MEMORY_MIB,
             frame_cpu: CPU_PER_FRAME,
             end: $end,
-            act: |address| {
-                let mut attacker = Attacker::greet(address, &[]);
+            run: |address| {
+                let mut attacker = Attacker::with_preface(address, &[]);
                 // All frames must arrive, however long a busy machine takes.
-                if matches!($end, End::SentAway(..)) {
+                if matches!($end, ConnectionEnd::GoAway(..)) {
                     attacker.extend_timeout();
                 }
-                attacker.say(&call(1, "KV/Range"));
+                attacker.send(&call(1, "KV/Range"));
                 attacker.flood($times, $bytes);
                 attacker
             },
@@ -213,7 +219,7 @@ macro_rules! flood {
 
 #[test]
 fn streams_that_come_and_go() {
-    withstand_all(
+    run_attacks(
         "resets",
         &[
             flood!("rapid reset", RESETS, |iteration| {
@@ -248,29 +254,35 @@ fn streams_that_come_and_go() {
                 frame(HEADERS, END_HEADERS, 2 * iteration + 3, &[])
             }),
             flood!("data on closed streams", RESETS, |iteration| {
-                [whole_call(2 * iteration + 3), frame(DATA, 0, 2 * iteration + 3, b"late")].concat()
+                [complete_call(2 * iteration + 3), frame(DATA, 0, 2 * iteration + 3, b"late")]
+                    .concat()
             }),
-            flood!("trailers before data", 4000, End::Stays(&[]), |iteration| {
+            flood!("trailers before data", 4000, ConnectionEnd::StaysOpen(&[]), |iteration| {
                 let stream = 2 * iteration + 3;
                 let trailers = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[]);
                 [call(stream, "KV/Range"), trailers].concat()
             }),
-            flood!("data behind trailers", 4000, End::Stays(&[STREAM_CLOSED]), |iteration| {
-                let stream = 2 * iteration + 3;
-                let trailers = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[]);
-                let late = message(stream, &range(b"a"), END_STREAM);
-                [call(stream, "KV/Range"), trailers, late].concat()
-            }),
+            flood!(
+                "data behind trailers",
+                4000,
+                ConnectionEnd::StaysOpen(&[STREAM_CLOSED]),
+                |iteration| {
+                    let stream = 2 * iteration + 3;
+                    let trailers = frame(HEADERS, END_HEADERS | END_STREAM, stream, &[]);
+                    let late = message(stream, &range(b"a"), END_STREAM);
+                    [call(stream, "KV/Range"), trailers, late].concat()
+                }
+            ),
         ],
     );
 }
 
 #[test]
 fn floods_of_frames_that_make_no_progress() {
-    withstand_all(
+    run_attacks(
         "floods",
         &[
-            flood!("PING", End::SentAway(CALM, "too_many_pings"), |_| {
+            flood!("PING", ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "too_many_pings"), |_| {
                 frame(PING, 0, 0, b"12345678")
             }),
             flood!("answers to no PING", IDLE, |_| frame(PING, ACK, 0, b"12345678")),
@@ -301,7 +313,7 @@ fn floods_of_frames_that_make_no_progress() {
 
 #[test]
 fn oversized_request_headers() {
-    withstand_all(
+    run_attacks(
         "heads",
         &[
             // As with grpc-go, a header list may have 16 MiB, encoded in at most twice as many
@@ -310,7 +322,7 @@ fn oversized_request_headers() {
                 memory_mib: 100,
                 ..flood!(
                     "CONTINUATION without end",
-                    End::SentAway(CALM, "header block too long"),
+                    ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "header block too long"),
                     |iteration| {
                         let kind = if iteration == 0 { HEADERS } else { CONTINUATION };
                         frame(kind, 0, 3, &block(&[("name", &[b'x'; 16_000])]))
@@ -331,7 +343,7 @@ fn oversized_request_headers() {
             flood!(
                 "an HPACK bomb",
                 150,
-                End::Stays(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]),
+                ConnectionEnd::StaysOpen(&[PROTOCOL_ERROR, FRAME_SIZE_ERROR]),
                 |iteration| {
                     // A value of 4 kB is stored in the HPACK table once, and each header block
                     // refers to it 16,000 times.
@@ -344,7 +356,7 @@ fn oversized_request_headers() {
                     frame(HEADERS, END_HEADERS, 3, &entry)
                 }
             ),
-            flood!("heads of 9,000 fields", 100, End::Stays(&[]), |iteration| {
+            flood!("heads of 9,000 fields", 100, ConnectionEnd::StaysOpen(&[]), |iteration| {
                 let fields = block(&[("a", b"")]).repeat(3000);
                 let stream = 2 * iteration + 3;
                 let first = [head("KV/Range", &[]), fields.clone()].concat();
@@ -355,7 +367,7 @@ fn oversized_request_headers() {
                 ];
                 parts.concat()
             }),
-            flood!("paths of 15 kB", 500, End::Stays(&[]), |iteration| {
+            flood!("paths of 15 kB", 500, ConnectionEnd::StaysOpen(&[]), |iteration| {
                 let path = [b'/'; 15 << 10];
                 let stream = 2 * iteration + 3;
                 let fields: [(&str, &[u8]); 5] = [
@@ -373,22 +385,23 @@ fn oversized_request_headers() {
 
 #[test]
 fn windows_that_overflow_or_stay_shut() {
-    withstand_all(
+    run_attacks(
         "windows",
         &[
             row("windows of nothing, and large answers", 200, |address| {
-                let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
+                let mut attacker = Attacker::with_preface(address, &[(INITIAL_WINDOW_SIZE, 0)]);
                 attacker.flood(500, |iteration| request_large(2 * iteration + 1));
                 attacker
             }),
             row("nothing is read of large answers", 200, |address| {
-                let mut attacker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
-                attacker.say(&window_update(0, 0x7fff_0000));
+                let mut attacker =
+                    Attacker::without_reading(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
+                attacker.send(&window_update(0, 0x7fff_0000));
                 attacker.flood(500, |iteration| request_large(2 * iteration + 1));
                 attacker
             }),
             row("requests that wait for room, and are reset", 200, |address| {
-                let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
+                let mut attacker = Attacker::with_preface(address, &[(INITIAL_WINDOW_SIZE, 0)]);
                 attacker.flood(100, |iteration| request_large(2 * iteration + 1));
                 attacker.flood(4000, |iteration| {
                     let stream = 2 * (iteration + 100) + 1;
@@ -401,15 +414,16 @@ fn windows_that_overflow_or_stay_shut() {
                 attacker
             }),
             row("a byte at a time is taken of a large answer", MEMORY_MIB, |address| {
-                let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
-                attacker.say(&request_large(1));
+                let mut attacker = Attacker::with_preface(address, &[(INITIAL_WINDOW_SIZE, 0)]);
+                attacker.send(&request_large(1));
                 attacker.flood(3000, |_| window_update(1, 1));
                 attacker
             }),
             row("a byte at a time is read of a large answer", MEMORY_MIB, |address| {
-                let mut attacker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 1 << 20)]);
-                attacker.say(&window_update(0, 1 << 20));
-                attacker.say(&request_large(1));
+                let mut attacker =
+                    Attacker::without_reading(address, &[(INITIAL_WINDOW_SIZE, 1 << 20)]);
+                attacker.send(&window_update(0, 1 << 20));
+                attacker.send(&request_large(1));
                 for _ in 0..5000 {
                     attacker.read_exact(&mut [0]);
                 }
@@ -417,12 +431,12 @@ fn windows_that_overflow_or_stay_shut() {
             }),
             flood!(
                 "the connection's window overflows",
-                End::SentAway(FLOW_CONTROL_ERROR, "the connection's window overflows"),
+                ConnectionEnd::GoAway(FLOW_CONTROL_ERROR, "the connection's window overflows"),
                 |_| window_update(0, 0x7fff_ffff)
             ),
             flood!(
                 "all windows overflow",
-                End::SentAway(FLOW_CONTROL_ERROR, "a stream's window overflows"),
+                ConnectionEnd::GoAway(FLOW_CONTROL_ERROR, "a stream's window overflows"),
                 |iteration| match iteration {
                     0 => window_update(1, 0x7fff_0000),
                     _ => settings(&[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]),
@@ -434,16 +448,16 @@ fn windows_that_overflow_or_stay_shut() {
 
 #[test]
 fn abandoned_incomplete_requests() {
-    withstand_all(
+    run_attacks(
         "left",
         &[
             row("100,000 streams opened and left", 400, |address| {
-                let mut attacker = Attacker::greet(address, &[]);
+                let mut attacker = Attacker::with_preface(address, &[]);
                 attacker.flood(100_000, |iteration| call(2 * iteration + 1, "KV/Range"));
                 attacker
             }),
             row("10,000 watches opened and left", 100, |address| {
-                let mut attacker = Attacker::greet(address, &[]);
+                let mut attacker = Attacker::with_preface(address, &[]);
                 attacker.flood(10_000, |iteration| {
                     let stream = 2 * iteration + 1;
                     [call(stream, "Watch/Watch"), message(stream, &watch_create(0), 0)].concat()
@@ -451,7 +465,7 @@ fn abandoned_incomplete_requests() {
                 attacker
             }),
             row("100 watches of large values, which nobody reads", 150, |address| {
-                let mut attacker = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0)]);
+                let mut attacker = Attacker::with_preface(address, &[(INITIAL_WINDOW_SIZE, 0)]);
                 attacker.flood(100, |iteration| {
                     let stream = 2 * iteration + 1;
                     [call(stream, "Watch/Watch"), message(stream, &watch_create(0), 0)].concat()
@@ -463,26 +477,26 @@ fn abandoned_incomplete_requests() {
                 attacker
             }),
             row("requests that are not finished", 200, |address| {
-                let mut attacker = Attacker::greet(address, &[]);
+                let mut attacker = Attacker::with_preface(address, &[]);
                 for stream in (1..80).step_by(2) {
-                    attacker.say(&call(stream, "KV/Put"));
-                    attacker.say(&frame(DATA, 0, stream, &[0, 0, 0x1f, 0xff, 0xff]));
+                    attacker.send(&call(stream, "KV/Put"));
+                    attacker.send(&frame(DATA, 0, stream, &[0, 0, 0x1f, 0xff, 0xff]));
                     attacker.flood(60, |_| frame(DATA, 0, stream, &[b'x'; 16_000]));
                 }
                 attacker
             }),
             row("everything in pieces of a byte", MEMORY_MIB, |address| {
-                let mut attacker = Attacker::silent(address);
+                let mut attacker = Attacker::without_preface(address);
                 let greeting = [PREFACE, &settings(&[])].concat();
-                let all = [greeting, whole_call(1), whole_call(3)].concat();
-                all.iter().for_each(|byte| attacker.say(&[*byte]));
+                let all = [greeting, complete_call(1), complete_call(3)].concat();
+                all.iter().for_each(|byte| attacker.send(&[*byte]));
                 attacker
             }),
             row("half a preface, and silence", MEMORY_MIB, |address| {
                 let mut unresponsive: Vec<_> = (0..100)
                     .map(|count| {
-                        let mut attacker = Attacker::silent(address);
-                        attacker.say(&PREFACE[..count % PREFACE.len()]);
+                        let mut attacker = Attacker::without_preface(address);
+                        attacker.send(&PREFACE[..count % PREFACE.len()]);
                         attacker
                     })
                     .collect();
@@ -515,10 +529,10 @@ macro_rules! endless {
             // A watch that was created takes some memory.
             memory_mib: 2 * MEMORY_MIB,
             frame_cpu: CPU_PER_FRAME,
-            end: End::Stays(&[]),
-            act: |address| {
-                let mut attacker = Attacker::deaf(address, &[]);
-                attacker.say(&call(1, $method));
+            end: ConnectionEnd::StaysOpen(&[]),
+            run: |address| {
+                let mut attacker = Attacker::without_reading(address, &[]);
+                attacker.send(&call(1, $method));
                 attacker.flood(20_000, |turn| message(1, &$request(i64::from(turn)), 0));
                 attacker
             },
@@ -528,7 +542,7 @@ macro_rules! endless {
 
 #[test]
 fn streams_of_requests_without_end() {
-    withstand_all(
+    run_attacks(
         "streams",
         &[
             endless!("watches are created", "Watch/Watch", |_| watch_create(0)),
@@ -546,16 +560,16 @@ fn streams_of_requests_without_end() {
 
 /// Makes an attack of 20 concurrent RPCs that read or rewrite the whole database. It goes on when
 /// each of them has at least a partial response.
-macro_rules! all_of_it {
+macro_rules! full_database_attack {
     ($name:literal, $method:literal, $request:expr, $memory_mib:expr, $parameters:expr) => {
         Attack {
             name: $name,
             memory_mib: $memory_mib,
             frame_cpu: CPU_PER_PASS,
-            end: End::Stays(&[]),
-            act: |address| {
+            end: ConnectionEnd::StaysOpen(&[]),
+            run: |address| {
                 const CALLS: u32 = 20;
-                let mut attacker = Attacker::deaf(address, $parameters);
+                let mut attacker = Attacker::without_reading(address, $parameters);
                 attacker.flood(CALLS, |turn| {
                     let stream = 2 * turn + 1;
                     [call(stream, $method), message(stream, &$request, END_STREAM)].concat()
@@ -583,17 +597,29 @@ fn calls_that_go_through_all_of_the_database() {
     }
     drop(client);
     for attack in [
-        all_of_it!("HashKV", "Maintenance/HashKV", pb::HashKvRequest::default(), MEMORY_MIB, &[]),
-        all_of_it!("Hash", "Maintenance/Hash", pb::HashRequest {}, MEMORY_MIB, &[]),
-        all_of_it!(
+        full_database_attack!(
+            "HashKV",
+            "Maintenance/HashKV",
+            pb::HashKvRequest::default(),
+            MEMORY_MIB,
+            &[]
+        ),
+        full_database_attack!("Hash", "Maintenance/Hash", pb::HashRequest {}, MEMORY_MIB, &[]),
+        full_database_attack!(
             "Defragment",
             "Maintenance/Defragment",
             pb::DefragmentRequest {},
             2 * MEMORY_MIB,
             &[]
         ),
-        all_of_it!("Snapshot", "Maintenance/Snapshot", pb::SnapshotRequest {}, MEMORY_MIB, &[]),
-        all_of_it!(
+        full_database_attack!(
+            "Snapshot",
+            "Maintenance/Snapshot",
+            pb::SnapshotRequest {},
+            MEMORY_MIB,
+            &[]
+        ),
+        full_database_attack!(
             "snapshots that nobody takes",
             "Maintenance/Snapshot",
             pb::SnapshotRequest {},
@@ -601,7 +627,7 @@ fn calls_that_go_through_all_of_the_database() {
             &[(INITIAL_WINDOW_SIZE, 0)]
         ),
     ] {
-        withstand(&server, &attack);
+        run_attack(&server, &attack);
     }
     server.terminate();
 }
@@ -610,34 +636,35 @@ fn calls_that_go_through_all_of_the_database() {
 /// connection. When the window opens again, the large response must not take all of it.
 #[test]
 fn a_small_response_does_not_wait_for_a_large_one() {
-    const ROWS: usize = 100;
+    const KEYS: usize = 100;
     const WINDOW: usize = 65_535;
     let _processor = Processor::reserve();
     let scratch = Scratch::new("fair");
-    let server = start_with_large_rows(&scratch, ROWS as u64);
-    let mut asker = Attacker::deaf(&server.address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
+    let server = start_with_large_values(&scratch, KEYS as u64);
+    let mut requester =
+        Attacker::without_reading(&server.address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
     let all = pb::RangeRequest { range_end: "largf".into(), ..range(b"large") };
-    asker.say(&[call(1, "KV/Range"), message(1, &all, END_STREAM)].concat());
+    requester.send(&[call(1, "KV/Range"), message(1, &all, END_STREAM)].concat());
     let mut received = 0;
     while received < WINDOW {
-        let (kind, _, payload) = asker.next_frame();
+        let (kind, _, payload) = requester.next_frame();
         received += if kind == DATA { payload.len() } else { 0 };
     }
     let put = pb::PutRequest { key: "small".into(), ..Default::default() };
-    asker.say(&[call(3, "KV/Put"), message(3, &put, END_STREAM)].concat());
+    requester.send(&[call(3, "KV/Put"), message(3, &put, END_STREAM)].concat());
     // HEADERS frames need no window.
-    while !matches!(asker.next_frame(), (HEADERS, 3, _)) {}
-    asker.say(&window_update(0, WINDOW as u32));
+    while !matches!(requester.next_frame(), (HEADERS, 3, _)) {}
+    requester.send(&window_update(0, WINDOW as u32));
     let mut before = 0;
     loop {
-        match asker.next_frame() {
+        match requester.next_frame() {
             (DATA, 3, _) => break,
             (DATA, _, payload) => before += payload.len(),
             _ => {}
         }
         assert!(before < WINDOW, "the large answer has taken all of the window");
     }
-    drop(asker);
+    drop(requester);
     server.terminate();
 }
 
@@ -650,15 +677,15 @@ fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
     let pid = server.pid();
     signal_id(pid, Signal::STOP).expect("the server lives");
     let frames =
-        [window_update(0, 0x7fff_ffff), frame(HEADERS, END_HEADERS, 1, &[]), whole_call(1)];
+        [window_update(0, 0x7fff_ffff), frame(HEADERS, END_HEADERS, 1, &[]), complete_call(1)];
     let clients = frames.map(|frames| {
-        let mut client = Attacker::greet(&server.address, &[]);
-        client.say(&frames);
+        let mut client = Attacker::with_preface(&server.address, &[]);
+        client.send(&frames);
         client.end_input();
         client
     });
     signal_id(pid, Signal::CONT).expect("the server lives");
-    let [connection_error, stream_error, read] = clients.map(Attacker::leave);
+    let [connection_error, stream_error, read] = clients.map(Attacker::close);
     assert_eq!(connection_error.go_away.map(|(code, _)| code), Some(FLOW_CONTROL_ERROR));
     assert_eq!(stream_error.resets, [PROTOCOL_ERROR]);
     assert!(read.data > 0, "{read:?}");
@@ -674,17 +701,19 @@ fn a_twentieth_of_a_processor_is_enough() {
     let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];
     let server = Launch::new(&scratch.data()).flags(&times).start();
     let calls_done = AtomicUsize::new(0);
-    let is_over = AtomicBool::new(false);
+    let has_ended = AtomicBool::new(false);
     let pid = server.pid();
     let address = &*server.address;
     thread::scope(|scope| {
-        let honest = scope.spawn(|| be_honest(address, &calls_done, &is_over));
-        while !honest.is_finished() {
+        let well_behaved =
+            scope.spawn(|| run_well_behaved_client(address, &calls_done, &has_ended));
+        while !well_behaved.is_finished() {
             signal_id(pid, Signal::STOP).expect("the server lives");
             thread::sleep(Duration::from_millis(190));
             signal_id(pid, Signal::CONT).expect("the server lives");
             thread::sleep(Duration::from_millis(10));
-            is_over.store(calls_done.load(Ordering::Relaxed) >= HONEST_CALLS, Ordering::Relaxed);
+            has_ended
+                .store(calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS, Ordering::Relaxed);
         }
     });
     server.terminate();

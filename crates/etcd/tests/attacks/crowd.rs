@@ -12,41 +12,41 @@ use testkit::etcd::{Authority, Launch, THREADS_VARIABLE, with};
 use testkit::{KillOnDrop, Port, Scratch, http};
 
 use crate::frames::{PREFACE, settings};
-use crate::measure::{be_honest, usage, wait_until};
+use crate::measure::{run_well_behaved_client, usage, wait_until};
 use crate::processors::Processor;
 
 /// The number of connections to open, if the machine permits it.
-const CROWD: usize = 20_000;
+const CONNECTIONS: usize = 20_000;
 /// The memory that a server may hold for each idle connection, in a debug build.
-const BYTES_EACH: usize = 12 << 10;
+const CONNECTION_BYTES: usize = 12 << 10;
 /// The number of handshakes that are begun at the same time.
 const HANDSHAKES: usize = 10_000;
 /// The memory that a server may hold for each unfinished handshake.
 const HANDSHAKE_BYTES: usize = 16 << 10;
 /// The beginning of a TLS handshake, which announces more bytes than are sent.
-const HALF_A_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
+const PARTIAL_CLIENT_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
 /// Descriptors that a server with up to 32 threads does not give to clients, at most.
-const RESERVED: usize = 330;
+const SERVER_RESERVED_FDS: usize = 330;
 /// Descriptors that this process leaves to other tests.
-const OURS: usize = 500;
+const OTHER_TESTS_FDS: usize = 500;
 /// The environment variable that passes a child process its protocol, address and connection count.
-const PART: &str = "QUORATE_CROWD";
+const CHILD_VARIABLE: &str = "QUORATE_CROWD";
 
 /// Raises the limit of descriptors as far as this machine permits, and returns it.
 fn descriptors() -> usize {
     let maximum = getrlimit(Resource::Nofile).maximum;
-    let expected = (CROWD + OURS) as u64;
+    let expected = (CONNECTIONS + OTHER_TESTS_FDS) as u64;
     let raised = maximum.map_or(expected, |maximum| maximum.min(expected));
     let _ = setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum });
     getrlimit(Resource::Nofile).current.map_or(usize::MAX, |limit| limit as usize)
 }
 
 /// Opens connections, and sends the HTTP/2 preface on each.
-fn gather(address: &str, count: usize) -> Vec<TcpStream> {
-    gather_saying(&[PREFACE, &settings(&[])].concat(), address, count)
+fn open_connections(address: &str, count: usize) -> Vec<TcpStream> {
+    open_connections_sending(&[PREFACE, &settings(&[])].concat(), address, count)
 }
 
-fn gather_saying(greeting: &[u8], address: &str, count: usize) -> Vec<TcpStream> {
+fn open_connections_sending(greeting: &[u8], address: &str, count: usize) -> Vec<TcpStream> {
     (0..count)
         .map(|_| {
             let mut socket = TcpStream::connect(address).expect("connect");
@@ -67,23 +67,23 @@ fn is_served(socket: &mut TcpStream, timeout: Duration) -> bool {
 
 /// A child process that holds some of the connections, because both ends of a connection need a
 /// descriptor.
-struct Part {
+struct ConnectionHolder {
     process: KillOnDrop,
 }
 
-impl Part {
-    /// Starts a part. With the protocol `tls`, its connections begin a handshake and go no further.
+impl ConnectionHolder {
+    /// Starts the child. With the protocol `tls`, its connections start a handshake and stall.
     /// Otherwise they begin as HTTP/2 does.
     fn start(protocol: &str, address: &str, count: usize) -> Self {
         let binary = std::env::current_exe().expect("this test");
         let mut command = Command::new(binary);
         command.args(["--exact", "crowd::a_part_of_the_crowd", "--nocapture"]);
-        command.env(PART, format!("{protocol} {address} {count}"));
+        command.env(CHILD_VARIABLE, format!("{protocol} {address} {count}"));
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         Self { process: KillOnDrop(command.spawn().expect("start")) }
     }
 
-    /// Waits until all connections of the part are open.
+    /// Waits until all connections of the child are open.
     fn wait(&mut self) {
         let stdout = BufReader::new(self.process.0.stdout.as_mut().expect("piped"));
         let gathered = stdout.lines().map_while(Result::ok).any(|line| line.contains("gathered"));
@@ -91,19 +91,20 @@ impl Part {
     }
 }
 
-/// The entry point of each [`Part`]. Run as an ordinary test, it opens only a few connections.
+/// The entry point of each [`ConnectionHolder`]. Run as an ordinary test, it opens only a few
+/// connections.
 #[test]
 fn a_part_of_the_crowd() {
-    if let Ok(part) = std::env::var(PART) {
-        let words: Vec<&str> = part.split(' ').collect();
-        let [protocol, address, count] = words[..] else { panic!("{part}") };
+    if let Ok(part) = std::env::var(CHILD_VARIABLE) {
+        let args: Vec<&str> = part.split(' ').collect();
+        let [protocol, address, count] = args[..] else { panic!("{part}") };
         descriptors();
         let count = count.parse().expect("a number");
-        let crowd = match protocol {
-            "tls" => gather_saying(&HALF_A_HELLO, address, count),
-            _ => gather(address, count),
+        let connections = match protocol {
+            "tls" => open_connections_sending(&PARTIAL_CLIENT_HELLO, address, count),
+            _ => open_connections(address, count),
         };
-        eprintln!("{} connections", crowd.len());
+        eprintln!("{} connections", connections.len());
         std::io::stdout().write_all(b"gathered\n").expect("written");
         // Waits until this process is killed.
         let _ = std::io::stdin().read(&mut [0]);
@@ -111,8 +112,8 @@ fn a_part_of_the_crowd() {
     }
     let scratch = Scratch::new("small-crowd");
     let server = Launch::new(&scratch.data()).start();
-    let mut crowd = gather(&server.address, 50);
-    assert!(crowd.iter_mut().all(|socket| is_served(socket, Duration::from_secs(60))));
+    let mut connections = open_connections(&server.address, 50);
+    assert!(connections.iter_mut().all(|socket| is_served(socket, Duration::from_secs(60))));
     server.terminate();
 }
 
@@ -120,31 +121,35 @@ fn a_part_of_the_crowd() {
 fn twenty_thousand_connections() {
     let _processor = Processor::reserve();
     let limit = descriptors();
-    let capacity = limit - RESERVED;
-    if capacity < CROWD {
+    let capacity = limit - SERVER_RESERVED_FDS;
+    if capacity < CONNECTIONS {
         testkit::skip(&format!(
-            "{CROWD} connections at a time, since a process has {limit} descriptors here: {capacity}, and the others wait"
+            "{CONNECTIONS} connections at a time, since a process has {limit} descriptors here: {capacity}, and the others wait"
         ));
     }
     let scratch = Scratch::new("crowd");
     let server = Launch::new(&scratch.data()).start();
     let before = usage(server.pid());
-    let served = capacity.min(CROWD);
+    let served = capacity.min(CONNECTIONS);
     // Slots are left for the well-behaved client, which has up to two connections, and for the HTTP
     // endpoints.
-    let mut parts: Vec<Part> =
-        (0..2).map(|_| Part::start("http2", &server.address, (served - 10) / 2)).collect();
-    parts.iter_mut().for_each(Part::wait);
+    let mut holders: Vec<ConnectionHolder> = (0..2)
+        .map(|_| ConnectionHolder::start("http2", &server.address, (served - 10) / 2))
+        .collect();
+    holders.iter_mut().for_each(ConnectionHolder::wait);
     wait_until("the crowd is not let in", || {
         usage(server.pid()).descriptors >= before.descriptors + served - 11
     });
-    let grown = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
-    eprintln!("{served} connections: +{grown} MiB");
-    assert!(grown << 20 <= served * BYTES_EACH, "{grown} MiB for {served} connections");
+    let grown_mib = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
+    eprintln!("{served} connections: +{grown_mib} MiB");
+    assert!(
+        grown_mib << 20 <= served * CONNECTION_BYTES,
+        "{grown_mib} MiB for {served} connections"
+    );
     let calls = AtomicUsize::new(0);
-    be_honest(&server.address, &calls, &AtomicBool::new(true));
+    run_well_behaved_client(&server.address, &calls, &AtomicBool::new(true));
     assert!(calls.into_inner() > 0);
-    drop(parts);
+    drop(holders);
     wait_until("connections are left over", || {
         usage(server.pid()).descriptors <= before.descriptors
     });
@@ -155,7 +160,7 @@ fn twenty_thousand_connections() {
 #[test]
 fn ten_thousand_handshakes_that_stall() {
     let _processor = Processor::reserve();
-    let count = HANDSHAKES.min(descriptors() - RESERVED - 10);
+    let count = HANDSHAKES.min(descriptors() - SERVER_RESERVED_FDS - 10);
     let scratch = Scratch::new("handshakes");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
@@ -164,12 +169,12 @@ fn ten_thousand_handshakes_that_stall() {
     let connect = || authority.client(Some("server"), "h2").connect(&server.address);
     connect().expect("served").put(b"a", b"b").expect("a write");
     let before = usage(server.pid());
-    let mut parts: Vec<Part> =
-        (0..2).map(|_| Part::start("tls", &server.address, count / 2)).collect();
-    parts.iter_mut().for_each(Part::wait);
-    let grown = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
-    eprintln!("{count} handshakes: +{grown} MiB");
-    assert!(grown << 20 <= count * HANDSHAKE_BYTES, "{grown} MiB for {count} handshakes");
+    let mut holders: Vec<ConnectionHolder> =
+        (0..2).map(|_| ConnectionHolder::start("tls", &server.address, count / 2)).collect();
+    holders.iter_mut().for_each(ConnectionHolder::wait);
+    let grown_mib = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
+    eprintln!("{count} handshakes: +{grown_mib} MiB");
+    assert!(grown_mib << 20 <= count * HANDSHAKE_BYTES, "{grown_mib} MiB for {count} handshakes");
     connect().expect("served beside them").put(b"a", b"c").expect("a write");
     wait_until("handshakes are left over", || {
         usage(server.pid()).descriptors <= before.descriptors
@@ -192,21 +197,21 @@ fn connections_beyond_the_limit_wait() {
     let server = short_of_descriptors(&scratch).start();
     let capacity = 94;
     // More connections wait than fit into the backlog that the standard library asks for.
-    let mut crowd = gather(&server.address, capacity + 300);
-    for socket in &mut crowd[..capacity] {
+    let mut connections = open_connections(&server.address, capacity + 300);
+    for socket in &mut connections[..capacity] {
         assert!(is_served(socket, Duration::from_secs(60)));
     }
-    assert!(!is_served(&mut crowd[capacity], Duration::from_millis(300)), "one too many");
+    assert!(!is_served(&mut connections[capacity], Duration::from_millis(300)), "one too many");
     // When one connection ends, the next is accepted.
-    crowd.remove(0);
-    assert!(is_served(&mut crowd[capacity - 1], Duration::from_secs(60)));
-    drop(crowd);
+    connections.remove(0);
+    assert!(is_served(&mut connections[capacity - 1], Duration::from_secs(60)));
+    drop(connections);
     server.client().put(b"a", b"b").expect("served after");
     // Connections that end at each point of the preface.
     for iteration in 0..1000 {
         let mut socket = TcpStream::connect(&server.address).expect("connect");
-        let said = &PREFACE[..iteration % PREFACE.len()];
-        socket.write_all(said).expect("open");
+        let partial_preface = &PREFACE[..iteration % PREFACE.len()];
+        socket.write_all(partial_preface).expect("open");
     }
     assert_eq!(server.client().get(b"a").expect("served after").as_deref(), Some(&b"b"[..]));
     server.terminate();

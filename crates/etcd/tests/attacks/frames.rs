@@ -27,7 +27,7 @@ pub(crate) const INITIAL_WINDOW_SIZE: u16 = 4;
 /// The longest wait for a response, however slow the machine is.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to go on writing to a server that does not read.
-const HELD_BACK: Duration = Duration::from_millis(300);
+const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
 pub(crate) fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).expect("small").to_be_bytes();
@@ -154,32 +154,32 @@ pub(crate) struct Attacker {
     socket: TcpStream,
     listener: Option<JoinHandle<Received>>,
     /// Whether the server accepts no more bytes.
-    pub(crate) is_over: bool,
+    pub(crate) has_ended: bool,
     pub(crate) frames: u64,
     pub(crate) bytes: u64,
 }
 
 impl Attacker {
     /// Connects and sends nothing.
-    pub(crate) fn silent(address: &str) -> Self {
+    pub(crate) fn without_preface(address: &str) -> Self {
         let socket = TcpStream::connect(address).expect("connect");
         socket.set_nodelay(true).expect("TCP");
-        socket.set_write_timeout(Some(HELD_BACK)).expect("a timeout");
+        socket.set_write_timeout(Some(WRITE_TIMEOUT)).expect("a timeout");
         socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
-        Self { socket, listener: None, is_over: false, frames: 0, bytes: 0 }
+        Self { socket, listener: None, has_ended: false, frames: 0, bytes: 0 }
     }
 
     /// Connects, sends these settings, and reads all responses.
-    pub(crate) fn greet(address: &str, parameters: &[(u16, u32)]) -> Self {
-        let mut attacker = Self::deaf(address, parameters);
+    pub(crate) fn with_preface(address: &str, parameters: &[(u16, u32)]) -> Self {
+        let mut attacker = Self::without_reading(address, parameters);
         attacker.listen();
         attacker
     }
 
-    /// Like [`Attacker::greet`], but reads nothing.
-    pub(crate) fn deaf(address: &str, parameters: &[(u16, u32)]) -> Self {
-        let mut attacker = Self::silent(address);
-        attacker.say(&[PREFACE, &settings(parameters)].concat());
+    /// Like [`Attacker::with_preface`], but reads nothing.
+    pub(crate) fn without_reading(address: &str, parameters: &[(u16, u32)]) -> Self {
+        let mut attacker = Self::without_preface(address);
+        attacker.send(&[PREFACE, &settings(parameters)].concat());
         attacker
     }
 
@@ -194,9 +194,9 @@ impl Attacker {
     }
 
     /// Sends one frame, or a few.
-    pub(crate) fn say(&mut self, bytes: &[u8]) {
-        if !self.is_over {
-            self.is_over = self.socket.write_all(bytes).is_err();
+    pub(crate) fn send(&mut self, bytes: &[u8]) {
+        if !self.has_ended {
+            self.has_ended = self.socket.write_all(bytes).is_err();
             self.bytes += bytes.len() as u64;
             self.frames += 1;
         }
@@ -205,12 +205,12 @@ impl Attacker {
     /// Sends frames again and again, up to this many times or until the server accepts no more.
     pub(crate) fn flood(&mut self, times: u32, mut bytes: impl FnMut(u32) -> Vec<u8>) {
         const AT_ONCE: u32 = 64;
-        for begin in (0..times).step_by(AT_ONCE as usize) {
-            let end = times.min(begin + AT_ONCE);
-            let many: Vec<Vec<u8>> = (begin..end).map(&mut bytes).collect();
-            self.say(&many.concat());
-            self.frames += u64::from(end - begin - 1);
-            if self.is_over {
+        for start in (0..times).step_by(AT_ONCE as usize) {
+            let end = times.min(start + AT_ONCE);
+            let batch: Vec<Vec<u8>> = (start..end).map(&mut bytes).collect();
+            self.send(&batch.concat());
+            self.frames += u64::from(end - start - 1);
+            if self.has_ended {
                 return;
             }
         }
@@ -236,7 +236,7 @@ impl Attacker {
     }
 
     /// Closes the connection gracefully, and returns what the server has sent.
-    pub(crate) fn leave(mut self) -> Received {
+    pub(crate) fn close(mut self) -> Received {
         if self.listener.is_none() {
             self.listen();
         }

@@ -10,11 +10,11 @@ use bytes::Bytes;
 use testkit::Scratch;
 use testkit::etcd::{Client, Launch, Server};
 
-use crate::attacks::{CPU_BASE, range, start_with_large_rows, watch_create};
+use crate::attacks::{CPU_BASE, range, start_with_large_values, watch_create};
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
-use crate::measure::{be_honest, calls, usage, wait_until};
+use crate::measure::{calls, run_well_behaved_client, usage, wait_until};
 use crate::processors::Processor;
 
 /// What an attack has cost while a well-behaved client was served.
@@ -25,31 +25,31 @@ struct Cost {
 
 /// Attacks a server while a well-behaved client sends RPCs, some of them after the attack has built
 /// up. Then the attackers leave, and the server must have released everything.
-fn beside_the_honest(server: &Server, name: &str, act: impl FnOnce(&str) -> Vec<Attacker>) -> Cost {
+fn measure_attack(server: &Server, name: &str, run: impl FnOnce(&str) -> Vec<Attacker>) -> Cost {
     let pid = server.pid();
     let address = &*server.address;
     let before = usage(pid);
     let done = AtomicUsize::new(0);
-    let is_over = AtomicBool::new(false);
+    let has_ended = AtomicBool::new(false);
     let peak_mib = thread::scope(|scope| {
-        let honest = scope.spawn(|| be_honest(address, &done, &is_over));
+        let well_behaved = scope.spawn(|| run_well_behaved_client(address, &done, &has_ended));
         let peak = scope.spawn(move || {
             let mut peak_mib = 0;
             wait_until(&format!("{name}: the honest client waits"), || {
                 peak_mib = peak_mib.max(usage(pid).memory_mib);
-                honest.is_finished()
+                well_behaved.is_finished()
             });
             peak_mib
         });
-        let attackers = act(address);
+        let attackers = run(address);
         let enough = done.load(Ordering::Relaxed) + 4;
         wait_until(&format!("{name}: the honest client is not served"), || {
             done.load(Ordering::Relaxed) >= enough || peak.is_finished()
         });
-        is_over.store(true, Ordering::Relaxed);
+        has_ended.store(true, Ordering::Relaxed);
         let peak_mib = peak.join().expect("the honest client is served");
         for attacker in attackers {
-            attacker.leave();
+            attacker.close();
         }
         peak_mib
     });
@@ -64,62 +64,62 @@ fn beside_the_honest(server: &Server, name: &str, act: impl FnOnce(&str) -> Vec<
 }
 
 /// A connection with large windows that reads nothing on its own.
-fn open_wide(address: &str) -> Attacker {
-    let mut asker = Attacker::deaf(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
-    asker.say(&window_update(0, 0x7fff_0000));
-    asker
+fn connect_with_large_windows(address: &str) -> Attacker {
+    let mut requester = Attacker::without_reading(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
+    requester.send(&window_update(0, 0x7fff_0000));
+    requester
 }
 
 /// A response that is not read must be in memory only once.
 #[test]
-fn responses_of_large_rows() {
-    const ROWS: u64 = 64;
-    const ASKERS: u64 = 4;
+fn responses_of_large_values() {
+    const KEYS: u64 = 64;
+    const REQUESTERS: u64 = 4;
     let _processor = Processor::reserve();
     let scratch = Scratch::new("rows");
-    let server = start_with_large_rows(&scratch, ROWS);
+    let server = start_with_large_values(&scratch, KEYS);
     let all = pb::RangeRequest { range_end: "largf".into(), ..range(b"large") };
-    let cost = beside_the_honest(&server, "64 MiB for each of 4 who do not read", |address| {
-        let askers = (0..ASKERS).map(|_| {
-            let mut asker = open_wide(address);
-            asker.say(&[call(1, "KV/Range"), message(1, &all, END_STREAM)].concat());
-            while !matches!(asker.next_frame(), (DATA, 1, _)) {}
-            asker
+    let cost = measure_attack(&server, "64 MiB for each of 4 who do not read", |address| {
+        let requesters = (0..REQUESTERS).map(|_| {
+            let mut requester = connect_with_large_windows(address);
+            requester.send(&[call(1, "KV/Range"), message(1, &all, END_STREAM)].concat());
+            while !matches!(requester.next_frame(), (DATA, 1, _)) {}
+            requester
         });
-        askers.collect()
+        requesters.collect()
     });
-    assert!(cost.memory_bytes <= (ASKERS * ROWS + 32) << 20, "{} bytes", cost.memory_bytes);
+    assert!(cost.memory_bytes <= (REQUESTERS * KEYS + 32) << 20, "{} bytes", cost.memory_bytes);
     assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
-    let cost = beside_the_honest(&server, "64 MiB again and again for one", |address| {
-        let mut asker = open_wide(address);
-        asker.flood(20, |iteration| {
+    let cost = measure_attack(&server, "64 MiB again and again for one", |address| {
+        let mut requester = connect_with_large_windows(address);
+        requester.flood(20, |iteration| {
             [call(2 * iteration + 1, "KV/Range"), message(2 * iteration + 1, &all, END_STREAM)]
                 .concat()
         });
-        while !matches!(asker.next_frame(), (DATA, 1, _)) {}
-        vec![asker]
+        while !matches!(requester.next_frame(), (DATA, 1, _)) {}
+        vec![requester]
     });
     // A connection may have one response of any size, and in addition those that begin below the
     // limit of 32 MiB.
-    assert!(cost.memory_bytes <= (2 * ROWS + 64) << 20, "{} bytes", cost.memory_bytes);
+    assert!(cost.memory_bytes <= (2 * KEYS + 64) << 20, "{} bytes", cost.memory_bytes);
     assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
     server.terminate();
 }
 
 /// A hundred clients read the whole key space at the same time.
 #[test]
-fn responses_of_many_rows() {
-    const ROWS: usize = 3000;
+fn responses_of_many_keys() {
+    const KEYS: usize = 3000;
     const CLIENTS: usize = 100;
     /// Memory for a key-value pair in the response, and for the copy from which the response is
     /// built.
-    const BYTES_PER_ROW: usize = 300;
-    const CPU_PER_ROW: Duration = Duration::from_micros(8);
+    const BYTES_PER_KEY: usize = 300;
+    const CPU_PER_KEY: Duration = Duration::from_micros(8);
     let _processor = Processor::reserve();
     let scratch = Scratch::new("many-rows");
     let server = Launch::new(&scratch.data()).start();
     let client = server.client();
-    let rows: Vec<usize> = (0..ROWS).collect();
+    let rows: Vec<usize> = (0..KEYS).collect();
     for rows in rows.chunks(100) {
         let put = |row: &usize| {
             let key = Bytes::from(format!("row {row:04}"));
@@ -130,31 +130,31 @@ fn responses_of_many_rows() {
         client.call::<pb::TxnResponse>("KV/Txn", &txn).expect("a transaction");
     }
     drop(client);
-    let cost = beside_the_honest(&server, "3000 rows for each of 100", |address| {
+    let cost = measure_attack(&server, "3000 rows for each of 100", |address| {
         thread::scope(|scope| {
             for _ in 0..CLIENTS {
                 scope.spawn(|| {
                     let (_, rows) = Client::connect(address).all().expect("an answer");
-                    assert!(rows.len() >= ROWS, "{} rows", rows.len());
+                    assert!(rows.len() >= KEYS, "{} rows", rows.len());
                 });
             }
         });
         Vec::new()
     });
-    let responses = (CLIENTS * ROWS * BYTES_PER_ROW) as u64;
+    let responses = (CLIENTS * KEYS * BYTES_PER_KEY) as u64;
     assert!(cost.memory_bytes <= responses, "{} bytes", cost.memory_bytes);
-    let rows = (CLIENTS * ROWS) as u32;
-    assert!(cost.cpu <= CPU_BASE + CPU_PER_ROW * rows, "{:?}", cost.cpu);
+    let rows = (CLIENTS * KEYS) as u32;
+    assert!(cost.cpu <= CPU_BASE + CPU_PER_KEY * rows, "{:?}", cost.cpu);
     server.terminate();
 }
 
 /// Opens streams with watches on each, and reads the responses.
 fn watch(address: &str, streams: u32, watches: u32) -> Attacker {
-    let mut watcher = Attacker::greet(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
+    let mut watcher = Attacker::with_preface(address, &[(INITIAL_WINDOW_SIZE, 0x7fff_ffff)]);
     watcher.extend_timeout();
-    watcher.say(&window_update(0, 0x7fff_0000));
+    watcher.send(&window_update(0, 0x7fff_0000));
     for stream in (0..streams).map(|iteration| 2 * iteration + 1) {
-        watcher.say(&call(stream, "Watch/Watch"));
+        watcher.send(&call(stream, "Watch/Watch"));
         watcher.flood(watches, |_| message(stream, &watch_create(0), 0));
     }
     watcher
@@ -170,7 +170,7 @@ fn watches_by_the_hundred_thousand() {
         [("100,000 watches on a stream", 1, 100_000, 600), ("10,000 streams", 10_000, 1, 3000)]
     {
         let all = streams * watches;
-        let cost = beside_the_honest(&server, name, |address| {
+        let cost = measure_attack(&server, name, |address| {
             let watcher = watch(address, streams, watches);
             wait_until("watches are missing", || {
                 server.metrics()["etcd_debugging_mvcc_watcher_total"] >= f64::from(all)

@@ -32,22 +32,22 @@ pub(crate) fn usage(pid: u32) -> Usage {
 }
 
 /// Waits until a condition holds.
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
-    eventually(what, || is_so().then_some(()));
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+    eventually(what, || condition().then_some(()));
 }
 
 /// The numbers of RPCs that the server has started and completed.
 pub(crate) fn calls(server: &Server) -> (f64, f64) {
     let metrics = server.metrics();
     let sum = |name: &str| {
-        let found = metrics.iter().filter(|(key, _)| key.starts_with(name));
-        found.map(|(_, value)| value).sum()
+        let matching = metrics.iter().filter(|(key, _)| key.starts_with(name));
+        matching.map(|(_, value)| value).sum()
     };
     (sum("grpc_server_started_total"), sum("grpc_server_handled_total"))
 }
 
 /// Acts as a well-behaved client: puts and gets, and reconnects after every other iteration.
-pub(crate) fn be_honest(address: &str, calls: &AtomicUsize, is_over: &AtomicBool) {
+pub(crate) fn run_well_behaved_client(address: &str, calls: &AtomicUsize, has_ended: &AtomicBool) {
     let mut client = Client::connect(address);
     for iteration in 0.. {
         let value = format!("{iteration}");
@@ -55,7 +55,7 @@ pub(crate) fn be_honest(address: &str, calls: &AtomicUsize, is_over: &AtomicBool
         let got = client.get(b"honest").expect("a get is answered");
         assert_eq!(got.as_deref(), Some(value.as_bytes()));
         calls.fetch_add(2, Ordering::Relaxed);
-        if is_over.load(Ordering::Relaxed) {
+        if has_ended.load(Ordering::Relaxed) {
             return;
         }
         if iteration % 2 == 1 {

@@ -158,8 +158,8 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     let body = r#"{"key":"bGF0ZQ=="}"#;
     let head = format!("POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}", body.len());
     write!(stream, "{head}\r\n\r\n{body}").expect("send");
-    let wait_for = |wanted: &dyn Fn(&str) -> bool| {
-        let is_counted = |(name, value): (String, f64)| wanted(&name) && value > 0.0;
+    let wait_for = |predicate: &dyn Fn(&str) -> bool| {
+        let is_counted = |(name, value): (String, f64)| predicate(&name) && value > 0.0;
         eventually("a metric", || {
             cluster.server(0).metrics().into_iter().any(is_counted).then_some(())
         });
@@ -167,8 +167,9 @@ fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision(
     wait_for(&|name| name == "etcd_server_proposals_pending");
     drop(stream);
     wait_for(&|name| name.contains(r#"grpc_code="Canceled",grpc_method="Put""#));
-    let hurried = r#"{"key":"aHVycmllZA=="}"#;
-    let response = request(cluster.server(0), "POST /v3/kv/put", "Grpc-Timeout: 200m\r\n", hurried);
+    let short_deadline_put = r#"{"key":"aHVycmllZA=="}"#;
+    let response =
+        request(cluster.server(0), "POST /v3/kv/put", "Grpc-Timeout: 200m\r\n", short_deadline_put);
     assert_eq!(response.0, 504, "{response:?}");
     cluster.server(1).send(Signal::CONT);
     cluster.put(0, "later");
@@ -252,19 +253,19 @@ fn callers_without_credentials_get_few_and_short_lines_and_are_counted() {
     let scratch = Scratch::new("access-log-flood");
     let launch = logging(Launch::new(&scratch.data()), &scratch);
     let server = launch.flags(&["--unsafe-no-fsync", "--access-log-reads"]).start();
-    let stranger = server.client();
-    add_users(&stranger);
-    enable(&stranger);
+    let anonymous = server.client();
+    add_users(&anonymous);
+    enable(&anonymous);
     let alice = server.client().with(&login(&server, "alice"));
     let delete = pb::DeleteRangeRequest { key: vec![0; 1100].into(), ..Default::default() };
     let op = pb::RequestOp { request: Some(pb::request_op::Request::RequestDeleteRange(delete)) };
     let txn = pb::TxnRequest { success: vec![op; 3], ..Default::default() };
     for _ in 0..300 {
-        stranger.call::<pb::TxnResponse>("KV/Txn", &txn).expect_err("refused");
+        anonymous.call::<pb::TxnResponse>("KV/Txn", &txn).expect_err("refused");
     }
     alice.put(b"z", b"").expect_err("denied");
     alice.put(b"a", b"").expect("written");
-    drop((stranger, alice));
+    drop((anonymous, alice));
     server.terminate();
     let lines = access_lines(&scratch);
     let of = |method: &'static str| lines.iter().filter(move |line| line["method"] == method);

@@ -39,13 +39,13 @@ fn until_mismatch(launch: &Launch) -> End {
 fn an_initial_member_with_another_token_gets_advice_once() {
     let mut cluster = Cluster::start("advice-token", 0, &[]);
     let wrong = cluster.launch(2, 3, "new").flags(&["--initial-cluster-token=other"]);
-    let alone = cluster.launch(0, 3, "new").start_waiting();
+    let lone_member = cluster.launch(0, 3, "new").start_waiting();
     assert_advice(
         &until_mismatch(&wrong),
         MISMATCH,
         "the two members differ in --initial-cluster-token",
     );
-    drop(alone.kill());
+    drop(lone_member.kill());
 
     cluster.start_together([0, 1], |cluster, number| cluster.launch(number, 3, "new"));
     let mut member = wrong.start_waiting();
@@ -75,14 +75,14 @@ fn an_initial_member_with_another_token_gets_advice_once() {
 #[test]
 fn a_new_member_is_led_through_the_steps_of_joining() {
     let cluster = Cluster::start("advice-join", 1, &[]);
-    let forget = || fs::remove_dir_all(cluster.data(1)).expect("its data");
+    let remove_data = || fs::remove_dir_all(cluster.data(1)).expect("its data");
     let joining = cluster.launch(1, 2, "existing");
     let bootstrap_flags = cluster.launch(1, 2, "new");
     let end = joining.end();
     assert_eq!(lines(&end, "this member has not been added to the running cluster").len(), 1);
     assert_advice(&end, "discovery failed", "etcdctl member add");
     assert_advice(&until_mismatch(&bootstrap_flags), MISMATCH, "etcdctl member add");
-    forget();
+    remove_data();
 
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
     let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
@@ -94,7 +94,7 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
         let expected = "has added this member, which has founded a cluster of its own";
         assert_advice(&until_mismatch(launch), MISMATCH, expected);
     }
-    forget();
+    remove_data();
     joining.start().terminate();
 }
 
@@ -102,16 +102,16 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
 fn a_rejected_start_says_what_to_change() {
     let scratch = Scratch::new("advice-start");
     let server = Launch::new(&scratch.data()).start();
-    let taken = format!("--listen-client-urls=http://{}", server.address);
+    let used_address = format!("--listen-client-urls=http://{}", server.address);
     let closed = testkit::Port::reserve();
-    let nobody =
+    let unreachable_cluster =
         format!("--initial-cluster=default=http://localhost:2380,b=http://{}", closed.address());
     for (flags, expected) in [
-        (&[taken.as_str()][..], "another process listens at this address"),
+        (&[used_address.as_str()][..], "another process listens at this address"),
         (&["--name=q", "--initial-cluster=n=http://127.0.0.1:1"], "Set --name"),
-        (&[&taken, "--log-outputs=/dev/full"], "another process listens at this address"),
+        (&[&used_address, "--log-outputs=/dev/full"], "another process listens at this address"),
         (&["--initial-cluster=default=http://127.0.0.1:1"], "write the same URLs"),
-        (&[&nobody, "--initial-cluster-state=existing"], "needs a running member"),
+        (&[&unreachable_cluster, "--initial-cluster-state=existing"], "needs a running member"),
     ] {
         let end = Launch::new(&scratch.join("other")).flags(flags).end();
         assert_advice(&end, "discovery failed", expected);

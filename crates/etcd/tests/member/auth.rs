@@ -120,8 +120,8 @@ fn all_members_know_a_user_and_none_reveals_a_secret() {
         for file in log.chain([dir.join("snap/db")]) {
             // The rest of the WAL segment is zeros.
             let mut bytes = Vec::new();
-            let mut begin = std::fs::File::open(&file).expect("a file").take(1 << 20);
-            begin.read_to_end(&mut bytes).expect("read");
+            let mut file_start = std::fs::File::open(&file).expect("a file").take(1 << 20);
+            file_start.read_to_end(&mut bytes).expect("read");
             for password in [PASSWORD, new].map(str::as_bytes) {
                 let is_there = bytes.windows(password.len()).any(|part| part == password);
                 assert!(!is_there, "{} has a password", file.display());
@@ -135,26 +135,26 @@ fn a_member_that_caught_up_enforces_permissions() {
     let flags = ["--bcrypt-cost=4", "--snapshot-count=10", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start("behind-users", 3, &flags);
     let leader = cluster.leader();
-    let behind = cluster.follower();
+    let lagging = cluster.follower();
     cluster.put(leader, "secret");
     add_users(&cluster.server(leader).client());
-    drop(cluster.take(behind).kill());
+    drop(cluster.take(lagging).kill());
     enable(&cluster.server(leader).client());
     let root = login(cluster.server(leader), "root");
     let client = cluster.server(leader).client().with(&root);
     for number in 0..100 {
         client.put(format!("k{number}").as_bytes(), b"v").expect("root");
     }
-    cluster.run(behind, 3);
+    cluster.run(lagging, 3);
     for _ in 0..2 {
-        let server = cluster.server(behind);
+        let server = cluster.server(lagging);
         assert_eq!(server.client().get(b"secret"), Err(no_user()));
         let alice = login(server, "alice");
         assert_eq!(server.client().with(&alice).get(b"secret"), Err(denied()));
         server.client().with(&alice).put(b"a", b"v").expect("permitted");
         // State received in a snapshot survives a crash.
-        drop(cluster.take(behind).kill());
-        cluster.run(behind, 3);
+        drop(cluster.take(lagging).kill());
+        cluster.run(lagging, 3);
     }
 }
 
@@ -171,14 +171,14 @@ fn promotion_requires_root_on_every_member() {
     enable(&cluster.server(leader).client());
     let root = login(cluster.server(follower), "root");
     let alice = login(cluster.server(follower), "alice");
-    let ask = |token: &str| {
+    let promote = |token: &str| {
         let client = cluster.server(follower).client().with(token);
         client.call::<pb::MemberPromoteResponse>(
             "Cluster/MemberPromote",
             &pb::MemberPromoteRequest { id },
         )
     };
-    assert_eq!(ask(&alice), Err(denied()));
+    assert_eq!(promote(&alice), Err(denied()));
     // The leader does not trust another member in this either.
     let address = cluster.peer_url(leader).replace("http://", "");
     let (status, _) = http(&address, &format!("POST /members/promote/{id}"));
@@ -190,7 +190,7 @@ fn promotion_requires_root_on_every_member() {
         .call("Cluster/MemberList", &pb::MemberListRequest { linearizable: true })
         .expect("a list");
     assert!(list.members.iter().any(|member| member.is_learner));
-    let promoted = eventually("a promotion", || match ask(&root) {
+    let promoted = eventually("a promotion", || match promote(&root) {
         Err(Failure::Status(9, text)) if text.ends_with("in sync with leader") => None,
         response => Some(response),
     });

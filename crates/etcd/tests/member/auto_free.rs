@@ -70,17 +70,17 @@ fn fill_disk(client: &Client) -> (usize, Failure) {
 }
 
 #[test]
-fn a_member_takes_more_writes_than_its_twin_without_the_setting_and_recovers() {
+fn a_member_takes_more_writes_than_one_without_the_setting_and_recovers() {
     let scratch = Scratch::new("auto-free-disk");
     let Some(launch) = on_small_disk(&scratch, 200) else { return };
-    let twin = launch.start();
-    let (twin_count, _) = fill_disk(&twin.client());
-    assert!(twin.wait().log().contains("No space left on device"));
+    let baseline = launch.start();
+    let (baseline_count, _) = fill_disk(&baseline.client());
+    assert!(baseline.wait().log().contains("No space left on device"));
 
     let mut server = launch.flags(&["--auto-free-retention=1s"]).start();
     let client = server.client();
     let (count, failure) = fill_disk(&client);
-    assert_eq!((count >= twin_count, failure), (true, no_space()), "{count} {twin_count}");
+    assert_eq!((count >= baseline_count, failure), (true, no_space()), "{count} {baseline_count}");
     server.wait_for_text("the disk is nearly full");
     // With half of the keys left there is no space to defragment, so the freed pages must suffice.
     for number in 0..count / 2 {

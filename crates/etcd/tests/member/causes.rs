@@ -34,10 +34,14 @@ fn a_new_member_with_the_name_of_another_gets_advice() {
     let cluster = Cluster::start("causes-name", 2, &["--strict-reconfig-check=false"]);
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(2)], is_learner: true };
     let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
-    let [first, taken] = [0, 1].map(|number| cluster.place(number).name());
+    let [first, duplicate_name] = [0, 1].map(|number| cluster.place(number).name());
     let urls = [0, 1, 2].map(|number| cluster.peer_url(number));
-    let list = format!("{first}={},{taken}={},{taken}={}", urls[0], urls[1], urls[2]);
-    let flags = ["--name", &taken, "--initial-cluster", &list];
+    let list =
+        format!("{first}={},{duplicate_name}={},{duplicate_name}={}", urls[0], urls[1], urls[2]);
+    let flags = ["--name", &duplicate_name, "--initial-cluster", &list];
     let log = cluster.launch(2, 3, "existing").flags(&flags).end().log();
-    assert!(log.contains(&format!(r#"already has this member's name","name":"{taken}""#)), "{log}");
+    assert!(
+        log.contains(&format!(r#"already has this member's name","name":"{duplicate_name}""#)),
+        "{log}"
+    );
 }

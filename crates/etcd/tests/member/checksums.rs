@@ -12,7 +12,7 @@ use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
-const DAMAGED_PAGES: &str = "etcd_server_scrub_damaged_pages";
+const CORRUPTED_PAGES_METRIC: &str = "etcd_server_scrub_damaged_pages";
 
 pub(crate) fn value(number: usize) -> Vec<u8> {
     format!("value of {number:02}, ").repeat(60).into_bytes()
@@ -47,9 +47,9 @@ pub(crate) fn flip_value(data: &Path, number: usize) {
     let bytes = fs::read(&path).expect("read");
     let value = value(number);
     let file = fs::File::options().write(true).open(&path).expect("open");
-    let places =
+    let offsets =
         (0..).zip(bytes[..1 << 20].windows(value.len())).filter(|(_, window)| *window == value);
-    for (at, _) in places {
+    for (at, _) in offsets {
         file.write_all_at(b"w", at).expect("write");
     }
 }
@@ -111,7 +111,7 @@ fn reads_that_meet_corruption_fail_and_all_others_go_on() {
     client.put(b"20", b"new").expect("a put that reads no row");
     assert_eq!(client.get(b"20"), Ok(Some("new".into())));
     eventually("the damage in the metrics", || {
-        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
     });
 }
 
@@ -124,7 +124,7 @@ fn a_compaction_waits_at_corruption_and_the_member_goes_on() {
     let request = pb::CompactionRequest { revision: 41, physical: false };
     let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("accepted");
     eventually("the compaction at the damage", || {
-        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
     });
     client.put(b"00", b"new").expect("a put");
     assert_eq!(client.get(b"39"), Ok(Some(value(39).into())));
@@ -149,11 +149,11 @@ fn the_scrub_finds_corruption_that_no_one_reads_and_the_member_does_not_start_on
     let mut server = filled(&launch);
     let last_pass = || server.metrics()["etcd_server_scrub_last_pass_timestamp_seconds"];
     eventually("a pass", || (last_pass() > 0.0).then_some(()));
-    assert_eq!(server.metrics()[DAMAGED_PAGES], 0.0);
+    assert_eq!(server.metrics()[CORRUPTED_PAGES_METRIC], 0.0);
     flip(&scratch);
     server.wait_for("scrub: found a damaged page");
     eventually("the damage in the metrics", || {
-        (server.metrics()[DAMAGED_PAGES] == 1.0).then_some(())
+        (server.metrics()[CORRUPTED_PAGES_METRIC] == 1.0).then_some(())
     });
     let log = server.terminate().log();
     assert!(log.contains("\"rows\":\"the revisions "), "{log}");

@@ -19,7 +19,7 @@ const COMPACTIONS: [&str; 2] =
 pub(crate) fn alter(data: &Path) {
     let path = data.join("member/snap/db");
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
-    let mut rows = Vec::new();
+    let mut records = Vec::new();
     {
         let tx = db.begin_read();
         let mut cursor = tx.cursor(b"key").expect("read").expect("a bucket");
@@ -27,14 +27,14 @@ pub(crate) fn alter(data: &Path) {
         while let Some(item) = next {
             let mut kv = KeyValue::decode(item.value).expect("a row");
             kv.value = kv.value.iter().map(|byte| byte.wrapping_add(1)).collect();
-            rows.push((item.key.to_vec(), kv.encode_to_vec()));
+            records.push((item.key.to_vec(), kv.encode_to_vec()));
             next = cursor.next().expect("read");
         }
     }
-    assert!(!rows.is_empty(), "nothing to alter in {}", path.display());
+    assert!(!records.is_empty(), "nothing to alter in {}", path.display());
     let mut tx = db.begin_write().expect("write");
     let mut bucket = tx.bucket(b"key").expect("read").expect("a bucket");
-    for (key, value) in rows {
+    for (key, value) in records {
         bucket.put(&key, &value).expect("write");
     }
     tx.commit().expect("commit");
@@ -135,8 +135,8 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
         let request = pb::CompactionRequest { revision: 5, physical: true };
         let leader = cluster.server(cluster.leader()).client();
         let _: pb::CompactionResponse = leader.call("KV/Compact", &request).expect("compacted");
-        for sound in cluster.running() {
-            cluster.server_mut(sound).wait_for("finished scheduled compaction");
+        for healthy in cluster.running() {
+            cluster.server_mut(healthy).wait_for("finished scheduled compaction");
         }
         cluster.run(altered, 3);
         let id = cluster.id(altered);

@@ -16,14 +16,19 @@ const ROUNDS: usize = 4;
 const ACKNOWLEDGEMENTS: usize = 150;
 
 /// An acknowledged write.
-struct Written {
+struct AcknowledgedWrite {
     key: Vec<u8>,
     value: Vec<u8>,
     revision: i64,
 }
 
 /// Writes keys of its own until the connection breaks. Every third write goes to the same key.
-fn write(address: &str, writer: usize, round: usize, acknowledged: &mpsc::Sender<Written>) -> i64 {
+fn write(
+    address: &str,
+    writer: usize,
+    round: usize,
+    acknowledged: &mpsc::Sender<AcknowledgedWrite>,
+) -> i64 {
     let client = Client::connect(address);
     let mut last = 0;
     for number in 0.. {
@@ -32,7 +37,7 @@ fn write(address: &str, writer: usize, round: usize, acknowledged: &mpsc::Sender
         let Ok(revision) = client.put(&key, &value) else { break };
         assert!(revision > last, "revision {revision} after {last}");
         last = revision;
-        if acknowledged.send(Written { key, value, revision }).is_err() {
+        if acknowledged.send(AcknowledgedWrite { key, value, revision }).is_err() {
             break;
         }
     }
@@ -49,7 +54,7 @@ fn acknowledged_writes_survive_kills_under_load() {
         "--snapshot-catchup-entries=20",
         "--backend-batch-interval=20ms",
     ]);
-    let mut newest: BTreeMap<Vec<u8>, Written> = BTreeMap::new();
+    let mut newest: BTreeMap<Vec<u8>, AcknowledgedWrite> = BTreeMap::new();
     let mut revision_max = 0;
     for round in 0..ROUNDS {
         let server = launch.start();
@@ -82,13 +87,13 @@ fn acknowledged_writes_survive_kills_under_load() {
 }
 
 /// Checks that each acknowledged write is there, or a later one to the same key.
-fn verify(client: &Client, newest: &BTreeMap<Vec<u8>, Written>, revision_max: i64) {
+fn verify(client: &Client, newest: &BTreeMap<Vec<u8>, AcknowledgedWrite>, revision_max: i64) {
     let (revision, kvs) = client.all().expect("range");
     assert!(revision >= revision_max, "revision {revision}, {revision_max} was acknowledged");
-    let found: BTreeMap<&[u8], &KeyValue> = kvs.iter().map(|kv| (&*kv.key, kv)).collect();
+    let stored: BTreeMap<&[u8], &KeyValue> = kvs.iter().map(|kv| (&*kv.key, kv)).collect();
     for written in newest.values() {
         let key = String::from_utf8_lossy(&written.key);
-        let kv = found.get(&*written.key).unwrap_or_else(|| panic!("lost {key}"));
+        let kv = stored.get(&*written.key).unwrap_or_else(|| panic!("lost {key}"));
         assert!(kv.mod_revision >= written.revision, "{key} is older than acknowledged");
         if kv.mod_revision == written.revision {
             assert_eq!(kv.value, written.value, "{key}");
@@ -167,9 +172,9 @@ fn leases_and_compaction_survive_a_kill() {
 
     let server = launch.start();
     let client = server.client();
-    let ask = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
+    let ttl_request = pb::LeaseTimeToLiveRequest { id: 7, keys: true };
     let lease: pb::LeaseTimeToLiveResponse =
-        client.call("Lease/LeaseTimeToLive", &ask).expect("time to live");
+        client.call("Lease/LeaseTimeToLive", &ttl_request).expect("time to live");
     assert_eq!((lease.granted_ttl, lease.keys), (600, vec![Bytes::from_static(b"k")]));
     assert!((595..=600).contains(&lease.ttl), "{}", lease.ttl);
     let old = pb::RangeRequest {

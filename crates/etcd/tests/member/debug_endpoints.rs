@@ -12,7 +12,7 @@ use testkit::{Host, Scratch, http, http_with};
 
 use crate::auth::{add_users, enable, login};
 
-const PAGES: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
+const ENDPOINTS: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
 const POST: &str = "POST /debug/settings";
 const SET_LEVEL: &str = r#"{"set": {"log-level": "info"}}"#;
 const SET_PATH: &str = r#"{"set": {"client-crl-file": "missing.crl"}}"#;
@@ -20,7 +20,7 @@ const SET_PATH: &str = r#"{"set": {"client-crl-file": "missing.crl"}}"#;
 /// The status of all endpoints and of a change, which must be the same.
 fn status(address: &str, headers: &str) -> u16 {
     let changed = http_with(address, POST, headers, SET_LEVEL).0;
-    let read = PAGES.map(|page| http_with(address, &format!("GET {page}"), headers, "").0);
+    let read = ENDPOINTS.map(|page| http_with(address, &format!("GET {page}"), headers, "").0);
     assert_eq!(read, [changed; 3], "{headers}");
     changed
 }
@@ -86,10 +86,10 @@ fn a_certificate_names_root_only_where_the_kv_api_accepts_that() {
         let server = with(Launch::new(&scratch.data()), &flags).start();
         let connect = |address| authority.client(Some("root"), "h2").connect(address).expect("TLS");
         let grpc = connect(&server.address);
-        let pages = connect(if is_http_only { &http_only } else { &server.address });
+        let http_client = connect(if is_http_only { &http_only } else { &server.address });
         let statuses = || {
             let get = |page| http::Request::get(format!("https://etcd{page}")).body(());
-            PAGES.map(|page| pages.page(get(page).expect("a request"), "").0)
+            ENDPOINTS.map(|page| http_client.page(get(page).expect("a request"), "").0)
         };
         assert_eq!(statuses(), [200; 3]);
         add_users(&grpc);
@@ -106,12 +106,12 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
         format!("--auth-token=jwt,sign-method=HS256,priv-key={}", scratch.join("key").display());
     let server = Launch::new(&scratch.data()).flags(&[&jwt, "--bcrypt-cost=4"]).start();
     // The member sends "100 Continue" when it has checked the headers, and waits for the body.
-    let mut early = TcpStream::connect(&server.address).expect("connected");
+    let mut early_connection = TcpStream::connect(&server.address).expect("connected");
     let head = format!("Host: etcd\r\nExpect: 100-continue\r\nContent-Length: {}", SET_LEVEL.len());
     let mut exchange = |text: &str, expected: &str| {
-        early.write_all(text.as_bytes()).expect("sent");
+        early_connection.write_all(text.as_bytes()).expect("sent");
         let mut response = vec![0; expected.len()];
-        early.read_exact(&mut response).expect("an answer");
+        early_connection.read_exact(&mut response).expect("an answer");
         assert_eq!(String::from_utf8_lossy(&response), expected);
     };
     add_users(&server.client());
@@ -158,7 +158,7 @@ fn an_application_that_embeds_a_member_has_the_same_guards() {
     };
     let (sender, notices) = mpsc::channel();
     let notify = move |notice| sender.send(notice).unwrap_or_default();
-    let ask = |member: Result<Member, _>| {
+    let statuses_of = |member: Result<Member, _>| {
         let member = member.expect("starts");
         assert!(matches!(notices.recv(), Ok(MemberNotice::Ready)));
         let address = &member.client_addresses()[0];
@@ -167,8 +167,8 @@ fn an_application_that_embeds_a_member_has_the_same_guards() {
         statuses
     };
     let off = server::LaunchOptions::default().with_pages(DebugPages::default().enabled(false));
-    assert_eq!(ask(Member::launch_with_options(&config, notify.clone(), &off)), [404; 2]);
+    assert_eq!(statuses_of(Member::launch_with_options(&config, notify.clone(), &off)), [404; 2]);
     // A request that reaches this closed queue gets 503.
     let queue = mpsc::sync_channel(1).0;
-    assert_eq!(ask(Member::launch_with_settings(&config, notify, Some(queue))), [503, 403]);
+    assert_eq!(statuses_of(Member::launch_with_settings(&config, notify, Some(queue))), [503, 403]);
 }

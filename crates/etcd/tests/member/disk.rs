@@ -16,7 +16,7 @@ const DB: &str = "member/snap/db";
 const PAGE: u64 = 4096;
 
 /// Keys with their values and revisions.
-type Rows = BTreeMap<Bytes, (Bytes, i64)>;
+type Contents = BTreeMap<Bytes, (Bytes, i64)>;
 
 /// Writes in the order of their revisions. The first one makes revision 2.
 struct WriteHistory(Vec<(Bytes, Option<Bytes>)>);
@@ -52,15 +52,15 @@ impl WriteHistory {
     }
 
     /// The content of the store at a revision.
-    fn rows_at(&self, revision: i64) -> Rows {
-        let mut rows = BTreeMap::new();
+    fn contents_at(&self, revision: i64) -> Contents {
+        let mut contents = BTreeMap::new();
         for ((key, value), revision) in self.0.iter().zip(2..=revision) {
             match value {
-                Some(value) => rows.insert(key.clone(), (value.clone(), revision)),
-                None => rows.remove(key),
+                Some(value) => contents.insert(key.clone(), (value.clone(), revision)),
+                None => contents.remove(key),
             };
         }
-        rows
+        contents
     }
 }
 
@@ -77,7 +77,7 @@ fn fixture(scratch: &Scratch, flags: &[&str], writes: usize, is_killed: bool) ->
 }
 
 /// Keeps everything in the WAL, so that the database is almost empty.
-const LOG_ONLY: &[&str] = &["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
+const WAL_ONLY: &[&str] = &["--backend-batch-interval=1h", "--backend-batch-limit=1000000"];
 
 /// What a server does with a corrupted directory.
 #[derive(Debug)]
@@ -105,8 +105,13 @@ fn start_after(
     };
     let client = server.client();
     let Ok((revision, kvs)) = client.all() else { return StartResult::Fails(server.wait()) };
-    let rows: Rows = kvs.into_iter().map(|kv| (kv.key, (kv.value, kv.mod_revision))).collect();
-    assert_eq!(rows, history.rows_at(revision), "the store at revision {revision} is another");
+    let contents: Contents =
+        kvs.into_iter().map(|kv| (kv.key, (kv.value, kv.mod_revision))).collect();
+    assert_eq!(
+        contents,
+        history.contents_at(revision),
+        "the store at revision {revision} is another"
+    );
     let Ok(next) = client.put(b"after", b"damage") else {
         return StartResult::Fails(server.wait());
     };
@@ -143,7 +148,7 @@ fn flip(path: PathBuf, offset: u64, bits: u8) {
     file.write_all_at(&[byte[0] ^ bits], offset).expect("write");
 }
 
-/// The place of a record in a segment.
+/// The position of a record in a segment.
 #[derive(Clone, Copy, Debug)]
 struct Frame {
     start: u64,
@@ -171,13 +176,14 @@ fn frames(segment: &Path) -> Vec<Frame> {
 }
 
 #[test]
-fn a_cut_log_gives_the_writes_before_the_cut() {
+fn a_truncated_wal_gives_the_writes_before_the_truncation() {
     let scratch = Scratch::new("log-cut");
-    let history = fixture(&scratch, LOG_ONLY, 60, true);
+    let history = fixture(&scratch, WAL_ONLY, 60, true);
     let frames = frames(&scratch.data().join(SEGMENT));
     let entries = frames.iter().filter(|frame| frame.is_entry).count();
     let bootstrap = entries - history.0.len();
-    let whole = |len: u64| frames.iter().filter(|frame| frame.is_entry && frame.end <= len).count();
+    let complete_entries =
+        |len: u64| frames.iter().filter(|frame| frame.is_entry && frame.end <= len).count();
     let mut lengths = vec![0, 1];
     for (number, frame) in frames.iter().enumerate() {
         let is_last = number + 4 > frames.len();
@@ -192,19 +198,19 @@ fn a_cut_log_gives_the_writes_before_the_cut() {
             open(dir.join(SEGMENT)).set_len(len).expect("cut")
         }) {
             StartResult::Serves(revision) => {
-                let expected = 1 + whole(len).saturating_sub(bootstrap) as i64;
+                let expected = 1 + complete_entries(len).saturating_sub(bootstrap) as i64;
                 assert_eq!(revision, expected, "{what}");
             }
             StartResult::Fails(end) => {
                 assert_names(&end, "wal", &what);
-                assert!(whole(len) <= bootstrap, "{what}: {}", end.log());
+                assert!(complete_entries(len) <= bootstrap, "{what}: {}", end.log());
             }
         }
     }
 }
 
 #[test]
-fn a_cut_log_is_rejected_if_the_database_has_more() {
+fn a_truncated_wal_is_rejected_if_the_database_has_more() {
     let scratch = Scratch::new("log-behind");
     let history = fixture(&scratch, &[], 30, false);
     let frames = frames(&scratch.data().join(SEGMENT));
@@ -220,9 +226,9 @@ fn a_cut_log_is_rejected_if_the_database_has_more() {
 }
 
 #[test]
-fn a_flipped_bit_in_the_log_is_found() {
+fn a_flipped_bit_in_the_wal_is_found() {
     let scratch = Scratch::new("log-flip");
-    let history = fixture(&scratch, LOG_ONLY, 40, true);
+    let history = fixture(&scratch, WAL_ONLY, 40, true);
     let frames = frames(&scratch.data().join(SEGMENT));
     let mut rejected = 0;
     for (number, frame) in frames.iter().enumerate() {
@@ -231,7 +237,7 @@ fn a_flipped_bit_in_the_log_is_found() {
             continue;
         }
         let data_end = frame.end - frame.padding;
-        let places = [
+        let bit_flips = [
             (frame.start, 1),
             (frame.start, 0x40),
             (frame.start + 1, 1),
@@ -244,7 +250,7 @@ fn a_flipped_bit_in_the_log_is_found() {
             (data_end.midpoint(frame.start + 8), 4),
             (data_end - 1, 1),
         ];
-        for (offset, bits) in places {
+        for (offset, bits) in bit_flips {
             let what = format!("bits {bits:x} at {offset} in record {number} {frame:?}");
             match start_after(&scratch, &history, |dir| flip(dir.join(SEGMENT), offset, bits)) {
                 StartResult::Serves(revision) => assert_eq!(revision, history.revision(), "{what}"),
@@ -260,9 +266,9 @@ fn a_flipped_bit_in_the_log_is_found() {
 }
 
 #[test]
-fn a_sector_that_was_never_written_ends_the_log() {
+fn a_sector_that_was_never_written_ends_the_wal() {
     let scratch = Scratch::new("log-torn");
-    let history = fixture(&scratch, LOG_ONLY, 40, true);
+    let history = fixture(&scratch, WAL_ONLY, 40, true);
     let frames = frames(&scratch.data().join(SEGMENT));
     let last_entry = frames.iter().rev().find(|frame| frame.is_entry).expect("an entry");
     // Zeros begin at the last sector boundary inside the last entry, or at the entry's start if it
@@ -308,7 +314,7 @@ fn one_meta_page_is_enough_and_two_bad_ones_are_rejected() {
 }
 
 #[test]
-fn a_cut_database_is_rebuilt_or_rejected() {
+fn a_truncated_database_is_rebuilt_or_rejected() {
     let scratch = Scratch::new("db-cut");
     let history = fixture(&scratch, &["--backend-batch-limit=5"], 60, false);
     for len in [0, 1, 100, PAGE, 2 * PAGE, 3 * PAGE, 4 * PAGE + 100, 8 * PAGE] {
@@ -340,10 +346,10 @@ fn a_corrupted_page_of_the_database_never_crashes_the_member() {
     let mut rejected = 0;
     let mut step = 0_u64;
     for &page in &pages {
-        for place in 0..6 {
+        for region in 0..6 {
             // The page header, the element table, and an element's data.
             step = step.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(page + 1);
-            let offset = match place {
+            let offset = match region {
                 0 => 8,
                 1 => 10,
                 2 => 12,
@@ -549,8 +555,11 @@ fn fail(call: &str, error: &str, when: usize) {
     }
     let server = Launch::new(&scratch.data()).start();
     let value = server.client().get(b"count").expect("get");
-    let found: usize =
+    let stored_count: usize =
         value.map_or(0, |value| String::from_utf8_lossy(&value).parse().expect("a number"));
-    assert!(found == acknowledged || found == acknowledged + 1, "{what}: {found} {acknowledged}");
+    assert!(
+        stored_count == acknowledged || stored_count == acknowledged + 1,
+        "{what}: {stored_count} {acknowledged}"
+    );
     server.terminate();
 }

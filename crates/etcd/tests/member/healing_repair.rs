@@ -7,7 +7,7 @@ use testkit::eventually;
 
 use crate::checksums::{fill, flip_value, flush, unavailable, value};
 use crate::corruption::alter;
-use crate::healing_mistakes::{alarm, start_all};
+use crate::healing_operator_errors::{alarm, start_all};
 
 const KEYS: usize = 40;
 const COPIED: &str = "self-heal: a majority confirms the copy, and it has replaced the database";
@@ -36,7 +36,7 @@ fn repairs(server: &Server, kind: &str) -> f64 {
     server.metrics()[&format!("etcd_server_self_heal_repairs_total{{kind=\"{kind}\"}}")]
 }
 
-fn assert_whole(cluster: &Cluster, ids: [u64; 3]) {
+fn assert_intact(cluster: &Cluster, ids: [u64; 3]) {
     assert_eq!(([0, 1, 2].map(|number| cluster.id(number)), cluster.agree()), (ids, KEYS));
     assert_eq!(cluster.server(0).client().get(b"20"), Ok(Some(value(20).into())));
 }
@@ -71,9 +71,9 @@ fn a_repair_source_serves_records_that_its_file_does_not_have_yet() {
 #[test]
 fn running_members_repair_each_other_and_go_on_serving() {
     let (cluster, ids) = filled("mend-running", &[]);
-    let damaged = [(0, 5), (1, 20), (2, 30)];
-    damaged.into_iter().for_each(|(number, key)| flip_value(&cluster.data(number), key));
-    for (number, key) in damaged {
+    let corrupted = [(0, 5), (1, 20), (2, 30)];
+    corrupted.into_iter().for_each(|(number, key)| flip_value(&cluster.data(number), key));
+    for (number, key) in corrupted {
         // A restart would end this connection.
         let client = cluster.server(number).client();
         let read =
@@ -84,7 +84,7 @@ fn running_members_repair_each_other_and_go_on_serving() {
         assert_eq!(read, Ok(Some(value(key).into())));
         eventually("the count", || (repairs(cluster.server(number), "page") == 1.0).then_some(()));
     }
-    assert_whole(&cluster, ids);
+    assert_intact(&cluster, ids);
 }
 
 #[test]
@@ -95,7 +95,7 @@ fn members_that_cannot_start_repair_each_other_without_a_quorum() {
     flip_value(&cluster.data(1), 20);
     start_all(&mut cluster, &[0, 1]);
     cluster.run(2, 3);
-    assert_whole(&cluster, ids);
+    assert_intact(&cluster, ids);
     assert_eq!([0, 1].map(|number| repairs(cluster.server(number), "page")), [1.0; 2]);
 }
 
@@ -121,10 +121,12 @@ fn what_records_cannot_repair_is_copied() {
         // The copy is ahead of the member's Raft log.
         (0..3).for_each(|_| cluster.put(0, "00"));
         cluster.run(2, 3);
-        assert_whole(&cluster, ids);
+        assert_intact(&cluster, ids);
         assert_eq!(repairs(cluster.server(2), "database"), f64::from(copies));
-        let audits = r#"etcd_server_self_heal_audits_total{verdict="confirmed"}"#;
-        eventually("an audit", || (cluster.server(2).metrics()[audits] > 0.0).then_some(()));
+        let confirmed_checks = r#"etcd_server_self_heal_audits_total{verdict="confirmed"}"#;
+        eventually("an audit", || {
+            (cluster.server(2).metrics()[confirmed_checks] > 0.0).then_some(())
+        });
     }
 }
 
@@ -147,12 +149,12 @@ fn wrong_records_of_a_peer_are_rejected() {
     flip_value(&cluster.data(0), 20);
     alter(&cluster.data(1));
     let _wrong = cluster.launch(1, 3, "new").start_waiting();
-    let mut damaged = cluster.launch(0, 3, "new").start_waiting();
-    damaged.wait_for_text("no member that answers can mend it");
+    let mut corrupted = cluster.launch(0, 3, "new").start_waiting();
+    corrupted.wait_for_text("no member that answers can mend it");
     cluster.run(2, 3);
-    damaged.wait_for("self-heal: mended damaged pages");
-    damaged.wait_for(CONFIRMED);
-    damaged.kill();
+    corrupted.wait_for("self-heal: mended damaged pages");
+    corrupted.wait_for(CONFIRMED);
+    corrupted.kill();
     cluster.run(0, 3);
     assert_eq!((cluster.id(0), cluster.agree()), (ids[0], KEYS));
 }
@@ -171,7 +173,7 @@ fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
     cluster.server_mut(1).wait_for(CONFIRMED);
     cluster.take(1).kill();
     cluster.restart(1);
-    assert_whole(&cluster, ids);
+    assert_intact(&cluster, ids);
 }
 
 #[test]

@@ -29,7 +29,7 @@ fn threads(server: &Server) -> Vec<(String, String)> {
 
 /// Checks that the server has this many client I/O threads, and that each gets the responses to its
 /// own requests.
-fn assert_front_door_threads(server: &Server, count: usize) {
+fn assert_client_io_threads(server: &Server, count: usize) {
     for iteration in 0..=count {
         let client = server.client();
         let value = iteration.to_string();
@@ -44,7 +44,7 @@ fn assert_front_door_threads(server: &Server, count: usize) {
 fn the_flag_sets_the_number_of_threads() {
     let scratch = Scratch::new("threads");
     let server = launch(&scratch, "62").env("GOMAXPROCS", "2").start();
-    assert_front_door_threads(&server, 62);
+    assert_client_io_threads(&server, 62);
     server.terminate();
     let errors = launch(&scratch, "63").end().errors();
     assert_eq!(errors, ["--front-door-threads must be <=62 (set to 63)"]);
@@ -57,11 +57,11 @@ fn variables_size_the_member() {
         .env("GOMAXPROCS", "192")
         .env("QUORATE_MEMORY_LIMIT", "256MiB")
         .start();
-    assert_front_door_threads(&server, 2);
+    assert_client_io_threads(&server, 2);
     let metrics = server.metrics();
-    let shown =
+    let reported =
         ["go_sched_gomaxprocs_threads", "go_gc_gomemlimit_bytes"].map(|name| metrics[name] as u64);
-    assert_eq!(shown, [192, 256 << 20]);
+    assert_eq!(reported, [192, 256 << 20]);
     server.terminate();
     let errors = launch(&scratch, "0").env("QUORATE_MEMORY_LIMIT", "512").end().errors();
     assert!(errors[0].starts_with("QUORATE_MEMORY_LIMIT must be off, or at least"), "{errors:?}");
@@ -91,17 +91,17 @@ fn under_a_memory_limit_lists_wait_for_each_other_and_have_a_largest_size() {
     let scratch = Scratch::new("large-lists");
     let server = launch(&scratch, "4").env("QUORATE_MEMORY_LIMIT", "32MiB").start();
     let client = server.client();
-    let put = |row| eventually("a put", || client.put(&[b'a' + row], &vec![0; 1_000_000]).ok());
-    for row in 0..6 {
-        put(row);
+    let put = |index| eventually("a put", || client.put(&[b'a' + index], &vec![0; 1_000_000]).ok());
+    for index in 0..6 {
+        put(index);
     }
     thread::scope(|scope| {
         for lister in [(); 6].map(|()| server.client()) {
             scope.spawn(move || assert_eq!(lister.all().expect("a list").1.len(), 6));
         }
     });
-    for row in 6..17 {
-        put(row);
+    for index in 6..17 {
+        put(index);
     }
     let rejection = client.all().map(|(revision, _)| revision);
     assert!(
@@ -122,9 +122,9 @@ fn full_ports_leave_descriptors_for_files() {
         .start();
     let client = server.client();
     client.put(b"key", b"before").expect("a put");
-    let mut held = Vec::new();
+    let mut connections = Vec::new();
     for address in [server.address.clone(), peer] {
-        held.extend((0..110).map(|_| TcpStream::connect(&address).expect("connect")));
+        connections.extend((0..110).map(|_| TcpStream::connect(&address).expect("connect")));
         server.wait_for("connection limit reached; new connections wait until one is closed");
     }
     for _ in 0..20 {

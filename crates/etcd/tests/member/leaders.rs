@@ -32,11 +32,11 @@ fn a_write_through_a_follower_outlives_a_frozen_leader_and_is_applied_once() {
 #[test]
 fn the_member_with_the_highest_priority_comes_to_lead() {
     let mut cluster = Cluster::start("priority", 3, &QUICK_ELECTIONS);
-    let favorite = cluster.follower();
+    let preferred = cluster.follower();
     for _ in 0..2 {
-        cluster.stop(favorite);
-        let launch = cluster.launch(favorite, 3, "existing").flags(&["--leader-priority=7"]);
-        cluster.insert(favorite, launch.start());
-        eventually("the favorite leads", || (cluster.leader() == favorite).then_some(()));
+        cluster.stop(preferred);
+        let launch = cluster.launch(preferred, 3, "existing").flags(&["--leader-priority=7"]);
+        cluster.insert(preferred, launch.start());
+        eventually("the favorite leads", || (cluster.leader() == preferred).then_some(()));
     }
 }

@@ -259,10 +259,13 @@ fn a_tls_file_that_cannot_be_used_is_rejected_at_once() {
     let launch = with(Launch::new(&scratch.data()), &flags);
     let server = launch.env("ETCD_ALLOW_TLS_PATH_CHANGES", "true").start();
     let client = authority.client(Some("client"), "h2").connect(&server.address).expect("TLS");
-    let refuse = |name: &str, path: &str, culprit: &str| {
+    let assert_rejected = |name: &str, path: &str, expected_text: &str| {
         let head = http::Request::post("https://etcd/debug/settings").body(()).expect("a request");
         let (status, reason) = client.page(head, &json!({"set": {name: path}}).to_string());
-        assert!(status == 400 && reason.contains(culprit), "{name}={path}: {status} {reason}");
+        assert!(
+            status == 400 && reason.contains(expected_text),
+            "{name}={path}: {status} {reason}"
+        );
     };
     let paths =
         ["missing", "pipe", "garbage", "empty", "huge", "."].map(|name| authority.path(name));
@@ -270,20 +273,20 @@ fn a_tls_file_that_cannot_be_used_is_rejected_at_once() {
         ["cert-file", "peer-key-file", "trusted-ca-file", "client-crl-file", "peer-crl-file"]
     {
         for path in paths.iter().map(String::as_str).chain(["/dev/zero"]) {
-            refuse(name, path, path);
+            assert_rejected(name, path, path);
         }
     }
     authority.sign_until("old", 2001);
     for name in ["cert-file", "peer-cert-file"] {
-        refuse(name, &authority.path("old.crt"), "certificate has expired");
+        assert_rejected(name, &authority.path("old.crt"), "certificate has expired");
     }
     // A change reads the other files of its side again, too.
     fs::copy(scratch.join("ca.crt"), scratch.join("other.crt")).expect("a file");
     fs::remove_file(scratch.join("revoked.crl")).expect("removed");
-    refuse("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
+    assert_rejected("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
     assert!(authority.client(Some("client"), "http/1.1").is_served(&server.address, "/health"));
     make_pipe(&scratch.join("revoked.crl"));
-    refuse("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
+    assert_rejected("trusted-ca-file", &authority.path("other.crt"), "revoked.crl");
 }
 
 #[test]

@@ -116,8 +116,8 @@ fn internal_requests_are_counted() {
     let grant = pb::LeaseGrantRequest { ttl: 1, id: 7 };
     server.client().call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant).expect("grant");
     let counts = |metrics: &BTreeMap<String, f64>, prefix: &str| {
-        let found = metrics.iter().filter(|(name, _)| name.starts_with(prefix));
-        found.map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>()
+        let matching = metrics.iter().filter(|(name, _)| name.starts_with(prefix));
+        matching.map(|(name, count)| format!("{name} {count}")).collect::<Vec<_>>()
     };
     eventually("the end of the lease", || {
         let revoked = server.metrics().into_iter().any(|(name, _)| {

@@ -12,7 +12,7 @@ use testkit::etcd::{Failure, Launch, Server};
 use testkit::{End, Scratch, eventually};
 
 /// A change to a record: bucket, key and new value; `None` deletes the record.
-type Row<'a> = (&'a str, &'a str, Option<&'a str>);
+type RecordChange<'a> = (&'a str, &'a str, Option<&'a str>);
 
 const META: &str = "meta";
 const CLUSTER: &str = "cluster";
@@ -26,11 +26,11 @@ fn directory(name: &str, flags: &[&str]) -> Scratch {
     scratch
 }
 
-fn change(data: &Path, rows: &[Row<'_>]) {
+fn change(data: &Path, changes: &[RecordChange<'_>]) {
     let path = data.join("member/snap/db");
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
     let mut tx = db.begin_write().expect("a transaction");
-    for (bucket, key, value) in rows {
+    for (bucket, key, value) in changes {
         let mut bucket = tx.create_bucket_if_missing(bucket.as_bytes()).expect("a bucket");
         match value {
             Some(value) => bucket.put(key.as_bytes(), value.as_bytes()).expect("put"),
@@ -80,7 +80,7 @@ fn a_restored_backup_elects_a_leader() {
 #[test]
 fn databases_of_newer_releases_are_rejected() {
     let invalid = "invalid downgrade; server version is lower than determined cluster version";
-    let cases: [(Row<'_>, i32, &str); 4] = [
+    let cases: [(RecordChange<'_>, i32, &str); 4] = [
         ((META, "storageVersion", Some("3.8.0")), 1, "version \"3.8.0\" is not supported"),
         (
             (META, "storageVersion", Some("4.0.0")),
@@ -90,13 +90,13 @@ fn databases_of_newer_releases_are_rejected() {
         ((CLUSTER, "clusterVersion", Some("3.8.0")), 2, invalid),
         ((CLUSTER, "clusterVersion", Some("4.0.0")), 2, invalid),
     ];
-    for (row, code, text) in cases {
+    for (record_change, code, text) in cases {
         let scratch = directory("newer", &[]);
-        change(&scratch.data(), &[row]);
+        change(&scratch.data(), &[record_change]);
         let launch = Launch::new(&scratch.data()).flags(&["--force-new-cluster"]);
         let end = rejected(&launch, &scratch.data());
-        assert_eq!(end.code(), code, "{row:?}");
-        assert_eq!(end.errors().last().map(String::as_str), Some(text), "{row:?}");
+        assert_eq!(end.code(), code, "{record_change:?}");
+        assert_eq!(end.errors().last().map(String::as_str), Some(text), "{record_change:?}");
     }
 }
 
@@ -106,8 +106,8 @@ fn authentication_is_not_ignored() {
     change(&scratch.data(), &[("auth", "authEnabled", Some("\u{1}"))]);
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
-    let nobody = Failure::Status(3, api::Error::UserEmpty.to_string());
-    assert_eq!(server.client().get(b"a"), Err(nobody));
+    let no_user_error = Failure::Status(3, api::Error::UserEmpty.to_string());
+    assert_eq!(server.client().get(b"a"), Err(no_user_error));
     server.terminate();
     change(&scratch.data(), &[("auth", "authEnabled", Some("\0"))]);
     serves(&launch);
@@ -115,7 +115,7 @@ fn authentication_is_not_ignored() {
 
 /// The WAL is written only after all checks that may fail startup. Here the keys are invalid.
 #[test]
-fn a_forced_start_that_fails_leaves_the_log_alone() {
+fn a_forced_start_that_fails_leaves_the_wal_unchanged() {
     let scratch = directory("forced", &[]);
     let other = "{\"id\":5,\"peerURLs\":[\"http://10.0.0.5:2380\"],\"name\":\"other\"}";
     change(&scratch.data(), &[("members", "5", Some(other)), ("key", "no revision", Some("x"))]);
@@ -128,7 +128,7 @@ fn a_forced_start_that_fails_leaves_the_log_alone() {
 
 #[test]
 fn the_version_of_a_single_member_follows_its_server() {
-    let shows = |server: &Server, versions: &str| {
+    let wait_for_versions = |server: &Server, versions: &str| {
         eventually("another version", || (server.page("/version") == versions).then_some(()));
     };
     let scratch = directory("versions", &[]);
@@ -137,27 +137,32 @@ fn the_version_of_a_single_member_follows_its_server() {
     change(&scratch.data(), &old);
     let launch = Launch::new(&scratch.data());
     let server = serves(&launch);
-    shows(&server, r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#);
+    wait_for_versions(&server, r#"{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}"#);
     server.terminate();
     let downgrade = "{\"target-version\":\"3.6.0\",\"enabled\":true}";
     change(&scratch.data(), &[(CLUSTER, "downgrade", Some(downgrade))]);
     for _ in 0..2 {
         let server = serves(&launch);
-        shows(&server, r#"{"etcdserver":"3.7.5","etcdcluster":"3.6.0","storage":"3.6.0"}"#);
+        wait_for_versions(
+            &server,
+            r#"{"etcdserver":"3.7.5","etcdcluster":"3.6.0","storage":"3.6.0"}"#,
+        );
         server.terminate();
     }
 }
 
 #[test]
-fn a_member_warns_if_the_way_back_is_about_to_close_or_closed() {
+fn a_member_warns_if_rollback_is_or_becomes_impossible() {
     let scratch = directory("way-back", &[]);
     let old = [(META, "storageVersion", None), (CLUSTER, "clusterVersion", Some("3.5.0"))];
     change(&scratch.data(), &old);
     let launch = || Launch::new(&scratch.data());
     let warnings_until = |launch: Launch, version: &str| {
         let server = serves(&launch);
-        let shown = format!("\"etcdcluster\":\"{version}\"");
-        eventually("the version", || server.page("/version").contains(&shown).then_some(()));
+        let expected_field = format!("\"etcdcluster\":\"{version}\"");
+        eventually("the version", || {
+            server.page("/version").contains(&expected_field).then_some(())
+        });
         server.terminate().log().matches("does not hold the cluster's version").count()
     };
     assert_eq!(warnings_until(launch().flags(&["--max-cluster-version=3.6"]), "3.6.0"), 0);
@@ -169,7 +174,7 @@ fn a_member_warns_if_the_way_back_is_about_to_close_or_closed() {
 /// Releases 3.5.1 to 3.5.19 did not store that a learner was promoted, and old releases kept
 /// removed members.
 #[test]
-fn members_of_old_releases_are_made_right() {
+fn members_of_old_releases_are_corrected() {
     let scratch = directory("members", &[]);
     let server = serves(&Launch::new(&scratch.data()));
     let member = members(&server).remove(0);
@@ -178,27 +183,27 @@ fn members_of_old_releases_are_made_right() {
     let key = format!("{:x}", member.id);
     let learner =
         format!("{{\"id\":{id},\"peerURLs\":[\"http://localhost:2380\"],\"isLearner\":true}}");
-    let zombie = "{\"id\":5,\"peerURLs\":[\"http://10.0.0.5:2380\"],\"name\":\"gone\"}";
-    let old: [Row<'_>; 4] = [
+    let removed_member = "{\"id\":5,\"peerURLs\":[\"http://10.0.0.5:2380\"],\"name\":\"gone\"}";
+    let old: [RecordChange<'_>; 4] = [
         (META, "storageVersion", None),
         (CLUSTER, "clusterVersion", Some("3.5.0")),
         ("members", &key, Some(&learner)),
-        ("members", "5", Some(zombie)),
+        ("members", "5", Some(removed_member)),
     ];
     change(&scratch.data(), &old);
     let launch = Launch::new(&scratch.data());
     for _ in 0..2 {
         let server = serves(&launch);
-        let found: Vec<_> =
+        let actual: Vec<_> =
             members(&server).into_iter().map(|member| (member.id, member.is_learner)).collect();
-        assert_eq!(found, [(id, false)]);
+        assert_eq!(actual, [(id, false)]);
         server.terminate();
     }
 }
 
 /// A mount point can't be replaced by a rename, and other files in it must be kept.
 #[test]
-fn the_log_may_lie_in_a_directory_with_other_files() {
+fn the_wal_may_be_in_a_directory_with_other_files() {
     let scratch = Scratch::new("wal-dir");
     let dir = scratch.join("log");
     fs::create_dir_all(dir.join("lost+found")).expect("a folder");

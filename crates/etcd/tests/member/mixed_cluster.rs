@@ -35,7 +35,7 @@ fn failure(code: i32, error: Error) -> Option<Failure> {
 }
 
 /// Serves `/version` at a peer URL as this release of etcd does, until the tests end.
-fn play_etcd(url: &str, release: &'static str) {
+fn mock_etcd(url: &str, release: &'static str) {
     let listener = TcpListener::bind(url.trim_start_matches("http://")).expect("a free port");
     thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
@@ -62,7 +62,7 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
 
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
-    play_etcd(&cluster.peer_url(replaced), "3.8.0");
+    mock_etcd(&cluster.peer_url(replaced), "3.8.0");
     let rejected = add_learner(&client, cluster.peer_url(5));
     assert_eq!(rejected.err(), failure(9, Error::TooManyLearners));
     assert_eq!(cluster.server(leader).metrics()[UNSAFE_PEERS], 1.0);
@@ -84,7 +84,7 @@ fn authentication_stays_off_with_a_release_that_is_safe_only_without_it() {
     add_learner(&client, cluster.peer_url(3)).expect("a learner");
     let replaced = cluster.follower();
     drop(cluster.take(replaced).kill());
-    play_etcd(&cluster.peer_url(replaced), "3.6.8");
+    mock_etcd(&cluster.peer_url(replaced), "3.6.8");
     // This request triggers a query for the members' releases.
     add_learner(&client, cluster.peer_url(4)).expect_err("no room beside etcd");
     let rejected = enable();
@@ -134,7 +134,7 @@ fn at_an_old_version_a_snapshot_follows_each_start_and_change_of_the_members() {
                 let name = file.file_name().into_string().ok()?;
                 u64::from_str_radix(name.strip_suffix(".snap")?.split_once('-')?.1, 16).ok()
             });
-            indexes.find(|found| *found > index)
+            indexes.find(|snapshot_index| *snapshot_index > index)
         })
     };
     let write = |client: &Client| {

@@ -25,18 +25,18 @@ const USUAL_WARNINGS: [&str; 8] = [
 
 /// The unusual warnings and errors that members of one cluster have logged before the first of them
 /// was told to stop.
-fn worries(ends: &[End]) -> Vec<String> {
+fn unexpected_warnings(ends: &[End]) -> Vec<String> {
     let lines = ends.iter().flat_map(|end| &end.lines);
     let lines: Vec<Value> =
         lines.map(|line| serde_json::from_str(line).expect("a line of JSON")).collect();
     let time = |line: &Value| line["ts"].as_str().expect("a time").to_owned();
     let stops = lines.iter().filter(|line| line["msg"] == "received signal; shutting down");
     let stop = stops.map(time).min().expect("they were told to stop");
-    let is_worry = |line: &&Value| {
+    let is_unexpected = |line: &&Value| {
         let message = line["msg"].as_str().expect("a message");
         time(line) < stop && line["level"] != "info" && !USUAL_WARNINGS.contains(&message)
     };
-    lines.iter().filter(is_worry).map(Value::to_string).collect()
+    lines.iter().filter(is_unexpected).map(Value::to_string).collect()
 }
 
 #[test]
@@ -46,7 +46,7 @@ fn a_foreign_file_in_the_data_directory_is_logged_and_kept() {
     let foreign = scratch.data().join("notes.txt");
     launch.start().terminate();
     std::fs::write(&foreign, "mine").expect("a file");
-    let warnings = worries(&[launch.start().terminate()]);
+    let warnings = unexpected_warnings(&[launch.start().terminate()]);
     let [warning] = warnings.as_slice() else { panic!("{warnings:?}") };
     assert!(
         warning.contains("found invalid file under data directory")
@@ -69,17 +69,17 @@ fn only_the_shadow_of_a_migration_does_not_warn_of_the_defaults() {
 }
 
 #[test]
-fn a_start_logs_nothing_to_worry_about() {
+fn a_start_logs_no_unexpected_warning() {
     let scratch = Scratch::new("quiet");
     for start in ["first", "second"] {
         let server = Launch::new(&scratch.data()).start();
         server.client().put(b"k", b"v").expect("put");
-        assert_eq!(worries(&[server.terminate()]), [""; 0], "{start} start");
+        assert_eq!(unexpected_warnings(&[server.terminate()]), [""; 0], "{start} start");
     }
 }
 
 #[test]
-fn members_that_start_together_log_nothing_to_worry_about() {
+fn members_that_start_together_log_no_unexpected_warning() {
     let mut cluster = Cluster::start("quiet-three", 3, &[ONE_LEADER]);
     for start in ["first", "second"] {
         cluster.leader();
@@ -91,7 +91,7 @@ fn members_that_start_together_log_nothing_to_worry_about() {
         let ends: Vec<_> =
             servers.into_iter().map(|server| thread::spawn(|| server.terminate())).collect();
         let ends: Vec<End> = ends.into_iter().map(|end| end.join().expect("an end")).collect();
-        assert_eq!(worries(&ends), [""; 0], "{start} start");
+        assert_eq!(unexpected_warnings(&ends), [""; 0], "{start} start");
         cluster.start_together(0..3, |cluster, number| cluster.launch(number, 3, "new"));
     }
 }
@@ -128,11 +128,11 @@ fn heartbeats_that_leave_late_are_counted_and_logged() {
 #[test]
 fn reads_that_the_leader_does_not_confirm_are_counted_and_logged() {
     let mut cluster = Cluster::start("unconfirmed", 3, &[]);
-    let left = cluster.leader();
-    for number in (0..3).filter(|number| *number != left) {
+    let survivor = cluster.leader();
+    for number in (0..3).filter(|number| *number != survivor) {
         cluster.take(number).kill();
     }
-    let mut server = cluster.take(left);
+    let mut server = cluster.take(survivor);
     thread::scope(|scope| {
         let client = server.client();
         scope.spawn(move || assert!(client.get(b"k").is_err(), "there is no quorum"));

@@ -84,10 +84,10 @@ fn authentication_counts_from_its_entry_on() {
             request(OpRef::AuthEnable(&[])),
         ],
     );
-    let nobody = Failure::Status(3, api::Error::UserEmpty.to_string());
+    let no_user_error = Failure::Status(3, api::Error::UserEmpty.to_string());
     for _ in 0..2 {
         let server = launch.start();
-        assert_eq!(server.client().get(b"secret").as_ref(), Err(&nobody));
+        assert_eq!(server.client().get(b"secret").as_ref(), Err(&no_user_error));
         server.terminate();
     }
 }

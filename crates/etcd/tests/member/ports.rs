@@ -20,11 +20,11 @@ fn response(address: &str, request: &[u8]) -> String {
 
 /// The response status for `METHOD /path [body]`; `-` if there is no response.
 fn status(address: &str, request: &str) -> String {
-    let mut words = request.splitn(3, ' ');
-    let mut word = || words.next().unwrap_or_default();
-    let method = word();
-    let path = word();
-    let body = word();
+    let mut tokens = request.splitn(3, ' ');
+    let mut next_token = || tokens.next().unwrap_or_default();
+    let method = next_token();
+    let path = next_token();
+    let body = next_token();
     let length = body.len();
     let head = format!("{method} {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n");
     let request = format!("{head}Content-Length: {length}\r\n\r\n{body}");
@@ -75,8 +75,8 @@ fn each_port_serves_its_own_endpoints() {
         ("OPTIONS /", "200 - 200 404"),
         ("OPTIONS /health", "200 - 200 405"),
     ] {
-        let found = ports.map(|port| status(port, request)).join(" ");
-        assert_eq!(found, expected, "{request}");
+        let actual = ports.map(|port| status(port, request)).join(" ");
+        assert_eq!(actual, expected, "{request}");
     }
     assert_eq!(ports.map(has_grpc), [true, true, false, false]);
 }

@@ -285,15 +285,15 @@ impl Systemd {
     }
 
     /// Skips other reports of a status, and returns the first message with this beginning.
-    fn wait_for(&self, beginning: &str) -> String {
+    fn wait_for(&self, prefix: &str) -> String {
         for _ in 0..120 {
             let message = self.receive();
-            if message.starts_with(beginning) {
+            if message.starts_with(prefix) {
                 return message;
             }
-            assert!(message.starts_with("STATUS="), "{message:?} came before {beginning:?}");
+            assert!(message.starts_with("STATUS="), "{message:?} came before {prefix:?}");
         }
-        panic!("no message begins with {beginning:?}");
+        panic!("no message begins with {prefix:?}");
     }
 }
 
@@ -318,9 +318,9 @@ fn systemd_gives_a_start_more_time_and_is_notified_when_it_serves_and_when_it_st
 fn systemd_gives_no_more_time_to_a_member_that_waits_for_others() {
     // With self-healing, a member also queries its own URL.
     let closed = Port::reserve();
-    let own = format!("http://{}", closed.address());
-    let cluster = format!("--initial-cluster=default={own},other=unix://absent:1");
-    let advertised = format!("--initial-advertise-peer-urls={own}");
+    let local_url = format!("http://{}", closed.address());
+    let cluster = format!("--initial-cluster=default={local_url},other=unix://absent:1");
+    let advertised = format!("--initial-advertise-peer-urls={local_url}");
     for (flag, status) in [
         ("--self-heal=false", "STATUS=waiting for a quorum"),
         ("--self-heal", "STATUS=self-heal: this member has no data"),
@@ -377,8 +377,8 @@ const WITHOUT_CORE: &[&str] = &["sh", "-c", r#"ulimit -c 0 && exec "$0" "$@""#];
 
 fn line_about_sigbus(log: &str) -> Value {
     let lines = log.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
-    let found: Vec<Value> = lines.filter(|line| line["signal"] == "bus error").collect();
-    let [line] = &found[..] else { panic!("not one line about SIGBUS:\n{log}") };
+    let matching: Vec<Value> = lines.filter(|line| line["signal"] == "bus error").collect();
+    let [line] = &matching[..] else { panic!("not one line about SIGBUS:\n{log}") };
     assert_eq!(line["level"], "fatal");
     line.clone()
 }
@@ -439,22 +439,23 @@ fn clients_may_come_through_a_socket_file() {
     let flags = ["--listen-client-urls", &url];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
     assert_eq!(server.address, path.to_str().expect("UTF-8"));
-    let response = page_over_socket(&path, "/health");
+    let response = get_over_socket(&path, "/health");
     assert!(response.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{response}");
     // The socket file of a server that was killed does not prevent the next startup.
     server.kill();
     assert!(path.exists());
     let server = Launch::new(&scratch.data()).flags(&flags).start();
-    let response = page_over_socket(&path, "/health");
+    let response = get_over_socket(&path, "/health");
     assert!(response.ends_with("{\"health\":\"true\",\"reason\":\"\"}"), "{response}");
     server.terminate();
     assert!(!path.exists(), "the socket was left behind");
 }
 
-fn page_over_socket(path: &Path, page: &str) -> String {
+fn get_over_socket(path: &Path, url_path: &str) -> String {
     use std::io::Read;
     let mut stream = UnixStream::connect(path).expect("connect");
-    write!(stream, "GET {page} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n").expect("send");
+    write!(stream, "GET {url_path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n")
+        .expect("send");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("receive");
     text

@@ -8,7 +8,7 @@ use testkit::etcd::{Launch, refused};
 
 use crate::live_settings::post;
 
-const MISTAKES: [(&str, &str); 3] = [
+const INVALID_RULES: [(&str, &str); 3] = [
     ("/t/* keys=1,000 bytes=1GiB", "comma in a number"),
     ("# small, large keys=1", "comma in a comment"),
     ("\"/t/\" keys=1", "quotation mark"),
@@ -29,7 +29,7 @@ fn an_ambiguous_rule_stops_the_start_wherever_it_is_given() {
         let reason = refused(&launch.end());
         assert!(reason.contains(cause), "{reason}");
     };
-    for (text, cause) in MISTAKES {
+    for (text, cause) in INVALID_RULES {
         check(Launch::new(&scratch.data()).flags(&["--prefix-quotas", text]), cause);
         check(Launch::new(&scratch.data()).env("ETCD_PREFIX_QUOTAS", text), cause);
         check(with_file(&scratch, &format!("['{text}']")), cause);
@@ -40,13 +40,13 @@ fn an_ambiguous_rule_stops_the_start_wherever_it_is_given() {
 }
 
 #[test]
-fn a_doubtful_or_huge_rule_changes_nothing_in_a_running_member() {
+fn an_ambiguous_or_huge_rule_changes_nothing_in_a_running_member() {
     let scratch = Scratch::new("quota-rules-live");
     let server = with_file(&scratch, "\n- '# tenants'\n- /t/* keys=7\n- 100 bytes=1GB").start();
     let before = server.page("/debug/settings");
     assert!(before.contains("/t/* keys=7"), "{before}");
     let reload = json!({"reload": true});
-    for (text, cause) in MISTAKES {
+    for (text, cause) in INVALID_RULES {
         with_file(&scratch, &format!("'{text}'"));
         for body in [&json!({"set": {"prefix-quotas": text}}), &reload] {
             let (status, reason) = post(&server, body);

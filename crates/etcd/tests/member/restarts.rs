@@ -27,21 +27,21 @@ fn standby(cluster: &Cluster) -> Launch {
     cluster.launch(1, 2, "existing").flags(&["--standby"])
 }
 
-fn takeover(cluster: &Cluster) -> Command {
+fn failover_command(cluster: &Cluster) -> Command {
     let mut command = Command::new(program("etcdctl"));
     command.env_clear().stdin(Stdio::null()).args(["--endpoints", &cluster.endpoint(1)]);
     command.args(["--command-timeout=30s", "--dial-timeout=30s", "standby", "takeover", "--yes"]);
     command
 }
 
-fn take_over(cluster: &Cluster) {
-    let output = takeover(cluster).output().expect("etcdctl runs");
+fn fail_over(cluster: &Cluster) {
+    let output = failover_command(cluster).output().expect("etcdctl runs");
     assert!(output.status.success(), "{output:?}");
     assert_eq!(cluster.server(1).client().get(b"kept"), Ok(Some("v".into())));
 }
 
 /// Makes a named pipe that gives this text to its first reader.
-fn offer(path: PathBuf, text: String) {
+fn write_to_fifo(path: PathBuf, text: String) {
     mkfifoat(CWD, &path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
     thread::spawn(move || fs::write(path, text));
 }
@@ -59,8 +59,8 @@ fn a_restart_needs_neither_the_binary_nor_the_pipes_of_the_first_start() {
          initial-cluster: n0={},n1={peer}\ninitial-cluster-state: existing\n",
         cluster.peer_url(0)
     );
-    offer(scratch.join("config"), config);
-    offer(scratch.join("key"), SECRET.to_owned());
+    write_to_fifo(scratch.join("config"), config);
+    write_to_fifo(scratch.join("key"), SECRET.to_owned());
     // A copy could not be executed while a child of another test has it open for writing.
     fs::hard_link(program("etcd"), scratch.join("renamed")).expect("a link");
     let launch = Launch::bare(scratch.path()).under(&["sh", "-c", r#"exec ./renamed "$@""#]);
@@ -71,28 +71,30 @@ fn a_restart_needs_neither_the_binary_nor_the_pipes_of_the_first_start() {
     fs::write(scratch.join("config"), "name: [").expect("an invalid file");
     cluster.take(0).kill();
 
-    take_over(&cluster);
-    let about = |name: &str| {
+    fail_over(&cluster);
+    let read_proc_file = |name: &str| {
         fs::read_to_string(format!("/proc/{}/{name}", cluster.server(1).pid())).expect("a process")
     };
-    assert_eq!(about("comm"), "renamed\n");
-    assert!(!about("environ").contains(SECRET) && !about("environ").contains(&peer));
+    assert_eq!(read_proc_file("comm"), "renamed\n");
+    assert!(
+        !read_proc_file("environ").contains(SECRET) && !read_proc_file("environ").contains(&peer)
+    );
     assert_eq!(cluster.take(1).terminate().signal(), Some(15));
 }
 
 #[test]
-fn a_signal_ends_a_standby_that_has_accepted_a_takeover() {
+fn a_signal_ends_a_standby_that_has_accepted_a_failover() {
     let mut cluster = with_learner("restart-signal", &[]);
     cluster.insert(1, standby(&cluster).start());
     cluster.take(0).kill();
-    let command = must(KillOnDrop::spawn(takeover(&cluster).stdout(Stdio::null())));
+    let command = must(KillOnDrop::spawn(failover_command(&cluster).stdout(Stdio::null())));
     let record = cluster.data(1).join("member/takeover");
     eventually("the record", || record.exists().then_some(()));
     assert_eq!(cluster.take(1).terminate().signal(), Some(15));
     drop(command);
 
     cluster.insert(1, standby(&cluster).start());
-    take_over(&cluster);
+    fail_over(&cluster);
 }
 
 #[test]
@@ -106,13 +108,13 @@ fn a_restarted_process_bootstraps_no_cluster() {
 }
 
 #[test]
-fn a_standby_whose_data_directory_was_exchanged_rejects_a_takeover() {
+fn a_standby_whose_data_directory_was_exchanged_rejects_a_failover() {
     let mut cluster = with_learner("restart-swapped", &[]);
     cluster.insert(1, standby(&cluster).start());
     cluster.take(0).kill();
     fs::rename(cluster.data(1), cluster.scratch.join("original")).expect("moved");
     fs::rename(cluster.data(0), cluster.data(1)).expect("moved");
-    let output = takeover(&cluster).output().expect("etcdctl runs");
+    let output = failover_command(&cluster).output().expect("etcdctl runs");
     let text = String::from_utf8_lossy(&output.stderr);
     assert!(text.contains("is not the database that the member runs on"), "{output:?}");
     assert!(!cluster.data(1).join("member/takeover").exists());
@@ -132,7 +134,7 @@ fn contents(dir: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn a_learner_rejects_a_forced_start_and_takes_over_instead() {
+fn a_learner_rejects_a_forced_start_and_fails_over_instead() {
     let mut cluster = with_learner("restart-forced", &["--self-heal"]);
     cluster.insert(1, standby(&cluster).start());
     cluster.stop(1);
@@ -144,5 +146,5 @@ fn a_learner_rejects_a_forced_start_and_takes_over_instead() {
         assert!(contents(&cluster.data(1)) == before, "a file has changed with {flag}");
     }
     cluster.insert(1, standby(&cluster).start());
-    take_over(&cluster);
+    fail_over(&cluster);
 }

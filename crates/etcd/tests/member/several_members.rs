@@ -32,10 +32,10 @@ fn a_cluster_of_three_survives_the_loss_of_any_member() {
         for number in cluster.running() {
             cluster.put(number, &format!("without {round} {number}"));
         }
-        let gone = (0..3).find(|number| !cluster.running().contains(number)).expect("one");
-        cluster.run(gone, 3);
-        let client = cluster.server(gone).client();
-        let key = format!("without {round} {}", (gone + 1) % 3);
+        let stopped = (0..3).find(|number| !cluster.running().contains(number)).expect("one");
+        cluster.run(stopped, 3);
+        let client = cluster.server(stopped).client();
+        let key = format!("without {round} {}", (stopped + 1) % 3);
         assert!(client.get(key.as_bytes()).expect("a linearizable read").is_some());
     }
     assert_eq!(cluster.agree(), 9);
@@ -77,7 +77,7 @@ fn start_without_elections(name: &str) -> Cluster {
 }
 
 #[test]
-fn a_leader_that_stops_hands_over() {
+fn a_leader_that_stops_transfers_leadership() {
     let mut cluster = start_without_elections("hand-over");
     let leader = cluster.leader();
     let id = cluster.id(leader);
@@ -100,8 +100,8 @@ fn members_do_not_wait_for_a_leader_that_is_gone() {
         drop(cluster.take(leader).kill());
         let other = cluster.running()[0];
         eventually_within(BEFORE_ELECTIONS, "another leader", || {
-            let found = cluster.server(other).client().status().leader;
-            (found != 0 && found != id).then_some(())
+            let new_leader = cluster.server(other).client().status().leader;
+            (new_leader != 0 && new_leader != id).then_some(())
         });
         let next = cluster.leader();
         cluster.server_mut(next).wait_for_text(&format!("forgetting leader {id:x}"));
@@ -272,12 +272,12 @@ fn a_lagging_member_gets_a_snapshot() {
     let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start("behind", 3, &flags);
     let leader = cluster.leader();
-    let behind = cluster.follower();
-    drop(cluster.take(behind).kill());
+    let lagging = cluster.follower();
+    drop(cluster.take(lagging).kill());
     for number in 0..100 {
         cluster.put(leader, &format!("k{number}"));
     }
-    cluster.run(behind, 3);
+    cluster.run(lagging, 3);
     assert_eq!(cluster.agree(), 100);
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: false };
     let _: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
@@ -286,32 +286,32 @@ fn a_lagging_member_gets_a_snapshot() {
     assert_eq!(cluster.agree(), 101);
     for (member, name) in [
         (leader, "etcd_disk_backend_snapshot_duration_seconds_count"),
-        (behind, "etcd_snap_db_save_total_duration_seconds_count"),
-        (behind, "etcd_snap_db_fsync_duration_seconds_count"),
+        (lagging, "etcd_snap_db_save_total_duration_seconds_count"),
+        (lagging, "etcd_snap_db_fsync_duration_seconds_count"),
     ] {
         assert!(cluster.server(member).metrics()[name] > 0.0, "{name}");
     }
-    let end = cluster.take(behind).quit();
+    let end = cluster.take(lagging).quit();
     assert!(end.log().contains("applied snapshot"), "{}", end.log());
     // State received in a snapshot survives a crash.
-    cluster.run(behind, 4);
+    cluster.run(lagging, 4);
     assert_eq!(cluster.agree(), 101);
 }
 
 /// The leader has only the last few megabytes of these entries in memory.
 #[test]
-fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
+fn a_lagging_member_gets_large_entries_from_the_wal() {
     let mut cluster = Cluster::start("files", 3, &[ONE_LEADER]);
     let leader = cluster.leader();
-    let behind = cluster.follower();
-    drop(cluster.take(behind).kill());
+    let lagging = cluster.follower();
+    drop(cluster.take(lagging).kill());
     let client = cluster.server(leader).client();
     let value = |number: u8| vec![number; 1_000_000];
     for number in 0..12 {
         client.put(&[b'k', number], &value(number)).expect("a put");
     }
-    cluster.run(behind, 3);
-    let client = cluster.server(behind).client();
+    cluster.run(lagging, 3);
+    let client = cluster.server(lagging).client();
     for number in 0..12 {
         assert!(
             client
@@ -320,7 +320,7 @@ fn a_lagging_member_gets_large_entries_from_the_files_of_the_log() {
                 .is_some_and(|stored| stored == value(number))
         );
     }
-    let log = cluster.take(behind).quit().log();
+    let log = cluster.take(lagging).quit().log();
     assert!(!log.contains("applied snapshot"), "{log}");
 }
 
@@ -349,8 +349,8 @@ fn force_new_cluster_restarts_one_member_alone() {
 #[test]
 fn a_non_member_is_rejected() {
     let mut cluster = Cluster::start("refused", 3, &[]);
-    let stranger = cluster.launch(3, 4, "existing").end();
-    let text = refused(&stranger);
+    let non_member = cluster.launch(3, 4, "existing").end();
+    let text = refused(&non_member);
     assert!(
         text.starts_with("error validating peerURLs {ClusterID:")
             && text.ends_with("}: member count is unequal"),

@@ -16,14 +16,14 @@ fn range(key: &'static str, revision: i64, serializable: bool) -> pb::RangeReque
 /// The fields of all log lines with this message, except those that differ between runs.
 fn lines(log: &[String], message: &str) -> Vec<Value> {
     let lines = log.iter().filter_map(|line| serde_json::from_str::<Value>(line).ok());
-    let mut found: Vec<Value> = lines.filter(|line| line["msg"] == message).collect();
-    for line in &mut found {
+    let mut matching: Vec<Value> = lines.filter(|line| line["msg"] == message).collect();
+    for line in &mut matching {
         let fields = line.as_object_mut().expect("an object");
         for name in ["level", "ts", "caller", "msg", "start time", "time spent", "took"] {
             fields.remove(name);
         }
     }
-    found
+    matching
 }
 
 #[test]
@@ -77,15 +77,15 @@ fn slow_requests_are_logged_with_their_contents() {
 
     let reads = lines(&log, "apply request took too long");
     let reads: Vec<&Value> = reads.iter().filter(|line| line["prefix"] != "").collect();
-    let found = "range_response_count:1";
+    let range_summary = "range_response_count:1";
     for (read, (prefix, response, error)) in reads.iter().zip([
-        ("read-only range ", format!("{found} size:27"), Value::Null),
-        ("read-only range ", format!("{found} size:27"), Value::Null),
+        ("read-only range ", format!("{range_summary} size:27"), Value::Null),
+        ("read-only range ", format!("{range_summary} size:27"), Value::Null),
         ("read-only range ", String::new(), "mvcc: required revision is a future revision".into()),
-        ("read-only txn ", format!("responses:<{found}> size:37"), Value::Null),
+        ("read-only txn ", format!("responses:<{range_summary}> size:37"), Value::Null),
     ]) {
-        let told = (&read["prefix"], &read["response"], &read["error"]);
-        assert_eq!(told, (&prefix.into(), &response.into(), &error));
+        let logged = (&read["prefix"], &read["response"], &read["error"]);
+        assert_eq!(logged, (&prefix.into(), &response.into(), &error));
         assert_eq!(read["expected-duration"], "1ns");
     }
     assert_eq!(reads.len(), 4);
@@ -124,12 +124,12 @@ fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
             "'agreement among raft nodes before linearized reading'  (duration: ",
         ),
     ] {
-        let begins =
+        let starts_with =
             |text: &Value, start: &str| text.as_str().is_some_and(|text| text.starts_with(start));
-        let trace = traces.iter().find(|trace| begins(&trace["detail"], detail));
+        let trace = traces.iter().find(|trace| starts_with(&trace["detail"], detail));
         let trace = trace.unwrap_or_else(|| panic!("no {detail} in {traces:?}"));
         assert_eq!(trace["operation"], operation);
-        assert!(begins(&trace["steps"][0], step), "{trace}");
+        assert!(starts_with(&trace["steps"][0], step), "{trace}");
         assert_eq!(trace["step_count"], trace["steps"].as_array().expect("a list").len());
         assert!(trace["trace_id"].is_u64() && trace["duration"].is_string(), "{trace}");
         assert!(!trace.to_string().contains("secret"), "{trace}");

@@ -128,7 +128,7 @@ fn only_the_baseline_dies(scenario: &Scenario<'_>) -> Option<Run> {
 }
 
 #[test]
-fn a_small_volume_or_quota_takes_all_that_its_twin_takes() {
+fn a_small_volume_or_quota_takes_all_that_the_baseline_takes() {
     both_serve(&Scenario { volumes: &[200], quota_mib: 2048, keys: 99, steps: &[Step::Puts(45)] });
     both_serve(&Scenario { volumes: &[200], quota_mib: 64, keys: 2, steps: &[Step::Puts(44)] });
 }

@@ -130,11 +130,14 @@ fn members_take_slots_with_the_leader_last() {
 #[test]
 fn members_without_slots_do_not_hold_up_the_others() {
     let mut cluster = Cluster::start("no-turns", 3, &["--unsafe-no-fsync"]);
-    let page = |cluster: &Cluster, method: &str, path: &str| {
+    let peer_request = |cluster: &Cluster, method: &str, path: &str| {
         http(cluster.peer_url(0).trim_start_matches("http://"), &format!("{method} {path}"))
     };
     for method in ["GET", "POST"] {
-        assert_eq!(page(&cluster, method, "/members/defrag"), page(&cluster, method, "/other"));
+        assert_eq!(
+            peer_request(&cluster, method, "/members/defrag"),
+            peer_request(&cluster, method, "/other")
+        );
     }
     let set_ratio = |cluster: &Cluster, ratio: &str, status: u16| {
         let body = json!({"set": {"auto-defrag-ratio": ratio}}).to_string();
@@ -142,7 +145,7 @@ fn members_without_slots_do_not_hold_up_the_others() {
         let (code, text) = http_with(address, "POST /debug/settings", "", &body);
         assert_eq!(code, 200, "{text}");
         eventually("the page follows the ratio", || {
-            (page(cluster, "GET", "/members/defrag").0 == status).then_some(())
+            (peer_request(cluster, "GET", "/members/defrag").0 == status).then_some(())
         });
     };
     set_ratio(&cluster, "0.5", 200);

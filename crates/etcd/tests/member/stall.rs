@@ -10,7 +10,7 @@ fn stall_syncs(pid: u32) -> Result<Injection, String> {
 }
 
 #[test]
-fn a_leader_whose_disk_stalls_gives_way() {
+fn a_leader_whose_disk_stalls_steps_down() {
     if let Some(reason) = injection::missing() {
         return testkit::skip(&format!("a stalled disk, since strace cannot attach: {reason}"));
     }
@@ -24,8 +24,8 @@ fn a_leader_whose_disk_stalls_gives_way() {
         cluster.put(*other, &format!("stalled {other}"));
     }
     eventually("another leader", || {
-        let found = others.iter().map(|other| cluster.server(*other).client().status().leader);
-        found.into_iter().all(|found| found != 0 && found != id).then_some(())
+        let leaders = others.iter().map(|other| cluster.server(*other).client().status().leader);
+        leaders.into_iter().all(|leader_id| leader_id != 0 && leader_id != id).then_some(())
     });
     for other in &others {
         cluster.put(*other, &format!("led by another {other}"));

@@ -64,11 +64,11 @@ fn outcome(mut command: Command) -> Result<String, String> {
 
 #[track_caller]
 fn assert_rejected(result: Result<String, String>, reason: &str) {
-    assert_says(&result.expect_err("a refusal"), reason);
+    assert_contains(&result.expect_err("a refusal"), reason);
 }
 
 #[track_caller]
-fn assert_says(text: &str, part: &str) {
+fn assert_contains(text: &str, part: &str) {
     assert!(text.contains(part), "{part:?} is not in:\n{text}");
 }
 

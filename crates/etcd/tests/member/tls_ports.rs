@@ -170,11 +170,11 @@ fn stalled_handshakes_do_not_affect_other_clients() {
     authority.sign("server", 1);
     let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
     let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
-    let started_at: [&[u8]; 3] = [&[], &[22], &[22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]];
+    let partial_hellos: [&[u8]; 3] = [&[], &[22], &[22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]];
     let stalled: Vec<TcpStream> = (0..STALLED)
         .map(|number| {
             let mut socket = TcpStream::connect(&server.address).expect("connect");
-            socket.write_all(started_at[number % started_at.len()]).expect("sent");
+            socket.write_all(partial_hellos[number % partial_hellos.len()]).expect("sent");
             socket
         })
         .collect();

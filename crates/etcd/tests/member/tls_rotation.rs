@@ -34,16 +34,16 @@ fn a_revoked_certificate_opens_no_port() {
     let [good, bad] = ["good", "bad"]
         .map(|name| (authority.client(Some(name), "h2"), authority.client(Some(name), "http/1.1")));
     // Whether a client is accepted at the gRPC, HTTP, metrics and peer ports.
-    let gets_in = |(calls, pages): &(testkit::etcd::TlsClient, testkit::etcd::TlsClient)| {
+    let is_accepted = |(calls, pages): &(testkit::etcd::TlsClient, testkit::etcd::TlsClient)| {
         let calls = calls.connect(&at(4001)).is_ok_and(|client| client.get(b"a").is_ok());
         let pages = [(4002, "/health"), (4003, "/metrics"), (4004, "/members")]
             .map(|(port, page)| pages.is_served(&at(port), page));
         [&[calls][..], &pages].concat()
     };
-    assert_eq!((gets_in(&good), gets_in(&bad)), (vec![true; 4], vec![true; 4]));
+    assert_eq!((is_accepted(&good), is_accepted(&bad)), (vec![true; 4], vec![true; 4]));
     authority.revoke(&[3]);
     // Both clients resume their TLS sessions.
-    assert_eq!((gets_in(&good), gets_in(&bad)), (vec![true; 4], vec![false; 4]));
+    assert_eq!((is_accepted(&good), is_accepted(&bad)), (vec![true; 4], vec![false; 4]));
     let end = server.terminate();
     let text = r#""error":"transport: certificate serial 03 revoked""#;
     assert_eq!(end.log().matches(text).count(), 4, "{}", end.log());
@@ -61,8 +61,8 @@ fn a_new_certificate_is_shown_without_a_restart() {
     assert!(client().is_served(&server.address, "/health"));
     // A half-written file changes nothing, and is logged.
     let path = authority.path("server.crt");
-    let whole = fs::read(&path).expect("a file");
-    fs::write(&path, &whole[..whole.len() / 2]).expect("a file");
+    let pem = fs::read(&path).expect("a file");
+    fs::write(&path, &pem[..pem.len() / 2]).expect("a file");
     assert!(client().is_served(&server.address, "/health"));
     authority.sign("server", 4);
     // Another CA takes over, for the certificates of both the server and the clients.

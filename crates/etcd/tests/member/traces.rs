@@ -83,9 +83,9 @@ async fn export(
     if frame.windows(REJECTED.len()).any(|part| part == REJECTED) {
         partial_success = PartialSuccess { rejected_spans: 1, error_message: "over quota".into() };
     }
-    let mut answer = Vec::new();
-    api::frame::encode_message(&mut answer, &ExportResponse { partial_success }).expect("short");
-    response.send_data(answer.into(), false)?;
+    let mut encoded = Vec::new();
+    api::frame::encode_message(&mut encoded, &ExportResponse { partial_success }).expect("short");
+    response.send_data(encoded.into(), false)?;
     response.send_trailers(
         [(http::HeaderName::from_static("grpc-status"), 0.into())].into_iter().collect(),
     )
@@ -127,8 +127,9 @@ fn calls_have_etcds_spans() {
     client
         .call::<()>("Lease/LeaseGrant", &pb::LeaseGrantRequest { id: 7, ttl: 600 })
         .expect("granted");
-    let mut renewals = client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: 7 });
-    renewals.next::<()>().expect("renewed");
+    let mut keep_alives =
+        client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id: 7 });
+    keep_alives.next::<()>().expect("renewed");
     client.call::<()>("Lease/LeaseRevoke", &pb::LeaseRevokeRequest { id: 8 }).expect_err("unknown");
 
     let call = collector.take("etcdserverpb.KV/Put");

@@ -256,8 +256,10 @@ mod tests {
             (options.batch_interval.as_millis(), options.small_batches_wait)
         };
         assert_eq!(commits(Config::default()), (100, true));
-        for (given, expected) in [(0, (100, true)), (100, (100, false)), (9000, (9000, false))] {
-            let backend_batch_interval = Duration::from_millis(given);
+        for (interval_ms, expected) in
+            [(0, (100, true)), (100, (100, false)), (9000, (9000, false))]
+        {
+            let backend_batch_interval = Duration::from_millis(interval_ms);
             assert_eq!(commits(Config { backend_batch_interval, ..Config::default() }), expected);
         }
     }
@@ -276,8 +278,12 @@ mod tests {
     fn limits_follow_the_memory_and_not_the_processors() {
         for processors in [1, 192] {
             let limits = |mib| {
-                let it = fit_into_memory(Limits::default(), host(processors, mib));
-                (it.calls_max, it.incomplete_bytes_max >> 20, it.unwritten_bytes_max >> 20)
+                let fitted = fit_into_memory(Limits::default(), host(processors, mib));
+                (
+                    fitted.calls_max,
+                    fitted.incomplete_bytes_max >> 20,
+                    fitted.unwritten_bytes_max >> 20,
+                )
             };
             assert_eq!(limits(None), (1_000_000, 512, 512));
             assert_eq!(limits(Some(4096)), (1_000_000, 512, 512));

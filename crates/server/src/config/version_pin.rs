@@ -90,15 +90,15 @@ mod tests {
 
     #[test]
     fn peers_see_the_limit_unless_the_cluster_is_beyond_it() {
-        let told = |text, minor: Option<u64>| {
+        let reported = |text, minor: Option<u64>| {
             let current = minor.map(|minor| Version::new(3, minor, 0));
             read(text).expect("valid").version_for_peers(current).to_string()
         };
-        assert_eq!([None, Some(0), Some(5)].map(|minor| told("3.5", minor)), ["3.5.0"; 3]);
-        assert_eq!(told("3.6", Some(5)), "3.6.0");
-        assert_eq!(told("3.5", Some(6)), "3.6.0");
+        assert_eq!([None, Some(0), Some(5)].map(|minor| reported("3.5", minor)), ["3.5.0"; 3]);
+        assert_eq!(reported("3.6", Some(5)), "3.6.0");
+        assert_eq!(reported("3.5", Some(6)), "3.6.0");
         for (text, minor) in [("3.5", 7), ("3.7", 5), ("", 5)] {
-            assert_eq!(told(text, Some(minor)), crate::ETCD_VERSION);
+            assert_eq!(reported(text, Some(minor)), crate::ETCD_VERSION);
         }
     }
 }

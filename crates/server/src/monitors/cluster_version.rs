@@ -253,12 +253,12 @@ mod tests {
     fn a_downgrade_begins_at_a_version_that_only_the_leader_pins() {
         let mut backend = backend();
         let mut cluster = Cluster::from_members(1, []);
-        for (current, held) in [(6, 6), (6, 5), (7, 6), (7, 5)] {
+        for (current, pinned) in [(6, 6), (6, 5), (7, 6), (7, 5)] {
             let target = v(current - 1, 0);
             cluster.set_version(v(current, 0), &mut backend);
             let downgrade = Downgrade { target_version: target.to_string(), enabled: true };
             cluster.set_downgrade(downgrade, &mut backend);
-            assert_eq!(target_version(&cluster, &[VERSION], v(held, 0)), Some(target));
+            assert_eq!(target_version(&cluster, &[VERSION], v(pinned, 0)), Some(target));
         }
     }
 

@@ -85,9 +85,9 @@ mod tests {
             (3650, 9000, true, 3650),
             (9000, 4950, false, 5000),
         ];
-        for (answer_at, expected_until, counts, end) in cases {
+        for (response_at, expected_until, counts, end) in cases {
             let started_at = Instant::now();
-            let response = sleep(Duration::from_millis(answer_at));
+            let response = sleep(Duration::from_millis(response_at));
             let response =
                 wait_while_expected(response, || started_at.elapsed().as_millis() < expected_until)
                     .await;

@@ -182,7 +182,8 @@ mod tests {
         ConnectionLimits::with_fd_limit(limit, &config).map_err(|err| err.to_string())
     }
 
-    /// Opens all connections that a port takes. Each has its permit, and another if it is brief.
+    /// Opens all connections that a port takes. Each has its permit, and another if it is
+    /// short-lived.
     fn fill(limit: &ConnectionLimit) -> Vec<(ConnectionPermit, Option<ConnectionPermit>)> {
         let mut open = Vec::new();
         while !limit.is_reached() {
@@ -242,11 +243,11 @@ mod tests {
         let clients = fill(&limits.clients);
         assert_eq!(descriptors.extra_attempts_max(), 0);
         drop(clients);
-        let extra_settings = descriptors.extra_attempts_max();
-        assert!(extra_settings > 600);
-        descriptors.to_leader.store(RESERVED_ATTEMPTS + extra_settings, Ordering::Relaxed);
-        assert_eq!(descriptors.extra_attempts_max(), extra_settings);
-        assert_eq!(fill(&limits.clients).len(), limits.clients.max - extra_settings);
+        let extra_attempts = descriptors.extra_attempts_max();
+        assert!(extra_attempts > 600);
+        descriptors.to_leader.store(RESERVED_ATTEMPTS + extra_attempts, Ordering::Relaxed);
+        assert_eq!(descriptors.extra_attempts_max(), extra_attempts);
+        assert_eq!(fill(&limits.clients).len(), limits.clients.max - extra_attempts);
         assert_eq!(fill(&limits.peers).len(), PEER_CONNECTIONS_RESERVED);
     }
 

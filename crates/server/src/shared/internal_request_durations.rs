@@ -83,19 +83,19 @@ mod tests {
                 durations.with_label_values(&["LeaseRevoke", success]).get_sample_count()
             })
         };
-        let mut own = InternalRequestDurations::new(&metrics, Duration::MAX);
-        own.on_proposed(&request(1));
-        own.on_proposed(&request(2));
-        own.on_proposed(b"junk");
-        own.on_applied(3);
+        let mut tracker = InternalRequestDurations::new(&metrics, Duration::MAX);
+        tracker.on_proposed(&request(1));
+        tracker.on_proposed(&request(2));
+        tracker.on_proposed(b"junk");
+        tracker.on_applied(3);
         assert_eq!(counts(), [0, 0]);
-        own.on_applied(2);
-        own.on_applied(2);
+        tracker.on_applied(2);
+        tracker.on_applied(2);
         assert_eq!(counts(), [1, 0]);
-        own.timeout = Duration::ZERO;
-        own.on_proposed(&request(3));
+        tracker.timeout = Duration::ZERO;
+        tracker.on_proposed(&request(3));
         assert_eq!(counts(), [1, 1]);
-        own.on_applied(1);
+        tracker.on_applied(1);
         assert_eq!(counts(), [1, 1]);
     }
 }

@@ -91,9 +91,9 @@ fn a_member_joins_neither_without_a_quorum_nor_under_a_name_that_is_taken() {
     let name =
         cluster.list(0).into_iter().find(|member| member.id == cluster.id(1)).expect("listed").name;
     let initial = format!("other={},{name}={}", cluster.peer_url(0), cluster.peer_url(2));
-    let namesake =
+    let same_name_member =
         joining(&cluster, 2, 3, "").flags(&["--name", &name, "--initial-cluster", &initial]);
-    assert!(refused(&namesake.end()).contains("already has a member of this name"));
+    assert!(refused(&same_name_member.end()).contains("already has a member of this name"));
 
     cluster.take(1).kill();
     let mut waiting = joining(&cluster, 2, 3, "").start_waiting();

@@ -12,12 +12,12 @@ fn move_one_step(cluster: &Cluster) -> bool {
     let mut command = etcdctl(cluster, 3..6, "standby move --yes");
     let mut child = KillOnDrop(command.stdout(Stdio::piped()).spawn().expect("etcdctl runs"));
     let output = BufReader::new(child.0.stdout.take().expect("a pipe"));
-    let is_news = |line: &String| {
+    let is_progress = |line: &String| {
         ["Promoted", "Moved", "Removed n", "The move is complete"]
             .iter()
             .any(|prefix| line.starts_with(prefix))
     };
-    output.lines().map_while(Result::ok).find(is_news).expect("a step").contains("complete")
+    output.lines().map_while(Result::ok).find(is_progress).expect("a step").contains("complete")
 }
 
 #[test]
@@ -72,8 +72,8 @@ fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
     assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 
     let text = run(&cluster, 1..2, "standby move --yes").expect("a move");
-    assert_says(&text, &format!("only these endpoints: {}\n", cluster.endpoint(1)));
-    assert_says(&text, "--join");
+    assert_contains(&text, &format!("only these endpoints: {}\n", cluster.endpoint(1)));
+    assert_contains(&text, "--join");
     assert_eq!(cluster.take(0).wait().code(), 0);
     run(&cluster, 1..2, "standby status").expect("the move is complete");
 }
@@ -92,8 +92,8 @@ fn a_standby_that_has_skipped_a_learner_fails_the_status_and_stops_a_move() {
 
     assert_rejected(run(&cluster, 1..2, "standby status"), "--max-learners");
     let text = run(&cluster, 1..2, "standby move --yes").expect_err("a refusal");
-    assert_says(&text, "--max-learners");
-    assert_says(&text, "changed nothing");
+    assert_contains(&text, "--max-learners");
+    assert_contains(&text, "changed nothing");
     assert_eq!(voters(&cluster, 0), ["n0"]);
 }
 
@@ -113,7 +113,7 @@ fn a_move_back_to_a_member_with_its_old_data_is_rejected() {
 }
 
 #[test]
-fn a_promoted_standby_that_a_takeover_has_left_out_serves_no_client() {
+fn a_promoted_standby_that_a_failover_has_left_out_serves_no_client() {
     let mut cluster = sites("standby-move-left-out", 3, 3, &[]);
     assert!(!move_one_step(&cluster));
     cluster.agree();

@@ -41,9 +41,9 @@ fn a_standby_serves_clients_and_keeps_those_that_sync_their_endpoints() {
     };
     assert!(list(true).is_err());
     assert_eq!(list(false).expect("a list").members.len(), 2);
-    assert_says(&run(&cluster, 1..2, "standby status").expect("a status"), "n1, standby");
+    assert_contains(&run(&cluster, 1..2, "standby status").expect("a status"), "n1, standby");
     let (Ok(report) | Err(report)) = run(&cluster, 1..2, "doctor");
-    assert_says(&report, "the standby n1 is");
+    assert_contains(&report, "the standby n1 is");
     run(&cluster, 1..2, "usage").expect("a scan");
     cluster.server(0).page_with("/standby", 404);
 }
@@ -75,7 +75,7 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
 }
 
 #[test]
-fn a_standby_that_has_missed_a_takeover_serves_no_client_and_the_old_voter_warns() {
+fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns() {
     const REASON: &str = "another cluster has taken over";
     let mut cluster = sites("standby-left-out", 1, 3, &["--standby-max-staleness=1h"]);
     cluster.agree();
@@ -92,7 +92,7 @@ fn a_standby_that_has_missed_a_takeover_serves_no_client_and_the_old_voter_warns
     assert!(is_unavailable(stale_read(&client), REASON));
     assert!(client.status().errors.iter().any(|error| error.contains(REASON)));
     for page in ["/readyz", "/health", "/health?serializable=true"] {
-        assert_says(&cluster.server(3).page_with(page, 503), REASON);
+        assert_contains(&cluster.server(3).page_with(page, 503), REASON);
     }
     cluster.server(3).page("/livez");
     for number in [0, 3] {
@@ -113,9 +113,9 @@ fn a_standby_that_has_missed_a_takeover_serves_no_client_and_the_old_voter_warns
 
 fn assert_alerts_find_their_metrics(page: &str) {
     let rules = include_str!("../../../../../contrib/monitoring/alerts.yml");
-    let words = rules.split(|c: char| c != '_' && !c.is_ascii_alphanumeric());
-    for name in words.filter(|word| word.starts_with("etcd_server_standby_")) {
-        assert_says(page, &format!("\n{name} "));
+    let tokens = rules.split(|c: char| c != '_' && !c.is_ascii_alphanumeric());
+    for name in tokens.filter(|token| token.starts_with("etcd_server_standby_")) {
+        assert_contains(page, &format!("\n{name} "));
     }
 }
 
@@ -160,7 +160,7 @@ fn a_standby_ends_watchers_without_a_user_when_authentication_is_turned_on() {
     enable(&cluster.server(0).client());
     let end = events.next::<pb::WatchResponse>().expect("a response");
     assert!(end.canceled);
-    assert_says(&end.cancel_reason, "permission denied");
+    assert_contains(&end.cancel_reason, "permission denied");
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn nothing_promotes_a_standby_that_joins_or_heals() {
 fn a_bound_that_no_read_can_meet_is_rejected() {
     let scratch = Scratch::new("standby-bound");
     let end = Launch::new(&scratch.data()).flags(&["--standby", "--standby-max-staleness=0"]).end();
-    assert_says(&refused(&end), "must be at least 100ms");
+    assert_contains(&refused(&end), "must be at least 100ms");
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn a_rejected_learner_does_not_appear_when_the_limit_is_raised() {
     add_learner(&cluster, 1);
     let add = format!("member add n2 --learner --peer-urls={}", cluster.peer_url(2));
     assert_rejected(run(&cluster, 0..1, &add), "too many learner");
-    assert_says(
+    assert_contains(
         &standby(&cluster, 1).flags(&["--max-learners=0"]).end().log(),
         "the same --max-learners",
     );

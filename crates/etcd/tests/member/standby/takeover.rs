@@ -14,7 +14,7 @@ use crate::auth::{PASSWORD, add_users, enable, login};
 const TAKEOVER: &str = "standby takeover --yes";
 
 #[test]
-fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
+fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
     let mut cluster = sites("standby-takeover", 1, 3, &["--self-heal"]);
     let lease = grant(&cluster.server(0).client(), 600);
     cluster.stop(1);
@@ -28,10 +28,10 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     cluster.start_together(1..4, standby);
 
     let text = run(&cluster, 1..4, TAKEOVER).expect("a takeover");
-    assert_says(&text, "with the data of n2");
-    assert_says(&text, &format!("MAY BE LOST: all writes after revision {}", old.revision));
+    assert_contains(&text, "with the data of n2");
+    assert_contains(&text, &format!("MAY BE LOST: all writes after revision {}", old.revision));
     let endpoints = cluster.endpoints()[1..].join(",");
-    assert_says(&text, &format!("only these endpoints: {endpoints}\n"));
+    assert_contains(&text, &format!("only these endpoints: {endpoints}\n"));
     assert_eq!(voters(&cluster, 1), ["n1", "n2", "n3"]);
     let new = header(&cluster, 1);
     assert_ne!(new.cluster_id, old.cluster_id);
@@ -39,8 +39,8 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     let ended = watch(&client, old.revision + 1000).next::<pb::WatchResponse>().expect("an end");
     assert_eq!(ended.compact_revision, new.revision);
     assert_eq!(renew(&client, lease), 600);
-    let aside = format!("member/before-takeover-{:x}/snap/db", new.cluster_id);
-    assert!((1..4).all(|number| cluster.data(number).join(&aside).exists()));
+    let old_db_path = format!("member/before-takeover-{:x}/snap/db", new.cluster_id);
+    assert!((1..4).all(|number| cluster.data(number).join(&old_db_path).exists()));
 
     let mut returned = cluster.launch(0, 1, "new").start_waiting();
     returned.wait_for_text("cluster ID mismatch");
@@ -53,7 +53,7 @@ fn the_most_recent_standby_takes_over_and_the_old_member_stays_apart() {
     assert_eq!(cluster.agree(), 3);
     assert_eq!(cluster.server(1).client().get(b"lost"), Ok(None));
     assert_eq!(Client::connect(&cluster.address(0)).get(b"new"), Ok(None));
-    assert_says(&run(&cluster, 1..4, TAKEOVER).expect("nothing to do"), "begun already");
+    assert_contains(&run(&cluster, 1..4, TAKEOVER).expect("nothing to do"), "begun already");
     assert_eq!(header(&cluster, 1).cluster_id, new.cluster_id);
 }
 
@@ -62,7 +62,7 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
     let (last, _) = eventually("the old member", || client.all().ok());
     let command = format!("standby lost {:x} {}", old.cluster_id, old.revision);
     let put = format!("{} put \"lost\" \"v\"\n", last - 1);
-    assert_says(
+    assert_contains(
         &run(cluster, 0..1, &command).expect("a list"),
         &format!("{put}{last} del \"first\"\n"),
     );
@@ -70,11 +70,11 @@ fn assert_lost_writes(cluster: &Cluster, old: pb::ResponseHeader) {
     run(cluster, 0..1, &format!("compaction {last}")).expect("a compaction");
     let text = run(cluster, 0..1, &command).expect("a list");
     assert!(text.starts_with(&put), "{text}");
-    assert_says(&text, "history is compacted");
+    assert_contains(&text, "history is compacted");
 }
 
 #[test]
-fn a_takeover_is_rejected_while_any_other_member_responds() {
+fn a_failover_is_rejected_while_any_other_member_responds() {
     let mut cluster = sites("standby-answers", 2, 2, &[]);
     let old = header(&cluster, 2).cluster_id;
     assert_rejected(run(&cluster, 2..4, TAKEOVER), "n0 still answers");
@@ -88,7 +88,7 @@ fn a_takeover_is_rejected_while_any_other_member_responds() {
 }
 
 #[test]
-fn alarms_of_the_first_site_stop_a_move_and_end_with_a_takeover() {
+fn alarms_of_the_first_site_stop_a_move_and_end_with_a_failover() {
     let mut cluster = sites("standby-alarms", 1, 1, &[]);
     raise_alarm(&cluster, pb::AlarmType::Nospace);
     raise_alarm(&cluster, pb::AlarmType::Corrupt);
@@ -99,7 +99,7 @@ fn alarms_of_the_first_site_stop_a_move_and_end_with_a_takeover() {
 }
 
 #[test]
-fn two_takeovers_at_once_make_one_cluster() {
+fn two_failovers_at_once_make_one_cluster() {
     let mut cluster = sites("standby-twice", 1, 3, &[]);
     cluster.agree();
     cluster.take(0).kill();
@@ -119,12 +119,12 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     const DAY: Duration = Duration::from_secs(24 * 3600);
     let mut cluster = sites("standby-day", 1, 1, &[]);
     let old = header(&cluster, 1).cluster_id;
-    let note = cluster.data(1).join("member/standby-current-at");
-    eventually("a note of the time", || note.exists().then_some(()));
+    let timestamp_file = cluster.data(1).join("member/standby-current-at");
+    eventually("a note of the time", || timestamp_file.exists().then_some(()));
     cluster.stop(1);
     cluster.take(0).kill();
     let yesterday = (SystemTime::now() - DAY).duration_since(UNIX_EPOCH).expect("a time");
-    fs::write(note, yesterday.as_secs().to_string()).expect("a file");
+    fs::write(timestamp_file, yesterday.as_secs().to_string()).expect("a file");
     cluster.insert(1, standby(&cluster, 1).start());
 
     let metrics = cluster.server(1).metrics();
@@ -139,12 +139,12 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     fs::write(&response, "yes\n").expect("a file");
     let mut command = etcdctl(&cluster, 1..2, "standby takeover");
     command.stdin(fs::File::open(response).expect("a file"));
-    assert_says(&outcome(command).expect("a takeover"), "fewer than three voters");
+    assert_contains(&outcome(command).expect("a takeover"), "fewer than three voters");
     assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
 }
 
 #[test]
-fn only_root_takes_over_although_no_authentication_is_possible() {
+fn only_root_fails_over_although_no_authentication_is_possible() {
     let mut cluster = sites("standby-root", 1, 1, &[]);
     add_users(&cluster.server(1).client());
     enable(&cluster.server(1).client());
@@ -163,7 +163,7 @@ fn only_root_takes_over_although_no_authentication_is_possible() {
 }
 
 #[test]
-fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
+fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_failover() {
     let mut cluster = sites("standby-back", 1, 0, &[]);
     add_learner(&cluster, 1);
     let wal_dir = format!("--wal-dir={}", cluster.scratch.join("log").display());
@@ -185,7 +185,7 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_takeover() {
 
 /// Simulates a failover of standbys 1 to 3 that is interrupted after these members. The first of
 /// them is the source.
-fn begin_takeover(cluster: &Cluster, numbers: &[usize]) {
+fn start_failover(cluster: &Cluster, numbers: &[usize]) {
     let report: Value =
         serde_json::from_str(&cluster.server(numbers[0]).page("/standby")).expect("JSON");
     let mut members = report["members"].as_array().expect("a list")[1..].to_vec();
@@ -220,11 +220,11 @@ fn post(address: &str, json: &str) {
 
 /// A failover was interrupted after these members. The primary site is back, and standby 2 has
 /// replicated a new write from it.
-fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
+fn outdated_failover(name: &str, numbers: &[usize]) -> Cluster {
     let mut cluster = sites(name, 1, 3, &[]);
     cluster.agree();
     cluster.take(0).kill();
-    begin_takeover(&cluster, numbers);
+    start_failover(&cluster, numbers);
     cluster.restart(0);
     // The standby has learned of the failover, so it serves no client.
     let revision = eventually("a write", || cluster.server(0).client().put(b"newer", b"v").ok());
@@ -235,8 +235,8 @@ fn outdated_takeover(name: &str, numbers: &[usize]) -> Cluster {
 }
 
 #[test]
-fn an_interrupted_takeover_is_abandoned_if_the_first_site_has_been_back() {
-    let mut cluster = outdated_takeover("standby-abandon", &[3]);
+fn an_interrupted_failover_is_abandoned_if_the_first_site_has_been_back() {
+    let mut cluster = outdated_failover("standby-abandon", &[3]);
     assert_rejected(run(&cluster, 1..4, "standby status"), "data of n3 is unfinished");
     assert_rejected(run(&cluster, 1..4, TAKEOVER), "To abandon it, stop n3");
     cluster.take(0).kill();
@@ -255,7 +255,7 @@ fn a_standby_that_was_left_out_bootstraps_no_second_cluster() {
     cluster.stop(1);
     cluster.take(0).kill();
     let text = run(&cluster, 2..3, "standby takeover --yes --without=n1").expect("a takeover");
-    assert_says(&text, "Keep clients away from n0, n1");
+    assert_contains(&text, "Keep clients away from n0, n1");
 
     cluster.insert(1, standby(&cluster, 1).start());
     assert_rejected(run(&cluster, 1..3, "standby status"), "n1 was left behind");
@@ -267,11 +267,11 @@ fn a_standby_that_was_left_out_bootstraps_no_second_cluster() {
 }
 
 #[test]
-fn a_resumed_takeover_checks_the_members_and_queries_the_first_site_itself() {
+fn a_resumed_failover_checks_the_members_and_queries_the_first_site_itself() {
     let mut cluster = sites("standby-resumed", 1, 3, &[]);
     cluster.agree();
     cluster.take(0).kill();
-    begin_takeover(&cluster, &[3]);
+    start_failover(&cluster, &[3]);
     let without = "standby takeover --yes --without=n1";
     assert_rejected(run(&cluster, 2..4, TAKEOVER), "--without=n1");
     assert_rejected(run(&cluster, 2..4, without), "n1 is named in --without, but answers");
@@ -282,7 +282,7 @@ fn a_resumed_takeover_checks_the_members_and_queries_the_first_site_itself() {
     assert_rejected(run(&cluster, 1..4, TAKEOVER), "n0 answers again");
     cluster.take(0).kill();
     cluster.stop(1);
-    assert_says(&run(&cluster, 2..4, without).expect("a takeover"), "n1 was left out");
+    assert_contains(&run(&cluster, 2..4, without).expect("a takeover"), "n1 was left out");
 }
 
 #[test]
@@ -294,21 +294,21 @@ fn the_list_of_lost_writes_is_not_called_complete_after_a_forced_start() {
     let (_, command) = text.rsplit_once(" etcdctl ").expect("advice");
     let command = command.lines().next().expect("a command");
     cluster.restart(0);
-    assert_says(&run(&cluster, 0..1, command).expect("a proof"), "have no write");
+    assert_contains(&run(&cluster, 0..1, command).expect("a proof"), "have no write");
 
     cluster.stop(0);
     cluster.insert(0, cluster.launch(0, 1, "new").flags(&["--force-new-cluster"]).start());
     let text = run(&cluster, 0..1, command).expect_err("no proof");
-    assert_says(&text, "may miss writes");
+    assert_contains(&text, "may miss writes");
     assert!(!text.contains("no write"), "{text}");
 }
 
 #[test]
-fn an_interrupted_takeover_that_has_a_majority_names_the_certain_loss() {
-    let cluster = outdated_takeover("standby-certain", &[3, 1]);
+fn an_interrupted_failover_that_has_a_majority_names_the_certain_loss() {
+    let cluster = outdated_failover("standby-certain", &[3, 1]);
     eventually("the new cluster", || cluster.server(1).client().get(b"first").ok());
     let text = run(&cluster, 1..4, TAKEOVER).expect("a takeover");
-    assert_says(&text, "WILL BE LOST: the revisions");
-    assert_says(&text, "WILL BE LOST: the writes that only n0 has");
+    assert_contains(&text, "WILL BE LOST: the revisions");
+    assert_contains(&text, "WILL BE LOST: the writes that only n0 has");
     assert_eq!(cluster.server(2).client().get(b"newer"), Ok(None));
 }

@@ -84,7 +84,7 @@ fn a_move_is_rejected_until_the_standby_with_other_data_is_removed() {
     let assert_no_move = || {
         let rejection = run(&cluster, 1..3, "standby move --yes").expect_err("a refusal");
         for part in ["the data of n2 differs", "etcdctl doctor", "has changed nothing"] {
-            assert_says(&rejection, part);
+            assert_contains(&rejection, part);
         }
         assert_eq!(voters(&cluster, 0), ["n0"]);
     };

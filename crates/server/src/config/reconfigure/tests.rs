@@ -9,7 +9,7 @@ use settings::{Declaration, Destination, Given, Kind, Source, Values};
 use super::*;
 
 /// All that [`Reconfigurer::reconfigure_with`] hands to the threads, and the files that it loads.
-fn handed_over(config: &Config, extra_settings: &ExtraSettings) -> String {
+fn effective_settings(config: &Config, extra_settings: &ExtraSettings) -> String {
     let resources = Resources::new(1, None);
     let limits = options::client_limits(config, extra_settings, resources);
     let apply = options::apply_settings(config, extra_settings).expect("valid settings");
@@ -45,7 +45,7 @@ fn with_other_value(setting: &'static Declaration) -> (Config, ExtraSettings) {
 
 #[test]
 fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
-    let before = handed_over(&Config::default(), &ExtraSettings::default());
+    let before = effective_settings(&Config::default(), &ExtraSettings::default());
     for setting in settings::all() {
         if matches!(setting.destination, Destination::Program(_)) {
             continue;
@@ -55,7 +55,7 @@ fn a_change_reaches_the_member_if_and_only_if_the_setting_is_changeable() {
         config.take_changeable(&requested_config);
         let mut extra_settings = ExtraSettings::default();
         extra_settings.take_changeable(&requested_extra);
-        let is_reached = handed_over(&config, &extra_settings) != before;
+        let is_reached = effective_settings(&config, &extra_settings) != before;
         assert_eq!(is_reached, setting.is_changeable(), "{}", setting.name);
     }
 }

@@ -10,7 +10,7 @@ use super::compactions::{CheckResult, compare_hashes};
 use super::hashes::{Peer, fetch_all};
 use super::revisions::find_corrupt;
 use super::start::differs;
-use crate::peers::http_client::HashError as Refusal;
+use crate::peers::http_client::HashError;
 
 /// Hash, compact revision, revision.
 fn local(hash: u32, compact_revision: i64, revision: i64) -> KvHash {
@@ -23,24 +23,24 @@ fn peer(id: u64, hash: u32, compact_revision: i64, revision: i64) -> Peer {
     Peer { id, urls: Vec::new(), response: Ok(response) }
 }
 
-fn unresponsive(id: u64, reason: Refusal) -> Peer {
+fn unresponsive(id: u64, reason: HashError) -> Peer {
     Peer { id, urls: Vec::new(), response: Err(reason) }
 }
 
 #[test]
 fn only_a_hash_mismatch_prevents_a_start() {
-    let here = local(7, 3, 9);
-    for (there, expected) in [
+    let local_hash = local(7, 3, 9);
+    for (remote, expected) in [
         (peer(2, 7, 3, 12), false),
         (peer(2, 8, 3, 9), true),
         // The two have compacted different revisions, so their hashes may differ.
         (peer(2, 8, 5, 9), false),
-        (unresponsive(2, Refusal::Future), false),
-        (unresponsive(2, Refusal::Compacted), false),
-        (unresponsive(2, Refusal::OtherCluster), false),
-        (unresponsive(2, Refusal::Failed("EOF".to_owned())), false),
+        (unresponsive(2, HashError::Future), false),
+        (unresponsive(2, HashError::Compacted), false),
+        (unresponsive(2, HashError::OtherCluster), false),
+        (unresponsive(2, HashError::Failed("EOF".to_owned())), false),
     ] {
-        assert_eq!(differs("1", here, &there), expected, "{there:?}");
+        assert_eq!(differs("1", local_hash, &remote), expected, "{remote:?}");
     }
 }
 
@@ -51,7 +51,7 @@ fn the_first_member_inconsistent_with_the_leader_is_found() {
     for (peers, expected) in [
         (vec![], None),
         (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 11)], None),
-        (vec![unresponsive(2, Refusal::Future), peer(3, 5, 3, 11)], Some(3)),
+        (vec![unresponsive(2, HashError::Future), peer(3, 5, 3, 11)], Some(3)),
         // A member may lack the leader's last compaction, but not have one that the leader lacks.
         (vec![peer(2, 5, 2, 9)], None),
         (vec![peer(2, 5, 4, 9)], Some(2)),
@@ -67,23 +67,23 @@ fn the_first_member_inconsistent_with_the_leader_is_found() {
 
 #[test]
 fn members_that_differ_from_the_majority_get_an_alarm() {
-    let here = local(7, 3, 9);
+    let local_hash = local(7, 3, 9);
     for (peers, expected) in [
         (vec![peer(2, 7, 3, 9), peer(3, 7, 3, 9)], CheckResult::Equal),
-        (vec![peer(2, 7, 3, 9), unresponsive(3, Refusal::Future)], CheckResult::Unknown),
+        (vec![peer(2, 7, 3, 9), unresponsive(3, HashError::Future)], CheckResult::Unknown),
         (vec![peer(2, 7, 3, 9), peer(3, 8, 2, 9)], CheckResult::Unknown),
         (vec![peer(2, 7, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![3])),
         (vec![peer(2, 8, 3, 9), peer(3, 8, 3, 9)], CheckResult::Differ(vec![1])),
         (vec![peer(2, 8, 3, 9), peer(3, 9, 3, 9)], CheckResult::Differ(vec![0])),
         (vec![peer(2, 8, 3, 9)], CheckResult::Differ(vec![0])),
         // One member is down and the other differs, so it is unknown which data is right.
-        (vec![unresponsive(2, Refusal::Future), peer(3, 8, 3, 9)], CheckResult::Differ(vec![0])),
+        (vec![unresponsive(2, HashError::Future), peer(3, 8, 3, 9)], CheckResult::Differ(vec![0])),
         (
             vec![peer(2, 8, 3, 9), peer(3, 7, 3, 9), peer(4, 9, 3, 9), peer(5, 7, 3, 9)],
             CheckResult::Differ(vec![2, 4]),
         ),
     ] {
-        assert_eq!(compare_hashes(1, here, &peers), expected, "{peers:?}");
+        assert_eq!(compare_hashes(1, local_hash, &peers), expected, "{peers:?}");
     }
 }
 
@@ -126,10 +126,10 @@ async fn the_hash_of_a_learner_counts_unless_it_says_that_it_is_a_standby() {
         tokio::spawn(serve_wrong_hash(listener, versions));
         let learner = Member { id: 2, peer_urls, is_learner: true, ..Member::default() };
         let cluster = Cluster::from_members(1, vec![learner]);
-        let here = local(7, 3, 9);
-        let responses = fetch_all(&cluster, here, Duration::from_secs(600), &tls).await;
+        let local_hash = local(7, 3, 9);
+        let responses = fetch_all(&cluster, local_hash, Duration::from_secs(600), &tls).await;
         assert_eq!(
-            find_corrupt(1, here, here, 9, &responses.peers).is_some(),
+            find_corrupt(1, local_hash, local_hash, 9, &responses.peers).is_some(),
             counts,
             "{versions:?}"
         );

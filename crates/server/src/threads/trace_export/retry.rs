@@ -109,9 +109,12 @@ mod tests {
     #[test]
     fn backoffs_grow_and_are_never_shorter_than_the_collector_has_requested() {
         for (throttle, seconds) in [(None, [1, 2, 4, 8, 16, 0]), (Some(9), [9, 9, 9, 9, 16, 9])] {
-            for (attempt, least) in seconds.map(Duration::from_secs).into_iter().enumerate() {
+            for (attempt, min_delay) in seconds.map(Duration::from_secs).into_iter().enumerate() {
                 let next = decide(&failure(Code::Unavailable, throttle), attempt);
-                assert!((least..=least * 6 / 5).contains(&next.delay), "{attempt}: {next:?}");
+                assert!(
+                    (min_delay..=min_delay * 6 / 5).contains(&next.delay),
+                    "{attempt}: {next:?}"
+                );
                 assert_eq!(next.should_retry, attempt < 5);
             }
         }

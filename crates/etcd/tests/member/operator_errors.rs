@@ -95,11 +95,12 @@ fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
 #[test]
 fn an_initial_member_with_another_list_does_no_harm() {
     let mut cluster = Cluster::start("disagrees", 3, &[]);
-    let stranger = cluster.follower();
-    drop(cluster.take(stranger).kill());
-    fs::remove_dir_all(cluster.data(stranger)).expect("a new member");
+    let misconfigured = cluster.follower();
+    drop(cluster.take(misconfigured).kill());
+    fs::remove_dir_all(cluster.data(misconfigured)).expect("a new member");
     // It bootstraps a cluster of its own with another ID, and never has a majority.
-    let launch = cluster.launch(stranger, 3, "new").flags(&["--initial-cluster-token", "other"]);
+    let launch =
+        cluster.launch(misconfigured, 3, "new").flags(&["--initial-cluster-token", "other"]);
     let mut waiting = launch.start_waiting();
     waiting.wait_for("request sent was ignored by remote peer due to cluster ID mismatch");
     for other in cluster.running() {
@@ -118,7 +119,7 @@ fn list(cluster: &Cluster, members: &[(&str, usize)]) -> String {
 
 /// Starts initial members together, each with changes of its command line, and waits until all
 /// serve.
-fn found(cluster: &mut Cluster, changes: &[(usize, &[&str])]) {
+fn bootstrap(cluster: &mut Cluster, changes: &[(usize, &[&str])]) {
     let flags: BTreeMap<usize, &[&str]> = changes.iter().copied().collect();
     cluster.start_together(flags.keys().copied(), |cluster, number| {
         cluster.launch(number, 3, "new").flags(flags[&number])
@@ -131,24 +132,25 @@ fn initial_members_that_disagree_about_the_third_bootstrap_two_clusters() {
     let mut cluster = Cluster::start("third", 0, &[]);
     // Each of the two counts on the other, and on a third member that is not running.
     let other = list(&cluster, &[("n0", 0), ("n1", 1), ("n3", 3)]);
-    let mut odd = cluster.launch(1, 3, "new").flags(&["--initial-cluster", &other]).start_waiting();
-    let mut even = cluster.launch(0, 3, "new").start_waiting();
-    odd.wait_for(MISMATCH);
-    even.wait_for(MISMATCH);
-    assert!(!even.quit().log().contains("ready to serve client requests"));
+    let mut minority_member =
+        cluster.launch(1, 3, "new").flags(&["--initial-cluster", &other]).start_waiting();
+    let mut majority_member = cluster.launch(0, 3, "new").start_waiting();
+    minority_member.wait_for(MISMATCH);
+    majority_member.wait_for(MISMATCH);
+    assert!(!majority_member.quit().log().contains("ready to serve client requests"));
     // The third member decides which of the two clusters gets a majority.
-    found(&mut cluster, &[(0, &[]), (2, &[])]);
-    odd.wait_for_text(&format!("\"remote-peer-server-name\":\"{:x}\"", cluster.id(2)));
+    bootstrap(&mut cluster, &[(0, &[]), (2, &[])]);
+    minority_member.wait_for_text(&format!("\"remote-peer-server-name\":\"{:x}\"", cluster.id(2)));
     for number in [0, 2] {
         cluster.put(number, &format!("without {number}"));
     }
-    assert!(!odd.quit().log().contains("ready to serve client requests"));
+    assert!(!minority_member.quit().log().contains("ready to serve client requests"));
     // Its data says which cluster it has bootstrapped, so correcting the list does not help.
-    let mut odd = cluster.launch(1, 3, "new").start_waiting();
-    odd.wait_for(MISMATCH);
-    assert!(!odd.quit().log().contains("ready to serve client requests"));
+    let mut minority_member = cluster.launch(1, 3, "new").start_waiting();
+    minority_member.wait_for(MISMATCH);
+    assert!(!minority_member.quit().log().contains("ready to serve client requests"));
     fs::remove_dir_all(cluster.data(1)).expect("its data");
-    found(&mut cluster, &[(1, &[])]);
+    bootstrap(&mut cluster, &[(1, &[])]);
     cluster.put(1, "with all");
     assert_eq!(cluster.agree(), 3);
 }
@@ -156,17 +158,17 @@ fn initial_members_that_disagree_about_the_third_bootstrap_two_clusters() {
 #[test]
 fn a_member_missing_from_its_own_list_is_rejected_and_the_others_continue() {
     let mut cluster = Cluster::start("not-in-list", 3, &[]);
-    let gone = cluster.follower();
-    drop(cluster.take(gone).kill());
-    fs::remove_dir_all(cluster.data(gone)).expect("its data");
-    let others: Vec<_> = (0..3).filter(|number| *number != gone).collect();
+    let stopped = cluster.follower();
+    drop(cluster.take(stopped).kill());
+    fs::remove_dir_all(cluster.data(stopped)).expect("its data");
+    let others: Vec<_> = (0..3).filter(|number| *number != stopped).collect();
     let names = others.iter().map(|number| format!("n{number}")).collect::<Vec<_>>();
     let members = [(names[0].as_str(), others[0]), (names[1].as_str(), others[1])];
     let without = list(&cluster, &members);
     for state in ["new", "existing"] {
-        let launch = cluster.launch(gone, 3, state).flags(&["--initial-cluster", &without]);
+        let launch = cluster.launch(stopped, 3, state).flags(&["--initial-cluster", &without]);
         let expected =
-            format!("couldn't find local name \"n{gone}\" in the initial cluster configuration");
+            format!("couldn't find local name \"n{stopped}\" in the initial cluster configuration");
         assert_eq!(refused(&launch.end()), expected);
     }
     for other in cluster.running() {
@@ -180,7 +182,7 @@ fn a_member_missing_from_its_own_list_is_rejected_and_the_others_continue() {
 fn two_members_of_one_name_are_distinguished_by_their_ids() {
     let mut cluster = Cluster::start("one-name", 0, &[]);
     let swapped = list(&cluster, &[("n1", 0), ("n0", 1), ("n2", 2)]);
-    found(
+    bootstrap(
         &mut cluster,
         &[(0, &[]), (1, &["--name", "n0", "--initial-cluster", &swapped]), (2, &[])],
     );
@@ -215,9 +217,9 @@ fn two_members_of_one_name_are_distinguished_by_their_ids() {
 #[test]
 fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
     let cluster = Cluster::start("one-id", 3, &[ONE_LEADER]);
-    let twin = cluster.follower();
-    let id = cluster.id(twin);
-    cluster.put(twin, "before");
+    let duplicated = cluster.follower();
+    let id = cluster.id(duplicated);
+    cluster.put(duplicated, "before");
     // Everything is like the running member's, except for the directory and the sockets.
     let data = cluster.data(7);
     let data = data.to_str().expect("a path in UTF-8");
@@ -229,10 +231,10 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
         "--listen-client-urls",
         &cluster.endpoint(7),
     ];
-    let launch = cluster.launch(twin, 3, "new").flags(&elsewhere);
+    let launch = cluster.launch(duplicated, 3, "new").flags(&elsewhere);
     let expected = format!("member {id:x} has already been bootstrapped");
     assert_eq!(refused(&launch.end()), expected);
-    let end = match cluster.launch(twin, 3, "existing").flags(&elsewhere).run() {
+    let end = match cluster.launch(duplicated, 3, "existing").flags(&elsewhere).run() {
         Outcome::Ended(end) => end,
         Outcome::Serving(server) => server.wait(),
     };
@@ -248,7 +250,7 @@ fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
 #[test]
 fn two_members_do_not_share_a_directory() {
     let mut cluster = Cluster::start("one-directory", 0, &[]);
-    found(&mut cluster, &[(0, &[]), (2, &[])]);
+    bootstrap(&mut cluster, &[(0, &[]), (2, &[])]);
     let data = cluster.data(0);
     let data = data.to_str().expect("a path in UTF-8");
     let mut second = cluster.launch(1, 3, "new").flags(&["--data-dir", data]).start_waiting();
@@ -257,7 +259,7 @@ fn two_members_do_not_share_a_directory() {
         cluster.put(number, &format!("k{number}"));
     }
     assert!(!second.quit().log().contains("ready to serve client requests"));
-    found(&mut cluster, &[(1, &[])]);
+    bootstrap(&mut cluster, &[(1, &[])]);
     cluster.put(1, "k1");
     assert_eq!(cluster.agree(), 3);
 }
@@ -306,14 +308,14 @@ fn the_remaining_member_of_two_keeps_serving() {
         let mut cluster = Cluster::start("two", 2, &["--strict-reconfig-check=false"]);
         cluster.put(0, "both");
         let leader = cluster.leader();
-        let gone = if leader_goes { leader } else { 1 - leader };
-        let request = pb::MemberRemoveRequest { id: cluster.id(gone) };
+        let stopped = if leader_goes { leader } else { 1 - leader };
+        let request = pb::MemberRemoveRequest { id: cluster.id(stopped) };
         let removed: pb::MemberRemoveResponse =
-            cluster.change(gone, "Cluster/MemberRemove", &request);
+            cluster.change(stopped, "Cluster/MemberRemove", &request);
         assert_eq!(removed.members.len(), 1);
-        let end = cluster.take(gone).wait();
+        let end = cluster.take(stopped).wait();
         assert_eq!(end.code(), 0, "{}", end.log());
-        cluster.put(1 - gone, "one");
+        cluster.put(1 - stopped, "one");
         assert_eq!(cluster.agree(), 2);
     }
 }

@@ -42,7 +42,7 @@ fn mount(cluster: &mut Cluster, number: usize) {
 }
 
 /// Replaces the first record of a bucket in the database of a stopped member.
-fn replace_row(data: &Path, bucket: &[u8], value: &[u8]) {
+fn replace_record(data: &Path, bucket: &[u8], value: &[u8]) {
     let path = data.join("member/snap/db");
     let mut db = bolt::Db::open(OsDisk, &path, bolt::Options::default()).expect("a database");
     let key = {
@@ -117,7 +117,7 @@ fn a_volume_that_returns_between_removal_and_addition_heals_too() {
 }
 
 /// A cluster that was bootstrapped again on empty volumes, while the real ones are not mounted.
-fn founded_again(name: &str) -> Cluster {
+fn bootstrapped_again(name: &str) -> Cluster {
     let mut cluster = filled(name, 3);
     (0..3).for_each(|number| unmount(&mut cluster, number));
     start_all(&mut cluster, &[0, 1, 2]);
@@ -128,7 +128,7 @@ fn founded_again(name: &str) -> Cluster {
 
 #[test]
 fn real_data_is_kept_next_to_a_cluster_that_was_bootstrapped_on_empty_volumes() {
-    let mut cluster = founded_again("heal-late");
+    let mut cluster = bootstrapped_again("heal-late");
     let first = cluster.follower();
     mount(&mut cluster, first);
     let mut waiting = cluster.launch(first, 3, "new").start_waiting();
@@ -164,7 +164,7 @@ fn a_member_that_is_ahead_of_a_rolled_back_majority_keeps_its_data() {
 
 #[test]
 fn a_member_of_another_history_takes_part_in_no_quorum() {
-    let mut cluster = founded_again("heal-apart");
+    let mut cluster = bootstrapped_again("heal-apart");
     (0..2).for_each(|number| mount(&mut cluster, number));
     // To Raft, this member and the stray one would be a quorum.
     let mut real = cluster.launch(0, 3, "new").start_waiting();
@@ -230,7 +230,7 @@ fn a_healthy_member_keeps_its_data_and_its_vote_against_two_with_the_same_corrup
 }
 
 #[test]
-fn audits_cover_leases_and_users() {
+fn hash_checks_cover_leases_and_users() {
     let mut cluster = filled("heal-tables", 3);
     let client = cluster.server(0).client();
     let _: pb::LeaseGrantResponse = client
@@ -246,10 +246,10 @@ fn audits_cover_leases_and_users() {
 
     let lease = api::leasepb::Lease { id: 7, ttl: 901, remaining_ttl: 0 }.encode_to_vec();
     let user = api::authpb::User { name: "ann".into(), ..Default::default() }.encode_to_vec();
-    for (number, bucket, row) in [(1, "lease", lease), (2, "authUsers", user)] {
+    for (number, bucket, record) in [(1, "lease", lease), (2, "authUsers", user)] {
         let old = cluster.id(number);
         cluster.take(number).terminate();
-        replace_row(&cluster.data(number), bucket.as_bytes(), &row);
+        replace_record(&cluster.data(number), bucket.as_bytes(), &record);
         cluster.run(number, 3);
         assert_copied(&cluster, number, old, 1);
     }
