@@ -22,30 +22,30 @@ pub(crate) fn build(
     sbom: &Sbom,
 ) -> Result {
     let name = name(binaries);
-    let folder = release.scratch("archive")?;
-    binaries.copy_to(&folder)?;
+    let dir = release.scratch("archive")?;
+    binaries.copy_to(&dir)?;
     let readme = files::read(&harness::root().join("README.md"))?;
-    files::write(&folder.join("README.md"), &readme.replace("docs/", "Documentation/"))?;
+    files::write(&dir.join("README.md"), &readme.replace("docs/", "Documentation/"))?;
     for manual in manuals {
-        files::write(&folder.join(format!("README-{}.md", manual.program)), &manual.markdown())?;
+        files::write(&dir.join(format!("README-{}.md", manual.program)), &manual.markdown())?;
     }
-    files::copy_tracked(&harness::root().join("docs"), &folder.join("Documentation"))?;
+    files::copy_tracked(&harness::root().join("docs"), &dir.join("Documentation"))?;
     for file in ["CHANGELOG.md", "LICENSE"] {
-        files::copy_source(file, &folder.join(file))?;
+        files::copy_source(file, &dir.join(file))?;
     }
-    files::write(&folder.join("THIRD-PARTY-LICENSES"), &sbom.licenses)?;
-    files::write(&folder.join("sbom.cdx.json"), &sbom.json)?;
+    files::write(&dir.join("THIRD-PARTY-LICENSES"), &sbom.licenses)?;
+    files::write(&dir.join("sbom.cdx.json"), &sbom.json)?;
     files::write(&release.out.join(format!("{name}.cdx.json")), &sbom.json)?;
-    pack(release, &folder, &name, ".tar.gz")?;
+    pack(release, &dir, &name, ".tar.gz")?;
     // Both archives unpack into one directory, because debuggers look beside the binary.
     pack(release, &binaries.debug, &name, "-debug.tar.gz")
 }
 
-/// Packs the content of `folder` as the directory `name`.
-fn pack(release: &Release, folder: &Path, name: &str, suffix: &str) -> Result {
+/// Packs the content of `dir` as the directory `name`.
+fn pack(release: &Release, dir: &Path, name: &str, suffix: &str) -> Result {
     eprintln!("dist: packing {name}{suffix}");
-    files::normalize_modes(folder)?;
-    let mut tar = tool("tar", folder);
+    files::normalize_modes(dir)?;
+    let mut tar = tool("tar", dir);
     tar.args(["--create", "--gzip", "--sort=name", "--owner=0", "--group=0", "--numeric-owner"]);
     tar.arg(format!("--mtime=@{}", release.timestamp)).arg(format!(r"--transform=s/^\./{name}/"));
     run(tar.arg("--file").arg(release.out.join(format!("{name}{suffix}"))).arg("."))

@@ -8,7 +8,7 @@ use crate::options::Options;
 use crate::release::Release;
 use crate::{Result, files, pgo};
 
-pub(crate) const PROGRAMS: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
+pub(crate) const BINARY_NAMES: [&str; 3] = ["etcd", "etcdctl", "etcdutl"];
 /// The profile of `Cargo.toml` for binaries that are shipped.
 const PROFILE: &str = "dist";
 
@@ -28,8 +28,8 @@ impl Arch {
     ];
 
     pub(crate) fn parse(name: &str) -> Result<Self> {
-        let found = Self::ALL.into_iter().find(|arch| arch.name == name);
-        found.ok_or_else(|| "the architectures are amd64 and arm64".to_owned())
+        let known_arch = Self::ALL.into_iter().find(|arch| arch.name == name);
+        known_arch.ok_or_else(|| "the architectures are amd64 and arm64".to_owned())
     }
 
     pub(crate) fn is_native(self) -> bool {
@@ -38,8 +38,10 @@ impl Arch {
 
     /// The emulator that runs this architecture's binaries here, if they need one.
     pub(crate) fn emulator(self) -> Result<Option<PathBuf>> {
-        let qemu = || find(&format!("qemu-{}-static", self.rust), "qemu-user-static");
-        (!self.is_native()).then(qemu).transpose()
+        if self.is_native() {
+            return Ok(None);
+        }
+        find(&format!("qemu-{}-static", self.rust), "qemu-user-static").map(Some)
     }
 
     fn target(self, libc: &str) -> String {
@@ -47,13 +49,13 @@ impl Arch {
     }
 }
 
-/// The stripped [`PROGRAMS`] of one architecture.
+/// The stripped [`BINARY_NAMES`] of one architecture.
 #[derive(Debug)]
 pub(crate) struct Binaries {
     pub(crate) arch: Arch,
     /// The oldest glibc that runs them, as the `N` of 2.N. Static binaries need none.
     pub(crate) glibc_minor: Option<u32>,
-    folder: PathBuf,
+    dir: PathBuf,
     /// The directory with a file `PROGRAM.debug` for each.
     pub(crate) debug: PathBuf,
 }
@@ -68,24 +70,22 @@ impl Binaries {
     }
 
     pub(crate) fn command(&self, program: &str) -> Result<Command> {
-        let path = self.folder.join(program);
+        let path = self.dir.join(program);
         let Some(emulator) = self.arch.emulator()? else { return Ok(Command::new(path)) };
         let mut command = Command::new(emulator);
         command.arg(path);
         Ok(command)
     }
 
-    pub(crate) fn copy_to(&self, folder: &Path) -> Result {
-        PROGRAMS
-            .iter()
-            .try_for_each(|name| files::copy(&self.folder.join(name), &folder.join(name)))
+    pub(crate) fn copy_to(&self, dir: &Path) -> Result {
+        BINARY_NAMES.iter().try_for_each(|name| files::copy(&self.dir.join(name), &dir.join(name)))
     }
 }
 
 /// Returns the binaries of each chosen architecture; there is at least one.
 pub(crate) fn prepare(options: &Options, release: &Release) -> Result<Vec<Binaries>> {
-    if let Some(folder) = &options.binaries {
-        return Ok(vec![strip(release, folder)?]);
+    if let Some(dir) = &options.binaries {
+        return Ok(vec![strip(release, dir)?]);
     }
     let arches = options.arch.map_or(Arch::ALL.to_vec(), |arch| vec![arch]);
     // A build takes minutes, so a missing tool is reported before the first one.
@@ -95,7 +95,7 @@ pub(crate) fn prepare(options: &Options, release: &Release) -> Result<Vec<Binari
     }
     let build = |arch: Arch| match options.pgo && arch.is_native() {
         true => compile_with_profile(release, arch, options.pgo_profile.as_deref()),
-        false => compile(arch, &PROGRAMS),
+        false => compile(arch, &BINARY_NAMES),
     };
     arches.into_iter().map(|arch| strip(release, &build(arch)?)).collect()
 }
@@ -112,8 +112,10 @@ fn require_toolchain(arch: Arch) -> Result {
     let variable = format!("CC_{}", target.replace('-', "_"));
     if std::env::var_os(&variable).is_none() {
         find(&format!("{}-linux-musl-gcc", arch.rust), &format!("musl-dev:{}", arch.name))
-            .map_err(|why| {
-                format!("{why}, or name a C compiler in {variable}; see docs/internals/release.md")
+            .map_err(|reason| {
+                format!(
+                    "{reason}, or name a C compiler in {variable}; see docs/internals/release.md"
+                )
             })?;
     }
     Ok(())
@@ -127,21 +129,25 @@ fn compile(arch: Arch, programs: &[&str]) -> Result<PathBuf> {
 
 /// Builds the server with a profile and the tools without, and returns a directory with all of
 /// them.
-fn compile_with_profile(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
-    let [server, tools @ ..] = PROGRAMS;
-    let folder = release.scratch("pgo-programs")?;
-    files::copy(&pgo::build(release, arch, kept)?, &folder.join(server))?;
-    let built = compile(arch, &tools)?;
-    tools.iter().try_for_each(|name| files::copy(&built.join(name), &folder.join(name)))?;
-    Ok(folder)
+fn compile_with_profile(
+    release: &Release,
+    arch: Arch,
+    saved_profile: Option<&Path>,
+) -> Result<PathBuf> {
+    let [server, tools @ ..] = BINARY_NAMES;
+    let dir = release.scratch("pgo-programs")?;
+    files::copy(&pgo::build(release, arch, saved_profile)?, &dir.join(server))?;
+    let build_dir = compile(arch, &tools)?;
+    tools.iter().try_for_each(|name| files::copy(&build_dir.join(name), &dir.join(name)))?;
+    Ok(dir)
 }
 
 /// The command that builds static binaries in a target directory of cargo.
-pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Command {
+pub(crate) fn static_build(arch: Arch, dir: &Path, programs: &[&str]) -> Command {
     let target = arch.target("musl");
     let mut build = cargo(&harness::root());
     build.args(["build", "--locked", "--profile", PROFILE, "--target", &target]);
-    build.arg("--target-dir").arg(folder);
+    build.arg("--target-dir").arg(dir);
     // Rust's own linker serves all architectures, and links the musl that comes with the target.
     build.arg("--config").arg(format!("target.{target}.linker='rust-lld'"));
     build.args(programs.iter().map(|name| format!("--package={name}")));
@@ -149,28 +155,28 @@ pub(crate) fn static_build(arch: Arch, folder: &Path, programs: &[&str]) -> Comm
 }
 
 /// Where [`static_build`] leaves its binaries.
-pub(crate) fn built_in(arch: Arch, folder: &Path) -> PathBuf {
-    folder.join(arch.target("musl")).join(PROFILE)
+pub(crate) fn built_in(arch: Arch, dir: &Path) -> PathBuf {
+    dir.join(arch.target("musl")).join(PROFILE)
 }
 
-fn strip(release: &Release, built: &Path) -> Result<Binaries> {
-    let (arch, glibc_minor) = inspect(built)?;
+fn strip(release: &Release, build_dir: &Path) -> Result<Binaries> {
+    let (arch, glibc_minor) = inspect(build_dir)?;
     eprintln!("dist: separating the debug information for {}", arch.name);
-    let folder = files::empty_folder(release.out.join(format!("linux-{}", arch.name)))?;
+    let dir = files::empty_dir(release.out.join(format!("linux-{}", arch.name)))?;
     let debug = release.scratch(&format!("debug-{}", arch.name))?;
-    for name in PROGRAMS {
-        let whole = built.join(name);
+    for name in BINARY_NAMES {
+        let unstripped = build_dir.join(name);
         let symbols = debug.join(format!("{name}.debug"));
-        run(objcopy()?.arg("--only-keep-debug").args([&whole, &symbols]))?;
+        run(objcopy()?.arg("--only-keep-debug").args([&unstripped, &symbols]))?;
         let mut strip = objcopy()?;
         run(strip.args(["--strip-all", "--add-gnu-debuglink"]).args([
             symbols,
-            whole,
-            folder.join(name),
+            unstripped,
+            dir.join(name),
         ]))?;
     }
-    files::normalize_modes(&folder)?;
-    Ok(Binaries { arch, glibc_minor, folder, debug })
+    files::normalize_modes(&dir)?;
+    Ok(Binaries { arch, glibc_minor, dir, debug })
 }
 
 /// Prefers the objcopy that rustup installs, because that of binutils reads only one architecture.
@@ -195,18 +201,15 @@ pub(crate) fn llvm_tool(name: &str) -> Result<Option<Command>> {
 }
 
 /// Reads the architecture of the binaries in a directory, and the glibc that they need.
-fn inspect(folder: &Path) -> Result<(Arch, Option<u32>)> {
-    if let Some(name) = PROGRAMS.iter().find(|name| !folder.join(name).is_file()) {
-        return Err(format!(
-            "{} has no {name}: cargo build --release --bin {name}",
-            folder.display()
-        ));
+fn inspect(dir: &Path) -> Result<(Arch, Option<u32>)> {
+    if let Some(name) = BINARY_NAMES.iter().find(|name| !dir.join(name).is_file()) {
+        return Err(format!("{} has no {name}: cargo build --release --bin {name}", dir.display()));
     }
     let headers =
-        output(tool("readelf", folder).args(["--file-header", "--version-info"]).args(PROGRAMS))?;
+        output(tool("readelf", dir).args(["--file-header", "--version-info"]).args(BINARY_NAMES))?;
     let arch = Arch::ALL
         .into_iter()
-        .find(|arch| headers.matches(arch.readelf).count() == PROGRAMS.len())
+        .find(|arch| headers.matches(arch.readelf).count() == BINARY_NAMES.len())
         .ok_or("the programs must all be for amd64, or all for arm64")?;
     let minor = |word: &str| word.strip_prefix("GLIBC_2.")?.split('.').next()?.parse().ok();
     Ok((arch, headers.split_whitespace().filter_map(minor).max()))

@@ -20,8 +20,13 @@ use crate::options::{Options, Part};
 use crate::release::Release;
 use crate::{Result, files};
 
-pub(crate) fn run(options: &Options, release: &Release, all: &[Binaries], outcome: &mut Outcome) {
-    for binaries in all {
+pub(crate) fn run(
+    options: &Options,
+    release: &Release,
+    all_binaries: &[Binaries],
+    outcome: &mut Outcome,
+) {
+    for binaries in all_binaries {
         check_binaries(options, release, binaries, outcome);
     }
     if options.has(Part::Crates) {
@@ -61,7 +66,7 @@ fn check_binaries(
             Ok(_) => case(outcome, &format!("Debian's policy on {arch}"), |_| {
                 debian::lintian(release, binaries)
             }),
-            Err(why) => outcome.skipped.push(why),
+            Err(reason) => outcome.skipped.push(reason),
         }
     }
     if options.has(Part::Deb) && is_native && can_run("mmdebstrap", "mmdebstrap", outcome) {
@@ -80,12 +85,18 @@ fn case(outcome: &mut Outcome, name: &str, check: impl FnOnce(&mut Outcome) -> R
 /// Whether this process can run a binary that needs root. If not, its check is recorded as skipped.
 fn can_run(program: &str, package: &str, outcome: &mut Outcome) -> bool {
     let is_root = output(Command::new("id").arg("-u")).is_ok_and(|id| id.trim() == "0");
-    let found = if is_root {
+    let lookup = if is_root {
         find(program, package)
     } else {
         Err(format!("the check with {program} needs root"))
     };
-    found.map_err(|why| outcome.skipped.push(why)).is_ok()
+    match lookup {
+        Ok(_) => true,
+        Err(reason) => {
+            outcome.skipped.push(reason);
+            false
+        }
+    }
 }
 
 fn expect_text(text: &str, expected: &str) -> Result {
@@ -93,20 +104,20 @@ fn expect_text(text: &str, expected: &str) -> Result {
 }
 
 /// Writes, reads and backs up a key with the three binaries. `program` makes the command for a
-/// binary's name, and `folder` is where the binaries keep their files.
-fn round_trip(log: &Path, folder: &str, program: impl Fn(&str) -> Command) -> Result {
-    let member = Member::new(format!("{folder}/data").into());
-    let backup = format!("{folder}/backup.db");
+/// binary's name, and `dir` is where the binaries keep their files.
+fn smoke_test(log: &Path, dir: &str, program: impl Fn(&str) -> Command) -> Result {
+    let member = Member::new(format!("{dir}/data").into());
+    let backup = format!("{dir}/backup.db");
     let file = File::create(log).map_err(|err| format!("{}: {err}", log.display()))?;
     // The default URLs name `localhost`, which an empty root can't resolve.
     let args = member.args().into_iter().map(|arg| arg.replace("127.0.0.1", "localhost"));
     let server = program("etcd").args(args).stderr(file).spawn();
     let mut server = KillOnDrop(server.map_err(|err| format!("cannot run etcd: {err}"))?);
     let is_healthy = harness::wait_for(TIMEOUT, Duration::from_millis(50), || {
-        let has_ended = !matches!(server.0.try_wait(), Ok(None));
+        let has_exited = !matches!(server.0.try_wait(), Ok(None));
         let is_healthy =
             http_get(member.health_port, "/health").is_ok_and(|body| body.contains("true"));
-        (has_ended || is_healthy).then_some(is_healthy)
+        (has_exited || is_healthy).then_some(is_healthy)
     });
     if is_healthy != Some(true) {
         return Err(format!("etcd has not started: {}", files::read(log)?));

@@ -9,16 +9,16 @@ use crate::Result;
 /// The timeout for a tool or a check.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(900);
 
-/// A binary that runs in `folder`, with output that does not depend on the locale.
-pub(crate) fn tool(name: &str, folder: &Path) -> Command {
+/// A binary that runs in `dir`, with output that does not depend on the locale.
+pub(crate) fn tool(name: &str, dir: &Path) -> Command {
     let mut command = Command::new(name);
-    command.current_dir(folder).env("LC_ALL", "C");
+    command.current_dir(dir).env("LC_ALL", "C");
     command
 }
 
-pub(crate) fn cargo(folder: &Path) -> Command {
+pub(crate) fn cargo(dir: &Path) -> Command {
     let mut cargo = harness::cargo();
-    cargo.current_dir(folder);
+    cargo.current_dir(dir);
     cargo
 }
 
@@ -43,6 +43,8 @@ pub(crate) fn run(command: &mut Command) -> Result {
 /// Finds a binary in `PATH`. The error names the Debian package that has it.
 pub(crate) fn find(program: &str, package: &str) -> Result<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path).map(|dir| dir.join(program)).find(|it| it.is_file());
-    found.ok_or_else(|| format!("{program} is missing: apt-get install {package}"))
+    let binary_path = std::env::split_paths(&path)
+        .map(|path_dir| path_dir.join(program))
+        .find(|candidate| candidate.is_file());
+    binary_path.ok_or_else(|| format!("{program} is missing: apt-get install {package}"))
 }

@@ -81,8 +81,8 @@ pub(crate) fn build_transitional(release: &Release) -> Result {
         files::copy_source(&format!("dist/debian/{from}"), &tree.join(to))?;
     }
     let version = format!("{EPOCH}{}", debian_version(VERSION));
-    let folder = tree.join("usr/share/doc").join(TRANSITIONAL);
-    add_changelog(release, &folder, TRANSITIONAL, &version)?;
+    let dir = tree.join("usr/share/doc").join(TRANSITIONAL);
+    add_changelog(release, &dir, TRANSITIONAL, &version)?;
     let fields = format!(
         "\
 Package: {TRANSITIONAL}
@@ -123,26 +123,26 @@ fn add_manuals(manuals: &[Manual], share: &Path) -> Result {
     Ok(())
 }
 
-fn add_documents(release: &Release, sbom: &Sbom, folder: &Path) -> Result {
-    files::copy_tracked(&harness::root().join("docs"), folder)?;
-    files::write(&folder.join("sbom.cdx.json"), &sbom.json)?;
-    write_compressed(folder, "THIRD-PARTY-LICENSES", &sbom.licenses)?;
-    write_compressed(folder, "NEWS", &files::read(&harness::root().join("CHANGELOG.md"))?)?;
-    add_changelog(release, folder, NAME, &debian_version(VERSION))
+fn add_documents(release: &Release, sbom: &Sbom, dir: &Path) -> Result {
+    files::copy_tracked(&harness::root().join("docs"), dir)?;
+    files::write(&dir.join("sbom.cdx.json"), &sbom.json)?;
+    write_compressed(dir, "THIRD-PARTY-LICENSES", &sbom.licenses)?;
+    write_compressed(dir, "NEWS", &files::read(&harness::root().join("CHANGELOG.md"))?)?;
+    add_changelog(release, dir, NAME, &debian_version(VERSION))
 }
 
-fn add_changelog(release: &Release, folder: &Path, package: &str, version: &str) -> Result {
+fn add_changelog(release: &Release, dir: &Path, package: &str, version: &str) -> Result {
     let maintainer = &release.maintainer;
     let date = last_commit("%cD")?;
     let entry = format!(
         "{package} ({version}) unstable; urgency=medium\n\n  * /usr/share/doc/{NAME}/NEWS.gz lists the changes.\n\n -- {maintainer}  {date}\n"
     );
-    write_compressed(folder, "changelog", &entry)
+    write_compressed(dir, "changelog", &entry)
 }
 
-fn write_compressed(folder: &Path, name: &str, text: &str) -> Result {
-    files::write(&folder.join(name), text)?;
-    run(tool("gzip", folder).args(["--best", "--no-name", name]))
+fn write_compressed(dir: &Path, name: &str, text: &str) -> Result {
+    files::write(&dir.join(name), text)?;
+    run(tool("gzip", dir).args(["--best", "--no-name", name]))
 }
 
 fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
@@ -150,8 +150,8 @@ fn add_control_files(release: &Release, tree: &Path, fields: &str) -> Result {
     let mut paths: Vec<&str> = listing.lines().collect();
     paths.sort_unstable();
     files::write(&tree.join("DEBIAN/md5sums"), &output(tool("md5sum", tree).args(&paths))?)?;
-    let found = paths.iter().filter_map(|path| tree.join(path).metadata().ok());
-    let size_kib: u64 = found.map(|file| file.len().div_ceil(1024)).sum();
+    let file_metadata = paths.iter().filter_map(|path| tree.join(path).metadata().ok());
+    let size_kib: u64 = file_metadata.map(|file| file.len().div_ceil(1024)).sum();
     let homepage = release.repository.as_ref().map(|url| format!("Homepage: {url}\n"));
     let maintainer = &release.maintainer;
     let homepage = homepage.unwrap_or_default();

@@ -9,34 +9,34 @@ use serde::de::DeserializeOwned;
 use crate::Result;
 use crate::command::{git, run, tool};
 
-fn at<E: Display>(path: &Path) -> impl Fn(E) -> String {
+fn path_error<E: Display>(path: &Path) -> impl Fn(E) -> String {
     move |err| format!("{}: {err}", path.display())
 }
 
 pub(crate) fn read(path: &Path) -> Result<String> {
-    Ok(String::from_utf8_lossy(&fs::read(path).map_err(at(path))?).into_owned())
+    Ok(String::from_utf8_lossy(&fs::read(path).map_err(path_error(path))?).into_owned())
 }
 
 pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> Result<T> {
-    toml::from_str(&read(path)?).map_err(at(path))
+    toml::from_str(&read(path)?).map_err(path_error(path))
 }
 
 pub(crate) fn write(path: &Path, text: &str) -> Result {
     create_parent(path)?;
-    fs::write(path, text).map_err(at(path))
+    fs::write(path, text).map_err(path_error(path))
 }
 
 pub(crate) fn copy(from: &Path, to: &Path) -> Result {
     create_parent(to)?;
-    fs::copy(from, to).map(drop).map_err(at(from))
+    fs::copy(from, to).map(drop).map_err(path_error(from))
 }
 
 /// Copies the content of a file, also onto itself. The copy has the current time, by which Cargo
 /// sees that it is new.
 pub(crate) fn copy_content(from: &Path, to: &Path) -> Result {
-    let content = fs::read(from).map_err(at(from))?;
+    let content = fs::read(from).map_err(path_error(from))?;
     create_parent(to)?;
-    fs::write(to, content).map_err(at(to))
+    fs::write(to, content).map_err(path_error(to))
 }
 
 /// Copies a file of the repository.
@@ -51,27 +51,27 @@ pub(crate) fn copy_tracked(from: &Path, to: &Path) -> Result {
 }
 
 fn create_parent(path: &Path) -> Result {
-    path.parent().map_or(Ok(()), |parent| fs::create_dir_all(parent).map_err(at(parent)))
+    path.parent().map_or(Ok(()), |parent| fs::create_dir_all(parent).map_err(path_error(parent)))
 }
 
 /// Creates a directory, or empties it.
-pub(crate) fn empty_folder(path: PathBuf) -> Result<PathBuf> {
+pub(crate) fn empty_dir(path: PathBuf) -> Result<PathBuf> {
     if path.exists() {
-        remove_folder(&path)?;
+        remove_dir(&path)?;
     }
-    fs::create_dir_all(&path).map_err(at(&path))?;
+    fs::create_dir_all(&path).map_err(path_error(&path))?;
     Ok(path)
 }
 
-pub(crate) fn remove_folder(path: &Path) -> Result {
-    fs::remove_dir_all(path).map_err(at(path))
+pub(crate) fn remove_dir(path: &Path) -> Result {
+    fs::remove_dir_all(path).map_err(path_error(path))
 }
 
 /// The sorted names of the files in a directory, without its subdirectories.
-pub(crate) fn list(folder: &Path) -> Result<Vec<String>> {
+pub(crate) fn list(dir: &Path) -> Result<Vec<String>> {
     let mut names = Vec::new();
-    for entry in fs::read_dir(folder).map_err(at(folder))? {
-        let entry = entry.map_err(at(folder))?;
+    for entry in fs::read_dir(dir).map_err(path_error(dir))? {
+        let entry = entry.map_err(path_error(dir))?;
         if entry.path().is_file() {
             names.push(entry.file_name().to_string_lossy().into_owned());
         }
@@ -82,13 +82,11 @@ pub(crate) fn list(folder: &Path) -> Result<Vec<String>> {
 
 /// Sets all modes in a directory to 644 or 755, so that the builder's umask does not reach a
 /// package.
-pub(crate) fn normalize_modes(folder: &Path) -> Result {
-    run(tool("chmod", folder).args(["-R", "u=rwX,go=rX,a-s", "."]))
+pub(crate) fn normalize_modes(dir: &Path) -> Result {
+    run(tool("chmod", dir).args(["-R", "u=rwX,go=rX,a-s", "."]))
 }
 
 /// Extracts a tar file. The files get the current time, by which Cargo sees that they are new.
-pub(crate) fn extract(archive: &Path, folder: &Path) -> Result {
-    run(tool("tar", folder)
-        .args(["--extract", "--touch", "--numeric-owner", "--file"])
-        .arg(archive))
+pub(crate) fn extract(archive: &Path, dir: &Path) -> Result {
+    run(tool("tar", dir).args(["--extract", "--touch", "--numeric-owner", "--file"]).arg(archive))
 }

@@ -2,7 +2,7 @@
 //! every command and flag.
 
 use crate::Result;
-use crate::binaries::{Binaries, PROGRAMS};
+use crate::binaries::{BINARY_NAMES, Binaries};
 use crate::command::TIMEOUT;
 
 /// What one command prints for `--help`.
@@ -66,7 +66,7 @@ impl Manual {
             let completions = crate::completion::scripts(binaries, program, &commands)?;
             Ok(Self { program, commands, completions })
         };
-        PROGRAMS.into_iter().map(read).collect()
+        BINARY_NAMES.into_iter().map(read).collect()
     }
 
     pub(crate) fn markdown(&self) -> String {

@@ -44,18 +44,18 @@ type Result<T = ()> = std::result::Result<T, String>;
 
 fn main() -> ExitCode {
     harness::main(USAGE, Options::parse, |options| {
-        let begun = Instant::now();
+        let started_at = Instant::now();
         let mut outcome = Outcome::default();
         let release = Release::new(&options)?;
-        let built = build(&options, &release);
-        if let Ok(binaries) = &built
+        let build_result = build(&options, &release);
+        if let Ok(binaries) = &build_result
             && options.check
         {
             check::run(&options, &release, binaries, &mut outcome);
         }
-        outcome.case("build", built.map(drop));
+        outcome.case("build", build_result.map(drop));
         outcome.print_skipped();
-        outcome.print_total("dist", begun);
+        outcome.print_total("dist", started_at);
         Ok(outcome.success())
     })
 }
@@ -78,11 +78,11 @@ fn build(options: &Options, release: &Release) -> Result<Vec<Binaries>> {
     Ok(binaries)
 }
 
-fn package_binaries(options: &Options, release: &Release, all: &[Binaries]) -> Result {
+fn package_binaries(options: &Options, release: &Release, all_binaries: &[Binaries]) -> Result {
     // The help is the same for all architectures, and native binaries need no emulator.
-    let native = all.iter().find(|binaries| binaries.arch.is_native());
-    let manuals = Manual::read_all(native.unwrap_or(&all[0]))?;
-    for binaries in all {
+    let native = all_binaries.iter().find(|binaries| binaries.arch.is_native());
+    let manuals = Manual::read_all(native.unwrap_or(&all_binaries[0]))?;
+    for binaries in all_binaries {
         let sbom = Sbom::new(release, binaries)?;
         if options.has(Part::Archive) {
             archive::build(release, binaries, &manuals, &sbom)?;

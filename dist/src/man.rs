@@ -1,6 +1,6 @@
 //! Formats a binary's help as a man page, with a section for each command.
 
-use crate::binaries::PROGRAMS;
+use crate::binaries::BINARY_NAMES;
 use crate::help::{Manual, is_flag};
 use crate::release::{NAME, VERSION};
 
@@ -29,7 +29,7 @@ pub(crate) fn page(manual: &Manual, date: &str) -> String {
         page += &format!(".SH \"{}\"\n", escape(title));
         page.extend(help.text.lines().map(format_line));
     }
-    let others = PROGRAMS.iter().filter(|other| **other != program);
+    let others = BINARY_NAMES.iter().filter(|other| **other != program);
     let others: Vec<String> = others.map(|other| format!(".BR {other} (1)")).collect();
     format!("{page}{sections}.SH SEE ALSO\n{}\n", others.join(",\n"))
 }

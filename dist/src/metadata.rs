@@ -28,7 +28,7 @@ pub(crate) struct Dependency {
 }
 
 impl Package {
-    pub(crate) fn folder(&self) -> &Path {
+    pub(crate) fn dir(&self) -> &Path {
         self.manifest_path.parent().expect("a manifest is in a folder")
     }
 }

@@ -25,7 +25,7 @@ const KUBERNETES: &str = "--only kubernetes --rounds 1 --nodes 2000 --seconds 30
 
 /// The arguments of `benchmark` for a single-member cluster without TLS. Its keys are binary, and
 /// few lie between A and z.
-const PLAIN_LOADS: [&str; 6] = [
+const BENCHMARK_WORKLOADS: [&str; 6] = [
     "--conns 1 --clients 1 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 5000",
     "--conns 100 --clients 1000 put --key-size 32 --val-size 256 --key-space-size 1000000 --total 100000",
     "--conns 100 --clients 1000 range key --consistency l --total 100000",
@@ -43,14 +43,18 @@ const LIST: (&str, &str) = ("/v3/kv/range", r#"{"key":"AA==","range_end":"AA==",
 /// read a file that lacks them.
 const NO_VALUE_PROFILE: &str = "-Cllvm-args=-disable-vp";
 
-const COUNTS_VARIABLE: &str = "LLVM_PROFILE_FILE";
-const START_LIMIT: Duration = Duration::from_secs(120);
+const PROFILE_FILE_VARIABLE: &str = "LLVM_PROFILE_FILE";
+const START_TIMEOUT: Duration = Duration::from_secs(120);
 
-/// Builds the server for this machine's architecture, and returns its path. Without a `kept`
-/// profile, it trains first.
-pub(crate) fn build(release: &Release, arch: Arch, kept: Option<&Path>) -> Result<PathBuf> {
-    let source = match kept {
-        Some(kept) => kept.to_owned(),
+/// Builds the server for this machine's architecture, and returns its path. Without a
+/// `saved_profile`, it trains first.
+pub(crate) fn build(
+    release: &Release,
+    arch: Arch,
+    saved_profile: Option<&Path>,
+) -> Result<PathBuf> {
+    let source = match saved_profile {
+        Some(saved_profile) => saved_profile.to_owned(),
         None => train(release, arch)?,
     };
     // A file that is no profile must end the build, whatever the compiler would make of it.
@@ -72,17 +76,22 @@ fn train(release: &Release, arch: Arch) -> Result<PathBuf> {
     // With relocated counters, the counts go straight to a file. Members are killed by a signal,
     // and would not write them.
     let flags = ["-Cprofile-generate", "-Cllvm-args=-runtime-counter-relocation", NO_VALUE_PROFILE];
-    let counting = compile(arch, &release.work.join("pgo-counting"), &flags)?;
+    let instrumented_server = compile(arch, &release.work.join("pgo-counting"), &flags)?;
 
-    let counts = release.scratch("pgo-counts")?;
+    let raw_profile_dir = release.scratch("pgo-counts")?;
     // %p is the ID of the process, and %c keeps the file up to date.
-    let pattern = counts.join("%p%c.profraw").display().to_string();
-    train_on_kubernetes(&counting, &bench, &pattern)?;
+    let pattern = raw_profile_dir.join("%p%c.profraw").display().to_string();
+    train_on_kubernetes(&instrumented_server, &bench, &pattern)?;
     let data = release.scratch("pgo-data")?;
-    train_on_plain_loads(&counting, &benchmark, &Member::new(data.join("member")), &pattern)?;
-    files::remove_folder(&data)?;
+    train_on_benchmark_workloads(
+        &instrumented_server,
+        &benchmark,
+        &Member::new(data.join("member")),
+        &pattern,
+    )?;
+    files::remove_dir(&data)?;
     let profile = release.work.join("etcd.profdata");
-    run(merge.arg("merge").arg("--output").args([&profile, &counts]))?;
+    run(merge.arg("merge").arg("--output").args([&profile, &raw_profile_dir]))?;
     Ok(profile)
 }
 
@@ -94,12 +103,12 @@ pub(crate) fn profdata() -> Result<Command> {
 
 /// Builds the server with more flags for the compiler. Each set of flags has its own directory, so
 /// that its results are kept.
-fn compile(arch: Arch, folder: &Path, flags: &[&str]) -> Result<PathBuf> {
-    let given = std::env::var("RUSTFLAGS").unwrap_or_default();
-    let flags: Vec<&str> = given.split_whitespace().chain(flags.iter().copied()).collect();
-    let mut build = binaries::static_build(arch, folder, &["etcd"]);
+fn compile(arch: Arch, dir: &Path, flags: &[&str]) -> Result<PathBuf> {
+    let env_flags = std::env::var("RUSTFLAGS").unwrap_or_default();
+    let flags: Vec<&str> = env_flags.split_whitespace().chain(flags.iter().copied()).collect();
+    let mut build = binaries::static_build(arch, dir, &["etcd"]);
     run(build.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-    Ok(binaries::built_in(arch, folder).join("etcd"))
+    Ok(binaries::built_in(arch, dir).join("etcd"))
 }
 
 /// Runs the load of Kubernetes. The members inherit the `pattern` for their raw profiles from
@@ -110,7 +119,7 @@ fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
     for release in ["1.37", "1.38"] {
         let mut bench = Command::new(bench);
         bench.args(KUBERNETES.split(' ')).args(["--kubernetes", release]);
-        bench.env(COUNTS_VARIABLE, pattern);
+        bench.env(PROFILE_FILE_VARIABLE, pattern);
         // The server also runs in place of etcd. So the load runs twice, and etcd need not be
         // built.
         run(bench.arg("--ours").arg(server).arg("--etcd").arg(server))?;
@@ -119,22 +128,28 @@ fn train_on_kubernetes(server: &Path, bench: &Path, pattern: &str) -> Result {
 }
 
 /// Runs the plain loads on one member, and restarts it.
-fn train_on_plain_loads(server: &Path, benchmark: &Path, member: &Member, pattern: &str) -> Result {
+fn train_on_benchmark_workloads(
+    server: &Path,
+    benchmark: &Path,
+    member: &Member,
+    pattern: &str,
+) -> Result {
     let start = || {
-        let mut server = Server::launch_with(server, member, &[], &[(COUNTS_VARIABLE, pattern)])?;
-        server.wait_healthy(START_LIMIT).map(|()| server)
+        let mut server =
+            Server::launch_with(server, member, &[], &[(PROFILE_FILE_VARIABLE, pattern)])?;
+        server.wait_healthy(START_TIMEOUT).map(|()| server)
     };
     let post = |(path, json)| match http_post(member.client_port, path, json) {
-        Ok(answer) if answer.contains(r#"{"header":"#) => Ok(()),
-        Ok(answer) => Err(format!("training: {path}: {answer}")),
+        Ok(response) if response.contains(r#"{"header":"#) => Ok(()),
+        Ok(response) => Err(format!("training: {path}: {response}")),
         Err(error) => Err(format!("training: {path}: {error}")),
     };
     let running = start()?;
     post(PUT_KEY)?;
     let endpoint = member.endpoint();
-    for load in PLAIN_LOADS {
-        eprintln!("dist: training one member on {load}");
-        output(Command::new(benchmark).args(["--endpoints", &endpoint]).args(load.split(' ')))?;
+    for workload in BENCHMARK_WORKLOADS {
+        eprintln!("dist: training one member on {workload}");
+        output(Command::new(benchmark).args(["--endpoints", &endpoint]).args(workload.split(' ')))?;
     }
     post(LIST)?;
     running.kill();

@@ -44,7 +44,7 @@ impl Release {
 
     /// An empty directory for one step.
     pub(crate) fn scratch(&self, name: &str) -> Result<PathBuf> {
-        files::empty_folder(self.work.join(name))
+        files::empty_dir(self.work.join(name))
     }
 
     /// Writes the checksums of all files in [`Self::out`], including those of earlier runs for

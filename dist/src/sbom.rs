@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use crate::binaries::{Binaries, PROGRAMS, rustc};
+use crate::binaries::{BINARY_NAMES, Binaries, rustc};
 use crate::command::{cargo, output};
 use crate::metadata::{self, Package};
 use crate::release::{NAME, Release, VERSION};
@@ -26,11 +26,11 @@ pub(crate) struct Sbom {
 
 #[derive(Deserialize)]
 struct Lockfile {
-    package: Vec<Locked>,
+    package: Vec<LockedPackage>,
 }
 
 #[derive(Deserialize)]
-struct Locked {
+struct LockedPackage {
     name: String,
     version: String,
     checksum: Option<String>,
@@ -76,7 +76,7 @@ impl Sbom {
 fn cargo_tree(target: &str) -> Result<String> {
     let mut tree = cargo(&harness::root());
     tree.args(["tree", "--locked", "--edges=normal", "--prefix=depth", "--target", target]);
-    output(tree.args(PROGRAMS.map(|name| format!("--package={name}"))))
+    output(tree.args(BINARY_NAMES.map(|name| format!("--package={name}"))))
 }
 
 /// Reads lines like `2bytes v1.11.0`, which begin with their depth.
@@ -122,7 +122,8 @@ fn component(package: &Package, lockfile: &Lockfile) -> Value {
     component["bom-ref"] = reference(package).into();
     component["version"] = package.version.as_str().into();
     let mut locked = lockfile.package.iter();
-    let locked = locked.find(|it| it.name == package.name && it.version == package.version);
+    let locked =
+        locked.find(|entry| entry.name == package.name && entry.version == package.version);
     match locked.and_then(|locked| locked.checksum.as_ref()) {
         Some(checksum) => {
             component["purl"] =
@@ -139,11 +140,11 @@ fn component(package: &Package, lockfile: &Lockfile) -> Value {
 fn license_texts(packages: &[Package]) -> Result<String> {
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for package in packages.iter().filter(|package| package.source.is_some()) {
-        let mut names = files::list(package.folder())?;
+        let mut names = files::list(package.dir())?;
         names.retain(|name| {
             ["LICEN", "COPY", "NOTICE"].iter().any(|start| name.to_uppercase().starts_with(start))
         });
-        let texts = names.iter().map(|name| files::read(&package.folder().join(name)));
+        let texts = names.iter().map(|name| files::read(&package.dir().join(name)));
         let mut texts = texts.collect::<Result<Vec<_>>>()?;
         if texts.is_empty() {
             texts.extend(package.license.clone());
@@ -160,8 +161,8 @@ fn license_texts(packages: &[Package]) -> Result<String> {
 
 /// Rust's copy of musl comes without its licence text, so this takes Debian's.
 fn musl_license() -> String {
-    let text = files::read("/usr/share/doc/musl-dev/copyright".as_ref()).unwrap_or_else(|why| {
-        eprintln!("dist: the packages name musl's licence, but lack its text: {why}");
+    let text = files::read("/usr/share/doc/musl-dev/copyright".as_ref()).unwrap_or_else(|reason| {
+        eprintln!("dist: the packages name musl's licence, but lack its text: {reason}");
         "MIT\n".to_owned()
     });
     format!("==== musl\n\n{text}")

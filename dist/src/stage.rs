@@ -40,9 +40,11 @@ pub(crate) fn published_crates() -> Result<Vec<Package>> {
         let package = packages.iter().find(|package| package.name == name);
         let package = package.ok_or_else(|| format!("the workspace has no crate {name}"))?;
         if needed.insert(name) {
-            let ours = package.dependencies.iter().filter(|it| it.path.is_some());
+            let workspace_deps = package.dependencies.iter().filter(|dep| dep.path.is_some());
             pending.extend(
-                ours.filter(|it| it.kind.as_deref() != Some("dev")).map(|it| it.name.clone()),
+                workspace_deps
+                    .filter(|dep| dep.kind.as_deref() != Some("dev"))
+                    .map(|dep| dep.name.clone()),
             );
         }
     }
@@ -51,13 +53,13 @@ pub(crate) fn published_crates() -> Result<Vec<Package>> {
 }
 
 /// Writes the workspace into an empty directory.
-pub(crate) fn write_workspace(release: &Release, folder: &Path) -> Result {
+pub(crate) fn write_workspace(release: &Release, dir: &Path) -> Result {
     let packages = published_crates()?;
     let public = public_crates()?;
     for package in &packages {
         let listing = public.get(&package.name);
-        let copy = folder.join("crates").join(&package.name);
-        files::copy_tracked(package.folder(), &copy)?;
+        let copy = dir.join("crates").join(&package.name);
+        files::copy_tracked(package.dir(), &copy)?;
         files::copy_source("LICENSE", &copy.join("LICENSE"))?;
         files::write(&copy.join("README.md"), &readme(package, listing)?)?;
         files::write(
@@ -65,8 +67,8 @@ pub(crate) fn write_workspace(release: &Release, folder: &Path) -> Result {
             &crate_manifest(release, package, listing)?.to_string(),
         )?;
     }
-    files::copy_source("Cargo.lock", &folder.join("Cargo.lock"))?;
-    files::write(&folder.join("Cargo.toml"), &workspace_manifest()?.to_string())
+    files::copy_source("Cargo.lock", &dir.join("Cargo.lock"))?;
+    files::write(&dir.join("Cargo.toml"), &workspace_manifest()?.to_string())
 }
 
 fn workspace_manifest() -> Result<Table> {
@@ -80,7 +82,9 @@ fn workspace_manifest() -> Result<Table> {
 /// Gives each dependency with a path its published name and version.
 fn rename_dependencies(dependencies: &mut Table) {
     for (name, dependency) in dependencies.iter_mut() {
-        if let Some(dependency) = dependency.as_table_mut().filter(|it| it.contains_key("path")) {
+        if let Some(dependency) =
+            dependency.as_table_mut().filter(|table| table.contains_key("path"))
+        {
             set(dependency, "package", published_name(name));
             // Internal crates have no stable interface, so only crates of one release fit together.
             set(dependency, "version", format!("={VERSION}"));
@@ -95,17 +99,17 @@ fn crate_manifest(
 ) -> Result<Table> {
     let mut manifest = files::read_toml(&package.manifest_path)?;
     set(section(&mut manifest, "lib"), "name", package.name.replace('-', "_"));
-    let about = section(&mut manifest, "package");
-    set(about, "name", published_name(&package.name));
-    set(about, "publish", true);
-    set(about, "readme", "README.md");
-    set(about, "keywords", vec!["etcd", NAME]);
+    let package_table = section(&mut manifest, "package");
+    set(package_table, "name", published_name(&package.name));
+    set(package_table, "publish", true);
+    set(package_table, "readme", "README.md");
+    set(package_table, "keywords", vec!["etcd", NAME]);
     if let Some(listing) = listing {
-        set(about, "keywords", listing.keywords.clone());
-        set(about, "categories", listing.categories.clone());
+        set(package_table, "keywords", listing.keywords.clone());
+        set(package_table, "categories", listing.categories.clone());
     }
     if let Some(url) = &release.repository {
-        set(about, "repository", url.as_str());
+        set(package_table, "repository", url.as_str());
     }
     rename_dependencies(section(&mut manifest, "dependencies"));
     remove_tests(&mut manifest, package);
@@ -115,25 +119,25 @@ fn crate_manifest(
 /// Tests stay in the repository: they need crates that are not published, or that depend on the
 /// tested one.
 fn remove_tests(manifest: &mut Table, package: &Package) {
-    let about = section(manifest, "package");
-    set(about, "exclude", vec!["/tests", "/benches", "/clippy.toml", "/known-bugs.txt"]);
-    set(about, "autotests", false);
-    set(about, "autobenches", false);
+    let package_table = section(manifest, "package");
+    set(package_table, "exclude", vec!["/tests", "/benches", "/clippy.toml", "/known-bugs.txt"]);
+    set(package_table, "autotests", false);
+    set(package_table, "autobenches", false);
     manifest.remove("test");
     manifest.remove("bench");
-    let remove_ours = |table: &mut Table| {
-        for ours in package.dependencies.iter().filter(|it| it.path.is_some()) {
-            section(table, "dev-dependencies").remove(&ours.name);
+    let remove_workspace_deps = |table: &mut Table| {
+        for dependency in package.dependencies.iter().filter(|dep| dep.path.is_some()) {
+            section(table, "dev-dependencies").remove(&dependency.name);
         }
     };
-    remove_ours(manifest);
+    remove_workspace_deps(manifest);
     let targets = manifest.get_mut("target").and_then(Value::as_table_mut).into_iter().flatten();
-    targets.filter_map(|(_, target)| target.as_table_mut()).for_each(remove_ours);
+    targets.filter_map(|(_, target)| target.as_table_mut()).for_each(remove_workspace_deps);
 }
 
 fn readme(package: &Package, listing: Option<&Listing>) -> Result<String> {
     if listing.is_some() {
-        return files::read(&package.folder().join("README.md"));
+        return files::read(&package.dir().join("README.md"));
     }
     let name = published_name(&package.name);
     let description = package
@@ -168,9 +172,13 @@ mod tests {
             let mut manifest = files::read_toml(&package.manifest_path)?;
             remove_tests(&mut manifest, package);
             let text = manifest.to_string();
-            for ours in package.dependencies.iter().filter(|it| it.path.is_some()) {
-                let is_named = text.contains(&format!("dependencies.{}]", ours.name));
-                assert!(is_published(&ours.name) || !is_named, "{} in:\n{text}", ours.name);
+            for dependency in package.dependencies.iter().filter(|dep| dep.path.is_some()) {
+                let is_named = text.contains(&format!("dependencies.{}]", dependency.name));
+                assert!(
+                    is_published(&dependency.name) || !is_named,
+                    "{} in:\n{text}",
+                    dependency.name
+                );
             }
         }
         Ok(())

@@ -17,32 +17,32 @@ use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 const USAGE: &str = "usage: cargo xtask cluster [--learner]
 Builds the server and etcdctl, and runs three members on this machine until Ctrl-C; with --learner also a fourth without a vote.";
 /// How long a member may take until it serves.
-const PATIENCE: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(100);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// How long a member may take for one response.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How much of a member's log is shown when it exits unexpectedly.
-const LAST_LINES: usize = 5;
+const LOG_TAIL_LINES: usize = 5;
 
 /// An event while the members run.
 enum Event {
     /// A signal asks all members to stop.
     Stop,
     /// The member of this name has ended.
-    Ended(String),
+    Exited(String),
 }
 
 /// A line of a Procfile.
 #[derive(Debug, PartialEq, Eq)]
-struct Entry {
+struct ProcfileEntry {
     name: String,
-    words: Vec<String>,
+    args: Vec<String>,
 }
 
-impl Entry {
+impl ProcfileEntry {
     /// The value of a flag.
     fn value(&self, flag: &str) -> &str {
-        let mut rest = self.words.iter().skip_while(|word| *word != flag).skip(1);
+        let mut rest = self.args.iter().skip_while(|arg| *arg != flag).skip(1);
         rest.next().map_or("", String::as_str)
     }
 
@@ -67,7 +67,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     let entries = read(&root.join("Procfile"))?;
     let learners = if with_learner { read(&root.join("Procfile.learner"))? } else { Vec::new() };
     for entry in entries.iter().chain(&learners) {
-        must_be_free(entry)?;
+        check_ports_free(entry)?;
     }
     build(root)?;
     let (sender, events) = mpsc::channel();
@@ -81,7 +81,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
 }
 
 /// Checks that a member's ports are free. Otherwise the members would fail one after the other.
-fn must_be_free(entry: &Entry) -> Result<(), String> {
+fn check_ports_free(entry: &ProcfileEntry) -> Result<(), String> {
     for flag in ["--listen-client-urls", "--listen-peer-urls"] {
         let address = entry.value(flag).trim_start_matches("http://");
         TcpListener::bind(address).map_err(|err| {
@@ -118,7 +118,11 @@ struct Members<'a> {
 
 impl Members<'_> {
     /// Starts all members, prints how to use them, and waits for the end.
-    fn serve(&mut self, entries: &[Entry], learners: &[Entry]) -> Result<bool, String> {
+    fn serve(
+        &mut self,
+        entries: &[ProcfileEntry],
+        learners: &[ProcfileEntry],
+    ) -> Result<bool, String> {
         for entry in entries {
             self.start(entry)?;
         }
@@ -133,7 +137,7 @@ impl Members<'_> {
                     learner.name
                 );
                 let root = self.root;
-                let is_added = |_: &Entry| add_learner(root, first, learner);
+                let is_added = |_: &ProcfileEntry| add_learner(root, first, learner);
                 is_stopping |= !self.wait_until(std::slice::from_ref(learner), is_added)?;
                 if !is_stopping {
                     self.start(learner)?;
@@ -144,8 +148,8 @@ impl Members<'_> {
         while !is_stopping {
             match self.events.recv().map_err(|err| err.to_string())? {
                 Event::Stop => is_stopping = true,
-                Event::Ended(name) => {
-                    self.has_ended(&name);
+                Event::Exited(name) => {
+                    self.on_exit(&name);
                     if self.running.is_empty() {
                         return Ok(false);
                     }
@@ -157,8 +161,8 @@ impl Members<'_> {
 
     /// Starts a member in its own process group, so that the terminal's signals reach it only once,
     /// through this program.
-    fn start(&mut self, entry: &Entry) -> Result<(), String> {
-        let (program, arguments) = entry.words.split_first().ok_or("a line without a command")?;
+    fn start(&mut self, entry: &ProcfileEntry) -> Result<(), String> {
+        let (program, arguments) = entry.args.split_first().ok_or("a line without a command")?;
         let log = self.log(&entry.name);
         let output = File::create(&log).map_err(|err| format!("{}: {err}", log.display()))?;
         let mut child: Child = Command::new(self.root.join(program))
@@ -176,7 +180,7 @@ impl Members<'_> {
         thread::spawn(move || {
             let _ = child.wait();
             // If the program itself has ended first, nothing receives this.
-            let _ = sender.send(Event::Ended(name));
+            let _ = sender.send(Event::Exited(name));
         });
         Ok(())
     }
@@ -185,16 +189,17 @@ impl Members<'_> {
         self.logs.join(format!("{name}.log"))
     }
 
-    /// Waits until `holds` is true for each of the members. False if a signal asks to stop before.
+    /// Waits until `predicate` is true for each of the members. Returns `false` if a stop signal
+    /// arrives first.
     fn wait_until(
         &mut self,
-        entries: &[Entry],
-        holds: impl Fn(&Entry) -> bool,
+        entries: &[ProcfileEntry],
+        predicate: impl Fn(&ProcfileEntry) -> bool,
     ) -> Result<bool, String> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + START_TIMEOUT;
         let mut waiting = entries.iter().peekable();
         while let Some(entry) = waiting.peek() {
-            if holds(entry) {
+            if predicate(entry) {
                 waiting.next();
                 continue;
             }
@@ -205,10 +210,10 @@ impl Members<'_> {
                     self.log(&entry.name).display()
                 ));
             }
-            match self.events.recv_timeout(PAUSE) {
+            match self.events.recv_timeout(POLL_INTERVAL) {
                 Ok(Event::Stop) => return Ok(false),
-                Ok(Event::Ended(name)) => {
-                    self.has_ended(&name);
+                Ok(Event::Exited(name)) => {
+                    self.on_exit(&name);
                     return Err("the cluster is stopped".to_owned());
                 }
                 Err(RecvTimeoutError::Timeout) => {}
@@ -218,18 +223,18 @@ impl Members<'_> {
         Ok(true)
     }
 
-    fn has_ended(&mut self, name: &str) {
+    fn on_exit(&mut self, name: &str) {
         self.running.retain(|(running, _)| running != name);
         let log = self.log(name);
         let text = fs::read_to_string(&log).unwrap_or_default();
         let lines: Vec<&str> = text.lines().collect();
         println!("{name} has ended; the end of {}:", log.display());
-        for line in &lines[lines.len().saturating_sub(LAST_LINES)..] {
+        for line in &lines[lines.len().saturating_sub(LOG_TAIL_LINES)..] {
             println!("  {line}");
         }
     }
 
-    fn report(&self, entries: &[Entry]) {
+    fn report(&self, entries: &[ProcfileEntry]) {
         println!();
         for entry in entries {
             println!(
@@ -254,7 +259,7 @@ impl Members<'_> {
         }
         while !self.running.is_empty() {
             match self.events.recv() {
-                Ok(Event::Ended(name)) => self.running.retain(|(running, _)| *running != name),
+                Ok(Event::Exited(name)) => self.running.retain(|(running, _)| *running != name),
                 // A second signal changes nothing: the members have been asked already.
                 Ok(Event::Stop) => {}
                 Err(_) => return,
@@ -265,7 +270,7 @@ impl Members<'_> {
 
 /// Asks a member to add the learner. It rejects the request until all members have been connected
 /// for some seconds.
-fn add_learner(root: &Path, first: &Entry, learner: &Entry) -> bool {
+fn add_learner(root: &Path, first: &ProcfileEntry, learner: &ProcfileEntry) -> bool {
     let mut etcdctl = Command::new(root.join("target/release/etcdctl"));
     etcdctl.args(["--endpoints", first.client(), "member", "add", learner.value("--name")]);
     etcdctl.args(["--learner", "--peer-urls", learner.value("--initial-advertise-peer-urls")]);
@@ -278,17 +283,17 @@ fn add_learner(root: &Path, first: &Entry, learner: &Entry) -> bool {
 
 /// Whether the member has a leader and answers.
 fn is_healthy(address: &str) -> bool {
-    let ask = || -> std::io::Result<String> {
+    let send_request = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;
-        stream.set_read_timeout(Some(ANSWER))?;
+        stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
         let request =
             format!("GET /health HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
         stream.write_all(request.as_bytes())?;
-        let mut answer = String::new();
-        stream.read_to_string(&mut answer)?;
-        Ok(answer)
+        let mut response = String::new();
+        stream.read_to_string(&mut response)?;
+        Ok(response)
     };
-    ask().is_ok_and(|answer| answer.contains("\"health\":\"true\""))
+    send_request().is_ok_and(|response| response.contains("\"health\":\"true\""))
 }
 
 fn forward_signals(sender: Sender<Event>) -> std::io::Result<()> {
@@ -303,20 +308,20 @@ fn forward_signals(sender: Sender<Event>) -> std::io::Result<()> {
     Ok(())
 }
 
-fn read(path: &Path) -> Result<Vec<Entry>, String> {
+fn read(path: &Path) -> Result<Vec<ProcfileEntry>, String> {
     let text = fs::read_to_string(path).map_err(|err| format!("{}: {err}", path.display()))?;
     parse(&text).ok_or_else(|| format!("{}: not a Procfile", path.display()))
 }
 
 /// Parses lines of the form `name: command`; words may be in single quotes.
-fn parse(text: &str) -> Option<Vec<Entry>> {
+fn parse(text: &str) -> Option<Vec<ProcfileEntry>> {
     let lines = text.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     lines
         .map(|line| {
             let (name, command) = line.split_once(':')?;
-            let words = command.split_whitespace();
-            let words = words.map(|word| word.trim_matches('\'').to_owned()).collect();
-            Some(Entry { name: name.to_owned(), words })
+            let args = command.split_whitespace();
+            let args = args.map(|arg| arg.trim_matches('\'').to_owned()).collect();
+            Some(ProcfileEntry { name: name.to_owned(), args })
         })
         .collect()
 }
@@ -325,7 +330,7 @@ fn parse(text: &str) -> Option<Vec<Entry>> {
 mod tests {
     use std::net::TcpListener;
 
-    use super::{Entry, must_be_free, parse, read};
+    use super::{ProcfileEntry, check_ports_free, parse, read};
 
     #[test]
     fn the_procfiles_are_read() {
@@ -352,9 +357,10 @@ mod tests {
     fn an_address_in_use_is_named() {
         let other = TcpListener::bind("127.0.0.1:0").expect("a port");
         let address = other.local_addr().expect("an address").to_string();
-        let words = ["etcd", "--listen-client-urls", &format!("http://{address}")];
-        let words = words.map(str::to_owned).to_vec();
-        let error = must_be_free(&Entry { name: "etcd1".to_owned(), words }).expect_err("in use");
+        let args = ["etcd", "--listen-client-urls", &format!("http://{address}")];
+        let args = args.map(str::to_owned).to_vec();
+        let error = check_ports_free(&ProcfileEntry { name: "etcd1".to_owned(), args })
+            .expect_err("in use");
         assert!(error.contains(&address) && error.contains("etcd1"), "{error}");
     }
 }

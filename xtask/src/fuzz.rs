@@ -30,13 +30,13 @@ struct Options {
 
 /// Runs the named targets, or all. Returns true if none has failed.
 pub(crate) fn run(arguments: &[String]) -> Result<bool, String> {
-    let all = all_targets().map_err(|err| format!("fuzz/fuzz_targets: {err}"))?;
-    let options = parse(arguments, &all)
-        .map_err(|err| format!("{err}\n{USAGE}\ntargets: {}", all.join(" ")))?;
-    let folder = build(options.is_release)?;
+    let known_targets = all_targets().map_err(|err| format!("fuzz/fuzz_targets: {err}"))?;
+    let options = parse(arguments, &known_targets)
+        .map_err(|err| format!("{err}\n{USAGE}\ntargets: {}", known_targets.join(" ")))?;
+    let dir = build(options.is_release)?;
     let mut failed = 0;
     for target in &options.targets {
-        if !run_target(&folder, target, &options)? {
+        if !run_target(&dir, target, &options)? {
             failed += 1;
         }
     }
@@ -53,7 +53,7 @@ fn all_targets() -> std::io::Result<Vec<String>> {
     Ok(names)
 }
 
-fn parse(arguments: &[String], all: &[String]) -> Result<Options, lexopt::Error> {
+fn parse(arguments: &[String], known_targets: &[String]) -> Result<Options, lexopt::Error> {
     let one = NonZeroU32::MIN;
     let mut options =
         Options { is_release: false, seconds: one, seed: one, input: None, targets: Vec::new() };
@@ -64,14 +64,14 @@ fn parse(arguments: &[String], all: &[String]) -> Result<Options, lexopt::Error>
             Long("seconds") => options.seconds = args.value()?.parse()?,
             Long("seed") => options.seed = args.value()?.parse()?,
             Long("input") => options.input = Some(args.value()?.into()),
-            Value(name) if all.iter().any(|target| name == target.as_str()) => {
+            Value(name) if known_targets.iter().any(|target| name == target.as_str()) => {
                 options.targets.push(name.string()?)
             }
             _ => return Err(arg.unexpected()),
         }
     }
     if options.targets.is_empty() {
-        options.targets = all.to_vec();
+        options.targets = known_targets.to_vec();
     }
     Ok(options)
 }
@@ -81,11 +81,11 @@ fn build(is_release: bool) -> Result<PathBuf, String> {
     let host = Command::new("rustc").args(["--print", "host-tuple"]).output();
     let host = host.map_err(|err| format!("rustc: {err}"))?;
     let host = String::from_utf8_lossy(host.stdout.trim_ascii());
-    let folder = target_dir().join("libfuzzer");
+    let dir = target_dir().join("libfuzzer");
     let mut cargo = cargo();
     cargo.current_dir(root().join("fuzz")).env("RUSTFLAGS", COVERAGE_FLAGS);
     // With `--target`, build scripts and macros do not get the flags.
-    cargo.args(["build", "--locked", "--target", &host, "--target-dir"]).arg(&folder);
+    cargo.args(["build", "--locked", "--target", &host, "--target-dir"]).arg(&dir);
     if is_release {
         cargo.arg("--release");
     }
@@ -93,12 +93,12 @@ fn build(is_release: bool) -> Result<PathBuf, String> {
         return Err("The fuzz targets cannot be built. They need a C++ compiler. If a crate's dependencies have changed, \
             run `cargo update --workspace` in the folder fuzz.".to_owned());
     }
-    Ok(folder.join(&*host).join(if is_release { "release" } else { "debug" }))
+    Ok(dir.join(&*host).join(if is_release { "release" } else { "debug" }))
 }
 
-fn run_target(folder: &Path, target: &str, options: &Options) -> Result<bool, String> {
+fn run_target(dir: &Path, target: &str, options: &Options) -> Result<bool, String> {
     let finding = target_dir().join(format!("libfuzzer/{target}.input"));
-    let mut fuzzer = Command::new(folder.join(target));
+    let mut fuzzer = Command::new(dir.join(target));
     fuzzer
         .arg(format!("-seed={}", options.seed))
         .arg(format!("-max_total_time={}", options.seconds));

@@ -18,7 +18,7 @@ use list::KnownBug;
 const USAGE: &str = "usage: cargo xtask known-bugs [CRATE | BUG]...";
 
 /// A program that was built with the switches takes its bug from this environment variable.
-const VARIABLE: &str = "KNOWN_BUG";
+const KNOWN_BUG_VARIABLE: &str = "KNOWN_BUG";
 
 /// The result of a search for one bug.
 enum Outcome {
@@ -62,14 +62,14 @@ pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
             _ => return Err(format!("nothing searches for the bugs in the list of {krate}")),
         };
         for bug in bugs {
-            let begun = Instant::now();
-            let (verdict, count, detail) = match find(bug)? {
+            let started_at = Instant::now();
+            let (status, count, detail) = match find(bug)? {
                 Outcome::Found(finding) => ("ok  ", &mut passed, finding),
-                Outcome::Missed(why) => ("FAIL", &mut failed, why),
+                Outcome::Missed(reason) => ("FAIL", &mut failed, reason),
             };
             *count += 1;
-            let seconds = begun.elapsed().as_secs();
-            println!("{verdict} {krate} {}: {} ({seconds} s)", bug.name, bug.text);
+            let seconds = started_at.elapsed().as_secs();
+            println!("{status} {krate} {}: {} ({seconds} s)", bug.name, bug.text);
             println!("     {detail:.200}");
         }
     }
@@ -78,8 +78,8 @@ pub(crate) fn run(root: &Path, names: &[String]) -> Result<bool, String> {
 }
 
 /// Makes a program run with this bug, or with none.
-fn choose<'a>(command: &'a mut Command, bug: Option<&KnownBug>) -> &'a mut Command {
-    command.env_remove(VARIABLE).envs(bug.map(|bug| (VARIABLE, &bug.name)))
+fn select_bug<'a>(command: &'a mut Command, bug: Option<&KnownBug>) -> &'a mut Command {
+    command.env_remove(KNOWN_BUG_VARIABLE).envs(bug.map(|bug| (KNOWN_BUG_VARIABLE, &bug.name)))
 }
 
 /// Builds all tests and programs as `cargo test --workspace` does.

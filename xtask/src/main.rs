@@ -63,7 +63,9 @@ fn main() -> ExitCode {
         "cluster" => cluster::run(&root(), rest),
         "known-bugs" => known_bugs::run(&root(), rest),
         "sim" | "crash" => sim::run(task, rest),
-        "fuzz" if rest.first().is_some_and(|what| what == "parsers") => fuzz::run(&rest[1..]),
+        "fuzz" if rest.first().is_some_and(|subcommand| subcommand == "parsers") => {
+            fuzz::run(&rest[1..])
+        }
         "help" | "--help" | "-h" => {
             println!("{USAGE}");
             Ok(true)
@@ -76,8 +78,8 @@ fn main() -> ExitCode {
     match result {
         Ok(true) => ExitCode::SUCCESS,
         Ok(false) => ExitCode::FAILURE,
-        Err(why) => {
-            eprintln!("{why}");
+        Err(reason) => {
+            eprintln!("{reason}");
             ExitCode::FAILURE
         }
     }

@@ -18,12 +18,12 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
         return Err("usage: cargo xtask portable".to_owned());
     }
     let lock = std::fs::read_to_string(root.join("Cargo.lock"));
-    let settings = instead_of_build_scripts(&lock.map_err(|err| format!("Cargo.lock: {err}"))?)?;
+    let settings = build_script_overrides(&lock.map_err(|err| format!("Cargo.lock: {err}"))?)?;
     let mut passed = 0;
     let mut failed = 0;
     for (target, crates) in TARGETS {
-        if let Err(why) = install(root, target) {
-            println!("!! skipped: {target} is not checked: {why}");
+        if let Err(reason) = install(root, target) {
+            println!("!! skipped: {target} is not checked: {reason}");
             continue;
         }
         let mut clippy = crate::cargo();
@@ -51,7 +51,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
 
 /// Cargo's settings that replace the build scripts of the libraries in C. Each begins with the
 /// library's `links` name.
-fn instead_of_build_scripts(lock: &str) -> Result<[String; 4], String> {
+fn build_script_overrides(lock: &str) -> Result<[String; 4], String> {
     let version = lock.split_once("name = \"aws-lc-sys\"\nversion = \"");
     let version = version.and_then(|(_, rest)| rest.split('"').next());
     let aws_lc =
@@ -70,8 +70,8 @@ fn instead_of_build_scripts(lock: &str) -> Result<[String; 4], String> {
 fn install(root: &Path, target: &str) -> Result<(), String> {
     let mut rustc = Command::new("rustc");
     rustc.current_dir(root).args(["--print", "target-libdir", "--target", target]);
-    let folder = rustc.output().map_err(|err| format!("rustc: {err}"))?.stdout;
-    if Path::new(String::from_utf8_lossy(&folder).trim()).is_dir() {
+    let dir = rustc.output().map_err(|err| format!("rustc: {err}"))?.stdout;
+    if Path::new(String::from_utf8_lossy(&dir).trim()).is_dir() {
         return Ok(());
     }
     match Command::new("rustup").current_dir(root).args(["target", "add", target]).status() {

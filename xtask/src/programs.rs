@@ -35,7 +35,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             args
         }
         "fuzz" => match args {
-            [what, args @ ..] if what == "http2" => {
+            [target, args @ ..] if target == "http2" => {
                 cargo.args(["--quiet", "--locked", "--package", "http2-fuzz"]);
                 set_profile(&mut cargo, "fuzz", QUICK_RELEASE);
                 args
@@ -68,15 +68,15 @@ mod tests {
 
     #[test]
     fn arguments_are_passed_on() {
-        let words = |task: &str, args: &[&str]| {
+        let command_line = |task: &str, args: &[&str]| {
             let args: Vec<String> = args.iter().map(|arg| (*arg).to_owned()).collect();
             let command = command(task, &args).expect("a program").expect("a command");
-            let words = command.get_args().map(|word| word.to_string_lossy().into_owned());
-            words.collect::<Vec<_>>().join(" ")
+            let command_line = command.get_args().map(|word| word.to_string_lossy().into_owned());
+            command_line.collect::<Vec<_>>().join(" ")
         };
-        assert_eq!(words("faults", &["--seed", "7"]), "run --package faults -- --seed 7");
-        assert_eq!(words("bench", &[]), "run --release --package bench --");
-        assert!(words("fuzz", &["http2", "--threads", "1"]).ends_with(" -- --threads 1"));
+        assert_eq!(command_line("faults", &["--seed", "7"]), "run --package faults -- --seed 7");
+        assert_eq!(command_line("bench", &[]), "run --release --package bench --");
+        assert!(command_line("fuzz", &["http2", "--threads", "1"]).ends_with(" -- --threads 1"));
         assert!(command("nothing", &[]).is_none());
         assert!(command("fuzz", &["http3".to_owned()]).is_some_and(|command| command.is_err()));
     }

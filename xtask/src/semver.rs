@@ -16,7 +16,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use releases::Release;
-use report::Break;
+use report::BreakingChange;
 
 /// The public crates. The last two are public as a whole, because `wal` needs the one and `server`
 /// exports the other.
@@ -42,19 +42,20 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
     let mut failed = 0;
     if !releases.is_empty() {
         require_tool()?;
-        let folder = root.join("target/semver");
-        let current = folder.join("current");
-        describe(root, &folder, &current)?;
-        let kept = folder.join("releases").join(rustdoc_version()?);
+        let dir = root.join("target/semver");
+        let current = dir.join("current");
+        generate_rustdoc_json(root, &dir, &current)?;
+        let cache_dir = dir.join("releases").join(rustdoc_version()?);
         for release in &releases {
-            let sources = extract(root, release.commit, &folder)?;
-            let released = kept.join(release.commit);
+            let sources = extract(root, release.commit, &dir)?;
+            let released = cache_dir.join(release.commit);
             if !crates_in(&sources).all(|name| description(&released, name).exists()) {
-                describe(&sources, &folder, &released)?;
+                generate_rustdoc_json(&sources, &dir, &released)?;
             }
             for name in crates_in(&sources) {
-                let breaks = compare(&description(&released, name), &description(&current, name))?;
-                if judge(release, name, &breaks) {
+                let breaking_changes =
+                    compare(&description(&released, name), &description(&current, name))?;
+                if report_result(release, name, &breaking_changes) {
                     passed += 1;
                 } else {
                     failed += 1;
@@ -75,7 +76,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<bool, String> {
 fn is_in_history(root: &Path, commit: &str) -> bool {
     let mut git = Command::new("git");
     git.current_dir(root).args(["cat-file", "-e", commit]).stderr(Stdio::null());
-    let is_there = succeed(&mut git).is_ok();
+    let is_there = run_command(&mut git).is_ok();
     if !is_there {
         println!(
             "!! skipped: release {commit} is not checked, because this checkout lacks its commit; \
@@ -86,8 +87,8 @@ fn is_in_history(root: &Path, commit: &str) -> bool {
 }
 
 fn require_tool() -> Result<(), String> {
-    succeed(crate::cargo().args(["semver-checks", "--version"]))
-        .map_err(|why| format!("{why}\ninstall the tool: cargo install --locked {TOOL}"))
+    run_command(crate::cargo().args(["semver-checks", "--version"]))
+        .map_err(|reason| format!("{reason}\ninstall the tool: cargo install --locked {TOOL}"))
 }
 
 /// The public crates that exist in these sources.
@@ -95,14 +96,14 @@ fn crates_in(sources: &Path) -> impl Iterator<Item = &'static str> {
     CRATES.into_iter().filter(|name| sources.join("crates").join(name).is_dir())
 }
 
-/// Writes the files of a commit below `folder`, and returns where they are.
-fn extract(root: &Path, commit: &str, folder: &Path) -> Result<PathBuf, String> {
-    let sources = folder.join("sources");
-    let archive = folder.join("sources.tar");
+/// Writes the files of a commit below `dir`, and returns where they are.
+fn extract(root: &Path, commit: &str, dir: &Path) -> Result<PathBuf, String> {
+    let sources = dir.join("sources");
+    let archive = dir.join("sources.tar");
     make_empty(&sources)?;
     let mut git = Command::new("git");
-    succeed(git.current_dir(root).args(["archive", "--output"]).arg(&archive).arg(commit))?;
-    succeed(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
+    run_command(git.current_dir(root).args(["archive", "--output"]).arg(&archive).arg(commit))?;
+    run_command(Command::new("tar").current_dir(&sources).arg("-xf").arg(&archive))?;
     Ok(sources)
 }
 
@@ -115,11 +116,11 @@ fn rustdoc_version() -> Result<String, String> {
     version.ok_or_else(|| "rustdoc does not tell its version".to_owned())
 }
 
-/// Has rustdoc describe the public crates of `sources`, which it builds below `folder`, and puts
+/// Has rustdoc describe the public crates of `sources`, which it builds below `dir`, and puts
 /// the results into `descriptions`.
-fn describe(sources: &Path, folder: &Path, descriptions: &Path) -> Result<(), String> {
+fn generate_rustdoc_json(sources: &Path, dir: &Path, descriptions: &Path) -> Result<(), String> {
     eprintln!("semver: describing the crates in {}", descriptions.display());
-    let build = folder.join("build");
+    let build = dir.join("build");
     let cargo = |task: &str| {
         let mut cargo = crate::cargo();
         cargo.current_dir(sources).args([task, "--locked", "--quiet", "--target-dir"]).arg(&build);
@@ -130,13 +131,13 @@ fn describe(sources: &Path, folder: &Path, descriptions: &Path) -> Result<(), St
     // files, which is not enough.
     let mut clean = cargo("clean");
     let crates = sources.join("crates");
-    for entry in fs::read_dir(&crates).map_err(at(&crates))? {
-        let entry = entry.map_err(at(&crates))?;
+    for entry in fs::read_dir(&crates).map_err(path_error(&crates))? {
+        let entry = entry.map_err(path_error(&crates))?;
         if entry.path().join("Cargo.toml").exists() {
             clean.arg("--package").arg(entry.file_name());
         }
     }
-    succeed(&mut clean)?;
+    run_command(&mut clean)?;
 
     let mut doc = cargo("doc");
     doc.args(["--lib", "--no-deps"]);
@@ -145,33 +146,33 @@ fn describe(sources: &Path, folder: &Path, descriptions: &Path) -> Result<(), St
     for name in crates_in(sources) {
         doc.args(["--package", name]);
     }
-    succeed(&mut doc)?;
+    run_command(&mut doc)?;
 
     make_empty(descriptions)?;
     for name in crates_in(sources) {
         let written = description(&build.join("doc"), name);
         // The descriptions may be on another file system.
         let copied = fs::copy(&written, description(descriptions, name));
-        copied.and_then(|_| fs::remove_file(&written)).map_err(at(&written))?;
+        copied.and_then(|_| fs::remove_file(&written)).map_err(path_error(&written))?;
     }
     Ok(())
 }
 
 /// The file in which rustdoc describes a crate.
-fn description(folder: &Path, name: &str) -> PathBuf {
-    folder.join(format!("{}.json", name.replace('-', "_")))
+fn description(dir: &Path, name: &str) -> PathBuf {
+    dir.join(format!("{}.json", name.replace('-', "_")))
 }
 
 /// Runs the tool on two descriptions of a crate.
-fn compare(released: &Path, current: &Path) -> Result<Vec<Break>, String> {
+fn compare(released: &Path, current: &Path) -> Result<Vec<BreakingChange>, String> {
     let mut tool = crate::cargo();
     // By the version numbers alone, the tool would allow any break between 0.1 and 0.2.
     tool.args(["semver-checks", "--release-type", "minor", "--color", "never"]);
     tool.arg("--baseline-rustdoc").arg(released).arg("--current-rustdoc").arg(current);
     let output = tool.output().map_err(|err| format!("cargo semver-checks: {err}"))?;
     let report = String::from_utf8_lossy(&output.stdout);
-    let breaks = report::parse(&report);
-    let expected_code = if breaks.is_empty() { 0 } else { FOUND_BREAKS };
+    let breaking_changes = report::parse(&report);
+    let expected_code = if breaking_changes.is_empty() { 0 } else { FOUND_BREAKS };
     if output.status.code() != Some(expected_code) {
         let errors = String::from_utf8_lossy(&output.stderr);
         let status = output.status;
@@ -179,25 +180,26 @@ fn compare(released: &Path, current: &Path) -> Result<Vec<Break>, String> {
             "{report}{errors}{tool:?} has ended with {status}; this task expects {TOOL}"
         ));
     }
-    Ok(breaks)
+    Ok(breaking_changes)
 }
 
 /// Prints the result for a crate, and returns whether all of its breaks are accepted.
-fn judge(release: &Release<'_>, name: &str, breaks: &[Break]) -> bool {
+fn report_result(release: &Release<'_>, name: &str, breaking_changes: &[BreakingChange]) -> bool {
     let commit = release.commit;
-    let new: Vec<&Break> = breaks.iter().filter(|it| !release.accepts(name, it)).collect();
+    let new: Vec<&BreakingChange> =
+        breaking_changes.iter().filter(|change| !release.accepts(name, change)).collect();
     if new.is_empty() {
-        println!("ok   {name} since {commit}, with {} accepted findings", breaks.len());
+        println!("ok   {name} since {commit}, with {} accepted findings", breaking_changes.len());
         return true;
     }
     println!("FAIL {name} since {commit}");
-    for Break { check, item } in new {
+    for BreakingChange { check, item } in new {
         println!("     {check}: {item}");
     }
     false
 }
 
-fn succeed(command: &mut Command) -> Result<(), String> {
+fn run_command(command: &mut Command) -> Result<(), String> {
     match command.status() {
         Ok(status) if status.success() => Ok(()),
         Ok(status) => Err(format!("{command:?} has ended with {status}")),
@@ -205,14 +207,14 @@ fn succeed(command: &mut Command) -> Result<(), String> {
     }
 }
 
-fn make_empty(folder: &Path) -> Result<(), String> {
-    if folder.exists() {
-        fs::remove_dir_all(folder).map_err(at(folder))?;
+fn make_empty(dir: &Path) -> Result<(), String> {
+    if dir.exists() {
+        fs::remove_dir_all(dir).map_err(path_error(dir))?;
     }
-    fs::create_dir_all(folder).map_err(at(folder))
+    fs::create_dir_all(dir).map_err(path_error(dir))
 }
 
 /// Makes an error name its file.
-fn at(path: &Path) -> impl Fn(io::Error) -> String {
+fn path_error(path: &Path) -> impl Fn(io::Error) -> String {
     move |err| format!("{}: {err}", path.display())
 }

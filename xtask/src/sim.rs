@@ -12,11 +12,11 @@ use crate::{root, target_dir};
 /// two processes.
 pub(crate) fn run(program: &str, arguments: &[String]) -> Result<bool, String> {
     let path = build(program)?;
-    if let [word, seeds, options @ ..] = arguments
-        && word == "--twice"
+    if let [flag, seeds, options @ ..] = arguments
+        && flag == "--twice"
         && program == "sim"
     {
-        return twice(&path, seeds, options);
+        return check_determinism(&path, seeds, options);
     }
     let status = Command::new(path).args(arguments).status();
     status.map(|status| status.success()).map_err(|err| format!("{program}: {err}"))
@@ -37,7 +37,7 @@ pub(crate) fn build(program: &str) -> Result<PathBuf, String> {
 }
 
 /// Runs the same seeds in two processes at the same time, and compares their traces.
-fn twice(program: &Path, seeds: &str, options: &[String]) -> Result<bool, String> {
+fn check_determinism(program: &Path, seeds: &str, options: &[String]) -> Result<bool, String> {
     let start = || {
         let mut command = Command::new(program);
         command.args(["--traces", "--threads", "1", "--seeds", seeds]).args(options);

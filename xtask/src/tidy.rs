@@ -23,7 +23,7 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use docs::Code;
+use docs::CodeIndex;
 pub(crate) use docs::{links, prose};
 pub(crate) use manual::resolve;
 use source::Source;
@@ -33,18 +33,18 @@ use source::Source;
 pub(crate) struct Finding {
     path: String,
     line: usize,
-    what: String,
+    message: String,
 }
 
 impl Finding {
-    fn new(path: &str, line: usize, what: String) -> Self {
-        Self { path: path.to_owned(), line, what }
+    fn new(path: &str, line: usize, message: String) -> Self {
+        Self { path: path.to_owned(), line, message }
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}", self.path, self.line, self.what)
+        write!(f, "{}:{}: {}", self.path, self.line, self.message)
     }
 }
 
@@ -74,7 +74,7 @@ pub(crate) fn run(root: &Path) -> io::Result<Vec<Finding>> {
     targets::check(&texts, &rust, &mut findings);
     layers::check(&rust, &mut findings);
     manual::check(&texts, &mut findings);
-    let mut code = Code::default();
+    let mut code = CodeIndex::default();
     for (text, _) in &rust {
         code.add(&text.path, &text.content);
     }
@@ -110,9 +110,9 @@ fn check_rust(texts: &[Text], rust: &[(&Text, Source)], findings: &mut Vec<Findi
 
 /// The name of the crate's directory to which a file belongs.
 fn crate_of(path: &str) -> &str {
-    let mut shelves = ["crates/", "fuzz/", "tests/"].iter();
-    let in_shelf = shelves.find_map(|shelf| path.strip_prefix(shelf));
-    in_shelf.unwrap_or(path).split('/').next().unwrap_or_default()
+    let mut parent_dirs = ["crates/", "fuzz/", "tests/"].iter();
+    let relative_path = parent_dirs.find_map(|parent_dir| path.strip_prefix(parent_dir));
+    relative_path.unwrap_or(path).split('/').next().unwrap_or_default()
 }
 
 fn check_manifests(texts: &[Text], findings: &mut Vec<Finding>) {
@@ -125,25 +125,26 @@ fn check_manifests(texts: &[Text], findings: &mut Vec<Finding>) {
         manifest::check(&text.path, crate_of(&text.path), &text.content, findings);
     }
     // Clippy reads only one configuration for a package, so each deterministic crate has a copy.
-    let model = content(&format!("crates/{}/clippy.toml", manifest::DETERMINISTIC[0]));
+    let reference_config = content(&format!("crates/{}/clippy.toml", manifest::DETERMINISTIC[0]));
     for name in manifest::DETERMINISTIC {
         let path = format!("crates/{name}/clippy.toml");
         let copy = content(&path);
-        if copy.is_none() || copy != model {
-            let what = "deterministic crates have the same clippy.toml, word for word";
-            findings.push(Finding::new(&path, 1, what.to_owned()));
+        if copy.is_none() || copy != reference_config {
+            let message = "deterministic crates have the same clippy.toml, word for word";
+            findings.push(Finding::new(&path, 1, message.to_owned()));
         }
     }
 }
 
-/// Reads all text files below `folder`, except for build output, data directories and most hidden
+/// Reads all text files below `dir`, except for build output, data directories and most hidden
 /// files.
-fn collect(root: &Path, folder: &Path, texts: &mut Vec<Text>) -> io::Result<()> {
-    for item in fs::read_dir(folder)? {
+fn collect(root: &Path, dir: &Path, texts: &mut Vec<Text>) -> io::Result<()> {
+    for item in fs::read_dir(dir)? {
         let path = item?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
-        let is_ours = !name.starts_with('.') || matches!(name, ".ci" | ".cargo" | ".gitignore");
-        if !is_ours || name == "target" || name.ends_with(".etcd") {
+        let is_project_dir =
+            !name.starts_with('.') || matches!(name, ".ci" | ".cargo" | ".gitignore");
+        if !is_project_dir || name == "target" || name.ends_with(".etcd") {
             continue;
         }
         if path.is_dir() {

@@ -3,8 +3,8 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::{chroot, expect_text, round_trip};
-use crate::binaries::{Binaries, PROGRAMS};
+use super::{chroot, expect_text, smoke_test};
+use crate::binaries::{BINARY_NAMES, Binaries};
 use crate::command::{output, tool};
 use crate::release::{CHECKSUMS, Release};
 use crate::{Result, archive, files};
@@ -17,7 +17,7 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
         expect_text(&verified, &format!("{file}: OK"))?;
         files::extract(&release.out.join(file), &scratch)?;
     }
-    let folder = scratch.join(name);
+    let dir = scratch.join(name);
     for (file, text) in [
         ("README-etcdctl.md", "## etcdctl lease grant"),
         ("README-etcdutl.md", "--bump-revision"),
@@ -25,22 +25,21 @@ pub(super) fn content(release: &Release, binaries: &Binaries) -> Result {
         ("THIRD-PARTY-LICENSES", "rustls@"),
         ("sbom.cdx.json", "pkg:cargo/rustls@"),
     ] {
-        expect_text(&files::read(&folder.join(file))?, text)?;
+        expect_text(&files::read(&dir.join(file))?, text)?;
     }
-    PROGRAMS.iter().try_for_each(|program| separate_symbols(&folder, program))?;
+    BINARY_NAMES.iter().try_for_each(|program| separate_symbols(&dir, program))?;
     if !binaries.arch.is_native() {
         return Ok(());
     }
-    round_trip(&scratch.join("etcd.log"), ".", |program| {
-        let mut command = Command::new(folder.join(program));
+    smoke_test(&scratch.join("etcd.log"), ".", |program| {
+        let mut command = Command::new(dir.join(program));
         command.current_dir(&scratch);
         command
     })
 }
 
-fn separate_symbols(folder: &Path, program: &str) -> Result {
-    let sections =
-        |file: &str| output(tool("readelf", folder).args(["--wide", "--sections", file]));
+fn separate_symbols(dir: &Path, program: &str) -> Result {
+    let sections = |file: &str| output(tool("readelf", dir).args(["--wide", "--sections", file]));
     let stripped = sections(program)?;
     if stripped.contains(".symtab") {
         return Err(format!("{program} is not stripped"));
@@ -57,9 +56,12 @@ pub(super) fn empty_root(release: &Release, binaries: &Binaries) -> Result {
     if let Some(emulator) = &emulator {
         files::copy(emulator, &root.join("qemu"))?;
     }
-    round_trip(&root.with_extension("log"), ".", |program| {
+    smoke_test(&root.with_extension("log"), ".", |program| {
         let mut command = chroot(&root);
-        command.args(emulator.is_some().then_some("/qemu")).arg(format!("/{program}"));
+        if emulator.is_some() {
+            command.arg("/qemu");
+        }
+        command.arg(format!("/{program}"));
         command
     })
 }

@@ -32,9 +32,9 @@ pub(super) fn packaged(release: &Release) -> Result {
         let patches = section(section(&mut manifest, "patch"), "crates-io");
         set(section(patches, &name), "path", format!("../unpacked/{versioned}"));
     }
-    let folder = release.scratch("from-crates")?;
-    build_examples(&folder, &manifest, |name| unpacked.join(versioned(name)))?;
-    run_examples(&folder)
+    let dir = release.scratch("from-crates")?;
+    build_examples(&dir, &manifest, |name| unpacked.join(versioned(name)))?;
+    run_examples(&dir)
 }
 
 /// Depends on the crates by the names that they have in the repository.
@@ -43,9 +43,9 @@ pub(super) fn from_git(release: &Release) -> Result {
     for package in stage::published_crates()? {
         set(section(section(&mut manifest, "dependencies"), &package.name), "git", git_url());
     }
-    let folder = release.scratch("from-git")?;
-    build_examples(&folder, &manifest, |name| harness::root().join("crates").join(name))?;
-    run_examples(&folder)
+    let dir = release.scratch("from-git")?;
+    build_examples(&dir, &manifest, |name| harness::root().join("crates").join(name))?;
+    run_examples(&dir)
 }
 
 pub(super) fn install(release: &Release) -> Result {
@@ -70,7 +70,7 @@ pub(super) fn publish_dry_run(release: &Release) -> Result {
     run(publish
         .args(["publish", "--dry-run", "--workspace", "--allow-dirty", "--target-dir"])
         .arg(&target))?;
-    files::remove_folder(&target)
+    files::remove_dir(&target)
 }
 
 fn git_url() -> String {
@@ -83,42 +83,42 @@ fn consumer_manifest() -> Result<Table> {
 }
 
 /// Builds a program `example-CRATE` for each public crate. `sources` returns a crate's directory.
-fn build_examples(folder: &Path, manifest: &Table, sources: impl Fn(&str) -> PathBuf) -> Result {
+fn build_examples(dir: &Path, manifest: &Table, sources: impl Fn(&str) -> PathBuf) -> Result {
     for (name, listing) in stage::public_crates()? {
         let example = sources(&name).join(format!("examples/{}.rs", listing.example));
-        files::copy(&example, &folder.join(format!("src/bin/example-{name}.rs")))?;
+        files::copy(&example, &dir.join(format!("src/bin/example-{name}.rs")))?;
     }
-    files::write(&folder.join("Cargo.toml"), &manifest.to_string())?;
+    files::write(&dir.join("Cargo.toml"), &manifest.to_string())?;
     // With our versions of external crates, a new release of one can't change the result.
-    files::copy_source("Cargo.lock", &folder.join("Cargo.lock"))?;
-    run(cargo(folder).args(["build", "--target-dir"]).arg(harness::target_dir()))
+    files::copy_source("Cargo.lock", &dir.join("Cargo.lock"))?;
+    run(cargo(dir).args(["build", "--target-dir"]).arg(harness::target_dir()))
 }
 
-fn example(folder: &Path, name: &str) -> Command {
+fn example(dir: &Path, name: &str) -> Command {
     let mut command = Command::new(harness::target_dir().join(format!("debug/example-{name}")));
-    command.current_dir(folder);
+    command.current_dir(dir);
     command
 }
 
-fn run_examples(folder: &Path) -> Result {
-    let print = |name| output(&mut example(folder, name));
+fn run_examples(dir: &Path) -> Result {
+    let print = |name| output(&mut example(dir, name));
     print("raft")?;
     expect_text(&print("raft-node")?, "committed: from thread 3")?;
     expect_text(&print("transport")?, "from member 1")?;
     print("wal")?;
     expect_text(&print("wal")?, "replayed entry 1")?;
-    run_client_on_server(folder)
+    run_client_on_server(dir)
 }
 
-fn run_client_on_server(folder: &Path) -> Result {
+fn run_client_on_server(dir: &Path) -> Result {
     let [client_url, peer_url] =
         [free_port(), free_port()].map(|port| format!("http://127.0.0.1:{port}"));
-    let mut server = example(folder, "server");
+    let mut server = example(dir, "server");
     server.args([&client_url, &peer_url]).stdin(Stdio::piped()).stdout(Stdio::piped());
     let mut server = KillOnDrop(server.spawn().map_err(|err| format!("example-server: {err}"))?);
     let mut line = String::new();
     let stdout = server.0.stdout.as_mut().expect("it is piped");
     BufReader::new(stdout).read_line(&mut line).map_err(|err| format!("example-server: {err}"))?;
     expect_text(&line, "serving")?;
-    expect_text(&output(example(folder, "client").arg(client_url))?, "2 seats without an owner")
+    expect_text(&output(example(dir, "client").arg(client_url))?, "2 seats without an owner")
 }

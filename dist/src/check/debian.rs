@@ -11,7 +11,7 @@ use crate::release::Release;
 use crate::{Result, deb, files};
 
 /// The histories of a machine in the script. Each begins in a new root.
-const HISTORIES: [&str; 4] =
+const UPGRADE_SCENARIOS: [&str; 4] =
     ["from_debian", "in_two_steps", "from_removed_debian", "from_first_release"];
 
 pub(super) fn check(
@@ -20,7 +20,7 @@ pub(super) fn check(
     suite: &str,
     outcome: &mut Outcome,
 ) -> Result {
-    for history in HISTORIES {
+    for scenario in UPGRADE_SCENARIOS {
         let root = release.scratch("debian-root")?;
         files::extract(&bootstrap(release, suite)?, &root)?;
         files::copy(&deb::path(release, binaries), &root.join("quorate.deb"))?;
@@ -40,9 +40,9 @@ pub(super) fn check(
             "chroot",
             ".",
             "/check.sh",
-            history,
+            scenario,
         ]);
-        let name = format!("{suite} {history}");
+        let name = format!("{suite} {scenario}");
         outcome.lines(&name, &harness::process::run(&mut check, b"", TIMEOUT)?);
     }
     Ok(())

@@ -3,7 +3,7 @@
 
 use std::path::Path;
 
-use super::{expect_text, round_trip};
+use super::{expect_text, smoke_test};
 use crate::binaries::Binaries;
 use crate::command::{output, tool};
 use crate::image::NONROOT;
@@ -37,7 +37,7 @@ pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
     content(root)?;
     let log = scratch.join("etcd.log");
     // Charts run the image as a user who owns no directory in it.
-    round_trip(&log, "/tmp", |program| {
+    smoke_test(&log, "/tmp", |program| {
         let mut command = tool("chroot", root);
         command.arg(format!("--userspec={NONROOT}:{NONROOT}")).arg(root);
         command
@@ -51,8 +51,8 @@ pub(super) fn check(release: &Release, binaries: &Binaries) -> Result {
 
 /// Checks the files that etcd's image has, too.
 fn content(root: &Path) -> Result {
-    let folders = ["tmp", "var/tmp", "var/etcd", "var/lib/etcd", "root", "home/nonroot"];
-    let modes = output(tool("stat", root).arg("--printf=%a %u, ").args(folders))?;
+    let dirs = ["tmp", "var/tmp", "var/etcd", "var/lib/etcd", "root", "home/nonroot"];
+    let modes = output(tool("stat", root).arg("--printf=%a %u, ").args(dirs))?;
     expect_text(&modes, "1777 0, 1777 0, 755 0, 755 0, 700 0, 700 65532, ")?;
     expect_text(&files::read(&root.join("etc/passwd"))?, "\nnonroot:x:65532:65532:")?;
     let bundle = "etc/ssl/certs/ca-certificates.crt";

@@ -23,17 +23,17 @@ pub(super) struct KnownBug {
 pub(super) fn read_all(root: &Path) -> Result<BTreeMap<String, Vec<KnownBug>>, String> {
     let mut lists = BTreeMap::new();
     let mut switches = BTreeSet::new();
-    let mut folders = vec![root.join("crates"), root.join("tests/twins")];
-    while let Some(folder) = folders.pop() {
-        let items = fs::read_dir(&folder).map_err(|err| format!("{}: {err}", folder.display()))?;
+    let mut dirs = vec![root.join("crates"), root.join("tests/twins")];
+    while let Some(dir) = dirs.pop() {
+        let items = fs::read_dir(&dir).map_err(|err| format!("{}: {err}", dir.display()))?;
         for item in items {
-            let path = item.map_err(|err| format!("{}: {err}", folder.display()))?.path();
+            let path = item.map_err(|err| format!("{}: {err}", dir.display()))?.path();
             let read =
                 || fs::read_to_string(&path).map_err(|err| format!("{}: {err}", path.display()));
             if path.is_dir() {
-                folders.push(path);
+                dirs.push(path);
             } else if path.ends_with("known-bugs.txt") {
-                let krate = folder.file_name().unwrap_or_default().to_string_lossy();
+                let krate = dir.file_name().unwrap_or_default().to_string_lossy();
                 lists.insert(krate.into_owned(), parse(&read()?));
             } else if path.extension().is_some_and(|extension| extension == "rs") {
                 let text = read()?;
@@ -43,9 +43,12 @@ pub(super) fn read_all(root: &Path) -> Result<BTreeMap<String, Vec<KnownBug>>, S
         }
     }
     let listed: BTreeSet<_> = lists.values().flatten().map(|bug| bug.name.clone()).collect();
-    let odd: Vec<_> = switches.symmetric_difference(&listed).cloned().collect();
-    if !odd.is_empty() {
-        return Err(format!("only in the source or only in a known-bugs.txt: {}", odd.join(", ")));
+    let mismatched: Vec<_> = switches.symmetric_difference(&listed).cloned().collect();
+    if !mismatched.is_empty() {
+        return Err(format!(
+            "only in the source or only in a known-bugs.txt: {}",
+            mismatched.join(", ")
+        ));
     }
     Ok(lists)
 }

@@ -4,7 +4,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use super::{Finder, KnownBug, Outcome, choose};
+use super::{Finder, KnownBug, Outcome, select_bug};
 
 /// A program in `tests`.
 #[derive(Clone, Copy)]
@@ -35,11 +35,13 @@ fn search(programs: &Path, test: Test, bug: &KnownBug) -> Result<Outcome, String
     let mut test = Command::new(programs.join(program));
     test.args(part).args(&bug.arguments).arg("--ours").arg(programs.join("etcd"));
     // A test that fails without a bug would seem to find every bug.
-    if let Some(failure) = first_failure(choose(&mut test, None))? {
+    if let Some(failure) = first_failure(select_bug(&mut test, None))? {
         return Ok(Outcome::Missed(format!("without the bug: {failure}")));
     }
-    Ok(match first_failure(choose(&mut test, Some(bug)))? {
-        Some(failure) if findings.iter().any(|it| failure.contains(it)) => Outcome::Found(failure),
+    Ok(match first_failure(select_bug(&mut test, Some(bug)))? {
+        Some(failure) if findings.iter().any(|finding| failure.contains(finding)) => {
+            Outcome::Found(failure)
+        }
         Some(failure) => Outcome::Missed(format!("another failure: {failure}")),
         None => Outcome::Missed("the test passes".to_owned()),
     })

@@ -1,6 +1,6 @@
 //! The list of releases, with the breaks that are accepted.
 
-use super::report::Break;
+use super::report::BreakingChange;
 
 pub(super) const LIST: &str = include_str!("releases.txt");
 
@@ -39,19 +39,21 @@ pub(super) fn parse(list: &str) -> Result<Vec<Release<'_>>, String> {
 }
 
 impl Release<'_> {
-    pub(super) fn accepts(&self, krate: &str, found: &Break) -> bool {
+    pub(super) fn accepts(&self, krate: &str, change: &BreakingChange) -> bool {
         let is_named = |name: &str| {
-            let mut after_name = found.item.split(' ').filter_map(|word| word.strip_prefix(name));
+            let mut after_name = change.item.split(' ').filter_map(|word| word.strip_prefix(name));
             after_name.any(|rest| rest.is_empty() || rest.starts_with([',', '.', ':']))
         };
         let mut accepted = self.accepted.iter();
-        accepted.any(|it| it.krate == krate && it.check == found.check && is_named(it.name))
+        accepted.any(|exception| {
+            exception.krate == krate && exception.check == change.check && is_named(exception.name)
+        })
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{Break, LIST, parse};
+    use super::{BreakingChange, LIST, parse};
 
     #[test]
     fn only_what_is_listed_is_accepted() {
@@ -65,8 +67,9 @@ mod tests {
             ("server", "adds", "field ConfigFile.x in a.rs:1", [false, false]),
             ("server", "adds", "field LogConfig.x in a.rs:1", [false, false]),
         ] {
-            let found = Break { check: check.to_owned(), item: item.to_owned() };
-            let accepted: Vec<bool> = releases.iter().map(|it| it.accepts(krate, &found)).collect();
+            let change = BreakingChange { check: check.to_owned(), item: item.to_owned() };
+            let accepted: Vec<bool> =
+                releases.iter().map(|release| release.accepts(krate, &change)).collect();
             assert_eq!(accepted, expected, "{krate} {check} {item}");
         }
     }

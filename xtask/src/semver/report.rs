@@ -2,7 +2,7 @@
 
 /// An item that has failed a check.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Break {
+pub(super) struct BreakingChange {
     /// The name of the check, such as `enum_variant_added`.
     pub(super) check: String,
     /// The tool's line about the item, with its file.
@@ -10,18 +10,19 @@ pub(super) struct Break {
 }
 
 /// The failures in a report. Warnings are about changes after which programs still compile.
-pub(super) fn parse(report: &str) -> Vec<Break> {
-    let mut breaks = Vec::new();
+pub(super) fn parse(report: &str) -> Vec<BreakingChange> {
+    let mut breaking_changes = Vec::new();
     for section in report.split("\n--- ") {
         let Some(failure) = section.strip_prefix("failure ") else { continue };
         let check = failure.split(':').next().unwrap_or_default();
         // A failure in an unknown form must not pass, so all of its lines count.
         let items = failure.split_once("\nFailed in:\n").map_or(failure, |(_, items)| items);
         for item in items.lines().map(str::trim).filter(|item| !item.is_empty()) {
-            breaks.push(Break { check: check.to_owned(), item: item.to_owned() });
+            breaking_changes
+                .push(BreakingChange { check: check.to_owned(), item: item.to_owned() });
         }
     }
-    breaks
+    breaking_changes
 }
 
 #[cfg(test)]
@@ -51,10 +52,11 @@ Failed in:
 Failed in:
   Member in src/member.rs:1
 ";
-        let breaks = parse(report);
-        let breaks: Vec<_> = breaks.iter().map(|it| (&*it.check, &*it.item)).collect();
+        let breaking_changes = parse(report);
+        let breaking_changes: Vec<_> =
+            breaking_changes.iter().map(|change| (&*change.check, &*change.item)).collect();
         assert_eq!(
-            breaks,
+            breaking_changes,
             [
                 ("enum_variant_added", "variant Output:Pipe in src/log.rs:7"),
                 ("enum_variant_added", "variant Format:Xml in src/log.rs:20"),

@@ -7,7 +7,7 @@ use super::Finding;
 use super::source::{first_word, is_name};
 
 /// A code span that begins with one of these is a path of this repository.
-const FOLDERS: [&str; 8] =
+const DIRS: [&str; 8] =
     [".ci/", "bench/", "conformance/", "crates/", "docs/", "fuzz/", "tests/", "xtask/"];
 
 /// The words before a name that the code declares.
@@ -15,7 +15,7 @@ const KEYWORDS: [&str; 8] = ["const", "static", "struct", "enum", "trait", "fn",
 
 /// Everything in the code with which documents are compared.
 #[derive(Debug, Default)]
-pub(crate) struct Code<'a> {
+pub(crate) struct CodeIndex<'a> {
     /// The names after a keyword such as `struct`.
     declared: HashSet<&'a str>,
     /// The first words of indented lines. Variants of an enum have no keyword before their name.
@@ -36,7 +36,7 @@ pub(crate) struct Flow {
     steps: usize,
 }
 
-impl<'a> Code<'a> {
+impl<'a> CodeIndex<'a> {
     /// Adds a Rust file.
     pub(crate) fn add(&mut self, path: &str, text: &'a str) {
         for (number, line) in (1..).zip(text.lines()) {
@@ -67,10 +67,10 @@ impl<'a> Code<'a> {
     pub(crate) fn check_differences(&self, document: &str, findings: &mut Vec<Finding>) {
         for (path, line) in &self.differences {
             if !document.contains(&format!("`{path}`")) {
-                let what =
+                let message =
                     "a difference from etcd that docs/internals/differences.md does not list"
                         .to_owned();
-                findings.push(Finding::new(path, *line, what));
+                findings.push(Finding::new(path, *line, message));
             }
         }
     }
@@ -84,16 +84,16 @@ impl<'a> Code<'a> {
         for (name, marks) in flows {
             let steps = marks[0].steps;
             for mark in &marks {
-                let twins = marks.iter().filter(|other| other.step == mark.step).count();
-                if twins > 1 || mark.steps != steps || mark.step > steps {
-                    let what =
+                let duplicates = marks.iter().filter(|other| other.step == mark.step).count();
+                if duplicates > 1 || mark.steps != steps || mark.step > steps {
+                    let message =
                         format!("flow {name}: step {} of {} does not fit", mark.step, mark.steps);
-                    findings.push(Finding::new(&mark.path, mark.line, what));
+                    findings.push(Finding::new(&mark.path, mark.line, message));
                 }
             }
             for step in (1..=steps).filter(|step| marks.iter().all(|mark| mark.step != *step)) {
-                let what = format!("flow {name}: step {step} of {steps} is marked nowhere");
-                findings.push(Finding::new(&marks[0].path, marks[0].line, what));
+                let message = format!("flow {name}: step {step} of {steps} is marked nowhere");
+                findings.push(Finding::new(&marks[0].path, marks[0].line, message));
             }
         }
     }
@@ -107,23 +107,23 @@ impl<'a> Code<'a> {
         text: &str,
         findings: &mut Vec<Finding>,
     ) {
-        let folder = root.join(path);
-        let folder = folder.parent().unwrap_or(root);
+        let dir = root.join(path);
+        let dir = dir.parent().unwrap_or(root);
         for (number, line) in prose(text) {
-            let mut complain = |what: String| findings.push(Finding::new(path, number, what));
+            let mut report = |message: String| findings.push(Finding::new(path, number, message));
             for target in links(line) {
                 let target = target.split('#').next().unwrap_or_default();
-                if !target.is_empty() && !target.contains("://") && !folder.join(target).exists() {
-                    complain(format!("the link leads nowhere: {target}"));
+                if !target.is_empty() && !target.contains("://") && !dir.join(target).exists() {
+                    report(format!("the link leads nowhere: {target}"));
                 }
             }
             for span in spans(line) {
-                let is_path = FOLDERS.iter().any(|folder| span.starts_with(folder));
+                let is_path = DIRS.iter().any(|dir| span.starts_with(dir));
                 if is_path && !span.contains('*') && !root.join(span).exists() {
-                    complain(format!("there is no {span}"));
+                    report(format!("there is no {span}"));
                 }
                 if is_item(span) && !self.has_item(span) {
-                    complain(format!("the code has no {span}"));
+                    report(format!("the code has no {span}"));
                 }
             }
         }
@@ -180,15 +180,15 @@ pub(crate) fn links(line: &str) -> impl Iterator<Item = &str> {
 
 #[cfg(test)]
 mod tests {
-    use super::Code;
+    use super::CodeIndex;
     use std::path::Path;
 
     fn document(code: &str, text: &str) -> String {
-        let mut all = Code::default();
-        all.add("a.rs", code);
+        let mut index = CodeIndex::default();
+        index.add("a.rs", code);
         let mut findings = Vec::new();
         let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-        all.check_document(root, "README.md", text, &mut findings);
+        index.check_document(root, "README.md", text, &mut findings);
         findings.iter().map(|finding| format!("{finding}\n")).collect()
     }
 
@@ -216,7 +216,7 @@ mod tests {
 
     #[test]
     fn differences_are_listed() {
-        let mut code = Code::default();
+        let mut code = CodeIndex::default();
         code.add("a.rs", "fn f() {}\n    // DIFF(etcd): there it panics.\n");
         let mut findings = Vec::new();
         code.check_differences("in `a.rs`", &mut findings);
@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn flows_are_whole() {
         let check = |text: &str| {
-            let mut code = Code::default();
+            let mut code = CodeIndex::default();
             code.add("a.rs", text);
             let mut findings = Vec::new();
             code.check_flows(&mut findings);

@@ -35,7 +35,9 @@ impl Feature {
             let begins_word = left.is_ascii_lowercase() && right.is_ascii_uppercase();
             left.is_ascii_alphabetic() && right.is_ascii_alphabetic() && !begins_word
         });
-        words.any(|word| self.words.iter().any(|it| word.eq_ignore_ascii_case(it.as_bytes())))
+        words.any(|word| {
+            self.words.iter().any(|keyword| word.eq_ignore_ascii_case(keyword.as_bytes()))
+        })
     }
 
     fn is_imported_by(&self, Mention { path, .. }: &Mention) -> bool {
@@ -73,28 +75,30 @@ impl<'a> Fences<'a> {
         let mentions = mentions(&source.production);
         let owner = FEATURES.iter().find(|feature| feature.is_named_in(path));
         for feature in FEATURES.iter().filter(|feature| !feature.is_named_in(path)) {
-            let Some(first) = mentions.iter().find(|it| feature.is_named_in(&it.path)) else {
+            let Some(first) = mentions.iter().find(|mention| feature.is_named_in(&mention.path))
+            else {
                 continue;
             };
             let name = feature.name;
             let is_listed = self.unused.remove(format!("{name} {path}").as_str()).is_some();
             if ORDINARY_START.iter().any(|start| path.starts_with(start)) {
-                let what =
+                let message =
                     format!("the ordinary start must not name {name}; let its caller decide");
-                findings.push(Finding::new(path, first.line, what));
+                findings.push(Finding::new(path, first.line, message));
             } else if let Some(owner) = owner
-                && let Some(import) = mentions.iter().find(|it| feature.is_imported_by(it))
+                && let Some(import) =
+                    mentions.iter().find(|mention| feature.is_imported_by(mention))
             {
-                let what = format!(
+                let message = format!(
                     "{} must not import {name}; move what they share below both",
                     owner.name
                 );
-                findings.push(Finding::new(path, import.line, what));
+                findings.push(Finding::new(path, import.line, message));
             } else if !is_listed {
-                let what = format!(
+                let message = format!(
                     "this names {name}; move it into that feature's files, or list this file in {LIST}"
                 );
-                findings.push(Finding::new(path, first.line, what));
+                findings.push(Finding::new(path, first.line, message));
             }
         }
     }
@@ -135,8 +139,11 @@ mod tests {
 
     #[test]
     fn a_line_covers_one_feature_and_must_be_needed() {
-        let found = report(&format!("healing {OUTSIDE}"), OUTSIDE, "is_standby");
-        assert!(found.contains("this names standbys") && found.contains("not needed"), "{found}");
+        let reported = report(&format!("healing {OUTSIDE}"), OUTSIDE, "is_standby");
+        assert!(
+            reported.contains("this names standbys") && reported.contains("not needed"),
+            "{reported}"
+        );
     }
 
     #[test]

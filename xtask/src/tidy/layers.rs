@@ -21,12 +21,14 @@ struct Layers<'a> {
 /// Checks all crates that have a table.
 pub(super) fn check(rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
     for (root, root_source) in rust {
-        let Some(folder) = root.path.strip_suffix("/lib.rs") else { continue };
+        let Some(dir) = root.path.strip_suffix("/lib.rs") else { continue };
         let Some(layers) = Layers::read(&root.content, root_source) else { continue };
         for (text, source) in rust.iter().filter(|(text, _)| text.path != root.path) {
-            if let Some(file) = text.path.strip_prefix(&format!("{folder}/")) {
-                let breaches = layers.check(file, source).into_iter();
-                findings.extend(breaches.map(|(line, what)| Finding::new(&text.path, line, what)));
+            if let Some(file) = text.path.strip_prefix(&format!("{dir}/")) {
+                let violations = layers.check(file, source).into_iter();
+                findings.extend(
+                    violations.map(|(line, message)| Finding::new(&text.path, line, message)),
+                );
             }
         }
     }
@@ -55,17 +57,17 @@ impl<'a> Layers<'a> {
     /// Returns the lines of a file that break the order, and how. `file` is its path below `src`.
     fn check(&self, file: &str, source: &Source) -> Vec<(usize, String)> {
         let module = file.split(['/', '.']).next().unwrap_or_default();
-        let Some(own_row) = self.modules.iter().position(|listed| *listed == module) else {
+        let Some(module_row) = self.modules.iter().position(|listed| *listed == module) else {
             return vec![(1, format!("{module} needs a row in the table of modules in lib.rs"))];
         };
         let up_to_root = "super::".repeat(file.split('/').count());
-        let breach = |Mention { line, path }: Mention| {
+        let violation = |Mention { line, path }: Mention| {
             let in_root = path.strip_prefix("crate::").or(path.strip_prefix(&up_to_root))?;
             let row = *self.rows.get(in_root.split("::").next()?)?;
-            let higher = self.modules[..own_row].get(row)?;
+            let higher = self.modules[..module_row].get(row)?;
             Some((line, format!("{module} must not import {higher}, which is above it in lib.rs")))
         };
-        mentions(&source.production).into_iter().filter_map(breach).collect()
+        mentions(&source.production).into_iter().filter_map(violation).collect()
     }
 }
 

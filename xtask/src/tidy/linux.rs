@@ -31,35 +31,39 @@ pub(super) fn check(path: &str, text: &str, source: &Source, findings: &mut Vec<
     if !path.starts_with("crates/") || EXEMPT.iter().any(|prefix| path.starts_with(prefix)) {
         return;
     }
-    let line_of = |at: usize| 1 + text.as_bytes()[..at].iter().filter(|it| **it == b'\n').count();
-    let mut complain = |at: usize, what: &str, why: &str| {
-        let what = format!("{what}: {why}; use or add a function of the crate platform");
-        findings.push(Finding::new(path, line_of(at), what));
+    let line_of =
+        |offset: usize| 1 + text.as_bytes()[..offset].iter().filter(|byte| **byte == b'\n').count();
+    let mut report = |offset: usize, construct: &str, reason: &str| {
+        let message = format!("{construct}: {reason}; use or add a function of the crate platform");
+        findings.push(Finding::new(path, line_of(offset), message));
     };
     for literal in LITERALS {
-        for (at, _) in text.match_indices(literal).filter(|(at, _)| is_in_product(source, *at)) {
-            complain(at, literal.trim_matches('"'), "it is particular to Linux");
+        for (offset, _) in
+            text.match_indices(literal).filter(|(offset, _)| is_in_product(source, *offset))
+        {
+            report(offset, literal.trim_matches('"'), "it is particular to Linux");
         }
     }
     let code = &source.production;
-    for (name, why) in NAMES {
-        for (at, _) in code.match_indices(name) {
-            let before = &code[..at];
-            let after = &code[at + name.len()..];
+    for (name, reason) in NAMES {
+        for (offset, _) in code.match_indices(name) {
+            let before = &code[..offset];
+            let after = &code[offset + name.len()..];
             let is_in_path = before.ends_with("::") || after.starts_with("::");
             if is_in_path && !before.ends_with(is_name) && !after.starts_with(is_name) {
-                complain(at, name, why);
+                report(offset, name, reason);
             }
         }
     }
 }
 
-/// Whether a string literal begins at `at`, and the code that follows it is not a test.
-fn is_in_product(source: &Source, at: usize) -> bool {
-    let is_literal = source.prose.as_bytes()[at] == b' ';
+/// Whether a string literal begins at `offset`, and the code that follows it is not a test.
+fn is_in_product(source: &Source, offset: usize) -> bool {
+    let is_literal = source.prose.as_bytes()[offset] == b' ';
     let next_code =
-        source.code.bytes().enumerate().skip(at).find(|(_, it)| !it.is_ascii_whitespace());
-    is_literal && next_code.is_some_and(|(at, byte)| source.production.as_bytes()[at] == byte)
+        source.code.bytes().enumerate().skip(offset).find(|(_, byte)| !byte.is_ascii_whitespace());
+    is_literal
+        && next_code.is_some_and(|(offset, byte)| source.production.as_bytes()[offset] == byte)
 }
 
 #[cfg(test)]

@@ -67,8 +67,9 @@ const DETERMINISTIC_MAY_USE: &[&str] = &[
     "thiserror",
 ];
 
-/// The crates that share state with readers, and the crate whose lock they use.
-pub(crate) const SHARING: (&[&str], &str) = (&["backend", "lease", "mvcc"], "parking_lot");
+/// The deterministic crates that share state with readers, and may use `parking_lot` for that.
+pub(crate) const PARKING_LOT_USERS: &[&str] = &["backend", "lease", "mvcc"];
+pub(crate) const PARKING_LOT: &str = "parking_lot";
 
 fn rank(name: &str) -> Option<usize> {
     RANKS.iter().position(|names| names.contains(&name))
@@ -81,32 +82,30 @@ struct Dependency<'a> {
     name: &'a str,
 }
 
-/// Checks the manifest of crate `folder`.
-pub(crate) fn check(path: &str, folder: &str, text: &str, findings: &mut Vec<Finding>) {
-    let mut complain = |line: usize, what: String| findings.push(Finding::new(path, line, what));
-    let Some(own_rank) = rank(folder) else {
-        complain(
-            1,
-            format!("crate {folder} has no rank: give it one in xtask/src/tidy/manifest.rs"),
-        );
+/// Checks the manifest of crate `dir`.
+pub(crate) fn check(path: &str, dir: &str, text: &str, findings: &mut Vec<Finding>) {
+    let mut report =
+        |line: usize, message: String| findings.push(Finding::new(path, line, message));
+    let Some(crate_rank) = rank(dir) else {
+        report(1, format!("crate {dir} has no rank: give it one in xtask/src/tidy/manifest.rs"));
         return;
     };
-    if !text.lines().any(|line| line == format!("name = \"{folder}\"")) {
-        complain(1, format!("the package must be named {folder}, like its folder"));
+    if !text.lines().any(|line| line == format!("name = \"{dir}\"")) {
+        report(1, format!("the package must be named {dir}, like its folder"));
     }
     if !text.contains("[lints]\nworkspace = true\n") {
-        complain(1, "without the lints of the workspace: [lints] workspace = true".to_owned());
+        report(1, "without the lints of the workspace: [lints] workspace = true".to_owned());
     }
     for Dependency { line, name } in dependencies(text) {
         match rank(name) {
-            Some(other) if other >= own_rank => complain(
+            Some(other) if other >= crate_rank => report(
                 line,
-                format!("{folder} (rank {own_rank}) must not depend on {name} (rank {other})"),
+                format!("{dir} (rank {crate_rank}) must not depend on {name} (rank {other})"),
             ),
-            None if DETERMINISTIC.contains(&folder) => {
-                let shares = SHARING.0.contains(&folder) && name == SHARING.1;
-                if !shares && !DETERMINISTIC_MAY_USE.contains(&name) {
-                    complain(line, format!("{folder} is deterministic and must not use {name}"));
+            None if DETERMINISTIC.contains(&dir) => {
+                let is_allowed_lock = PARKING_LOT_USERS.contains(&dir) && name == PARKING_LOT;
+                if !is_allowed_lock && !DETERMINISTIC_MAY_USE.contains(&name) {
+                    report(line, format!("{dir} is deterministic and must not use {name}"));
                 }
             }
             _ => {}
@@ -117,7 +116,7 @@ pub(crate) fn check(path: &str, folder: &str, text: &str, findings: &mut Vec<Fin
 /// The normal dependencies, including those for one target only. Build and dev dependencies do not
 /// run in production.
 fn dependencies(text: &str) -> Vec<Dependency<'_>> {
-    let mut found = Vec::new();
+    let mut dependencies = Vec::new();
     let mut inside = false;
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
@@ -126,26 +125,26 @@ fn dependencies(text: &str) -> Vec<Dependency<'_>> {
             let tail = section.rsplit("'.").next().unwrap_or(section);
             inside = tail == "dependencies";
             if let Some(name) = tail.strip_prefix("dependencies.") {
-                found.push(Dependency { line: number, name });
+                dependencies.push(Dependency { line: number, name });
             }
         } else if inside && !line.is_empty() && !line.starts_with('#') {
             let end = line.find(['.', ' ', '=']).unwrap_or(line.len());
-            found.push(Dependency { line: number, name: &line[..end] });
+            dependencies.push(Dependency { line: number, name: &line[..end] });
         }
     }
-    found
+    dependencies
 }
 
 #[cfg(test)]
 mod tests {
     use super::check;
 
-    fn findings(folder: &str, dependencies: &str) -> String {
+    fn findings(dir: &str, dependencies: &str) -> String {
         let text = format!(
-            "[package]\nname = \"{folder}\"\n[lints]\nworkspace = true\n[dependencies]\n{dependencies}"
+            "[package]\nname = \"{dir}\"\n[lints]\nworkspace = true\n[dependencies]\n{dependencies}"
         );
         let mut findings = Vec::new();
-        check("Cargo.toml", folder, &text, &mut findings);
+        check("Cargo.toml", dir, &text, &mut findings);
         findings.iter().map(|finding| format!("{finding}\n")).collect()
     }
 
@@ -185,10 +184,10 @@ mod tests {
 
     #[test]
     fn a_crate_has_a_rank_a_name_and_the_lints() {
-        let mut found = Vec::new();
-        check("a", "utils", "", &mut found);
-        check("b", "env", "name = \"environment\"", &mut found);
-        let text: Vec<String> = found.iter().map(ToString::to_string).collect();
+        let mut findings = Vec::new();
+        check("a", "utils", "", &mut findings);
+        check("b", "env", "name = \"environment\"", &mut findings);
+        let text: Vec<String> = findings.iter().map(ToString::to_string).collect();
         assert_eq!(
             text,
             [

@@ -10,7 +10,7 @@ const INDEX: &str = "docs/README.md";
 /// The pages for developers.
 const INTERNALS: &str = "docs/internals/";
 /// Names of the code's parts that mean nothing to an operator.
-const INSIDERS_WORDS: [&str; 6] = ["front door", "core", "reactor", "promise", "piece", "pieces"];
+const INTERNAL_TERMS: [&str; 6] = ["front door", "core", "reactor", "promise", "piece", "pieces"];
 
 /// Checks the pages below `docs`, and all that leads to a page.
 pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
@@ -19,18 +19,18 @@ pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
         pages.map(|page| (page.path.as_str(), anchors(&page.content))).collect();
     let index = texts.iter().find(|text| text.path == INDEX).map_or("", |text| &text.content);
     for text in texts {
-        let mut complain = |line, what| findings.push(Finding::new(&text.path, line, what));
+        let mut report = |line, message| findings.push(Finding::new(&text.path, line, message));
         if !text.path.ends_with(".md") {
-            check_messages(text, &anchors, &mut complain);
+            check_messages(text, &anchors, &mut report);
             continue;
         }
-        check_links(text, &anchors, &mut complain);
+        check_links(text, &anchors, &mut report);
         let Some(name) = text.path.strip_prefix("docs/") else { continue };
         if text.path != INDEX && !index.contains(&format!("]({name}")) {
-            complain(1, format!("{INDEX} does not lead to this page"));
+            report(1, format!("{INDEX} does not lead to this page"));
         }
         if !text.path.starts_with(INTERNALS) {
-            check_words(&text.content, &mut complain);
+            check_words(&text.content, &mut report);
         }
     }
 }
@@ -42,22 +42,25 @@ fn anchors(page: &str) -> Vec<String> {
 
 fn anchor(heading: &str) -> String {
     let is_kept = |c: &char| c.is_alphanumeric() || matches!(c, ' ' | '-' | '_');
-    let kept: String = heading.trim_start_matches('#').trim().chars().filter(is_kept).collect();
-    kept.to_lowercase().replace(' ', "-")
+    let anchor_text: String =
+        heading.trim_start_matches('#').trim().chars().filter(is_kept).collect();
+    anchor_text.to_lowercase().replace(' ', "-")
 }
 
 /// Checks that each link to a heading leads to one.
 fn check_links(
     page: &Text,
     anchors: &BTreeMap<&str, Vec<String>>,
-    complain: &mut impl FnMut(usize, String),
+    report: &mut impl FnMut(usize, String),
 ) {
     for (number, line) in prose(&page.content) {
         for link in links(line) {
             let Some((file, anchor)) = link.split_once('#') else { continue };
-            let Some(known) = anchors.get(resolve(&page.path, file).as_str()) else { continue };
-            if !known.iter().any(|known| known == anchor) {
-                complain(number, format!("the link leads to no heading: {link}"));
+            let Some(known_anchors) = anchors.get(resolve(&page.path, file).as_str()) else {
+                continue;
+            };
+            if !known_anchors.iter().any(|known_anchors| known_anchors == anchor) {
+                report(number, format!("the link leads to no heading: {link}"));
             }
         }
     }
@@ -84,7 +87,7 @@ pub(crate) fn resolve(from: &str, file: &str) -> String {
 fn check_messages(
     text: &Text,
     pages: &BTreeMap<&str, Vec<String>>,
-    complain: &mut impl FnMut(usize, String),
+    report: &mut impl FnMut(usize, String),
 ) {
     // The tests of these rules name pages that do not exist.
     if text.path.starts_with("xtask/src/tidy/") || !text.content.contains("docs/") {
@@ -99,9 +102,9 @@ fn check_messages(
                 continue;
             }
             match (pages.get(word), quoted_section(line, word)) {
-                (None, _) => complain(number, format!("there is no {word}")),
+                (None, _) => report(number, format!("there is no {word}")),
                 (Some(anchors), Some(section)) if !anchors.contains(&anchor(section)) => {
-                    complain(number, format!("{word} has no section {section:?}"));
+                    report(number, format!("{word} has no section {section:?}"));
                 }
                 _ => {}
             }
@@ -119,13 +122,13 @@ fn quoted_section<'a>(line: &'a str, page: &str) -> Option<&'a str> {
 }
 
 /// Checks that a page has no insiders' words outside its code.
-fn check_words(page: &str, complain: &mut impl FnMut(usize, String)) {
+fn check_words(page: &str, report: &mut impl FnMut(usize, String)) {
     for (number, line) in prose(page) {
         let outside_code: String = line.split('`').step_by(2).collect();
         let words = outside_code.to_lowercase().replace(|c: char| !c.is_alphanumeric(), " ");
-        for word in INSIDERS_WORDS {
+        for word in INTERNAL_TERMS {
             if format!(" {words} ").contains(&format!(" {word} ")) {
-                complain(number, format!("{word}: use a word that operators know"));
+                report(number, format!("{word}: use a word that operators know"));
             }
         }
     }
@@ -147,7 +150,7 @@ mod tests {
 
     #[test]
     fn links_and_messages_lead_to_pages_and_headings() {
-        let found = findings(&[
+        let reported = findings(&[
             (INDEX, "[a](tasks/a.md#1-run-etcdctl)\n[a](tasks/a.md#on-m1)\n"),
             (
                 "docs/tasks/a.md",
@@ -168,14 +171,14 @@ mod tests {
             "b.rs:2: docs/tasks/b.md has no section \"C\"",
             "b.rs:3: docs/tasks/b.md has no section \"D\"",
         ];
-        assert_eq!(found, expected);
+        assert_eq!(reported, expected);
     }
 
     #[test]
     fn only_the_internals_have_insiders_words() {
         let page = "The front-door threads.\nA score, and `core`.\n";
         let index = (INDEX, "[a](tasks/a.md) [a](internals/a.md)");
-        let found = findings(&[index, ("docs/tasks/a.md", page), ("docs/internals/a.md", page)]);
-        assert_eq!(found, ["docs/tasks/a.md:1: front door: use a word that operators know"]);
+        let reported = findings(&[index, ("docs/tasks/a.md", page), ("docs/internals/a.md", page)]);
+        assert_eq!(reported, ["docs/tasks/a.md:1: front door: use a word that operators know"]);
     }
 }

@@ -4,7 +4,7 @@
 use super::{Finding, Text};
 
 /// The directory of the programs.
-pub(super) const FOLDER: &str = "tests/released/frozen/";
+pub(super) const FROZEN_DIR: &str = "tests/released/frozen/";
 /// The file that lists them, as `CHECKSUM PATH`.
 const LIST: &str = "xtask/src/tidy/released.txt";
 
@@ -12,22 +12,23 @@ const LIST: &str = "xtask/src/tidy/released.txt";
 pub(super) fn check(texts: &[Text], findings: &mut Vec<Finding>) {
     let list = texts.iter().find(|text| text.path == LIST).map_or("", |text| &text.content);
     let mut programs: Vec<&Text> =
-        texts.iter().filter(|text| text.path.starts_with(FOLDER)).collect();
+        texts.iter().filter(|text| text.path.starts_with(FROZEN_DIR)).collect();
     for (number, line) in (1..).zip(list.lines()).filter(|(_, line)| !line.starts_with('#')) {
         let (listed, path) = line.split_once(' ').unwrap_or_default();
         let Some(at) = programs.iter().position(|program| program.path == path) else {
-            let what = format!("the frozen program {path} is missing: restore it");
-            findings.push(Finding::new(LIST, number, what));
+            let message = format!("the frozen program {path} is missing: restore it");
+            findings.push(Finding::new(LIST, number, message));
             continue;
         };
         if checksum(&programs.remove(at).content) != listed {
-            let what = "a frozen program was edited: restore it, and make the crates fit it again";
-            findings.push(Finding::new(path, 1, what.to_owned()));
+            let message =
+                "a frozen program was edited: restore it, and make the crates fit it again";
+            findings.push(Finding::new(path, 1, message.to_owned()));
         }
     }
     for Text { path, content } in programs {
-        let what = format!("a new program: add `{} {path}` to {LIST}", checksum(content));
-        findings.push(Finding::new(path, 1, what));
+        let message = format!("a new program: add `{} {path}` to {LIST}", checksum(content));
+        findings.push(Finding::new(path, 1, message));
     }
 }
 
@@ -43,13 +44,14 @@ fn checksum(text: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::{FOLDER, LIST, Text, check, checksum};
+    use super::{FROZEN_DIR, LIST, Text, check, checksum};
 
     fn complaints(programs: &[(&str, &str)]) -> String {
-        let list = format!("# A comment.\n{} {FOLDER}a.rs\n", checksum("f(1, 2);"));
+        let list = format!("# A comment.\n{} {FROZEN_DIR}a.rs\n", checksum("f(1, 2);"));
         let mut texts = vec![Text { path: LIST.to_owned(), content: list }];
         for (name, content) in programs {
-            texts.push(Text { path: format!("{FOLDER}{name}"), content: (*content).to_owned() });
+            texts
+                .push(Text { path: format!("{FROZEN_DIR}{name}"), content: (*content).to_owned() });
         }
         let mut findings = Vec::new();
         check(&texts, &mut findings);

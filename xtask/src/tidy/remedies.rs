@@ -23,31 +23,31 @@ pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut
     }
     let lines = find(LIST).map_or("", |text| &text.content).lines();
     for (number, line) in (1..).zip(lines).filter(|(_, line)| !line.starts_with('#')) {
-        let mut complain = |what: String| findings.push(Finding::new(LIST, number, what));
+        let mut report = |message: String| findings.push(Finding::new(LIST, number, message));
         let (row, reason) = line.split_once(" # ").unwrap_or((line, ""));
         let words: Vec<&str> = row.split_whitespace().collect();
         let [path, listed, tests @ ..] = &words[..] else { continue };
         let count = counts.remove(path).unwrap_or_default();
         if listed.parse() != Ok(count) {
-            complain(format!(
+            report(format!(
                 "{path} has {count} commands now: test each new one or give a reason, and correct the number"
             ));
         }
         if tests.is_empty() && reason.is_empty() {
-            complain(format!("{path} needs a test or a reason"));
+            report(format!("{path} needs a test or a reason"));
         }
         for test in tests {
             if find(test).is_none()
                 && find(&format!("conformance/cases/remedies/{test}.sh")).is_none()
             {
-                complain(format!("there is no test {test}"));
+                report(format!("there is no test {test}"));
             }
         }
     }
     for (path, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-        let what =
+        let message =
             format!("a message names a command: add `{path} {count}` with a test or a reason");
-        findings.push(Finding::new(LIST, 1, what));
+        findings.push(Finding::new(LIST, 1, message));
     }
 }
 
@@ -97,7 +97,7 @@ mod tests {
             let mut findings = Vec::new();
             check(&[list], &[&(&file, Source::new(content))], &mut findings);
             assert_eq!(findings.len(), usize::from(expected.is_some()), "{row}");
-            assert!(expected.is_none_or(|text| findings[0].what.contains(text)), "{findings:?}");
+            assert!(expected.is_none_or(|text| findings[0].message.contains(text)), "{findings:?}");
         }
     }
 }

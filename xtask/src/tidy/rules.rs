@@ -3,7 +3,7 @@
 use std::path::Path;
 
 use super::Finding;
-use super::manifest::{DETERMINISTIC, SHARING};
+use super::manifest::{DETERMINISTIC, PARKING_LOT, PARKING_LOT_USERS};
 use super::source::{Mention, Source, mentions};
 use super::{released, words};
 
@@ -46,18 +46,19 @@ pub(crate) fn check_text(path: &str, text: &str, findings: &mut Vec<Finding>) {
     // Test scripts contain the input and output of programs, so only their comments are checked.
     let is_script = path.ends_with(".txt");
     for (number, line) in (1..).zip(text.lines()) {
-        let mut complain = |what: &str| findings.push(Finding::new(path, number, what.to_owned()));
+        let mut report =
+            |message: &str| findings.push(Finding::new(path, number, message.to_owned()));
         if !is_script && line.ends_with([' ', '\t', '\r']) {
-            complain("blanks at the end of the line");
+            report("blanks at the end of the line");
         }
         if is_prose(path, line) {
-            words::check_line(line).iter().for_each(|what| complain(what));
+            words::check_line(line).iter().for_each(|message| report(message));
         }
         if borrows_source(path, line) {
-            complain("a module from another crate's folder: move it into tests/testkit");
+            report("a module from another crate's folder: move it into tests/testkit");
         }
         if !is_script && names_machine_path(line) {
-            complain("an absolute path of one machine");
+            report("an absolute path of one machine");
         }
     }
     if !text.is_empty() && !text.ends_with('\n') {
@@ -70,10 +71,8 @@ fn borrows_source(path: &str, line: &str) -> bool {
     // Packages in `conformance` are outside the workspace, and a benchmark there must share our
     // counting allocator.
     let is_in_workspace = !path.starts_with("conformance/");
-    let folders_in_crate = path.matches('/').count().saturating_sub(2);
-    is_in_workspace
-        && line.starts_with("#[path = ")
-        && line.matches("../").count() > folders_in_crate
+    let dirs_in_crate = path.matches('/').count().saturating_sub(2);
+    is_in_workspace && line.starts_with("#[path = ") && line.matches("../").count() > dirs_in_crate
 }
 
 /// Whether a line is part of a document, or a comment. [`check_rust`] finds the comments of Rust.
@@ -91,10 +90,10 @@ fn is_prose(path: &str, line: &str) -> bool {
 /// or a URL do not count.
 fn names_machine_path(line: &str) -> bool {
     line.match_indices('/').any(|(at, _)| {
-        let folder = line[at + 1..].split_once('/').map_or("", |(folder, _)| folder);
+        let dir = line[at + 1..].split_once('/').map_or("", |(dir, _)| dir);
         let is_inside =
             |c: char| c.is_alphanumeric() || matches!(c, '.' | '_' | '-' | '/' | '}' | ')');
-        matches!(folder, "home" | "root" | "Users" | "work" | "tmp")
+        matches!(dir, "home" | "root" | "Users" | "work" | "tmp")
             && !line[..at].ends_with(is_inside)
     })
 }
@@ -108,34 +107,35 @@ pub(crate) fn check_rust(
     source: &Source,
     findings: &mut Vec<Finding>,
 ) {
-    let mut complain = |line: usize, what: String| findings.push(Finding::new(path, line, what));
+    let mut report =
+        |line: usize, message: String| findings.push(Finding::new(path, line, message));
     let file_name = Path::new(path).file_name().and_then(|name| name.to_str()).unwrap_or_default();
     if file_name == "mod.rs" {
-        complain(1, "mod.rs: use name.rs beside the folder name".to_owned());
+        report(1, "mod.rs: use name.rs beside the folder name".to_owned());
     }
     for word in [concat!("TO", "DO"), concat!("FIX", "ME")] {
         for number in lines_with(&source.prose, word) {
-            complain(number, format!("{word}: do it, or file an issue"));
+            report(number, format!("{word}: do it, or file an issue"));
         }
     }
     for word in ["dbg!", "todo!", "unimplemented!"] {
         for number in lines_with(&source.code, word) {
-            complain(number, format!("{word} is for work in progress"));
+            report(number, format!("{word} is for work in progress"));
         }
     }
     for (number, line) in (1..).zip(source.prose.lines()) {
         if line.contains('/')
             && let Some((_, comment)) = line.split_once("//")
         {
-            words::check_line(comment).into_iter().for_each(|what| complain(number, what));
+            words::check_line(comment).into_iter().for_each(|message| report(number, message));
         }
     }
-    if !path.starts_with(released::FOLDER) {
+    if !path.starts_with(released::FROZEN_DIR) {
         for number in wide_comments(&source.prose) {
-            complain(number, format!("wrap this comment at {COMMENT_WIDTH_MAX} columns"));
+            report(number, format!("wrap this comment at {COMMENT_WIDTH_MAX} columns"));
         }
         for number in packed_tuples(&source.code) {
-            complain(
+            report(
                 number,
                 "several statements packed into a tuple: write one on a line".to_owned(),
             );
@@ -145,15 +145,15 @@ pub(crate) fn check_rust(
         return;
     }
     if path.ends_with("src/lib.rs") {
-        check_head(&source.prose, &mut complain);
+        check_head(&source.prose, &mut report);
     } else if path.ends_with("src/main.rs") && !source.prose.starts_with("//! ") {
-        complain(1, "the first line must say what the program is: `//! `".to_owned());
+        report(1, "the first line must say what the program is: `//! `".to_owned());
     }
     let lines = source.production.lines().filter(|line| !line.trim().is_empty()).count();
     if lines > FILE_LINES_MAX {
-        complain(1, format!("{lines} lines of code; {FILE_LINES_MAX} is the most"));
+        report(1, format!("{lines} lines of code; {FILE_LINES_MAX} is the most"));
     }
-    check_mentions(krate, source, &mut complain);
+    check_mentions(krate, source, &mut report);
 }
 
 /// The numbers of the comment lines that are too wide. Tables, code blocks and single words cannot
@@ -209,33 +209,35 @@ fn split_group(code: &str) -> Option<(&str, &str)> {
 
 /// A `lib.rs` begins with its documentation: a paragraph that says what the crate is, which rustdoc
 /// also shows in lists, and at least one more about how it is used.
-fn check_head(text: &str, complain: &mut impl FnMut(usize, String)) {
+fn check_head(text: &str, report: &mut impl FnMut(usize, String)) {
     let head: Vec<&str> = text.lines().take_while(|line| line.starts_with("//!")).collect();
     let first = head.iter().take_while(|line| line.len() > "//! ".len()).count();
     if first == 0 || head.len() < first + 2 {
-        let what = "a lib.rs begins with `//! `: a paragraph that says what the crate is, and one about its use";
-        complain(1, what.to_owned());
+        let message = "a lib.rs begins with `//! `: a paragraph that says what the crate is, and one about its use";
+        report(1, message.to_owned());
     }
     if text.contains("\n\n//!") {
-        complain(head.len() + 1, "an empty line inside the head: write `//!`".to_owned());
+        report(head.len() + 1, "an empty line inside the head: write `//!`".to_owned());
     }
 }
 
-fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize, String)) {
+fn check_mentions(krate: &str, source: &Source, report: &mut impl FnMut(usize, String)) {
     let is_deterministic = DETERMINISTIC.contains(&krate);
     // In other crates, only these two are looked for.
-    if !is_deterministic && !["::*", "unsafe"].iter().any(|it| source.production.contains(it)) {
+    if !is_deterministic
+        && !["::*", "unsafe"].iter().any(|pattern| source.production.contains(pattern))
+    {
         return;
     }
-    let found = mentions(&source.production);
-    let has_hasher = found.iter().any(|m| m.path.ends_with("BuildHasherDefault"));
-    for Mention { line, path } in &found {
+    let paths = mentions(&source.production);
+    let has_hasher = paths.iter().any(|m| m.path.ends_with("BuildHasherDefault"));
+    for Mention { line, path } in &paths {
         if path.ends_with("::*") {
-            complain(*line, format!("{path}: name what you import"));
+            report(*line, format!("{path}: name what you import"));
         }
         // Tests may count allocations, and `testkit` has their allocator.
         if path == "unsafe" && !matches!(krate, "platform" | "bolt" | "testkit") {
-            complain(*line, "unsafe belongs into platform, bolt and testkit only".to_owned());
+            report(*line, "unsafe belongs into platform, bolt and testkit only".to_owned());
         }
         if !is_deterministic {
             continue;
@@ -247,10 +249,10 @@ fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize,
         let is_word = !path.contains("::") && !matches!(path.as_str(), "async" | "await");
         let is_fine = is_word || path == "std::thread::panicking";
         if !is_fine && let Some(root) = FORBIDDEN.iter().find(is_below) {
-            complain(*line, format!("{krate} is deterministic and must not name {root}"));
+            report(*line, format!("{krate} is deterministic and must not name {root}"));
         }
-        if path.starts_with(SHARING.1) && !SHARING.0.contains(&krate) {
-            complain(*line, format!("{krate} is deterministic and must not lock"));
+        if path.starts_with(PARKING_LOT) && !PARKING_LOT_USERS.contains(&krate) {
+            report(*line, format!("{krate} is deterministic and must not lock"));
         }
         let is_map = |name| matches!(name, Some("HashMap" | "HashSet"));
         let mut names = path.rsplit("::");
@@ -258,7 +260,7 @@ fn check_mentions(krate: &str, source: &Source, complain: &mut impl FnMut(usize,
         let owner = names.next();
         let is_random = is_map(owner) && matches!(last, Some("new" | "with_capacity"));
         if is_random || (is_map(last) && !has_hasher) {
-            complain(
+            report(
                 *line,
                 format!("{path}: its order is random; use BTreeMap, or a hasher without a seed"),
             );
@@ -327,7 +329,7 @@ mod tests {
 
     #[test]
     fn a_deterministic_crate_has_no_world() {
-        for (text, what) in [
+        for (text, message) in [
             ("use std::{fs, io};", "std::fs"),
             ("fn f() { std::thread::spawn(g); }", "std::thread"),
             ("use std::time::{Duration, Instant};", "std::time::Instant"),
@@ -336,7 +338,7 @@ mod tests {
             ("use tokio::net::TcpStream;", "tokio"),
             ("use std::sync::{Arc, Mutex};", "std::sync::Mutex"),
         ] {
-            let expected = format!("a.rs:1: raft is deterministic and must not name {what}\n");
+            let expected = format!("a.rs:1: raft is deterministic and must not name {message}\n");
             assert_eq!(check("raft", text), expected, "{text}");
             assert_eq!(check("server", text), "", "{text}");
         }
@@ -366,8 +368,8 @@ mod tests {
                 "fastrand::u8",
                 "std::hash::RandomState",
             ] {
-                let found = check(krate, &format!("fn f() {{ {word}(); }}"));
-                assert!(found.contains("is deterministic"), "{krate}: {word}");
+                let output = check(krate, &format!("fn f() {{ {word}(); }}"));
+                assert!(output.contains("is deterministic"), "{krate}: {word}");
             }
         }
     }

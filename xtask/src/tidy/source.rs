@@ -131,7 +131,10 @@ fn literal(text: &[u8], quote: usize) -> Option<Range<usize>> {
         [b'\'', inner @ ..] => {
             let text = String::from_utf8_lossy(&inner[..inner.len().min(5)]).into_owned();
             let len = text.chars().next().map_or(0, char::len_utf8);
-            (inner.get(len) == Some(&b'\'')).then_some(len + 2)?
+            if inner.get(len) != Some(&b'\'') {
+                return None;
+            }
+            len + 2
         }
         _ => return None,
     };
@@ -157,8 +160,8 @@ fn without_tests(code: &str) -> (String, Vec<String>) {
     let mut production = code.as_bytes().to_vec();
     let mut modules = Vec::new();
     let mut from = 0;
-    while let Some(found) = code[from..].find(MARK) {
-        let start = from + found;
+    while let Some(offset) = code[from..].find(MARK) {
+        let start = from + offset;
         let item = start + MARK.len();
         let end = item_end(&code.as_bytes()[item..]) + item;
         if let Some(declaration) = code[item..end].strip_suffix(';')
@@ -196,7 +199,7 @@ fn item_end(code: &[u8]) -> usize {
 enum Token<'a> {
     Word(&'a str),
     /// `::`
-    Step,
+    PathSeparator,
     Other(u8),
 }
 
@@ -204,11 +207,11 @@ enum Token<'a> {
 /// are left out.
 pub(crate) fn mentions(code: &str) -> Vec<Mention> {
     let tokens = tokens(code);
-    let mut found = Vec::new();
+    let mut paths = Vec::new();
     let mut at = 0;
     while at < tokens.len() {
         if tokens[at].1 == Token::Word("use") {
-            at = use_tree(&tokens, at + 1, "", &mut found);
+            at = use_tree(&tokens, at + 1, "", &mut paths);
             continue;
         }
         let (line, Token::Word(word)) = tokens[at] else {
@@ -217,13 +220,13 @@ pub(crate) fn mentions(code: &str) -> Vec<Mention> {
         };
         let mut path = word.to_owned();
         at += 1;
-        while let [(_, Token::Step), (_, Token::Word(word)), ..] = &tokens[at..] {
+        while let [(_, Token::PathSeparator), (_, Token::Word(word)), ..] = &tokens[at..] {
             path = format!("{path}::{word}");
             at += 2;
         }
-        found.push(Mention { line, path });
+        paths.push(Mention { line, path });
     }
-    found
+    paths
 }
 
 fn tokens(code: &str) -> Vec<(usize, Token<'_>)> {
@@ -236,7 +239,7 @@ fn tokens(code: &str) -> Vec<(usize, Token<'_>)> {
             [b'\n', ..] => (line, at) = (line + 1, at + 1),
             [byte, ..] if byte.is_ascii_whitespace() => at += 1,
             [b':', b':', ..] => {
-                tokens.push((line, Token::Step));
+                tokens.push((line, Token::PathSeparator));
                 at += 2;
             }
             [byte, ..] if is_word(*byte) => {
@@ -259,7 +262,7 @@ fn use_tree(
     tokens: &[(usize, Token<'_>)],
     mut at: usize,
     prefix: &str,
-    found: &mut Vec<Mention>,
+    paths: &mut Vec<Mention>,
 ) -> usize {
     let mut path = prefix.to_owned();
     let mut line = tokens.get(at).map_or(0, |token| token.0);
@@ -281,11 +284,11 @@ fn use_tree(
                 step("*", word_line);
                 at += 1;
             }
-            Token::Step => at += 1,
+            Token::PathSeparator => at += 1,
             Token::Other(b'{') => {
                 at += 1;
                 while tokens.get(at).is_some_and(|token| token.1 != Token::Other(b'}')) {
-                    let end = use_tree(tokens, at, &path, found);
+                    let end = use_tree(tokens, at, &path, paths);
                     // This skips a comma. Anything else can't be in a `use`, but is skipped as
                     // well.
                     at =
@@ -296,7 +299,7 @@ fn use_tree(
             Token::Other(_) => break,
         }
     }
-    found.push(Mention { line, path });
+    paths.push(Mention { line, path });
     at
 }
 
@@ -306,9 +309,9 @@ mod tests {
     use std::path::{Path, PathBuf};
 
     fn paths(text: &str) -> String {
-        let found = mentions(&Source::new(text).production);
+        let paths = mentions(&Source::new(text).production);
         let words: Vec<String> =
-            found.into_iter().map(|m| format!("{}:{}", m.line, m.path)).collect();
+            paths.into_iter().map(|m| format!("{}:{}", m.line, m.path)).collect();
         words.join(" ")
     }
 

@@ -49,22 +49,23 @@ impl Target<'_> {
 /// Reports the tests and doctests that never run.
 pub(super) fn check(texts: &[Text], rust: &[(&Text, Source)], findings: &mut Vec<Finding>) {
     for manifest in texts {
-        let Some(folder) = manifest.path.strip_suffix("Cargo.toml") else { continue };
+        let Some(dir) = manifest.path.strip_suffix("Cargo.toml") else { continue };
         for target in targets(&manifest.content) {
             let is_off = |key| target.value(key) == Some("false");
             let find = |root: &String| {
-                rust.iter().find(|(text, _)| text.path.strip_prefix(folder) == Some(root))
+                rust.iter().find(|(text, _)| text.path.strip_prefix(dir) == Some(root))
             };
             let Some(root) = target.roots().iter().find_map(find) else { continue };
             for (text, source) in files(root, rust) {
-                let found = [("test", first_test(source)), ("doctest", first_doctest(source))];
-                for (key, line) in found {
+                let first_lines =
+                    [("test", first_test(source)), ("doctest", first_doctest(source))];
+                for (key, line) in first_lines {
                     let Some(line) = line.filter(|_| is_off(key)) else { continue };
-                    let what = format!(
+                    let message = format!(
                         "this {key} never runs: remove `{key} = false` from {}",
                         manifest.path
                     );
-                    findings.push(Finding::new(&text.path, line, what));
+                    findings.push(Finding::new(&text.path, line, message));
                 }
             }
         }
@@ -90,10 +91,10 @@ fn files<'a, 'b>(
     rust: &'a [(&'b Text, Source)],
 ) -> impl Iterator<Item = &'a (&'b Text, Source)> {
     let (first, source) = root;
-    let folder = first.path.trim_end_matches(|c| c != '/');
+    let dir = first.path.trim_end_matches(|c| c != '/');
     let modules: Vec<&str> = source.code.split("mod ").skip(1).map(first_word).collect();
     rust.iter().filter(move |(text, _)| {
-        let module = text.path.strip_prefix(folder).map(first_word);
+        let module = text.path.strip_prefix(dir).map(first_word);
         text.path == first.path || module.is_some_and(|module| modules.contains(&module))
     })
 }
