@@ -92,9 +92,9 @@ impl SecurityConfig {
         let lowercase = endpoint.to_ascii_lowercase();
         let has_scheme =
             |schemes: [&str; 2]| schemes.iter().any(|scheme| lowercase.starts_with(scheme));
-        let speaks_tls =
+        let uses_tls =
             has_scheme(["https://", "unixs:"]) || self.tls.is_some() && !has_scheme(["http://"; 2]);
-        Peer { endpoint: endpoint.to_owned(), speaks_tls }
+        Peer { endpoint: endpoint.to_owned(), uses_tls }
     }
 
     /// Checks the TLS files. Upstream etcdctl does this before anything else, and has a separate
@@ -110,8 +110,8 @@ impl SecurityConfig {
                 Ok(())
             }
             // etcd's error messages do not include the file's name.
-            Err(tls::Error::Content(_, text)) if text.starts_with(MISMATCH) => {
-                Err(Exit::arguments(MISMATCH))
+            Err(tls::Error::Content(_, text)) if text.starts_with(KEY_MISMATCH_ERROR) => {
+                Err(Exit::arguments(KEY_MISMATCH_ERROR))
             }
             Err(tls::Error::Content(_, text))
                 if ETCD_ERROR_PREFIXES.iter().any(|prefix| text.starts_with(prefix)) =>
@@ -123,29 +123,30 @@ impl SecurityConfig {
     }
 }
 
-const MISMATCH: &str = "tls: private key does not match public key";
+const KEY_MISMATCH_ERROR: &str = "tls: private key does not match public key";
 /// How etcd's other errors about files begin.
 const ETCD_ERROR_PREFIXES: [&str; 3] = ["tls: failed to ", "tls: found ", "x509: malformed"];
 
 fn tls(input: &Input, target: Target) -> Option<Options> {
     let is_primary = target == Target::Primary;
-    let [cert, key, cacert] = ["cert", "key", "cacert"].map(|name| target.text(input, name));
+    let [cert, key, cacert] =
+        ["cert", "key", "cacert"].map(|server_name| target.text(input, server_name));
     let skip_verify = is_primary && input.bool("insecure-skip-tls-verify");
     // With SRV discovery, the servers' certificates must be valid for the domain.
-    let name = match is_primary && !input.bool("insecure-discovery") {
+    let server_name = match is_primary && !input.bool("insecure-discovery") {
         true => input.text("discovery-srv"),
         false => String::new(),
     };
-    let has_no_tls_flags = [&cert, &key, &cacert, &name].iter().all(|text| text.is_empty());
+    let has_no_tls_flags = [&cert, &key, &cacert, &server_name].iter().all(|text| text.is_empty());
     if has_no_tls_flags && !skip_verify && input.bool(&target.flag("insecure-transport")) {
         return None;
     }
-    let path = |text: String| (!text.is_empty()).then(|| text.into());
+    let path = |text: String| if text.is_empty() { None } else { Some(text.into()) };
     let mut options = Options::default();
     options.cert = path(cert);
     options.key = path(key);
     options.trusted_ca = path(cacert);
-    options.server_name = (!name.is_empty()).then_some(name);
+    options.server_name = if server_name.is_empty() { None } else { Some(server_name) };
     options.insecure_skip_verify = skip_verify;
     Some(options)
 }
@@ -200,7 +201,7 @@ mod tests {
                     Credentials::Password { name, password } => format!("{name} {password}"),
                     Credentials::Token(token) => format!("token {token}"),
                 };
-                format!("{user}{}", if access.peer("a:1").speaks_tls { ", TLS" } else { "" })
+                format!("{user}{}", if access.peer("a:1").uses_tls { ", TLS" } else { "" })
             }
             Err(exit) => format!("{} {}", exit.code, exit.message.unwrap_or_default()),
         }

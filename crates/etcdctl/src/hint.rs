@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use crate::log::{Peer, authority};
 use crate::session::Session;
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 use crate::{advice, output};
 
 /// A probe has `--dial-timeout` to connect, and again for the response, but at least this long.
@@ -69,9 +69,11 @@ pub(crate) fn write(message: &str, session: &Session) {
     }
     let cause = session.connect_error();
     let probe_timeout = session.dial_timeout().max(PROBE_TIMEOUT_MIN);
-    for line in hints(message, &session.reason(), cause.as_ref(), &session.peers(), probe_timeout) {
+    for line in
+        hints(message, &session.timeout_reason(), cause.as_ref(), &session.peers(), probe_timeout)
+    {
         let line = advice::complete(&session.input, &line);
-        let line = Paint::stderr().on(Style::Faint, &format!("Hint: {line}"));
+        let line = Colorizer::stderr().on(Style::Faint, &format!("Hint: {line}"));
         output::stderr(&format!("{line}\n"));
     }
 }
@@ -86,7 +88,7 @@ fn hints(
     probe_timeout: Duration,
 ) -> Vec<String> {
     let mentions = |text: &str| message.contains(text) || reason.contains(text);
-    // A command may go on after a failure to connect, and end with another error.
+    // A command may continue after a failure to connect, and end with another error.
     let cause = cause.filter(|cause| mentions(&cause.to_string()));
     let known_hint = HINTS.iter().find(|(text, _)| mentions(text)).map(|(_, hint)| *hint);
     if let Some(hint) = known_hint.or_else(|| tls_hint(cause?.tls_failure()?)) {
@@ -132,7 +134,7 @@ fn describe_endpoint(peer: &Peer, probe_timeout: Duration) -> String {
     let address = authority(&peer.endpoint);
     let runtime = Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(probe(address, probe_timeout))) {
-        Ok(result) => format!("{address} {}", result.hint(peer.speaks_tls)),
+        Ok(result) => format!("{address} {}", result.hint(peer.uses_tls)),
         Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => {
             format!(
                 "nothing listens at {address}: is the server running, and is this the address? See --endpoints"
@@ -163,7 +165,8 @@ async fn get(address: &str, path: &str, probe_timeout: Duration) -> io::Result<O
     stream.write_all(format!("GET {path} HTTP/1.0\r\n\r\n").as_bytes()).await?;
     let mut bytes = Vec::new();
     let read_result = timeout(probe_timeout, stream.take(1 << 10).read_to_end(&mut bytes)).await;
-    Ok((read_result.is_ok() || !bytes.is_empty()).then_some(bytes))
+    let timed_out_without_data = read_result.is_err() && bytes.is_empty();
+    Ok(if timed_out_without_data { None } else { Some(bytes) })
 }
 
 /// Determines the kind of server from its response to a `/version` request.
@@ -222,7 +225,7 @@ mod tests {
     use tls::{Acceptor, Options};
 
     fn plain(endpoint: &str) -> [Peer; 1] {
-        [Peer { endpoint: endpoint.to_owned(), speaks_tls: false }]
+        [Peer { endpoint: endpoint.to_owned(), uses_tls: false }]
     }
 
     /// The connection error for an untrusted server certificate.

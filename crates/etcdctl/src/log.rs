@@ -13,8 +13,8 @@ use crate::exit::to_etcd_error;
 use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
-const RETRY: &str = "v3@v3.7.5/retry_interceptor.go:68";
-const STREAM: &str = "v3@v3.7.5/retry_interceptor.go:134";
+const UNARY_RETRY_CALLER: &str = "v3@v3.7.5/retry_interceptor.go:68";
+const STREAM_RETRY_CALLER: &str = "v3@v3.7.5/retry_interceptor.go:134";
 
 /// A log line that is not written yet.
 pub(crate) struct Record<'a>(Line<'a>);
@@ -39,7 +39,7 @@ pub(crate) fn record<'a>(
     message: &'a str,
 ) -> Record<'a> {
     let time = log_time(Timestamp::now(), &TimeZone::UTC);
-    let logger = (!logger.is_empty()).then_some(logger);
+    let logger = if logger.is_empty() { None } else { Some(logger) };
     Record(Line { level, time, logger, caller, message, fields: Vec::new() })
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn write(record: Record<'_>) {
 #[derive(Clone, Debug)]
 pub(crate) struct Peer {
     pub(crate) endpoint: String,
-    pub(crate) speaks_tls: bool,
+    pub(crate) uses_tls: bool,
 }
 
 /// Logs a failed RPC. `cause` is its client's last failure to connect.
@@ -74,7 +74,7 @@ pub(crate) fn failed_call(
         ),
         (None, error) => {
             let numeric = address.replace("localhost:", "127.0.0.1:");
-            let kind = if peer.speaks_tls { "tls" } else { "insecure" };
+            let kind = if peer.uses_tls { "tls" } else { "insecure" };
             let peer =
                 format!("Peer{{Addr: '{numeric}', LocalAddr: '127.0.0.1:0', AuthInfo: '{kind}'}}");
             (peer, message(error))
@@ -83,7 +83,7 @@ pub(crate) fn failed_call(
     let code =
         if connection_failure(error).is_some() { Code::DeadlineExceeded } else { error.code() };
     let status = format!("rpc error: code = {code} desc = {status}");
-    let record = record("warn", logger, RETRY, "retrying of unary invoker failed")
+    let record = record("warn", logger, UNARY_RETRY_CALLER, "retrying of unary invoker failed")
         .text("target", &format!("etcd-endpoints://0xc000000000/{address}"))
         .text("peer", &peer)
         .text("method", method)
@@ -97,7 +97,7 @@ fn connection_failure(error: &Error) -> Option<&str> {
     let Error::DeadlineExceeded { connection: Some(reason) } = error else { return None };
     // Otherwise, the message is the error of an attempt that reached a server.
     let is_server_error = reason.starts_with("etcdserver: ") || reason.starts_with("rpc error: ");
-    (!is_server_error).then_some(reason)
+    if is_server_error { None } else { Some(reason) }
 }
 
 /// gRPC's error message for a missing connection, with the reason.
@@ -124,7 +124,7 @@ pub(crate) fn failed_stream(logger: &str, error: &Error, cause: Option<&ConnectE
     let status =
         format!("rpc error: code = DeadlineExceeded desc = {}", balancer_error(reason, cause));
     let message = "streamer failed to create ClientStream";
-    write(record("error", logger, STREAM, message).text("error", &status));
+    write(record("error", logger, STREAM_RETRY_CALLER, message).text("error", &status));
 }
 
 /// The status in gRPC's text form.

@@ -5,14 +5,14 @@ use gotext::json;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use crate::command::endpoint::safe_endpoints;
+use crate::command::endpoint::endpoints_without_tls_downgrade;
 use crate::debug_endpoint::{self, DebugEndpoint};
 use crate::exit::{BAD_ARGUMENTS, BAD_FEATURE, ERROR, Exit};
 use crate::output;
 use crate::printable::{escape, escape_json, shorten};
 use crate::printer::Format;
 use crate::session::Session;
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 
 /// The maximum width of a table cell. The other formats show a longer value in full.
 const CELL_COLUMNS_MAX: usize = 200;
@@ -55,7 +55,7 @@ pub(crate) fn query_each<T: DeserializeOwned>(
     }
     let mut responses = Vec::new();
     let mut result = Ok(());
-    for endpoint in safe_endpoints(session).map_err(Exit::printable)? {
+    for endpoint in endpoints_without_tls_downgrade(session).map_err(Exit::printable)? {
         let response = match session.client_at(&endpoint) {
             Ok(client) => session
                 .wait(debug_endpoint.query(&client, &endpoint, json_body))
@@ -68,7 +68,7 @@ pub(crate) fn query_each<T: DeserializeOwned>(
             Ok(body) => responses.push(MemberResponse { endpoint, body }),
             Err((code, reason)) => {
                 let line = format!("{}: {reason}", escape(&endpoint));
-                output::stderr(&(Paint::stderr().on(Style::Bad, &line) + "\n"));
+                output::stderr(&(Colorizer::stderr().on(Style::Bad, &line) + "\n"));
                 result = Err(Exit::silent(code));
             }
         }

@@ -66,8 +66,8 @@ impl Printer {
             Format::Json => Ok(json::print(self.hex, output)),
             Format::Protobuf => match protobuf::print(output) {
                 Ok(bytes) => Ok(bytes),
-                Err(None) => Err(unsupported("protobuf")),
-                Err(Some(reason)) => Err(Exit::new(BAD_FEATURE, reason)),
+                Err(protobuf::Unsupported::Format) => Err(unsupported("protobuf")),
+                Err(protobuf::Unsupported::Message(reason)) => Err(Exit::new(BAD_FEATURE, reason)),
             },
             Format::Table => table::print(output).ok_or_else(|| unsupported("table")),
         }

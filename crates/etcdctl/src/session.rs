@@ -20,11 +20,11 @@ use crate::{discovery, log, output};
 pub(crate) type Action = fn(&mut Session) -> Result<(), Exit>;
 
 /// The logger name of etcd's client library.
-pub(crate) const CLIENT_LOG: &str = "etcd-client";
+pub(crate) const CLIENT_LOGGER: &str = "etcd-client";
 /// The logger name for commands in which upstream etcdctl sets one.
-pub(crate) const NAMED_LOG: &str = "client";
+pub(crate) const NAMED_LOGGER: &str = "client";
 
-const PREFIX: &str = "ETCDCTL";
+const ENV_PREFIX: &str = "ETCDCTL";
 
 /// One run of a command.
 pub(crate) struct Session {
@@ -34,7 +34,7 @@ pub(crate) struct Session {
     pub(crate) printer: Printer,
     endpoints: Vec<String>,
     access: SecurityConfig,
-    reason: RefCell<String>,
+    timeout_reason: RefCell<String>,
     /// The most recently created client. It records why its RPCs failed to connect.
     last_client: RefCell<Option<Client>>,
     /// The last connection error of the earlier clients.
@@ -62,21 +62,22 @@ impl Connector {
     async fn authenticate(self, client: Client, logger: &str) -> client::Result<Client> {
         if let Credentials::Password { name, password } = self.credentials {
             let timed_client = client.with_timeout(self.auth_timeout);
-            let failure = match timed_client.change_user(name, password).await {
+            let (error, is_fatal) = match timed_client.change_user(name, password).await {
                 Ok(true) => return Ok(client),
-                Ok(false) => Ok(client::Error::from(EtcdError::AuthNotEnabled)),
-                Err(error) => Err(error),
+                Ok(false) => (client::Error::from(EtcdError::AuthNotEnabled), false),
+                Err(error) => (error, true),
             };
-            let (Ok(error) | Err(error)) = &failure;
             let method = "/etcdserverpb.Auth/Authenticate";
             log::failed_call(
                 logger,
                 &self.peer,
                 method,
-                error,
+                &error,
                 client.last_connect_error().as_ref(),
             );
-            failure?;
+            if is_fatal {
+                return Err(error);
+            }
         }
         Ok(client)
     }
@@ -91,7 +92,7 @@ impl Session {
             printer: Printer { format: Format::Simple, hex: false, values_only: false },
             endpoints: Vec::new(),
             access: SecurityConfig::NONE,
-            reason: RefCell::default(),
+            timeout_reason: RefCell::default(),
             last_client: RefCell::default(),
             earlier_connect_error: RefCell::default(),
             runtime: runtime.expect("a runtime of one thread needs nothing but an epoll"),
@@ -239,7 +240,7 @@ impl Session {
         access.check()?;
         let connector = self.connector(endpoints, access);
         self.wait(self.open_client(connector))
-            .map_err(|error| Exit::new(BAD_CONNECTION, self.without_reason(error)))
+            .map_err(|error| Exit::new(BAD_CONNECTION, self.take_timeout_reason(error)))
     }
 
     /// Like [`Connector::client`]. The session keeps the client, to explain its failures to
@@ -248,7 +249,7 @@ impl Session {
         let client = Client::connect(connector.config.clone()).await?;
         self.earlier_connect_error.replace(self.connect_error());
         self.last_client.replace(Some(client.clone()));
-        connector.authenticate(client, CLIENT_LOG).await
+        connector.authenticate(client, CLIENT_LOGGER).await
     }
 
     /// The client that was made last.
@@ -297,16 +298,16 @@ impl Session {
         // either.
         let keep_alive_interval = self.duration("keepalive-time").max(Duration::from_secs(10));
         config = config.keep_alive(keep_alive_interval, self.duration("keepalive-timeout"));
-        let bytes = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
-        let send = bytes("max-request-bytes");
-        let receive = bytes("max-recv-bytes");
-        if let Some(receive) = receive {
+        let byte_limit = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
+        let max_send_bytes = byte_limit("max-request-bytes");
+        let max_receive_bytes = byte_limit("max-recv-bytes");
+        if let Some(max_receive_bytes) = max_receive_bytes {
             // The limit for requests must not be above the one for responses.
-            let send = client::SEND_BYTES_MAX.min(receive);
-            config = config.receive_bytes_max(receive).send_bytes_max(send);
+            let max_send_bytes = client::SEND_BYTES_MAX.min(max_receive_bytes);
+            config = config.receive_bytes_max(max_receive_bytes).send_bytes_max(max_send_bytes);
         }
-        if let Some(send) = send {
-            config = config.send_bytes_max(send);
+        if let Some(max_send_bytes) = max_send_bytes {
+            config = config.send_bytes_max(max_send_bytes);
         }
         if let Some(tls) = &access.tls {
             config = config.tls(tls.clone().into());
@@ -330,7 +331,7 @@ impl Session {
         work: impl IntoFuture<Output = client::Result<T>>,
     ) -> client::Result<T> {
         let endpoint = self.endpoints.first().map(String::as_str).unwrap_or_default();
-        self.rpc_at(CLIENT_LOG, endpoint, method, work)
+        self.rpc_at(CLIENT_LOGGER, endpoint, method, work)
     }
 
     /// Like [`Self::rpc`], for an RPC to one endpoint.
@@ -345,21 +346,21 @@ impl Session {
             let peer = self.access.peer(endpoint);
             let method = format!("/etcdserverpb.{method}");
             log::failed_call(logger, &peer, &method, &error, self.connect_error().as_ref());
-            self.without_reason(error)
+            self.take_timeout_reason(error)
         })
     }
 
     /// Returns the error with etcd's message, and keeps the reason that this omits for the hint.
-    fn without_reason(&self, error: client::Error) -> client::Error {
+    fn take_timeout_reason(&self, error: client::Error) -> client::Error {
         if let client::Error::DeadlineExceeded { connection: Some(reason) } = &error {
-            self.reason.replace(reason.clone());
+            self.timeout_reason.replace(reason.clone());
         }
         to_etcd_error(error)
     }
 
     /// Why the last RPC timed out.
-    pub(crate) fn reason(&self) -> String {
-        self.reason.borrow().clone()
+    pub(crate) fn timeout_reason(&self) -> String {
+        self.timeout_reason.borrow().clone()
     }
 
     /// Prints a response in the selected format.
@@ -385,7 +386,7 @@ impl Session {
 
 /// The environment variable for a flag.
 pub(crate) fn variable(flag: &str) -> String {
-    format!("{PREFIX}_{}", flag.to_uppercase().replace('-', "_"))
+    format!("{ENV_PREFIX}_{}", flag.to_uppercase().replace('-', "_"))
 }
 
 /// The value of a flag as `--debug` shows it.

@@ -39,9 +39,9 @@ pub(crate) enum Style {
 /// lines are coloured, since some programs run this tool in a terminal and search its output for
 /// text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Paint(bool);
+pub(crate) struct Colorizer(bool);
 
-impl Paint {
+impl Colorizer {
     #[cfg(test)]
     pub(crate) const NONE: Self = Self(false);
 
@@ -140,11 +140,11 @@ impl FullScreen {
         let (columns, lines) = size();
         let body_lines = lines.saturating_sub(footer.lines().count() + 1);
         let visible = text.lines().take(body_lines).chain([""]).chain(footer.lines()).take(lines);
-        let truncate_line: Vec<String> = visible.map(|line| truncate_line(line, columns)).collect();
+        let truncated: Vec<String> = visible.map(|line| truncate_line(line, columns)).collect();
         // Wrapping is off meanwhile, so that a character that is wider than expected does not
         // scroll the screen.
-        let truncate_line = truncate_line.join("\x1b[K\r\n");
-        output::stdout(format!("\x1b[?7l\x1b[H{truncate_line}\x1b[K\x1b[J\x1b[?7h").as_bytes());
+        let frame = truncated.join("\x1b[K\r\n");
+        output::stdout(format!("\x1b[?7l\x1b[H{frame}\x1b[K\x1b[J\x1b[?7h").as_bytes());
     }
 }
 
@@ -189,15 +189,15 @@ fn read_keys() -> mpsc::UnboundedReceiver<u8> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Paint, Style, truncate_line};
+    use super::{Colorizer, Style, truncate_line};
 
     #[test]
     fn lines_are_truncated_by_visible_width() {
-        let bad = Paint(true).on(Style::Bad, "four");
+        let bad = Colorizer(true).on(Style::Bad, "four");
         assert_eq!(bad, "\x1b[31mfour\x1b[0m");
         assert_eq!(truncate_line(&format!("a{bad}b"), 3), "a\x1b[31mfo\x1b[0m");
         assert_eq!(truncate_line(&bad, 9), bad);
         assert_eq!(truncate_line("a鍵鍵b", 4), "a鍵");
-        assert_eq!(Paint::NONE.on(Style::Bad, "four"), "four");
+        assert_eq!(Colorizer::NONE.on(Style::Bad, "four"), "four");
     }
 }

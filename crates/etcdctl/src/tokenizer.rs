@@ -12,7 +12,7 @@ pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Exit> {
     let mut at = 0;
     while let Some(rest) = line.get(at..).filter(|rest| !rest.is_empty()) {
         let length = match rest {
-            [b'"', ..] => double_quoted(rest),
+            [b'"', ..] => double_quoted_len(rest),
             [b'\'', tail @ ..] => tail.iter().position(|&b| b == b'\'').map(|end| end + 2),
             [first, ..] if is_blank(*first) => None,
             _ => Some(rest.iter().position(|&b| is_blank(b)).unwrap_or(rest.len())),
@@ -39,7 +39,7 @@ pub(crate) fn is_blank(byte: u8) -> bool {
 }
 
 /// The length of the double-quoted string at the beginning, including its quotes.
-fn double_quoted(text: &[u8]) -> Option<usize> {
+fn double_quoted_len(text: &[u8]) -> Option<usize> {
     let mut at = 1;
     loop {
         match text.get(at)? {
@@ -58,7 +58,7 @@ fn unquote(token: &[u8]) -> Option<Vec<u8>> {
     while let [first, tail @ ..] = rest {
         match first {
             b'\n' | b'"' => return None,
-            b'\\' => rest = escape(tail, &mut out)?,
+            b'\\' => rest = decode_escape(tail, &mut out)?,
             byte => {
                 out.push(*byte);
                 rest = tail;
@@ -69,7 +69,7 @@ fn unquote(token: &[u8]) -> Option<Vec<u8>> {
 }
 
 /// Decodes the escape sequence after a backslash; returns the text after it.
-fn escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
+fn decode_escape<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let (&kind, tail) = text.split_first()?;
     let simple = match kind {
         b'a' => Some(7),
@@ -143,7 +143,7 @@ pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
 /// Parses like Go's `Sscanf` with `%q) %s %q`: spaces are allowed before the key, and required
 /// before operator and value.
 fn scan(text: &[u8], condition: &mut Condition) -> Option<()> {
-    let text = quoted(text, &mut condition.key)?;
+    let text = scan_quoted(text, &mut condition.key)?;
     let text = text.strip_prefix(b")")?;
     if !is_blank(*text.first()?) {
         return None;
@@ -154,11 +154,11 @@ fn scan(text: &[u8], condition: &mut Condition) -> Option<()> {
         return None;
     }
     condition.operator = text[..end].to_vec();
-    quoted(&text[end..], &mut condition.value).map(drop)
+    scan_quoted(&text[end..], &mut condition.value).map(drop)
 }
 
 /// Parses `"text"` or `` `text` ``; returns the text after it.
-fn quoted<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
+fn scan_quoted<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
     let text = text.trim_ascii_start();
     match text.first()? {
         b'`' => {
@@ -167,7 +167,7 @@ fn quoted<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
             text.get(end + 2..)
         }
         b'"' => {
-            let length = double_quoted(text)?;
+            let length = double_quoted_len(text)?;
             *out = unquote(&text[..length])?;
             text.get(length..)
         }

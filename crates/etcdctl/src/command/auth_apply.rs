@@ -57,10 +57,10 @@ async fn apply(client: &Client, desired: &DesiredState, has_certificate: bool) -
         roles.push(ROOT.to_owned());
         client.role_add(ROOT).await?;
     }
-    let granted = desired.users.values().flat_map(|user| &user.roles);
-    let mut unknown =
-        granted.filter(|role| !roles.contains(role) && !desired.roles.contains_key(*role));
-    if let Some(role) = unknown.next() {
+    let granted_roles = desired.users.values().flat_map(|user| &user.roles);
+    let mut unknown_roles =
+        granted_roles.filter(|role| !roles.contains(role) && !desired.roles.contains_key(*role));
+    if let Some(role) = unknown_roles.next() {
         let text = format!("the role {role:?} is neither in the file nor in the cluster");
         return Err(Exit::new(INVALID_INPUT, text));
     }
@@ -105,16 +105,16 @@ async fn set_permissions(
     let range = |perm: &Permission| KeyRange::range(perm.key.clone(), perm.end.clone());
     // A grant replaces the permission on the same key range. Grants precede revocations, so that
     // clients never temporarily lose a permission that is kept.
-    let missing: Vec<_> = desired.iter().filter(|perm| !current.contains(perm)).collect();
-    for permission in &missing {
+    let to_grant: Vec<_> = desired.iter().filter(|perm| !current.contains(perm)).collect();
+    for permission in &to_grant {
         client.role_grant_permission(role, range(permission), permission.access).await?;
     }
     let is_desired = |old: &Permission| desired.iter().any(|perm| perm.has_same_range(old));
-    let extra: Vec<_> = current.iter().filter(|perm| !is_desired(perm)).collect();
-    for permission in &extra {
+    let to_revoke: Vec<_> = current.iter().filter(|perm| !is_desired(perm)).collect();
+    for permission in &to_revoke {
         client.role_revoke_permission(role, range(permission)).await?;
     }
-    if !missing.is_empty() || !extra.is_empty() {
+    if !to_grant.is_empty() || !to_revoke.is_empty() {
         report(&format!("Role {role} updated"));
     }
     Ok(())

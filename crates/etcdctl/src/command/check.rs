@@ -145,24 +145,24 @@ pub(crate) fn perf(session: &mut Session) -> Result<(), Exit> {
     defragment_after(session, &clients[0])?;
     let rate = report.latencies.len() as f64 / seconds;
     let mut passed = report.print_errors();
-    let mut print_line = |good: bool, pass: String, fail: String| {
-        passed &= good;
-        output::line(if good { &pass } else { &fail });
+    let mut report_result = |is_ok: bool, pass: String, fail: String| {
+        passed &= is_ok;
+        output::line(if is_ok { &pass } else { &fail });
     };
-    let writes = rate as u64 + 1;
-    print_line(
+    let writes_per_second = rate as u64 + 1;
+    report_result(
         rate / load.limit as f64 > 0.9,
-        format!("PASS: Throughput is {writes} writes/s"),
-        format!("FAIL: Throughput too low: {writes} writes/s"),
+        format!("PASS: Throughput is {writes_per_second} writes/s"),
+        format!("FAIL: Throughput too low: {writes_per_second} writes/s"),
     );
     let slowest = report.slowest();
-    print_line(
+    report_result(
         slowest <= 0.5,
         format!("PASS: Slowest request took {slowest:.6}s"),
         format!("Slowest request took too long: {slowest:.6}s"),
     );
     let stddev = report.stddev();
-    print_line(
+    report_result(
         stddev <= 0.1,
         format!("PASS: Stddev is {stddev:.6}s"),
         format!("Stddev too high: {stddev:.6}s"),
@@ -205,7 +205,7 @@ async fn put_all(
     let prefix = session.input.bytes("prefix").to_vec();
     let seed = u64::from(process::id()) << 32;
     let report = Rc::new(RefCell::new(Report::default()));
-    let next = Rc::new(RefCell::new(0_u64));
+    let next_request = Rc::new(RefCell::new(0_u64));
     let tasks = LocalSet::new();
     for client in clients {
         let client = client.clone();
@@ -213,10 +213,10 @@ async fn put_all(
         let is_due = is_due.clone();
         let on_put = on_put.clone();
         let report = Rc::clone(&report);
-        let next = Rc::clone(&next);
+        let next_request = Rc::clone(&next_request);
         tasks.spawn_local(async move {
             loop {
-                let number = next.replace_with(|number| *number + 1);
+                let number = next_request.replace_with(|number| *number + 1);
                 if !is_due(number).await {
                     return;
                 }
@@ -276,7 +276,7 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     let load = workload_of(session, DATASCALE)?;
     let clients = clients(session, load)?;
     check_empty(session, &clients[0], "etcdctl del --prefix *")?;
-    let memory = |when: &str| {
+    let read_rss = |when: &str| {
         session.wait(resident_bytes(&clients[0], &session.endpoints()[0])).map_err(|reason| {
             output::line(&reason);
             output::line(&format!(
@@ -285,17 +285,17 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
             Exit::silent(ERROR)
         })
     };
-    let before = memory("before")?;
+    let rss_before = read_rss("before")?;
     output::line(&format!(
         "Start data scale check for work load [{} key-value pairs, 1024 bytes per key-value, {} concurrent clients].",
         load.limit, load.clients
     ));
     let bar = Progress::new(load.limit);
     let is_due = async move |number: u64| number < load.limit;
-    let done = bar.clone();
-    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || done.add(1));
+    let put_progress = bar.clone();
+    let puts = put_all(session, &clients, DATASCALE_SIZES, is_due, move || put_progress.add(1));
     let report = session.wait(bar.until(puts));
-    let after = memory("after")?;
+    let rss_after = read_rss("after")?;
     let prefix = session.input.bytes("prefix");
     let response = session.rpc("KV/DeleteRange", clients[0].delete(prefix).prefix())?;
     if session.input.bool("auto-compact") {
@@ -306,7 +306,7 @@ pub(crate) fn datascale(session: &mut Session) -> Result<(), Exit> {
     if !report.print_errors() {
         return Err(Exit::silent(ERROR));
     }
-    let megabytes = (after - before) / (1024.0 * 1024.0);
+    let megabytes = (rss_after - rss_before) / (1024.0 * 1024.0);
     output::line(&format!("PASS: Approximate system memory used : {megabytes:.2} MB."));
     Ok(())
 }

@@ -25,31 +25,31 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         }
     }
     let name = session.arg(0);
-    let (urls, list) = peer_urls(session)?;
+    let (urls, url_list) = peer_urls(session)?;
     let client = session.timed_client()?;
-    for url in &list {
+    for url in &url_list {
         check_url(url).map_err(|reason| Exit::new(ERROR, format!("{reason}: {url}")))?;
     }
     let response = if session.input.bool("learner") {
-        session.rpc("Cluster/MemberAdd", client.member_add_as_learner(list))?
+        session.rpc("Cluster/MemberAdd", client.member_add_as_learner(url_list))?
     } else {
-        session.rpc("Cluster/MemberAdd", client.member_add(list))?
+        session.rpc("Cluster/MemberAdd", client.member_add(url_list))?
     };
     session.print(&CommandOutput::MemberAdd(&response))?;
     if !session.is_simple() {
         return Ok(());
     }
     let id = response.member.as_ref().map_or(0, |member| member.id);
-    let mut cluster = Vec::new();
+    let mut initial_cluster = Vec::new();
     for member in &response.members {
         let name = if member.id == id { &name } else { &member.name };
-        cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
+        initial_cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
     let quote = |text: &str| gotext::quote(text.as_bytes());
     output::line(&format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"",
         quote(&name),
-        quote(&cluster.join(",")),
+        quote(&initial_cluster.join(",")),
         quote(&urls)
     ));
     Ok(())
@@ -130,7 +130,7 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
 
 pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "move-leader command needs 1 argument")?;
-    let target = gotext::parse_uint(&session.arg(0), 16).map_err(Exit::arguments)?;
+    let transferee = gotext::parse_uint(&session.arg(0), 16).map_err(Exit::arguments)?;
     session.configure(&[])?;
     if session.endpoints().is_empty() {
         session.connect(&[])?;
@@ -138,10 +138,10 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
     for endpoint in session.endpoints() {
         let client = session.client_at(endpoint)?;
         let status = session.rpc("Maintenance/Status", client.status(endpoint))?;
-        let member = status.header.map_or(0, |header| header.member_id);
-        if member == status.leader {
-            let response = session.rpc("Maintenance/MoveLeader", client.move_leader(target))?;
-            return session.print(&CommandOutput::MoveLeader(member, target, &response));
+        let member_id = status.header.map_or(0, |header| header.member_id);
+        if member_id == status.leader {
+            let response = session.rpc("Maintenance/MoveLeader", client.move_leader(transferee))?;
+            return session.print(&CommandOutput::MoveLeader(member_id, transferee, &response));
         }
     }
     let endpoints = session.endpoints().join(" ");

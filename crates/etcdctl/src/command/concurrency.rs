@@ -22,12 +22,12 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
         let mut stop = Stop::new()?;
         let lease_session = stop.open_session(client.session().ttl(ttl)).await?;
         let mut mutex = Mutex::new(&lease_session, &name);
-        let locked = tokio::select! {
-            locked = mutex.lock() => Some(locked),
+        let lock_result = tokio::select! {
+            lock_result = mutex.lock() => Some(lock_result),
             () = stop.wait() => None,
         };
-        let Some(locked) = locked else { return canceled(lease_session).await };
-        locked?;
+        let Some(lock_result) = lock_result else { return canceled(lease_session).await };
+        lock_result?;
         if let Some((program, arguments)) = command.split_first() {
             let job = Job { program, arguments, mutex: &mutex };
             let job_failure = if session.input.bool("keep-running") {
@@ -35,13 +35,13 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
             } else {
                 job.run_while_locked(&lease_session).await?
             };
-            let unlocked = mutex.unlock().await;
+            let unlock_result = mutex.unlock().await;
             return match job_failure {
                 Some(failure) => Err(Exit::new(failure.code, failure.message)),
-                None => unlocked.map_err(Exit::from),
+                None => unlock_result.map_err(Exit::from),
             };
         }
-        print_key(session, &client, mutex.key().to_vec(), "lock lost on init").await?;
+        print_key(session, &client, mutex.key().to_vec(), Some("lock lost on init")).await?;
         tokio::select! {
             () = stop.wait() => mutex.unlock().await.map_err(Exit::from),
             () = lease_session.done() => Err(Exit::new(ERROR, "session expired")),
@@ -54,11 +54,13 @@ async fn print_key(
     session: &Session,
     client: &Client,
     key: Vec<u8>,
-    missing_message: &str,
+    missing_key_error: Option<&str>,
 ) -> Result<(), Exit> {
     let response = client.get(key).await?;
-    if response.kvs.is_empty() && !missing_message.is_empty() {
-        return Err(Exit::new(ERROR, missing_message));
+    if response.kvs.is_empty()
+        && let Some(message) = missing_key_error
+    {
+        return Err(Exit::new(ERROR, message));
     }
     session.print(&CommandOutput::Get(&response))
 }
@@ -118,14 +120,14 @@ async fn campaign(
     let mut stop = Stop::new()?;
     let lease_session = stop.open_session(client.session()).await?;
     let mut election = Election::new(&lease_session, name);
-    let elected = tokio::select! {
-        elected = election.campaign(proposal) => Some(elected),
+    let campaign_result = tokio::select! {
+        campaign_result = election.campaign(proposal) => Some(campaign_result),
         () = stop.wait() => None,
     };
-    let Some(elected) = elected else { return canceled(lease_session).await };
-    elected?;
+    let Some(campaign_result) = campaign_result else { return canceled(lease_session).await };
+    campaign_result?;
     let key = election.lead().map(|(key, _)| key.to_vec()).unwrap_or_default();
-    print_key(session, client, key, "").await?;
+    print_key(session, client, key, None).await?;
     tokio::select! {
         () = stop.wait() => election.resign().await.map_err(Exit::from),
         () = lease_session.done() => Err(Exit::new(ERROR, "elect: session expired")),

@@ -138,7 +138,7 @@ fn connect(session: &Session) -> Result<Client, Exit> {
 /// Prints a report, and exits with its exit code. `summary` is the last line of the text format.
 fn print_report(session: &Session, report: &Report, summary: &str) -> Result<(), Exit> {
     if session.is_simple() {
-        output::stdout(view::text(report, summary, terminal::Paint::stdout()).as_bytes());
+        output::stdout(view::text(report, summary, terminal::Colorizer::stdout()).as_bytes());
     } else {
         let json = serde_json::to_string(report).expect("a report has only texts and lists");
         output::line(&escape_json(&json));

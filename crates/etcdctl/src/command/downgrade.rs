@@ -8,16 +8,16 @@ use crate::session::Session;
 
 pub(crate) fn validate(session: &mut Session) -> Result<(), Exit> {
     let version = version(session)?;
-    query(session, DowngradeAction::Validate, "validate", &version)
+    send_downgrade(session, DowngradeAction::Validate, "validate", &version)
 }
 
 pub(crate) fn enable(session: &mut Session) -> Result<(), Exit> {
     let version = version(session)?;
-    query(session, DowngradeAction::Enable, "enable", &version)
+    send_downgrade(session, DowngradeAction::Enable, "enable", &version)
 }
 
 pub(crate) fn cancel(session: &mut Session) -> Result<(), Exit> {
-    query(session, DowngradeAction::Cancel, "cancel", "")
+    send_downgrade(session, DowngradeAction::Cancel, "cancel", "")
 }
 
 fn version(session: &Session) -> Result<String, Exit> {
@@ -29,7 +29,7 @@ fn version(session: &Session) -> Result<String, Exit> {
     }
 }
 
-fn query(
+fn send_downgrade(
     session: &mut Session,
     action: DowngradeAction,
     name: &'static str,

@@ -11,7 +11,7 @@ use crate::exit::{ERROR, Exit, to_etcd_error};
 use crate::log;
 use crate::output;
 use crate::progress::with_spinner;
-use crate::session::{CLIENT_LOG, Connector, NAMED_LOG, Session};
+use crate::session::{CLIENT_LOGGER, Connector, NAMED_LOGGER, Session};
 
 /// The endpoints of the flag, or those of all members with `--cluster`.
 pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
@@ -29,23 +29,23 @@ pub(crate) fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
 
 /// Like [`endpoints`], for the commands that upstream etcdctl lacks. That tool also authenticates
 /// at URLs without TLS; these do not.
-pub(crate) fn safe_endpoints(session: &Session) -> Result<Vec<String>, Exit> {
+pub(crate) fn endpoints_without_tls_downgrade(session: &Session) -> Result<Vec<String>, Exit> {
     if !session.input.bool("cluster") {
         return endpoints(session);
     }
     let (client, members) = cluster::members(session)?;
     let mut urls = Vec::new();
     for member in members.iter().filter(|member| !member.client_urls.is_empty()) {
-        let url = client.urls_of(member);
-        if url.is_empty() {
+        let member_urls = client.urls_of(member);
+        if member_urls.is_empty() {
             return Err(Exit::new(ERROR, format!("{} {}", member.name, cluster::NO_URL)));
         }
-        urls.extend(url);
+        urls.extend(member_urls);
     }
     Ok(urls)
 }
 
-fn since(started_at: Instant) -> String {
+fn format_elapsed(started_at: Instant) -> String {
     gotext::std_duration(started_at.elapsed())
 }
 
@@ -91,16 +91,16 @@ pub(crate) fn health(session: &mut Session) -> Result<(), Exit> {
 async fn check_health(endpoint: String, connector: Connector, timeout: Duration) -> Health {
     let mut health = Health { endpoint, healthy: false, took: String::new(), error: String::new() };
     let peer = connector.peer.clone();
-    let client = match connector.client(NAMED_LOG).await {
+    let client = match connector.client(NAMED_LOGGER).await {
         Ok(client) => client.with_timeout(timeout),
         Err(error) => return Health { error: to_etcd_error(error).to_string(), ..health },
     };
     let log_failure = |method: &str, error: &client::Error| {
-        log::failed_call(NAMED_LOG, &peer, method, error, client.last_connect_error().as_ref());
+        log::failed_call(NAMED_LOGGER, &peer, method, error, client.last_connect_error().as_ref());
     };
     let started_at = Instant::now();
     let response = client.get("health").await;
-    health.took = since(started_at);
+    health.took = format_elapsed(started_at);
     if let Err(error) = response {
         log_failure("/etcdserverpb.KV/Range", &error);
         if !error.is(EtcdError::PermissionDenied) {
@@ -140,38 +140,41 @@ fn query_each<T>(
     call: impl AsyncFn(&Client, &str) -> client::Result<T>,
 ) -> Result<(Responses<T>, Option<client::Error>), Exit> {
     let mut responses = Vec::new();
-    let mut failure = None;
+    let mut last_error = None;
     for endpoint in endpoints(session)? {
         let client = session.client_at(&endpoint)?;
-        let response = session.rpc_at(CLIENT_LOG, &endpoint, method, call(&client, &endpoint));
+        let response = session.rpc_at(CLIENT_LOGGER, &endpoint, method, call(&client, &endpoint));
         match response {
             Ok(response) => responses.push((endpoint, response)),
             Err(error) => {
                 let text =
                     format!("Failed to get the {subject} of endpoint {endpoint} ({error})\n");
                 output::stderr(&text);
-                failure = Some(error);
+                last_error = Some(error);
             }
         }
     }
-    Ok((responses, failure))
+    Ok((responses, last_error))
 }
 
 pub(crate) fn status(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let call = async |client: &Client, endpoint: &str| client.status(endpoint).await;
-    let (responses, failure) = query_each(session, "Maintenance/Status", "status", call)?;
+    let (responses, last_error) = query_each(session, "Maintenance/Status", "status", call)?;
     session.print(&CommandOutput::Status(&responses))?;
-    if failure.is_some() { Err(Exit::silent(ERROR)) } else { Ok(()) }
+    if last_error.is_some() { Err(Exit::silent(ERROR)) } else { Ok(()) }
 }
 
 pub(crate) fn hashkv(session: &mut Session) -> Result<(), Exit> {
     session.configure(&[])?;
     let revision = session.input.int("rev");
     let call = async |client: &Client, endpoint: &str| client.hash_kv(endpoint, revision).await;
-    let (responses, failure) = query_each(session, "Maintenance/HashKV", "hash", call)?;
+    let (responses, last_error) = query_each(session, "Maintenance/HashKV", "hash", call)?;
     session.print(&CommandOutput::HashKv(&responses))?;
-    failure.map_or(Ok(()), |error| Err(error.into()))
+    match last_error {
+        Some(error) => Err(error.into()),
+        None => Ok(()),
+    }
 }
 
 pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
@@ -181,8 +184,8 @@ pub(crate) fn defrag(session: &mut Session) -> Result<(), Exit> {
         let client = session.client_at(&endpoint)?;
         let started_at = Instant::now();
         let call = with_spinner(format!("defragmenting {endpoint}"), client.defragment(&endpoint));
-        let result = session.rpc_at(CLIENT_LOG, &endpoint, "Maintenance/Defragment", call);
-        let took = since(started_at);
+        let result = session.rpc_at(CLIENT_LOGGER, &endpoint, "Maintenance/Defragment", call);
+        let took = format_elapsed(started_at);
         match result {
             Ok(_) => output::line(&format!(
                 "Finished defragmenting etcd member[{endpoint}]. took {took}"

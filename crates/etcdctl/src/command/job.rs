@@ -64,23 +64,25 @@ impl Job<'_> {
         &self,
         lease_session: &Session,
     ) -> Result<Option<Failure>, Exit> {
-        let lost = |consequence: &str| {
+        let lock_lost_error = |consequence: &str| {
             let cause = "session expired: the lock's lease was revoked or not renewed in time";
             Err(Exit::new(ERROR, format!("{cause}, {consequence}")))
         };
         let mut schedule = Schedule { expiry: uptime(), ttl: lease_session.ttl() };
         while schedule.terminate_at() <= uptime() {
             let Some(expiry) = lease_session.renewed_beyond(schedule.expiry).await else {
-                return lost("so the command was not started");
+                return lock_lost_error("so the command was not started");
             };
             schedule.expiry = expiry;
         }
         match native::run(self, lease_session, schedule).await {
             Ok(Outcome::Finished(_)) if lease_session.is_done() => {
-                lost("so the command may have run without the lock")
+                lock_lost_error("so the command may have run without the lock")
             }
             Ok(Outcome::Finished(failure)) => Ok(failure),
-            Ok(Outcome::Ended) => lost("so the command was ended; see --ttl and --keep-running"),
+            Ok(Outcome::Ended) => {
+                lock_lost_error("so the command was ended; see --ttl and --keep-running")
+            }
             Ok(Outcome::Survived) => {
                 let text = "the lock is lost, but the command could not be killed; end its processes as their user";
                 Err(Exit::new(ERROR, text))

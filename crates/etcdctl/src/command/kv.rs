@@ -54,7 +54,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     let client = session.timed_client()?;
     let get = range(&session.input, |key| client.get(key))?;
     let response = if session.input.bool("stream") {
-        session.wait(collect(get))?
+        session.wait(collect_stream(get))?
     } else {
         session.rpc("KV/Range", get)?
     };
@@ -71,7 +71,9 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
 }
 
 /// Combines the chunks of a streamed range into one response.
-async fn collect(get: Get<client::Client>) -> client::Result<api::etcdserverpb::RangeResponse> {
+async fn collect_stream(
+    get: Get<client::Client>,
+) -> client::Result<api::etcdserverpb::RangeResponse> {
     let mut stream = get.stream().await?;
     let mut merged = api::etcdserverpb::RangeResponse::default();
     while let Some(chunk) = stream.next().await? {
@@ -110,8 +112,8 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
     if input.int("rev") > 0 {
         get = get.revision(input.int("rev"));
     }
-    let order = order(&input.text("order"))?;
-    get = get.sort(target(&input.text("sort-by"))?, order);
+    let sort_order = sort_order(&input.text("order"))?;
+    get = get.sort(sort_target(&input.text("sort-by"))?, sort_order);
     if prefix {
         get = get.prefix();
     }
@@ -128,7 +130,7 @@ pub(crate) fn range<C>(input: &Input, get: impl FnOnce(Vec<u8>) -> Get<C>) -> Re
 }
 
 fn with_revision_filters<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Exit> {
-    let limits = |min: &str, max: &str, names: [&str; 2]| {
+    let revision_bounds = |min: &str, max: &str, names: [&str; 2]| {
         let min = input.int(min);
         let max = input.int(max);
         if max > 0 && min > max {
@@ -139,14 +141,15 @@ fn with_revision_filters<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Ex
         Ok((min, max))
     };
     let names = ["getMinCreateRev", "getMaxCreateRev"];
-    let (min, max) = limits("min-create-rev", "max-create-rev", names)?;
+    let (min, max) = revision_bounds("min-create-rev", "max-create-rev", names)?;
     if min > 0 {
         get = get.min_create_revision(min);
     }
     if max > 0 {
         get = get.max_create_revision(max);
     }
-    let (min, max) = limits("min-mod-rev", "max-mod-rev", ["getMinModRev", "getMaxModRev"])?;
+    let (min, max) =
+        revision_bounds("min-mod-rev", "max-mod-rev", ["getMinModRev", "getMaxModRev"])?;
     if min > 0 {
         get = get.min_mod_revision(min);
     }
@@ -156,7 +159,7 @@ fn with_revision_filters<C>(input: &Input, mut get: Get<C>) -> Result<Get<C>, Ex
     Ok(get)
 }
 
-fn order(text: &str) -> Result<SortOrder, Exit> {
+fn sort_order(text: &str) -> Result<SortOrder, Exit> {
     match text.to_uppercase().as_str() {
         "" => Ok(SortOrder::None),
         "ASCEND" => Ok(SortOrder::Ascend),
@@ -165,7 +168,7 @@ fn order(text: &str) -> Result<SortOrder, Exit> {
     }
 }
 
-fn target(text: &str) -> Result<SortTarget, Exit> {
+fn sort_target(text: &str) -> Result<SortTarget, Exit> {
     match text.to_uppercase().as_str() {
         "" | "KEY" => Ok(SortTarget::Key),
         "CREATE" => Ok(SortTarget::Create),

@@ -1,7 +1,7 @@
 //! The commands `migrate shadow` and `migrate plan`, for migration from etcd and rollback. Upstream
 //! etcdctl does not have them.
 //!
-//! Both begin with a [`members`] of the members, and compare their [`hashes`].
+//! Both first query the state of the [`members`], and compare their KV [`hashes`].
 
 pub(super) mod hashes;
 pub(super) mod members;

@@ -42,7 +42,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     }
     let prefix = input.bytes("prefix").to_vec();
     // DIFF(etcd): with `--rev`, upstream etcdctl removes the prefix unless another one is given.
-    let new_prefix = match input.bytes("dest-prefix") {
+    let dest_prefix = match input.bytes("dest-prefix") {
         b"" if input.bool("no-dest-prefix") => Vec::new(),
         b"" => prefix.clone(),
         new => new.to_vec(),
@@ -50,10 +50,10 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     let mirror = Mirror {
         destination,
         prefix,
-        new_prefix,
-        ops_max: usize::try_from(input.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
+        dest_prefix,
+        max_txn_ops: usize::try_from(input.uint("max-txn-ops")).unwrap_or(usize::MAX).max(1),
         timeout: session.timeout(),
-        total: Cell::new(0),
+        mirrored_keys: Cell::new(0),
     };
     let start_revision = (input.int("rev") - 1).max(0);
     session.wait(async {
@@ -68,12 +68,12 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
 struct Mirror {
     destination: Client,
     prefix: Vec<u8>,
-    new_prefix: Vec<u8>,
-    ops_max: usize,
+    dest_prefix: Vec<u8>,
+    max_txn_ops: usize,
     /// The timeout for finding out why the destination is full.
     timeout: Duration,
     /// Number of keys written or deleted so far.
-    total: Cell<u64>,
+    mirrored_keys: Cell<u64>,
 }
 
 impl Mirror {
@@ -82,14 +82,15 @@ impl Mirror {
     async fn run(&self, source: &Client, start_revision: i64) -> Result<(), Exit> {
         let mut syncer = Syncer::new(source, self.prefix.clone()).revision(start_revision);
         if start_revision == 0 {
-            let mut base = syncer.sync_base().await?;
-            while let Some(chunk) = base.next().await? {
+            let mut initial_sync = syncer.sync_base().await?;
+            while let Some(chunk) = initial_sync.next().await? {
                 for kv in chunk.kvs {
-                    if let Err(error) = self.destination.put(self.rename(&kv.key), kv.value).await {
-                        let missing = format!("the keys from {} on", gotext::quote(&kv.key));
-                        return Err(self.explain(error, &missing, "without --rev").await);
+                    if let Err(error) = self.destination.put(self.dest_key(&kv.key), kv.value).await
+                    {
+                        let missing_data = format!("the keys from {} on", gotext::quote(&kv.key));
+                        return Err(self.explain(error, &missing_data, "without --rev").await);
                     }
-                    self.count(1);
+                    self.add_mirrored_keys(1);
                 }
             }
         }
@@ -104,24 +105,24 @@ impl Mirror {
     async fn apply(&self, events: Vec<Event>) -> Result<(), Exit> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for group in events.chunk_by(|a, b| revision(a) == revision(b)) {
-            for events in group.chunks(self.ops_max) {
+            for events in group.chunks(self.max_txn_ops) {
                 let mut txn = self.destination.txn();
                 for event in events {
                     let kv = event.kv.clone().unwrap_or_default();
-                    let key = self.rename(&kv.key);
+                    let key = self.dest_key(&kv.key);
                     txn = match event.r#type() {
                         EventType::Put => txn.then(Put::new(key, kv.value)),
                         EventType::Delete => txn.then(Delete::new(key)),
                     };
                 }
                 if let Err(error) = txn.await {
-                    let first = revision(&events[0]);
-                    let missing = format!("the changes from revision {first} on");
+                    let first_revision = revision(&events[0]);
+                    let missing_data = format!("the changes from revision {first_revision} on");
                     return Err(self
-                        .explain(error, &missing, &format!("with --rev={first}"))
+                        .explain(error, &missing_data, &format!("with --rev={first_revision}"))
                         .await);
                 }
-                self.count(events.len() as u64);
+                self.add_mirrored_keys(events.len() as u64);
             }
         }
         Ok(())
@@ -131,14 +132,14 @@ impl Mirror {
     /// why, and how to continue.
     ///
     /// DIFF(etcd): upstream etcdctl prints only the first line.
-    async fn explain(&self, error: client::Error, missing: &str, flags: &str) -> Exit {
+    async fn explain(&self, error: client::Error, missing_data: &str, flags: &str) -> Exit {
         if !error.is(EtcdError::NoSpace) {
             return error.into();
         }
         let mut lines = vec![
             error.to_string(),
             format!(
-                "The mirror is incomplete: it may lack {missing}. Make room in the destination, and run the command again {flags}."
+                "The mirror is incomplete: it may lack {missing_data}. Make room in the destination, and run the command again {flags}."
             ),
         ];
         let causes = doctor::no_space_causes(&self.destination.with_timeout(self.timeout)).await;
@@ -146,20 +147,20 @@ impl Mirror {
         Exit::new(ERROR, lines.join("\n"))
     }
 
-    fn rename(&self, key: &[u8]) -> Vec<u8> {
+    fn dest_key(&self, key: &[u8]) -> Vec<u8> {
         let rest = key.strip_prefix(self.prefix.as_slice()).unwrap_or(key);
-        [self.new_prefix.as_slice(), rest].concat()
+        [self.dest_prefix.as_slice(), rest].concat()
     }
 
-    fn count(&self, keys: u64) {
-        self.total.set(self.total.get() + keys);
+    fn add_mirrored_keys(&self, keys: u64) {
+        self.mirrored_keys.set(self.mirrored_keys.get() + keys);
     }
 
     /// Prints the number of copied keys every 30 seconds.
     async fn report_progress(&self) -> Result<(), Exit> {
         loop {
             tokio::time::sleep(PROGRESS_INTERVAL).await;
-            output::line(&self.total.get().to_string());
+            output::line(&self.mirrored_keys.get().to_string());
         }
     }
 }

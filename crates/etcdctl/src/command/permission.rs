@@ -60,7 +60,7 @@ pub(crate) fn grant(session: &mut Session) -> Result<(), Exit> {
         }
     };
     let role = session.arg(0);
-    let (key, end) = keys(session, &session.args()[2..])?;
+    let (key, end) = key_range(session, &session.args()[2..])?;
     let client = session.client()?;
     let call = client.role_grant_permission(&role, KeyRange::range(key, end), kind);
     let response = session.rpc("Auth/RoleGrantPermission", call)?;
@@ -75,7 +75,7 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
     }
     let role = session.arg(0);
     let key_arg = session.args()[1].clone();
-    let (key, end) = keys(session, &session.args()[1..])?;
+    let (key, end) = key_range(session, &session.args()[1..])?;
     let client = session.client()?;
     let call = client.role_revoke_permission(&role, KeyRange::range(key, end.clone()));
     let response = session.rpc("Auth/RoleRevokePermission", call)?;
@@ -87,19 +87,20 @@ pub(crate) fn revoke(session: &mut Session) -> Result<(), Exit> {
 }
 
 /// Returns the key and the end of the range that the arguments and flags specify.
-fn keys(session: &Session, args: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Exit> {
-    let exclusive = || Exit::arguments("--from-key and --prefix flags are mutually exclusive");
+fn key_range(session: &Session, args: &[Vec<u8>]) -> Result<(Vec<u8>, Vec<u8>), Exit> {
+    let exclusive_flags_error =
+        || Exit::arguments("--from-key and --prefix flags are mutually exclusive");
     let prefix = session.input.bool("prefix");
     let from_key = session.input.bool("from-key");
-    let open = || b"\0".to_vec();
+    let unbounded = || b"\0".to_vec();
     match (args, prefix, from_key) {
-        ([key, ..], true, true) if key.is_empty() => Err(exclusive()),
+        ([key, ..], true, true) if key.is_empty() => Err(exclusive_flags_error()),
         // An empty key means all keys, or without flags only the empty key.
-        ([key, ..], false, false) if key.is_empty() => Ok((open(), Vec::new())),
-        ([key, ..], ..) if key.is_empty() => Ok((open(), open())),
-        ([_], true, true) => Err(exclusive()),
+        ([key, ..], false, false) if key.is_empty() => Ok((unbounded(), Vec::new())),
+        ([key, ..], ..) if key.is_empty() => Ok((unbounded(), unbounded())),
+        ([_], true, true) => Err(exclusive_flags_error()),
         ([key], true, false) => Ok((key.clone(), client::prefix_end(key).to_vec())),
-        ([key], false, true) => Ok((key.clone(), open())),
+        ([key], false, true) => Ok((key.clone(), unbounded())),
         (_, true, _) => Err(Exit::arguments("unexpected endkey argument with --prefix flag")),
         (_, _, true) => Err(Exit::arguments("unexpected endkey argument with --from-key flag")),
         ([key, end, ..], ..) => Ok((key.clone(), end.clone())),

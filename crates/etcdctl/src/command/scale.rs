@@ -60,11 +60,11 @@ impl Failure {
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let count = count(session)?;
+    let target_size = read_target_size(session)?;
     let max_wait = Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
     session.configure(&[])?;
-    if plan::none_removed(session.input.list("pods"), count) {
-        output::line(&format!("No pod has an ordinal of {count} or more"));
+    if plan::none_removed(session.input.list("pods"), target_size) {
+        output::line(&format!("No pod has an ordinal of {target_size} or more"));
         return Ok(());
     }
     let cluster = session.connect(session.endpoints()).map_err(|exit| {
@@ -76,15 +76,15 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let mut last_step_at = Instant::now();
     let mut last_reason = String::new();
     loop {
-        let reason = match run_step(session, &cluster, count) {
-            Ok(Some(done)) => {
-                output::line(&printable::escape(&done));
+        let reason = match run_step(session, &cluster, target_size) {
+            Ok(Some(message)) => {
+                output::line(&printable::escape(&message));
                 last_step_at = Instant::now();
                 continue;
             }
             Ok(None) => {
                 output::line(&format!(
-                    "No member has an ordinal of {count} or more. This command adds no members"
+                    "No member has an ordinal of {target_size} or more. This command adds no members"
                 ));
                 return Ok(());
             }
@@ -102,13 +102,13 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     }
 }
 
-fn count(session: &Session) -> Result<usize, Exit> {
+fn read_target_size(session: &Session) -> Result<usize, Exit> {
     session.expect_args(1, "member scale needs the number of members that stay")?;
     match session.arg(0).parse::<usize>() {
-        Ok(count) if count % 2 == 1 => Ok(count),
-        Ok(count @ 2..) => Err(Exit::arguments(format!(
-            "{count} members survive no more failures than {}; choose an odd number",
-            count - 1
+        Ok(target_size) if target_size % 2 == 1 => Ok(target_size),
+        Ok(target_size @ 2..) => Err(Exit::arguments(format!(
+            "{target_size} members survive no more failures than {}; choose an odd number",
+            target_size - 1
         ))),
         _ => Err(Exit::arguments(format!("{:?} is not a positive number", session.arg(0)))),
     }
@@ -116,11 +116,15 @@ fn count(session: &Session) -> Result<usize, Exit> {
 
 /// Rereads the cluster's state, and makes one change. Returns what it has done, or `None` if
 /// nothing is left to do.
-fn run_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<String>, Failure> {
+fn run_step(
+    session: &Session,
+    cluster: &Client,
+    target_size: usize,
+) -> Result<Option<String>, Failure> {
     let list = session.wait(cluster.member_list());
     let list = list.map_err(|error| Failure::of("no member with a quorum answers", &error))?;
     let ordinals = plan::ordinals(&list.members).map_err(Failure::Fatal)?;
-    if ordinals.iter().all(|ordinal| *ordinal < count) {
+    if ordinals.iter().all(|ordinal| *ordinal < target_size) {
         return Ok(None);
     }
     let mut pods = Vec::new();
@@ -136,7 +140,7 @@ fn run_step(session: &Session, cluster: &Client, count: usize) -> Result<Option<
     }
     let client_at =
         |index: usize| clients[index].as_ref().expect("the plan asks only members that answer");
-    match plan::next_step(&pods, count).map_err(Failure::Transient)? {
+    match plan::next_step(&pods, target_size).map_err(Failure::Transient)? {
         Step::MoveLeader { from, to } => {
             let change = format!("the leadership from {} to {}", pods[from], pods[to]);
             let moved = session.wait(client_at(from).move_leader(pods[to].member.id));

@@ -37,8 +37,10 @@ struct Report {
     member_id: String,
     mode: String,
     alarm: Option<String>,
-    last_audit: Option<Audit>,
-    audits: BTreeMap<String, u64>,
+    #[serde(rename = "last_audit")]
+    last_hash_check: Option<HashCheck>,
+    #[serde(rename = "audits")]
+    hash_check_counts: BTreeMap<String, u64>,
     /// Earlier releases repair nothing.
     #[serde(default)]
     repairs: Repairs,
@@ -46,11 +48,14 @@ struct Report {
     last_replacement: Option<Replacement>,
 }
 
+/// A comparison of the members' KV hashes. The output calls it an audit.
 #[derive(Debug, Deserialize, Serialize)]
-struct Audit {
+#[serde(expecting = "struct Audit")]
+struct HashCheck {
     time: String,
     revision: i64,
-    verdict: String,
+    #[serde(rename = "verdict")]
+    result: String,
 }
 
 #[derive(Debug, Default, Deserialize, Serialize)]
@@ -90,13 +95,14 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
 }
 
 fn row(MemberResponse { endpoint, body: report }: &MemberResponse<Report>) -> Row<'_> {
-    let of_audit = |field: fn(&Audit) -> String| report.last_audit.as_ref().map(field);
+    let hash_check_field =
+        |field: fn(&HashCheck) -> String| report.last_hash_check.as_ref().map(field);
     let cells = [
         Some(report.member_id.clone()),
         Some(report.mode.clone()),
-        of_audit(|audit| audit.time.clone()),
-        of_audit(|audit| audit.revision.to_string()),
-        of_audit(|audit| audit.verdict.clone()),
+        hash_check_field(|check| check.time.clone()),
+        hash_check_field(|check| check.revision.to_string()),
+        hash_check_field(|check| check.result.clone()),
         Some(report.replacements.to_string()),
         report.last_replacement.as_ref().map(|replacement| replacement.old_id.clone()),
         Some(report.alarm.is_some().to_string()),
@@ -109,13 +115,13 @@ fn line(report: &Report) -> String {
     if mode == "off" {
         return format!("{member_id}, self-heal off (see --self-heal and --self-heal-dry-run)");
     }
-    let audit = match &report.last_audit {
-        Some(Audit { time, revision, verdict }) => {
-            format!("last audit {verdict} at {time} (revision {revision})")
+    let hash_check = match &report.last_hash_check {
+        Some(HashCheck { time, revision, result }) => {
+            format!("last audit {result} at {time} (revision {revision})")
         }
         None => "no audit yet".to_owned(),
     };
-    let last = report.last_replacement.as_ref().map(|replacement| {
+    let last_replacement = report.last_replacement.as_ref().map(|replacement| {
         let Replacement { old_id, new_id, reason, verified_at } = replacement;
         let verified = match verified_at {
             Some(time) => format!("verified at {time}"),
@@ -123,12 +129,14 @@ fn line(report: &Report) -> String {
         };
         format!(" (last: {old_id} by {new_id}, {verified}: {reason})")
     });
-    let last = last.unwrap_or_default();
+    let last_replacement = last_replacement.unwrap_or_default();
     let repairs = match report.repairs {
         Repairs { pages: 0, databases: 0 } => String::new(),
         Repairs { pages, databases } => {
             format!(", mended pages: {pages}, copied databases: {databases}")
         }
     };
-    format!("{member_id}, self-heal {mode}, {audit}{repairs}, replacements: {replacements}{last}")
+    format!(
+        "{member_id}, self-heal {mode}, {hash_check}{repairs}, replacements: {replacements}{last_replacement}"
+    )
 }

@@ -101,7 +101,7 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
         result?;
         let known_names = responses.iter().flat_map(|response| response.body.names());
         let suggestion =
-            cobra::closest(name, known_names.map(|known_names| (known_names, known_names)));
+            cobra::closest(name, known_names.map(|known_name| (known_name, known_name)));
         let advice = suggestion.map_or_else(
             || SEE_LIST.to_owned(),
             |suggestion| format!("did you mean {suggestion}?"),

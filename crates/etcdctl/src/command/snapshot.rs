@@ -11,7 +11,7 @@ use crate::exit::{Exit, INTERRUPTED, to_etcd_error};
 use crate::log;
 use crate::output;
 use crate::progress::{Progress, Unit};
-use crate::session::{NAMED_LOG, Session};
+use crate::session::{NAMED_LOGGER, Session};
 
 pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     session.expect_args(1, "snapshot save expects one argument <filename>")?;
@@ -52,7 +52,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let saved = saved.ok_or_else(|| Exit::new(INTERRUPTED, "interrupted"))?;
     let saved = saved.map_err(|error| report_failure(&client, error, &part_path, has_started))?;
     let closing = "completed snapshot read; closing";
-    log::write(info(NAMED_LOG, "v3@v3.7.5/maintenance.go:302", closing));
+    log::write(info(NAMED_LOGGER, "v3@v3.7.5/maintenance.go:302", closing));
     let took = gotext::std_duration(started_at.elapsed());
     let record = info("", "snapshot/v3_snapshot.go:111", "fetched snapshot")
         .text("endpoint", &endpoint)
@@ -88,7 +88,7 @@ fn log_created(part_path: &str) {
 
 fn log_opened() {
     let text = "opened snapshot stream; downloading";
-    log::write(log::record("info", NAMED_LOG, "v3@v3.7.5/maintenance.go:236", text));
+    log::write(log::record("info", NAMED_LOGGER, "v3@v3.7.5/maintenance.go:236", text));
 }
 
 /// Logs what upstream etcdctl logs for a failed download into the file `part_path`, and returns the
@@ -96,7 +96,7 @@ fn log_opened() {
 fn report_failure(client: &Client, error: Error, part_path: &str, has_started: bool) -> Exit {
     if !has_started && !matches!(error, Error::Io { .. }) {
         log_created(part_path);
-        log::failed_stream(NAMED_LOG, &error, client.last_connect_error().as_ref());
+        log::failed_stream(NAMED_LOGGER, &error, client.last_connect_error().as_ref());
     }
     if !log::is_server_error(&error) {
         return Exit::new(INTERRUPTED, reason(error));
@@ -107,7 +107,7 @@ fn report_failure(client: &Client, error: Error, part_path: &str, has_started: b
     }
     let status = log::status(&error);
     let text = "failed to receive from snapshot stream; closing";
-    let record = log::record("warn", NAMED_LOG, "v3@v3.7.5/maintenance.go:304", text);
+    let record = log::record("warn", NAMED_LOGGER, "v3@v3.7.5/maintenance.go:304", text);
     log::write(record.text("error", &status));
     Exit::new(INTERRUPTED, status)
 }

@@ -3,11 +3,11 @@
 //! They only send requests and print results. The safety decisions are made in
 //! [`cluster::standby`].
 
+mod failover;
 mod lost;
-mod relocate;
 mod site;
 mod status;
-mod takeover;
+mod switchover;
 
 use std::fmt::Display;
 use std::io;
@@ -24,17 +24,18 @@ use crate::{output, printable};
 pub(crate) const COMMAND: Command<Action> = Command::parent(
     "standby <subcommand>",
     "Disaster recovery commands: standby status, switchover and failover",
-    &[status::COMMAND, relocate::COMMAND, takeover::COMMAND, lost::COMMAND],
+    &[status::COMMAND, switchover::COMMAND, failover::COMMAND, lost::COMMAND],
 )
 .extra();
 
 const YES: Flag = Flag::switch("yes", "do not ask for confirmation");
 const WAIT: Flag = Flag::new("wait", Kind::Duration, "5m0s", "timeout for each step");
-const WITHOUT: Flag = Flag::new("without", Kind::List, "[]", "names or IDs of standbys to exclude");
+const EXCLUDE_FLAG: Flag =
+    Flag::new("without", Kind::List, "[]", "names or IDs of standbys to exclude");
 
 /// Appended to advice to pass more endpoints, because a flag is rejected while its environment
 /// variable is set.
-const ENDPOINTS_VARIABLE: &str =
+const ENDPOINTS_VARIABLE_ADVICE: &str =
     "If ETCDCTL_ENDPOINTS is exported, change that variable instead of giving --endpoints";
 
 /// The delay before a blocked step is retried.
@@ -58,7 +59,7 @@ fn failure(reason: impl Display) -> Exit {
 }
 
 /// The error for a command that has changed nothing.
-fn unchanged(reason: impl Display) -> Exit {
+fn failure_without_changes(reason: impl Display) -> Exit {
     failure(format!("{reason}. This command has changed nothing"))
 }
 
@@ -67,29 +68,38 @@ fn names<'a>(members: impl IntoIterator<Item = &'a Seat>) -> String {
 }
 
 /// A standby's staleness. It is an upper bound, so it is rounded up.
-fn age_text(age: Duration) -> String {
+fn format_staleness(age: Duration) -> String {
     gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
 }
 
 /// Reports why a step is blocked, times out after `--wait`, and tracks whether the command has
 /// changed anything.
-struct Progress {
+struct StepTracker {
     step_timeout: Duration,
     last_step_at: Instant,
     last_report: Option<(String, Instant)>,
     /// Set before each request that may change something.
-    has_changes: bool,
+    may_have_changed_cluster: bool,
 }
 
-impl Progress {
+impl StepTracker {
     fn new(session: &Session) -> Self {
         let step_timeout =
             Duration::from_nanos(session.input.nanos("wait").try_into().unwrap_or(0));
-        Self { step_timeout, last_step_at: Instant::now(), last_report: None, has_changes: false }
+        Self {
+            step_timeout,
+            last_step_at: Instant::now(),
+            last_report: None,
+            may_have_changed_cluster: false,
+        }
     }
 
     fn failure(&self, reason: impl Display) -> Exit {
-        if self.has_changes { failure(reason) } else { unchanged(reason) }
+        if self.may_have_changed_cluster {
+            failure(reason)
+        } else {
+            failure_without_changes(reason)
+        }
     }
 
     /// Prompts the operator to confirm what was printed, unless `--yes` is given. Returns whether

@@ -22,11 +22,11 @@ use self::overview::ClusterView;
 use self::sampler::Sampler;
 use self::selection::{Screen, Selection, Sort};
 use super::concurrency::Stop;
-use super::endpoint::safe_endpoints;
+use super::endpoint::endpoints_without_tls_downgrade;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
-use crate::terminal::{self, FullScreen, Paint, Resizes};
+use crate::terminal::{self, Colorizer, FullScreen, Resizes};
 use crate::{output, printable};
 
 #[rustfmt::skip]
@@ -70,7 +70,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         let message = "only simple, table and json are supported as output formats";
         return Err(Exit::new(BAD_FEATURE, message));
     }
-    let endpoints = safe_endpoints(session).map_err(Exit::printable)?;
+    let endpoints = endpoints_without_tls_downgrade(session).map_err(Exit::printable)?;
     let members =
         endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
     let top = Top { members, interval: Duration::from_nanos(interval), zone: TimeZone::system() };
@@ -102,7 +102,7 @@ struct Top {
 /// The data of a screen.
 enum Sample {
     Overview(ClusterView),
-    Busy(Report),
+    HotSpots(Report),
 }
 
 impl Top {
@@ -120,14 +120,16 @@ impl Top {
             if is_json {
                 output::line(&printable::escape_json(&match &sample {
                     Sample::Overview(view) => overview::view::json(view),
-                    Sample::Busy(report) => busy::view::json(report, selection),
+                    Sample::HotSpots(report) => busy::view::json(report, selection),
                 }));
             } else {
                 output::stdout(self.text(&sample, selection).as_bytes());
             }
             match sample {
                 _ if !once => {}
-                Sample::Busy(report) if report.responding == 0 => return Err(Exit::silent(ERROR)),
+                Sample::HotSpots(report) if report.responding == 0 => {
+                    return Err(Exit::silent(ERROR));
+                }
                 _ => return Ok(()),
             }
         }
@@ -140,11 +142,11 @@ impl Top {
         mut display: FullScreen,
         mut selection: Selection,
     ) -> Result<(), Exit> {
-        let mut resized = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
+        let mut resizes = Resizes::new().map_err(|error| Exit::new(ERROR, error))?;
         // The overview is always sampled, since its rates need two samples. Hot spots are read only
         // while they are shown, since a member counts its watchers and leases for each request.
         let mut overview = Sampler::overview(&self.members, self.interval);
-        let mut busy = Sampler::idle();
+        let mut hot_spots = Sampler::idle();
         let mut view = None;
         let mut report = None;
         let mut has_rendered = false;
@@ -152,10 +154,10 @@ impl Top {
         loop {
             let is_overview = selection.screen == Screen::Overview;
             if is_overview {
-                busy = Sampler::idle();
+                hot_spots = Sampler::idle();
                 report = None;
-            } else if busy.is_idle() {
-                busy = Sampler::busy(&self.members, self.interval);
+            } else if hot_spots.is_idle() {
+                hot_spots = Sampler::busy(&self.members, self.interval);
             }
             let sample = if is_overview { view.as_ref() } else { report.as_ref() };
             has_rendered |= sample.is_some();
@@ -163,15 +165,15 @@ impl Top {
                 Some(sample) => self.text(sample, selection),
                 None => "asking the members…".to_owned(),
             };
-            display.show(&text, &selection.help(Paint::stdout()));
+            display.show(&text, &selection.help(Colorizer::stdout()));
             // Input that is typed ahead, as by a script, still gets the first sample.
             if quit_requested && has_rendered {
                 return Ok(());
             }
             tokio::select! {
                 sample = overview.next() => view = Some(sample),
-                sample = busy.next() => report = Some(sample),
-                () = resized.next() => {}
+                sample = hot_spots.next() => report = Some(sample),
+                () = resizes.next() => {}
                 key = display.keys().recv(), if !quit_requested => match key {
                     Some(b'q' | b'Q') | None => quit_requested = true,
                     Some(key) => selection.press(key),
@@ -181,10 +183,10 @@ impl Top {
     }
 
     fn text(&self, sample: &Sample, selection: Selection) -> String {
-        let canvas = Canvas { columns: terminal::columns(), paint: Paint::stdout() };
+        let canvas = Canvas { columns: terminal::columns(), colorizer: Colorizer::stdout() };
         match sample {
             Sample::Overview(view) => overview::view::text(view, self.interval, canvas),
-            Sample::Busy(report) => busy::view::text(report, selection, canvas, &self.zone),
+            Sample::HotSpots(report) => busy::view::text(report, selection, canvas, &self.zone),
         }
     }
 }

@@ -128,11 +128,11 @@ fn quota_lines(quotas: &Quotas) -> String {
             100.. => " (full)",
             _ => "",
         };
-        let rest = if quota.prefix.ends_with('*') { ", keys in no child" } else { "" };
+        let scope_note = if quota.prefix.ends_with('*') { ", keys in no child" } else { "" };
         let used = format!("{}%", quota.percent());
         let keys = amount(quota.keys, |keys| keys.to_string());
         let columns = [&*used, &amount(quota.bytes, size), &keys, &amount(quota.written, size)];
-        out += &line(columns, &(escape(&quota.prefix) + rest + remark));
+        out += &line(columns, &(escape(&quota.prefix) + scope_note + remark));
     }
     if quotas.counting {
         out += "The member still counts the stored keys, so these figures may be too low.\n";
@@ -149,10 +149,10 @@ fn file_lines(session: &Session, file: &File) -> String {
     let mut out = format!("The file at {endpoint} has {}{quota}:\n", size(file.size));
     let in_use = file.size - file.free;
     let mut parts = match file.history_and_overhead {
-        Some(rest) => vec![
-            (in_use - rest, "current keys and values"),
+        Some(overhead) => vec![
+            (in_use - overhead, "current keys and values"),
             (
-                rest,
+                overhead,
                 "history and overhead; `etcdctl compaction REVISION` turns history into free space",
             ),
         ],

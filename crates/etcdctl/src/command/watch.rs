@@ -26,12 +26,12 @@ pub(crate) const FLAGS: &[Flag] = &[
     Flag::switch("progress-notify", "get periodic watch progress notification from server"),
 ];
 
-const KEY: &str = "ETCDCTL_WATCH_KEY";
-const RANGE_END: &str = "ETCDCTL_WATCH_RANGE_END";
+const KEY_VARIABLE: &str = "ETCDCTL_WATCH_KEY";
+const RANGE_END_VARIABLE: &str = "ETCDCTL_WATCH_RANGE_END";
 
 const BAD_ARGUMENT_COUNT: &str = "bad number of arguments";
-const CONFLICT: &str = "bad number of arguments (found conflicting environment key)";
-const NO_COMMAND: &str = "bad number of arguments (found separator --, but no commands)";
+const CONFLICTING_KEY_ERROR: &str = "bad number of arguments (found conflicting environment key)";
+const NO_COMMAND_ERROR: &str = "bad number of arguments (found separator --, but no commands)";
 
 /// The key and the end of the range from the environment; empty if unset.
 #[derive(Clone, Debug, Default)]
@@ -49,17 +49,20 @@ struct Arguments {
 
 pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
     let variable = |name| env::var_os(name).unwrap_or_default().as_encoded_bytes().to_vec();
-    let environment = Environment { key: variable(KEY), range_end: variable(RANGE_END) };
+    let environment =
+        Environment { key: variable(KEY_VARIABLE), range_end: variable(RANGE_END_VARIABLE) };
     if environment.key.is_empty() && !environment.range_end.is_empty() {
         let quoted = gotext::quote(&environment.range_end);
-        return Err(Exit::arguments(format!("{KEY} is empty but got {RANGE_END}={quoted}")));
+        return Err(Exit::arguments(format!(
+            "{KEY_VARIABLE} is empty but got {RANGE_END_VARIABLE}={quoted}"
+        )));
     }
     if session.input.bool("interactive") {
         return interactive(session, &environment);
     }
     let arguments = arguments(&session.argv, session.args(), &environment);
     let arguments = arguments.map_err(Exit::arguments)?;
-    session.configure(&[KEY, RANGE_END])?;
+    session.configure(&[KEY_VARIABLE, RANGE_END_VARIABLE])?;
     let client = session.connect(session.endpoints())?;
     let watch = request(&client, &session.input, &arguments.watch).map_err(Exit::arguments)?;
     session.wait(print_events(watch, session.printer, &arguments.exec))?;
@@ -171,20 +174,22 @@ fn arguments(
     environment: &Environment,
 ) -> Result<Arguments, &'static str> {
     let start = line.iter().position(|arg| arg == b"watch").map_or(0, |at| at + 1);
-    let raw = &line[start..];
-    let separator = raw.iter().position(|arg| arg == b"--");
+    let raw_args = &line[start..];
+    let separator = raw_args.iter().position(|arg| arg == b"--");
     let has_key = !environment.key.is_empty();
     match separator {
-        Some(at) if at + 1 == raw.len() => return Err(NO_COMMAND),
-        None if raw.is_empty() && !has_key => return Err(BAD_ARGUMENT_COUNT),
-        None if !args.is_empty() && has_key => return Err(CONFLICT),
-        Some(at) if has_key && args.len() > raw.len() - at - 1 => return Err(CONFLICT),
+        Some(at) if at + 1 == raw_args.len() => return Err(NO_COMMAND_ERROR),
+        None if raw_args.is_empty() && !has_key => return Err(BAD_ARGUMENT_COUNT),
+        None if !args.is_empty() && has_key => return Err(CONFLICTING_KEY_ERROR),
+        Some(at) if has_key && args.len() > raw_args.len() - at - 1 => {
+            return Err(CONFLICTING_KEY_ERROR);
+        }
         _ => {}
     }
-    Ok(combine(raw, args, environment))
+    Ok(split_arguments(raw_args, args, environment))
 }
 
-fn combine(raw: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Arguments {
+fn split_arguments(raw_args: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Arguments {
     let mut watch: Vec<Vec<u8>> = Vec::new();
     if !environment.key.is_empty() {
         watch.push(environment.key.clone());
@@ -193,10 +198,10 @@ fn combine(raw: &[Vec<u8>], args: &[Vec<u8>], environment: &Environment) -> Argu
         }
     }
     watch.extend_from_slice(args);
-    let Some(at) = raw.iter().position(|arg| arg == b"--") else {
+    let Some(at) = raw_args.iter().position(|arg| arg == b"--") else {
         return Arguments { watch, exec: Vec::new() };
     };
-    let exec = raw[at + 1..].to_vec();
+    let exec = raw_args[at + 1..].to_vec();
     // The watch's arguments end where the command begins: at the last word that equals the
     // command's first word.
     let first = exec.first().map(Vec::as_slice).unwrap_or_default();
@@ -213,7 +218,7 @@ fn parse_watch_line(
     if tokens.last().is_some_and(|token| token == b"--")
         && tokens.iter().position(|w| w == b"--") == Some(tokens.len() - 1)
     {
-        return Err(Exit::arguments(NO_COMMAND));
+        return Err(Exit::arguments(NO_COMMAND_ERROR));
     }
     let watch = PROGRAM.root.subcommands.iter().find(|command| command.name() == "watch");
     let command = watch.expect("the table has this command");
@@ -223,13 +228,13 @@ fn parse_watch_line(
         return Err(Exit::arguments(BAD_ARGUMENT_COUNT));
     }
     if !has_separator && !environment.key.is_empty() && !input.args.is_empty() {
-        return Err(Exit::arguments(CONFLICT));
+        return Err(Exit::arguments(CONFLICTING_KEY_ERROR));
     }
-    Ok((combine(tokens, &input.args, environment), input))
+    Ok((split_arguments(tokens, &input.args, environment), input))
 }
 
 fn interactive(session: &mut Session, environment: &Environment) -> Result<(), Exit> {
-    session.configure(&[KEY, RANGE_END])?;
+    session.configure(&[KEY_VARIABLE, RANGE_END_VARIABLE])?;
     let client = session.connect(session.endpoints())?;
     let printer = session.printer;
     session.wait(async {
@@ -318,13 +323,18 @@ mod tests {
             ("etcdctl watch foo", "foo", &none, Ok(("foo", ""))),
             ("etcdctl watch foo bar", "foo bar", &none, Ok(("foo bar", ""))),
             ("etcdctl watch foo --rev 1 -- echo hi", "foo echo hi", &none, Ok(("foo", "echo hi"))),
-            ("etcdctl watch foo --", "foo", &none, Err(super::NO_COMMAND)),
+            ("etcdctl watch foo --", "foo", &none, Err(super::NO_COMMAND_ERROR)),
             ("etcdctl watch", "", &none, Err(super::BAD_ARGUMENT_COUNT)),
             ("etcdctl watch", "", &key("k", ""), Ok(("k", ""))),
             ("etcdctl watch", "", &key("k", "l"), Ok(("k l", ""))),
-            ("etcdctl watch foo", "foo", &key("k", ""), Err(super::CONFLICT)),
+            ("etcdctl watch foo", "foo", &key("k", ""), Err(super::CONFLICTING_KEY_ERROR)),
             ("etcdctl watch -- echo hi", "echo hi", &key("k", ""), Ok(("k", "echo hi"))),
-            ("etcdctl watch foo -- echo hi", "foo echo hi", &key("k", ""), Err(super::CONFLICT)),
+            (
+                "etcdctl watch foo -- echo hi",
+                "foo echo hi",
+                &key("k", ""),
+                Err(super::CONFLICTING_KEY_ERROR),
+            ),
             (
                 "etcdctl watch echo -- echo echo",
                 "echo echo echo",

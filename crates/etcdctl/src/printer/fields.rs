@@ -41,8 +41,8 @@ impl Fields {
                 self.header(Some(&watch.header));
                 for event in &watch.events {
                     field!(self.out, "Type", "{}", event_name(event.r#type()));
-                    event.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
-                    self.pair("", &event.kv.clone().unwrap_or_default());
+                    event.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
+                    self.key_value("", &event.kv.clone().unwrap_or_default());
                 }
             }
             CommandOutput::Grant(output) => self.ttl(output.header.as_ref(), output.id, output.ttl),
@@ -157,7 +157,7 @@ impl Fields {
         field!(self.out, "RaftTerm", "{}", header.raft_term);
     }
 
-    fn pair(&mut self, prefix: &str, kv: &KeyValue) {
+    fn key_value(&mut self, prefix: &str, kv: &KeyValue) {
         let out = &mut self.out;
         field!(out, format_args!("{prefix}Key"), "{}", quote(&kv.key));
         field!(out, format_args!("{prefix}CreateRevision"), "{}", kv.create_revision);
@@ -173,12 +173,12 @@ impl Fields {
 
     fn put(&mut self, response: &pb::PutResponse) {
         self.header(response.header.as_ref());
-        response.prev_kv.iter().for_each(|kv| self.pair("Prev", kv));
+        response.prev_kv.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
     fn get(&mut self, response: &pb::RangeResponse) {
         self.header(response.header.as_ref());
-        response.kvs.iter().for_each(|kv| self.pair("", kv));
+        response.kvs.iter().for_each(|kv| self.key_value("", kv));
         field!(self.out, "More", "{}", response.more);
         field!(self.out, "Count", "{}", response.count);
     }
@@ -186,7 +186,7 @@ impl Fields {
     fn delete(&mut self, response: &pb::DeleteRangeResponse) {
         self.header(response.header.as_ref());
         field!(self.out, "Deleted", "{}", response.deleted);
-        response.prev_kvs.iter().for_each(|kv| self.pair("Prev", kv));
+        response.prev_kvs.iter().for_each(|kv| self.key_value("Prev", kv));
     }
 
     fn txn(&mut self, response: &pb::TxnResponse) {

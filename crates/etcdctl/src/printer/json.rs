@@ -29,17 +29,17 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
             .raw("Created", &watch.created.to_string())
             .text("CancelReason", &watch.cancel_reason)
             .end(),
-        CommandOutput::Grant(output) => embedded(output.header.as_ref())
+        CommandOutput::Grant(output) => with_inline_header(output.header.as_ref())
             .raw("ID", &output.id.to_string())
             .raw("TTL", &output.ttl.to_string())
             .text("Error", &output.error)
             .end(),
         CommandOutput::Revoke(_, output) => only_header(output.header.as_ref()),
-        CommandOutput::KeepAlive(output) => embedded(output.header.as_ref())
+        CommandOutput::KeepAlive(output) => with_inline_header(output.header.as_ref())
             .raw("ID", &output.id.to_string())
             .raw("TTL", &output.ttl.to_string())
             .end(),
-        CommandOutput::TimeToLive(output, _) => embedded(output.header.as_ref())
+        CommandOutput::TimeToLive(output, _) => with_inline_header(output.header.as_ref())
             .raw("id", &output.id.to_string())
             .raw("ttl", &output.ttl.to_string())
             .raw("granted-ttl", &output.granted_ttl.to_string())
@@ -50,7 +50,7 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
                 |lease: &pb::LeaseStatus| Object::new().raw("id", &lease.id.to_string()).end();
             // etcd's client library builds this list itself, so it is never `null`.
             let leases = array(&output.leases, lease);
-            embedded(output.header.as_ref()).raw("leases", &leases).end()
+            with_inline_header(output.header.as_ref()).raw("leases", &leases).end()
         }
         CommandOutput::MemberAdd(_)
         | CommandOutput::MemberRemove(..)
@@ -121,7 +121,7 @@ fn header(header: &pb::ResponseHeader) -> String {
 }
 
 /// An object that contains the fields of the header directly.
-fn embedded(header: Option<&pb::ResponseHeader>) -> Object {
+fn with_inline_header(header: Option<&pb::ResponseHeader>) -> Object {
     header_fields(Object::new(), &header.copied().unwrap_or_default())
 }
 
@@ -136,7 +136,7 @@ fn only_header(header: Option<&pb::ResponseHeader>) -> String {
     with_header(header).end()
 }
 
-fn pair(kv: &KeyValue) -> String {
+fn key_value(kv: &KeyValue) -> String {
     Object::new()
         .bytes_omitempty("key", &kv.key)
         .number_omitempty("create_revision", kv.create_revision)
@@ -150,10 +150,10 @@ fn pair(kv: &KeyValue) -> String {
 fn event(event: &Event) -> String {
     let mut object = Object::new().number_omitempty("type", event.r#type);
     if let Some(kv) = &event.kv {
-        object = object.raw("kv", &pair(kv));
+        object = object.raw("kv", &key_value(kv));
     }
     if let Some(kv) = &event.prev_kv {
-        object = object.raw("prev_kv", &pair(kv));
+        object = object.raw("prev_kv", &key_value(kv));
     }
     object.end()
 }
@@ -161,14 +161,14 @@ fn event(event: &Event) -> String {
 fn put(response: &pb::PutResponse) -> String {
     let object = with_header(response.header.as_ref());
     match &response.prev_kv {
-        Some(kv) => object.raw("prev_kv", &pair(kv)).end(),
+        Some(kv) => object.raw("prev_kv", &key_value(kv)).end(),
         None => object.end(),
     }
 }
 
 fn get(response: &pb::RangeResponse) -> String {
     with_header(response.header.as_ref())
-        .array_omitempty("kvs", &response.kvs, pair)
+        .array_omitempty("kvs", &response.kvs, key_value)
         .bool_omitempty("more", response.more)
         .number_omitempty("count", response.count)
         .end()
@@ -177,7 +177,7 @@ fn get(response: &pb::RangeResponse) -> String {
 fn delete(response: &pb::DeleteRangeResponse) -> String {
     with_header(response.header.as_ref())
         .number_omitempty("deleted", response.deleted)
-        .array_omitempty("prev_kvs", &response.prev_kvs, pair)
+        .array_omitempty("prev_kvs", &response.prev_kvs, key_value)
         .end()
 }
 

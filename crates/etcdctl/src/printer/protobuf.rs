@@ -5,8 +5,17 @@ use prost::Message;
 
 use crate::command_output::{CommandOutput, WatchOutput};
 
-/// Serializes the response. The error has the reason, if upstream etcdctl prints one.
-pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String>> {
+/// Why upstream etcdctl cannot print a response as protobuf.
+#[derive(Debug)]
+pub(super) enum Unsupported {
+    /// The command does not have this format.
+    Format,
+    /// The response cannot be marshalled, with this error message.
+    Message(String),
+}
+
+/// Serializes the response.
+pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Unsupported> {
     let message: &dyn Encode = match *output {
         CommandOutput::Put(message) => message,
         CommandOutput::Get(message) => message,
@@ -36,9 +45,9 @@ pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Option<String
         CommandOutput::KeepAlive(output) => return Ok(header(output.header.as_ref())),
         CommandOutput::TimeToLive(output, _) => return Ok(header(output.header.as_ref())),
         CommandOutput::Leases(output) => return Ok(header(output.header.as_ref())),
-        CommandOutput::Revoke(_, output) => return Err(Some(unsupported(output))),
+        CommandOutput::Revoke(_, output) => return Err(Unsupported::Message(unsupported(output))),
         CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {
-            return Err(None);
+            return Err(Unsupported::Format);
         }
     };
     Ok(message.encode())

@@ -24,43 +24,45 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
     let out = &mut out;
     match *output {
         CommandOutput::Put(output) => put(printer, out, output),
-        CommandOutput::Get(output) => pairs(printer, out, &output.kvs),
+        CommandOutput::Get(output) => key_values(printer, out, &output.kvs),
         CommandOutput::Delete(output) => delete(printer, out, output),
         CommandOutput::Txn(output) => txn(printer, out, output),
         CommandOutput::Watch(watch) => {
             for event in &watch.events {
                 line!(out, "{}", event_name(event.r#type()));
-                pairs(printer, out, event.prev_kv.as_slice());
-                pairs(printer, out, &[event.kv.clone().unwrap_or_default()]);
+                key_values(printer, out, event.prev_kv.as_slice());
+                key_values(printer, out, &[event.kv.clone().unwrap_or_default()]);
             }
         }
-        CommandOutput::Grant(a) => line!(out, "lease {} granted with TTL({}s)", id16(a.id), a.ttl),
-        CommandOutput::Revoke(id, _) => line!(out, "lease {} revoked", id16(id)),
-        CommandOutput::KeepAlive(a) => {
-            line!(out, "lease {} keepalived with TTL({})", id16(a.id), a.ttl)
+        CommandOutput::Grant(response) => {
+            line!(out, "lease {} granted with TTL({}s)", lease_id_hex(response.id), response.ttl)
+        }
+        CommandOutput::Revoke(id, _) => line!(out, "lease {} revoked", lease_id_hex(id)),
+        CommandOutput::KeepAlive(response) => {
+            line!(out, "lease {} keepalived with TTL({})", lease_id_hex(response.id), response.ttl)
         }
         CommandOutput::TimeToLive(output, keys) => time_to_live(out, output, keys),
         CommandOutput::Leases(output) => {
             line!(out, "found {} leases", output.leases.len());
-            output.leases.iter().for_each(|lease| line!(out, "{}", id16(lease.id)));
+            output.leases.iter().for_each(|lease| line!(out, "{}", lease_id_hex(lease.id)));
         }
         CommandOutput::MemberAdd(output) => {
             let member = output.member.clone().unwrap_or_default();
             let role = if member.is_learner { " as learner " } else { " " };
-            let cluster = cluster(output.header.as_ref());
-            line!(out, "Member {:16x} added{role}to cluster {cluster:16x}", member.id);
+            let cluster_id = cluster_id(output.header.as_ref());
+            line!(out, "Member {:16x} added{role}to cluster {cluster_id:16x}", member.id);
         }
         CommandOutput::MemberRemove(id, output) => {
-            let cluster = cluster(output.header.as_ref());
-            line!(out, "Member {id:16x} removed from cluster {cluster:16x}");
+            let cluster_id = cluster_id(output.header.as_ref());
+            line!(out, "Member {id:16x} removed from cluster {cluster_id:16x}");
         }
         CommandOutput::MemberUpdate(id, output) => {
-            let cluster = cluster(output.header.as_ref());
-            line!(out, "Member {id:16x} updated in cluster {cluster:16x}");
+            let cluster_id = cluster_id(output.header.as_ref());
+            line!(out, "Member {id:16x} updated in cluster {cluster_id:16x}");
         }
         CommandOutput::MemberPromote(id, output) => {
-            let cluster = cluster(output.header.as_ref());
-            line!(out, "Member {id:16x} promoted in cluster {cluster:16x}");
+            let cluster_id = cluster_id(output.header.as_ref());
+            line!(out, "Member {id:16x} promoted in cluster {cluster_id:16x}");
         }
         CommandOutput::MemberList(list) => rows(out, &table::members(list)),
         CommandOutput::Health(list) => {
@@ -113,11 +115,11 @@ fn join(out: &mut Vec<u8>, parts: &[&[u8]]) {
 }
 
 /// Formats a signed number like Go's `%016x`.
-fn id16(id: i64) -> String {
+fn lease_id_hex(id: i64) -> String {
     if id < 0 { format!("-{:015x}", id.unsigned_abs()) } else { format!("{id:016x}") }
 }
 
-fn cluster(header: Option<&pb::ResponseHeader>) -> u64 {
+fn cluster_id(header: Option<&pb::ResponseHeader>) -> u64 {
     header.map_or(0, |header| header.cluster_id)
 }
 
@@ -132,7 +134,7 @@ fn rows(out: &mut Vec<u8>, rows: &table::Rows) {
     rows.iter().for_each(|row| line!(out, "{}", row.join(", ")));
 }
 
-fn pairs(printer: Printer, out: &mut Vec<u8>, kvs: &[KeyValue]) {
+fn key_values(printer: Printer, out: &mut Vec<u8>, kvs: &[KeyValue]) {
     let mut text = |bytes: &[u8]| {
         if printer.hex {
             bytes.iter().for_each(|byte| {
@@ -153,12 +155,12 @@ fn pairs(printer: Printer, out: &mut Vec<u8>, kvs: &[KeyValue]) {
 
 fn put(printer: Printer, out: &mut Vec<u8>, response: &pb::PutResponse) {
     line!(out, "OK");
-    pairs(printer, out, response.prev_kv.as_slice());
+    key_values(printer, out, response.prev_kv.as_slice());
 }
 
 fn delete(printer: Printer, out: &mut Vec<u8>, response: &pb::DeleteRangeResponse) {
     line!(out, "{}", response.deleted);
-    pairs(printer, out, &response.prev_kvs);
+    key_values(printer, out, &response.prev_kvs);
 }
 
 fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
@@ -166,7 +168,7 @@ fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
     for op in &output.responses {
         out.push(b'\n');
         match &op.response {
-            Some(Response::ResponseRange(output)) => pairs(printer, out, &output.kvs),
+            Some(Response::ResponseRange(output)) => key_values(printer, out, &output.kvs),
             Some(Response::ResponsePut(output)) => put(printer, out, output),
             Some(Response::ResponseDeleteRange(output)) => delete(printer, out, output),
             // The command cannot request a nested transaction.
@@ -176,13 +178,15 @@ fn txn(printer: Printer, out: &mut Vec<u8>, output: &pb::TxnResponse) {
 }
 
 fn time_to_live(out: &mut Vec<u8>, response: &pb::LeaseTimeToLiveResponse, keys: bool) {
-    let id = id16(response.id);
+    let id = lease_id_hex(response.id);
     let ttl = response.ttl;
-    let granted = response.granted_ttl;
-    if granted == 0 && ttl == -1 {
+    let granted_ttl = response.granted_ttl;
+    if granted_ttl == 0 && ttl == -1 {
         return line!(out, "lease {id} already expired");
     }
-    out.extend(format!("lease {id} granted with TTL({granted}s), remaining({ttl}s)").as_bytes());
+    out.extend(
+        format!("lease {id} granted with TTL({granted_ttl}s), remaining({ttl}s)").as_bytes(),
+    );
     if keys {
         let keys: Vec<&[u8]> = response.keys.iter().map(AsRef::as_ref).collect();
         join(out, &[b", attached keys([", &keys.join(&b' '), b"])"]);
@@ -213,10 +217,10 @@ pub(super) fn alarm_name(number: i32) -> String {
 
 fn permissions(out: &mut Vec<u8>, role: &str, response: &pb::AuthRoleGetResponse) {
     line!(out, "Role {role}");
-    let everything = role == "root" && response.perm.is_empty();
+    let has_full_access = role == "root" && response.perm.is_empty();
     for (title, access) in [("KV Read:", Type::Read), ("KV Write:", Type::Write)] {
         line!(out, "{title}");
-        if everything {
+        if has_full_access {
             line!(out, "\t[, <open ended>");
         }
         let grants_access =

@@ -75,20 +75,20 @@ pub(super) fn statuses(list: &[(String, pb::StatusResponse)]) -> Rows {
 }
 
 fn status(endpoint: &str, response: &pb::StatusResponse) -> Vec<String> {
-    let member = response.header.as_ref().map_or(0, |header| header.member_id);
+    let member_id = response.header.as_ref().map_or(0, |header| header.member_id);
     let downgrade = response.downgrade_info.clone().unwrap_or_default();
     // DIFF(etcd): upstream etcdctl divides by the size, and panics if a server reports 0.
-    let used = response.db_size_in_use.saturating_mul(100).checked_div(response.db_size);
+    let percent_in_use = response.db_size_in_use.saturating_mul(100).checked_div(response.db_size);
     vec![
         endpoint.to_owned(),
-        format!("{member:x}"),
+        format!("{member_id:x}"),
         response.version.clone(),
         response.storage_version.clone(),
         size(response.db_size.cast_unsigned()),
         size(response.db_size_in_use.cast_unsigned()),
-        format!("{}%", 100 - used.unwrap_or(100)),
+        format!("{}%", 100 - percent_in_use.unwrap_or(100)),
         size(response.db_size_quota.cast_unsigned()),
-        (response.leader == member).to_string(),
+        (response.leader == member_id).to_string(),
         response.is_learner.to_string(),
         response.raft_term.to_string(),
         response.raft_index.to_string(),

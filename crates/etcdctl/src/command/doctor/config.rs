@@ -103,13 +103,13 @@ fn run_server_check(session: &mut Session) -> Result<CheckConfigOutput, Exit> {
     super::configure(session)?;
     let arguments = arguments(session)?;
     let server = find_server(&session.input.text("server"))?;
-    let failed =
+    let to_exit =
         |reason: String| Exit::new(ERROR, format!("{} check-config: {reason}", server.display()));
     let mut command = process::Command::new(&server);
     let output = command.arg("check-config").args(arguments).stdin(Stdio::inherit()).output();
-    let output = output.map_err(|error| failed(error.to_string()))?;
+    let output = output.map_err(|error| to_exit(error.to_string()))?;
     serde_json::from_slice(&output.stdout).map_err(|_| {
-        failed(explain_missing_result(output.status.code(), &output.stderr)).printable()
+        to_exit(explain_missing_result(output.status.code(), &output.stderr)).printable()
     })
 }
 
@@ -162,11 +162,12 @@ fn is_server_variable(variable: &std::ffi::OsStr) -> bool {
 /// upstream's.
 fn find_server(configured: &str) -> Result<PathBuf, Exit> {
     if !configured.is_empty() {
-        let invalid =
-            || Exit::arguments(format!("--server: {configured:?} is not quorate's server"));
-        return Some(PathBuf::from(configured))
-            .filter(|path| is_quorate_binary(path))
-            .ok_or_else(invalid);
+        if !is_quorate_binary(Path::new(configured)) {
+            return Err(Exit::arguments(format!(
+                "--server: {configured:?} is not quorate's server"
+            )));
+        }
+        return Ok(PathBuf::from(configured));
     }
     let exe_dir = env::current_exe().ok().and_then(|exe| Some(exe.parent()?.to_owned()));
     let path = env::var_os("PATH").unwrap_or_default();

@@ -2,14 +2,14 @@
 
 use doctor::{Finding, Report, Severity};
 
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 
 /// The findings, the skipped checks, the passed checks and the summary. The report's strings are
 /// already escaped.
-pub(super) fn text(report: &Report, summary: &str, paint: Paint) -> String {
+pub(super) fn text(report: &Report, summary: &str, colorizer: Colorizer) -> String {
     let mut lines = Vec::new();
     for finding in &report.findings {
-        lines.extend(finding_lines(finding, paint));
+        lines.extend(finding_lines(finding, colorizer));
         lines.push(String::new());
     }
     for (title, skipped) in [("NOT CHECKED", false), ("Skipped", true)] {
@@ -19,20 +19,20 @@ pub(super) fn text(report: &Report, summary: &str, paint: Paint) -> String {
         }
     }
     if !report.passed.is_empty() {
-        lines.push(paint.on(Style::Good, &format!("Passed: {}", report.passed.join(", "))));
+        lines.push(colorizer.on(Style::Good, &format!("Passed: {}", report.passed.join(", "))));
     }
-    lines.push(paint.on(Style::Bold, summary));
+    lines.push(colorizer.on(Style::Bold, summary));
     lines.join("\n") + "\n"
 }
 
-fn finding_lines(finding: &Finding, paint: Paint) -> Vec<String> {
+fn finding_lines(finding: &Finding, colorizer: Colorizer) -> Vec<String> {
     let (label, style) = match finding.severity {
         Severity::Critical => ("CRITICAL", Style::Bad),
         Severity::Warning => ("WARNING", Style::Bold),
         Severity::Info => ("INFO", Style::Plain),
     };
     let mut lines =
-        vec![paint.on(style, &format!("{label} {}: {}", finding.check, finding.summary))];
+        vec![colorizer.on(style, &format!("{label} {}: {}", finding.check, finding.summary))];
     lines.extend(finding.evidence.lines().map(|line| format!("  {line}")));
     lines.push("  Remedy:".to_owned());
     lines.extend(finding.remedy.lines().map(|line| format!("    {line}")));
@@ -64,8 +64,8 @@ pub(super) fn summary(report: &Report) -> String {
         ([0, 0, 0], true) => "No problem was found.".to_owned(),
         ([0, 0, 0], false) => "The state is unknown: not all checks could be made.".to_owned(),
         ([critical, warning, info], _) => {
-            let rest = if is_complete { "" } else { " Not all checks could be made." };
-            format!("Findings: {critical} critical, {warning} warning, {info} info.{rest}")
+            let suffix = if is_complete { "" } else { " Not all checks could be made." };
+            format!("Findings: {critical} critical, {warning} warning, {info} info.{suffix}")
         }
     }
 }

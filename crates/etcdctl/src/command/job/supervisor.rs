@@ -25,7 +25,7 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::Outcome;
 use super::schedule::Schedule;
-use super::tree::Tree;
+use super::tree::ProcessTree;
 use crate::command::child::failure;
 use crate::output;
 
@@ -70,7 +70,7 @@ pub(crate) fn main(program: &[u8], arguments: &[Vec<u8>]) -> ExitCode {
 
 async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     let mut channel = Channel::new(io::stdin().as_fd().try_clone_to_owned()?.into())?;
-    let children = signal(SignalKind::child())?;
+    let sigchld = signal(SignalKind::child())?;
     // Like etcdctl, this process survives SIGINT and SIGTERM, which systemd sends to all processes
     // of a service.
     let _stop = stdio::stop::Stop::new()?;
@@ -83,7 +83,7 @@ async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     let mut command = Command::new(os_str(program));
     command.args(arguments.iter().map(|argument| os_str(argument))).stdin(Stdio::null());
     let tree = match platform::end_with_parent(&mut command).spawn() {
-        Ok(child) => Tree::new(Pid::from_child(&child)),
+        Ok(child) => ProcessTree::new(Pid::from_child(&child)),
         Err(error) => {
             channel.send(&Outcome::Finished(failure(program, Err(error)))).await;
             return Ok(());
@@ -93,22 +93,24 @@ async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
     setsid()?;
     // This handler comes after the spawn, so that the job inherits the effect of `nohup`.
     let _hangup = signal(SignalKind::hangup())?;
-    Supervisor { channel, schedule, children, tree }.run(program).await;
+    Supervisor { channel, schedule, sigchld, tree }.run(program).await;
     Ok(())
 }
 
 struct Supervisor {
     channel: Channel,
     schedule: Schedule,
-    children: Signal,
-    tree: Tree,
+    sigchld: Signal,
+    tree: ProcessTree,
 }
 
 impl Supervisor {
     async fn run(mut self, program: &[u8]) {
         let status = self.wait_for_exit().await;
-        let outcome =
-            status.map_or(Outcome::Ended, |status| Outcome::Finished(failure(program, Ok(status))));
+        let outcome = match status {
+            Some(status) => Outcome::Finished(failure(program, Ok(status))),
+            None => Outcome::Ended,
+        };
         if status.is_some_and(|status| status.code().is_some()) {
             // A job that exits may have started a daemon on purpose. The daemon survives if etcdctl
             // is still running, because etcdctl then kills this process.
@@ -129,7 +131,7 @@ impl Supervisor {
                 biased;
                 schedule = self.channel.receive() => self.schedule = schedule?,
                 () = self.schedule.elapsed() => return None,
-                _ = self.children.recv() => if let Some(status) = self.tree.status() {
+                _ = self.sigchld.recv() => if let Some(status) = self.tree.status() {
                     return Some(status);
                 },
             }

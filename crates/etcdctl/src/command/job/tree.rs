@@ -19,13 +19,13 @@ const KILL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The processes of a job.
 #[derive(Debug, Default)]
-pub(super) struct Tree {
+pub(super) struct ProcessTree {
     /// The first process, until it is reaped.
     root: Option<Pid>,
     status: Option<ExitStatus>,
 }
 
-impl Tree {
+impl ProcessTree {
     pub(super) fn new(root: Pid) -> Self {
         Self { root: Some(root), status: None }
     }
@@ -42,7 +42,7 @@ impl Tree {
         let kill_at = schedule.kill_at(uptime());
         if uptime() < kill_at {
             // A stopped process handles SIGTERM only when it continues.
-            self.send(&[Signal::TERM, Signal::CONT]);
+            self.signal_all(&[Signal::TERM, Signal::CONT]);
         }
         while self.reap() && uptime() < kill_at {
             thread::sleep(POLL_INTERVAL);
@@ -53,7 +53,7 @@ impl Tree {
             if uptime() > give_up_at {
                 return false;
             }
-            self.send(&[Signal::KILL]);
+            self.signal_all(&[Signal::KILL]);
             thread::sleep(POLL_INTERVAL);
         }
         true
@@ -75,7 +75,7 @@ impl Tree {
         }
     }
 
-    fn send(&self, signals: &[Signal]) {
+    fn signal_all(&self, signals: &[Signal]) {
         let descendants =
             platform::descendants().into_iter().filter_map(|id| Pid::from_raw(id.cast_signed()));
         let others = descendants.filter(|pid| Some(*pid) != self.root);

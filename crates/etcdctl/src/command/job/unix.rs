@@ -11,7 +11,7 @@ use stdio::words::os_str;
 
 use super::schedule::Schedule;
 use super::supervisor::{self, Channel};
-use super::tree::Tree;
+use super::tree::ProcessTree;
 use super::{Job, Outcome};
 
 pub(super) async fn run(
@@ -21,8 +21,8 @@ pub(super) async fn run(
 ) -> io::Result<Outcome> {
     // If the supervisor is killed, this process terminates the job. It cannot if a shell's `exec`
     // has left it other children.
-    let can_take_over = platform::descendants().is_empty();
-    if can_take_over {
+    let can_be_subreaper = platform::descendants().is_empty();
+    if can_be_subreaper {
         platform::adopt_orphans();
     }
     let (parent_socket, child_socket) = UnixStream::pair()?;
@@ -44,7 +44,7 @@ pub(super) async fn run(
     // etcdctl. Both calls fail only if it is gone.
     let _ = supervisor.kill();
     let _ = supervisor.wait();
-    if outcome.is_none() && can_take_over && !Tree::default().terminate(schedule) {
+    if outcome.is_none() && can_be_subreaper && !ProcessTree::default().terminate(schedule) {
         return Ok(Outcome::Survived);
     }
     outcome.ok_or_else(|| io::Error::other("its supervisor has died"))

@@ -20,7 +20,7 @@ const ATTEMPTS_MAX: usize = 3;
 pub(crate) enum HashError {
     Compacted,
     /// The member does not have the revision yet.
-    Future,
+    FutureRevision,
     Failed(String),
 }
 
@@ -87,8 +87,12 @@ async fn check_replica(
         match other.hash(requested_revision).await {
             Ok(actual) => break actual,
             Err(HashError::Compacted) => return HashResult::Compacted,
-            Err(HashError::Future) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-            Err(HashError::Future) => return check_missing_hash(reference, other, revision).await,
+            Err(HashError::FutureRevision) if Instant::now() < deadline => {
+                sleep(POLL_INTERVAL).await
+            }
+            Err(HashError::FutureRevision) => {
+                return check_missing_hash(reference, other, revision).await;
+            }
             Err(error) => return HashResult::Unknown(hash_error_message(other, &error)),
         }
     };
@@ -121,7 +125,7 @@ async fn check_missing_hash(
     if let (Ok(reference_applied), Ok(applied)) =
         (reference.applied_index().await, other.applied_index().await)
         && applied >= reference_applied
-        && other.hash(revision).await == Err(HashError::Future)
+        && other.hash(revision).await == Err(HashError::FutureRevision)
     {
         let reference = reference.name();
         return HashResult::Differs(format!(
@@ -134,7 +138,7 @@ async fn check_missing_hash(
 fn hash_error_message(replica: &impl Replica, error: &HashError) -> String {
     let reason = match error {
         HashError::Compacted => "the revision is compacted",
-        HashError::Future => "it does not have the revision",
+        HashError::FutureRevision => "it does not have the revision",
         HashError::Failed(reason) => reason,
     };
     format!("{} gives no hash: {reason}", replica.name())
@@ -198,7 +202,13 @@ mod tests {
 
     #[tokio::test]
     async fn a_missing_revision_is_a_difference_only_after_the_same_log() {
-        assert!(matches!(result(19, &[Err(HashError::Future)]).await, HashResult::Unknown(_)));
-        assert!(matches!(result(20, &[Err(HashError::Future)]).await, HashResult::Differs(_)));
+        assert!(matches!(
+            result(19, &[Err(HashError::FutureRevision)]).await,
+            HashResult::Unknown(_)
+        ));
+        assert!(matches!(
+            result(20, &[Err(HashError::FutureRevision)]).await,
+            HashResult::Differs(_)
+        ));
     }
 }

@@ -19,7 +19,7 @@ use crate::exit::{BAD_CONNECTION, ERROR, Exit};
 use crate::session::Session;
 
 /// The oldest release whose members can read what quorate writes to the Raft log.
-pub(super) const OLDEST: Version = Version::new(3, 5, 0);
+pub(super) const OLDEST_SUPPORTED_RELEASE: Version = Version::new(3, 5, 0);
 /// The interval between liveness checks of a member that is computing a hash.
 const LIVENESS_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -62,7 +62,7 @@ impl Membership {
                 let cluster_id = list.header.unwrap_or_default().cluster_id;
                 Ok(Self { cluster_id, members: list.members })
             }
-            Err(error) if lacks_permission(&error) => Err(Exit::new(ERROR, explain(&error))),
+            Err(error) if lacks_permission(&error) => Err(Exit::new(ERROR, explain_error(&error))),
             Err(error) if error.is(EtcdError::NotSupportedForLearner) => Err(Exit::new(
                 BAD_CONNECTION,
                 format!(
@@ -88,11 +88,17 @@ pub(super) struct MetricsUrls(BTreeMap<String, String>);
 
 impl MetricsUrls {
     pub(super) fn read(session: &Session) -> Result<Self, Exit> {
-        let pair = |text: &String| match text.split_once('=') {
+        let parse_pair = |text: &String| match text.split_once('=') {
             Some((name, url)) => Ok((name.to_owned(), url.to_owned())),
             None => Err(Exit::arguments(format!("--metrics-urls: {text:?} is not NAME=URL"))),
         };
-        session.input.list("metrics-urls").iter().map(pair).collect::<Result<_, _>>().map(Self)
+        session
+            .input
+            .list("metrics-urls")
+            .iter()
+            .map(parse_pair)
+            .collect::<Result<_, _>>()
+            .map(Self)
     }
 }
 
@@ -119,23 +125,24 @@ impl Node {
     /// about the member.
     pub(super) async fn connect(
         session: &Session,
-        cluster: &Client,
+        cluster_client: &Client,
         member: &Member,
         metrics_urls: &MetricsUrls,
     ) -> Result<Self, String> {
-        let name = label(member);
+        let name = display_name(member);
         let mut reason = match member.client_urls.is_empty() {
             true => format!("{name} has never started; start it or remove it"),
             false => format!("{name} {NO_URL}"),
         };
-        for endpoint in &cluster.urls_of(member) {
+        for endpoint in &cluster_client.urls_of(member) {
             let client = match member.is_learner {
-                true => Ok(cluster.clone()),
+                true => Ok(cluster_client.clone()),
                 false => connect_and_authenticate(session, endpoint).await,
             };
             let response = async {
                 let client = client?;
-                let status = client.status(endpoint).await.map_err(|error| explain(&error))?;
+                let status =
+                    client.status(endpoint).await.map_err(|error| explain_error(&error))?;
                 Ok::<_, String>((client, status))
             };
             match response.await {
@@ -158,7 +165,7 @@ impl Node {
     }
 
     pub(super) async fn current_status(&self) -> Result<StatusResponse, String> {
-        self.client.status(&self.endpoint).await.map_err(|error| explain(&error))
+        self.client.status(&self.endpoint).await.map_err(|error| explain_error(&error))
     }
 
     /// Returns the reason once no connection to the member can be opened. An RPC would wait for it
@@ -173,7 +180,7 @@ impl Node {
         }
     }
 
-    pub(super) async fn readings(&self) -> Result<Readings, String> {
+    pub(super) async fn scrape_metrics(&self) -> Result<Readings, String> {
         crate::metrics::read(self.client.http(&self.metrics_url, "/metrics", None).await)
     }
 
@@ -200,7 +207,7 @@ impl Node {
     /// operator allows.
     pub(super) fn check_release(&self) -> Result<(), String> {
         match Version::parse(&self.status.version) {
-            Some(version) if version < OLDEST => Err(format!(
+            Some(version) if version < OLDEST_SUPPORTED_RELEASE => Err(format!(
                 "{} runs etcd {version}; upgrade the cluster to etcd {} or a later patch release first, or move it with all members stopped: see docs/tasks/move-stopped.md",
                 self.name(),
                 oldest_safe(version)
@@ -212,7 +219,7 @@ impl Node {
 
 impl Replica for Node {
     fn name(&self) -> String {
-        label(&self.member)
+        display_name(&self.member)
     }
 
     async fn applied_index(&self) -> Result<u64, String> {
@@ -232,8 +239,8 @@ impl Replica for Node {
                 compact_revision: response.compact_revision,
             }),
             Err(error) if error.is(EtcdError::Compacted) => Err(HashError::Compacted),
-            Err(error) if error.is(EtcdError::FutureRev) => Err(HashError::Future),
-            Err(error) => Err(HashError::Failed(explain(&error))),
+            Err(error) if error.is(EtcdError::FutureRev) => Err(HashError::FutureRevision),
+            Err(error) => Err(HashError::Failed(explain_error(&error))),
         }
     }
 }
@@ -241,25 +248,26 @@ impl Replica for Node {
 async fn connect_and_authenticate(session: &Session, endpoint: &str) -> Result<Client, String> {
     let connector =
         session.connector_for(endpoint).map_err(|exit| exit.message.unwrap_or_default())?;
-    let client = session.open_client(connector).await.map_err(|error| explain(&error))?;
+    let client = session.open_client(connector).await.map_err(|error| explain_error(&error))?;
     Ok(client.with_timeout(session.timeout()))
 }
 
-/// The observed conditions that affect the safety of the members' releases, and of the `planned`
-/// one.
-pub(super) async fn conditions(
+/// The observed conditions that affect the safety of the members' releases, and of the
+/// `planned_release`.
+pub(super) async fn release_safety_conditions(
     nodes: &[&Node],
-    planned: Option<Version>,
+    planned_release: Option<Version>,
 ) -> Result<Vec<Condition>, String> {
-    let planned = planned.map(|release| release.to_string());
+    let planned_release = planned_release.map(|release| release.to_string());
     let mut scrapes = Vec::new();
     for node in nodes {
-        scrapes.push(node.readings().await.unwrap_or_default());
+        scrapes.push(node.scrape_metrics().await.unwrap_or_default());
     }
-    let versions =
+    let cluster_versions =
         scrapes.iter().flat_map(|metrics| metrics.texts("etcd_cluster_version", "cluster_version"));
     let releases = nodes.iter().map(|node| node.status.version.as_str());
-    let releases: Vec<&str> = releases.chain(planned.as_deref()).chain(versions).collect();
+    let releases: Vec<&str> =
+        releases.chain(planned_release.as_deref()).chain(cluster_versions).collect();
     let mut conditions = Vec::new();
     if let Some(voter) = nodes.iter().find(|node| !node.member.is_learner) {
         conditions.extend(doctor::query_auth_condition(&voter.client, &releases).await?);
@@ -269,20 +277,20 @@ pub(super) async fn conditions(
 }
 
 /// Why the hash comparison is skipped, if a database is larger than `--max-hash-bytes`.
-pub(super) fn too_large_to_hash(session: &Session, nodes: &[Node]) -> Option<String> {
+pub(super) fn hash_skip_reason(session: &Session, nodes: &[Node]) -> Option<String> {
     let limit = session.input.uint("max-hash-bytes");
-    let largest = nodes.iter().map(|node| node.status.db_size_in_use.unsigned_abs()).max()?;
-    if limit == 0 || largest <= limit {
+    let max_db_size = nodes.iter().map(|node| node.status.db_size_in_use.unsigned_abs()).max()?;
+    if limit == 0 || max_db_size <= limit {
         return None;
     }
     Some(format!(
         "the database has {}, and etcd applies no writes while it computes a hash; --max-hash-bytes=0 accepts that",
-        gotext::size(largest)
+        gotext::size(max_db_size)
     ))
 }
 
 /// A member's name, or its ID if it has none yet.
-pub(super) fn label(member: &Member) -> String {
+pub(super) fn display_name(member: &Member) -> String {
     if member.name.is_empty() { format!("{:x}", member.id) } else { member.name.clone() }
 }
 
@@ -296,7 +304,7 @@ pub(super) fn other_shadow_message(member: &Member) -> String {
 }
 
 /// The message of an error, with the remedy if a permission is missing.
-pub(super) fn explain(error: &client::Error) -> String {
+pub(super) fn explain_error(error: &client::Error) -> String {
     match lacks_permission(error) {
         true => format!("{error}; this command needs a user with the role root (--user)"),
         false => error.to_string(),

@@ -21,7 +21,7 @@ use serde::Serialize;
 use self::checks::Check;
 use self::steps::{Goal, MemberServer, Server, Step};
 use super::hashes::Replica as _;
-use super::members::{self, Membership, MetricsUrls, Node, OLDEST, SHADOW_NAME};
+use super::members::{self, Membership, MetricsUrls, Node, OLDEST_SUPPORTED_RELEASE, SHADOW_NAME};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_ARGUMENTS, ERROR, Exit};
 use crate::printable::{escape, escape_json};
@@ -48,7 +48,7 @@ const FLAGS: &[Flag] = &[
 ];
 
 /// The advice for a cluster that is not healthy.
-const STOP: &str = "Do not replace a member until these problems are solved.";
+const UNHEALTHY_ADVICE: &str = "Do not replace a member until these problems are solved.";
 /// A gauge that every member has since quorate 0.3.0. Its status has the same version as that of
 /// the second build of 0.2.0.
 const GAUGE_SINCE_0_3: &str = "etcd_server_scrub_reads_cache";
@@ -62,7 +62,8 @@ struct Plan {
     cluster_version: Option<String>,
     steps: Vec<Step>,
     checks: Vec<Check>,
-    go_on: bool,
+    #[serde(rename = "go_on")]
+    can_proceed: bool,
     /// The name of the member to replace now; `None` if a check has failed or all are done.
     next: Option<String>,
     advice: String,
@@ -72,7 +73,7 @@ struct Plan {
 }
 
 /// What the members report about themselves.
-struct Responses<'a> {
+struct MemberStates<'a> {
     /// The members that were reached.
     nodes: Vec<Node>,
     servers: Vec<MemberServer<'a>>,
@@ -109,7 +110,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
         true => output::line(&escape_json(&json::to_string(&plan, json::Style::Html))),
         false => output::stdout(plan.to_text(session).as_bytes()),
     }
-    if plan.go_on { Ok(()) } else { Err(Exit::silent(ERROR)) }
+    if plan.can_proceed { Ok(()) } else { Err(Exit::silent(ERROR)) }
 }
 
 fn read_goal(session: &Session) -> Result<Goal, Exit> {
@@ -118,18 +119,21 @@ fn read_goal(session: &Session) -> Result<Goal, Exit> {
         (false, false) => Ok(Goal::Migrate),
         (false, true) => Ok(Goal::Finalize),
         (true, true) => Err(Exit::arguments("--back-to and --close exclude each other")),
-        (true, false) => Version::parse_downgrade_target(&text)
-            .filter(|version| (OLDEST..=steps::NEWEST).contains(version))
-            .map(|minor| {
-                Goal::Rollback(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor)))
-            })
-            .ok_or_else(|| {
-                let oldest = OLDEST.major_minor();
-                let newest = steps::NEWEST.major_minor();
-                Exit::arguments(format!(
+        (true, false) => match Version::parse_downgrade_target(&text) {
+            Some(minor)
+                if (OLDEST_SUPPORTED_RELEASE..=steps::MAX_CLUSTER_VERSION).contains(&minor) =>
+            {
+                // Without a patch number, the target is the oldest safe patch release.
+                Ok(Goal::Rollback(Version::parse(&text).unwrap_or_else(|| oldest_safe(minor))))
+            }
+            _ => {
+                let oldest = OLDEST_SUPPORTED_RELEASE.major_minor();
+                let newest = steps::MAX_CLUSTER_VERSION.major_minor();
+                Err(Exit::arguments(format!(
                     "--back-to must be a release from {oldest} to {newest}, not {text:?}"
-                ))
-            }),
+                )))
+            }
+        },
     }
 }
 
@@ -142,49 +146,54 @@ async fn make_plan(
     let Membership { cluster_id, members } = Membership::read(client).await?;
     let (shadows, members): (Vec<_>, Vec<_>) =
         members.into_iter().partition(|member| member.name == SHADOW_NAME);
-    let Responses { nodes, servers, failures, version } =
+    let MemberStates { nodes, servers, failures, version } =
         Box::pin(query_members(session, client, &members, metrics_urls)).await;
     let leader = nodes.iter().find(|node| node.status.leader == node.member.id);
     let steps = steps::order(servers, leader.map(|node| node.member.id), goal);
-    let caught_up = checks::caught_up(&nodes, session.timeout()).await;
-    let hashes = checks::hashes(session, &nodes).await;
-    let hashes_skipped = hashes.skipped.is_some();
+    let catch_up_check = checks::caught_up(&nodes, session.timeout()).await;
+    let hash_check = checks::hashes(session, &nodes).await;
+    let hashes_skipped = hash_check.skipped.is_some();
     let mut checks = vec![
         Check::new("all members answer", failures),
         checks::leader(&nodes, leader),
         checks::alarms(&nodes),
-        caught_up,
-        hashes,
-        agreement::lists(&nodes, session.timeout()).await,
-        agreement::users(&nodes, session.timeout()).await,
+        catch_up_check,
+        hash_check,
+        agreement::check_member_lists(&nodes, session.timeout()).await,
+        agreement::check_auth_revisions(&nodes, session.timeout()).await,
         Check::new("no shadow is left", shadows.iter().map(members::other_shadow_message)),
         checks::version(&nodes, &steps, version, goal),
     ];
     if !matches!(goal, Goal::Rollback(_)) {
         checks.extend(checks::v2_keys(&nodes, session.input.bool("drop-v2-keys")).await);
     }
-    let planned = match goal {
+    let rollback_release = match goal {
         Goal::Rollback(release) => Some(release),
         Goal::Migrate | Goal::Finalize => None,
     };
-    let conditions = match Box::pin(members::conditions(&Vec::from_iter(&nodes), planned)).await {
+    let conditions = match Box::pin(members::release_safety_conditions(
+        &Vec::from_iter(&nodes),
+        rollback_release,
+    ))
+    .await
+    {
         Ok(conditions) => conditions,
         Err(reason) => {
             checks.push(Check::new("the use of authentication is known", [reason]));
             Vec::new()
         }
     };
-    let is_allowed = session.input.bool(ALLOW_UNSAFE_RELEASE.name);
-    let releases = releases::check(&steps, goal, &conditions, is_allowed);
+    let allows_unsafe_release = session.input.bool(ALLOW_UNSAFE_RELEASE.name);
+    let release_check = releases::check(&steps, goal, &conditions, allows_unsafe_release);
     let is_healthy = checks.iter().all(|check| check.problems.is_empty());
-    let can_proceed = is_healthy && releases.problems.is_empty();
-    let next = steps.iter().find(|step| can_proceed && !step.done);
-    let mut advice = match (version, &releases.remedy) {
-        (Some(version), _) if can_proceed => steps::advice(&steps, next, version, goal),
+    let can_proceed = is_healthy && release_check.problems.is_empty();
+    let next_step = if can_proceed { steps.iter().find(|step| !step.done) } else { None };
+    let mut advice = match (version, &release_check.remedy) {
+        (Some(version), _) if can_proceed => steps::advice(&steps, next_step, version, goal),
         // An upgrade stops a member too, so it needs the same health as a replacement.
         (_, Some(upgrade)) if is_healthy => upgrade.clone(),
         _ => {
-            let mut sentences = vec![STOP];
+            let mut sentences = vec![UNHEALTHY_ADVICE];
             sentences.extend(checks.iter().filter_map(|check| check.remedy.as_deref()));
             sentences.dedup();
             sentences.join(" ")
@@ -193,14 +202,14 @@ async fn make_plan(
     if is_healthy && hashes_skipped {
         advice += " The hashes were not compared, so the members' keys may differ; --max-hash-bytes=0 compares them.";
     }
-    checks.push(releases);
+    checks.push(release_check);
     Ok(Plan {
         cluster_id: format!("{cluster_id:x}"),
         cluster_version: version.map(Version::major_minor),
-        next: next.map(|step| step.name.clone()),
+        next: next_step.map(|step| step.name.clone()),
         steps,
         checks,
-        go_on: can_proceed,
+        can_proceed,
         advice,
         is_healthy,
     })
@@ -211,7 +220,7 @@ async fn query_members<'a>(
     client: &Client,
     members: &'a [Member],
     metrics_urls: &MetricsUrls,
-) -> Responses<'a> {
+) -> MemberStates<'a> {
     let mut nodes = Vec::new();
     let mut servers = Vec::new();
     let mut failures = Vec::new();
@@ -235,25 +244,25 @@ async fn query_members<'a>(
         }
         servers.push(MemberServer { member, server, release });
     }
-    Responses { nodes, servers, failures, version }
+    MemberStates { nodes, servers, failures, version }
 }
 
 /// The server that a member runs, and the cluster version that it knows.
 async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
-    let unknown = |reason: &str| {
+    let metrics_error = |reason: &str| {
         let name = node.name();
         format!("cannot read the metrics of {name}: {reason}; name their URL with --metrics-urls")
     };
-    let readings = node.readings().await.map_err(|reason| unknown(&reason))?;
-    let server = match readings.is_quorate() {
+    let metrics = node.scrape_metrics().await.map_err(|reason| metrics_error(&reason))?;
+    let server = match metrics.is_quorate() {
         Some(true) => Server::Quorate {
-            max_cluster_version: version_in(&readings, "etcd_server_max_cluster_version"),
-            is_old: readings.value(GAUGE_SINCE_0_3).is_none(),
+            max_cluster_version: version_in(&metrics, "etcd_server_max_cluster_version"),
+            is_before_0_3: metrics.value(GAUGE_SINCE_0_3).is_none(),
         },
         Some(false) => Server::Etcd { release: node.status.version.clone() },
-        None => return Err(unknown("they are not those of a member")),
+        None => return Err(metrics_error("they are not those of a member")),
     };
-    let version = match version_in(&readings, "etcd_cluster_version") {
+    let version = match version_in(&metrics, "etcd_cluster_version") {
         // If etcd 3.5 or 3.6 joined from a snapshot, it lacks this metric until it restarts.
         None => node.cluster_version().await,
         version_metric => version_metric,
@@ -262,13 +271,13 @@ async fn identify(node: &Node) -> Result<(Server, Option<Version>), String> {
 }
 
 /// The highest cluster version that the metric `name` reports.
-fn version_in(readings: &Readings, name: &str) -> Option<Version> {
-    readings.texts(name, "cluster_version").filter_map(Version::parse_downgrade_target).max()
+fn version_in(metrics: &Readings, name: &str) -> Option<Version> {
+    metrics.texts(name, "cluster_version").filter_map(Version::parse_downgrade_target).max()
 }
 
 impl Plan {
     fn to_text(&self, session: &Session) -> String {
-        let advise = |line: &str| escape(&crate::advice::complete(&session.input, line));
+        let render_advice = |line: &str| escape(&crate::advice::complete(&session.input, line));
         let version = self.cluster_version.as_deref().unwrap_or("unknown");
         let mut text = format!("Cluster {}, version {version}\n", self.cluster_id);
         let row = |(number, step): (usize, &Step)| {
@@ -293,10 +302,10 @@ impl Plan {
             for problem in
                 problems.iter().chain(skipped).chain(allowed).chain(unknown).chain(assumed)
             {
-                text += &format!("        - {}\n", advise(problem));
+                text += &format!("        - {}\n", render_advice(problem));
             }
         }
-        text + &advise(&self.advice) + "\n"
+        text + &render_advice(&self.advice) + "\n"
     }
 }
 
@@ -306,11 +315,11 @@ mod tests {
 
     #[test]
     fn the_current_version_is_read_and_not_an_earlier_one() {
-        let readings = Readings::parse(
+        let metrics = Readings::parse(
             "etcd_cluster_version{cluster_version=\"3.6\"} 1\n\
              etcd_cluster_version{cluster_version=\"3.7\"} 0\n",
         );
-        assert_eq!(version_in(&readings, "etcd_cluster_version"), Some(Version::new(3, 6, 0)));
-        assert_eq!(version_in(&readings, "etcd_server_max_cluster_version"), None);
+        assert_eq!(version_in(&metrics, "etcd_cluster_version"), Some(Version::new(3, 6, 0)));
+        assert_eq!(version_in(&metrics, "etcd_server_max_cluster_version"), None);
     }
 }

@@ -32,7 +32,7 @@ use self::ranges::ShadowAuth;
 use self::report::Report;
 use self::run::ShadowRun;
 use self::server::Server;
-use super::members::{self, Membership, MetricsUrls, Node, SHADOW_NAME, label};
+use super::members::{self, Membership, MetricsUrls, Node, SHADOW_NAME, display_name};
 use crate::command::doctor::ALLOW_UNSAFE_RELEASE;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
 use crate::output;
@@ -87,7 +87,7 @@ fn shadow(session: &mut Session) -> Result<(), Exit> {
     let mut report = Report::default();
     let result =
         session.wait(Box::pin(run_shadow(session, &client, &options, &metrics_urls, &mut report)));
-    if report.has_rounds() {
+    if report.has_comparisons() {
         output::stdout(report.print(is_json).as_bytes());
     }
     report.conclude(result?)?;
@@ -122,7 +122,7 @@ async fn run_shadow(
     check_releases(session, client, &membership.members, &voters, metrics_urls).await?;
     let allowed_cn_flag = peer_auth::flag(&membership.members, options, session.timeout()).await?;
     let auth = ShadowAuth::choose(client, session.access()).await?;
-    let hash_skip_reason = members::too_large_to_hash(session, &voters);
+    let hash_skip_reason = members::hash_skip_reason(session, &voters);
     // While this process holds the port, a learner with this URL cannot belong to another server.
     let address = options.listen_url.address();
     let listener = TcpListener::bind(address).map_err(|error| {
@@ -165,9 +165,9 @@ async fn run_shadow(
 
     // The server runs until then: if another tool has promoted it, the removal may need its vote.
     let clients = std::iter::once(client).chain(voters.iter().map(|voter| &voter.client));
-    let removed = learner::remove(&clients.collect::<Vec<_>>(), id).await;
+    let removal_result = learner::remove(&clients.collect::<Vec<_>>(), id).await;
     drop(server);
-    let cleanup = match removed {
+    let cleanup = match removal_result {
         Ok(()) => dir.remove(),
         Err(reason) => dir.remove_data().and(Err(cleanup_error(&reason))),
     };
@@ -187,11 +187,11 @@ fn check_can_add_learner(members: &[Member], options: &Options) -> Result<(), Ex
     if let Some(owner) =
         members.iter().find(|member| member.peer_urls.iter().any(|other| other == url))
     {
-        let owner = label(owner);
+        let owner = display_name(owner);
         return Err(failure(format!("{url} belongs to {owner}; choose another --peer-url")));
     }
     let learners: Vec<String> =
-        members.iter().filter(|member| member.is_learner).map(label).collect();
+        members.iter().filter(|member| member.is_learner).map(display_name).collect();
     if learners.len() >= options.max_learners {
         return Err(failure(format!(
             "the cluster has no room for another learner beside {}. Promote or remove that one; or, if the members allow more, give their --max-learners",
@@ -223,7 +223,7 @@ async fn connect_to_voters(
         let voter = voter.map_err(|reason| unhealthy(&reason))?;
         voter.check_release().map_err(failure)?;
         if let Some(error) = voter.status.errors.first() {
-            let name = label(member);
+            let name = display_name(member);
             let error = error.trim();
             return Err(unhealthy(&format!(
                 "{name} reports: {error}; `etcdctl doctor` names the remedy"
@@ -245,27 +245,29 @@ async fn check_releases(
     metrics_urls: &MetricsUrls,
 ) -> Result<(), Exit> {
     let mut learners = Vec::new();
-    let mut lines = Vec::new();
+    let mut problems = Vec::new();
     for member in members.iter().filter(|member| member.is_learner) {
         match Node::connect(session, client, member, metrics_urls).await {
             Ok(learner) => {
                 learner.check_release().map_err(failure)?;
                 learners.push(learner);
             }
-            Err(reason) => lines.push(format!("the release of a learner is unknown: {reason}")),
+            Err(reason) => problems.push(format!("the release of a learner is unknown: {reason}")),
         }
     }
     let nodes: Vec<&Node> = voters.iter().chain(&learners).collect();
-    let conditions = Box::pin(members::conditions(&nodes, None)).await.map_err(failure)?;
-    let releases = nodes.iter().map(|node| (label(&node.member), node.status.version.as_str()));
+    let conditions =
+        Box::pin(members::release_safety_conditions(&nodes, None)).await.map_err(failure)?;
+    let releases =
+        nodes.iter().map(|node| (display_name(&node.member), node.status.version.as_str()));
     let Releases { rejected, alternatives, unknown, assumed } =
         Releases::evaluate(releases, &conditions);
-    lines.extend(rejected);
-    for line in lines.iter().chain(&unknown).chain(&assumed) {
+    problems.extend(rejected);
+    for line in problems.iter().chain(&unknown).chain(&assumed) {
         print_line(line);
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
-    match lines.is_empty() || session.input.bool(flag) {
+    match problems.is_empty() || session.input.bool(flag) {
         true => Ok(()),
         false => {
             alternatives.into_iter().for_each(print_line);

@@ -42,15 +42,18 @@ fn pod_name(member: &Member) -> &str {
 
 /// The name of a pod's StatefulSet, and the pod's ordinal.
 fn split_name(name: &str) -> (&str, Option<usize>) {
-    let (stem, digits) = name.rsplit_once('-').unwrap_or_default();
-    (stem, digits.parse::<usize>().ok().filter(|ordinal| ordinal.to_string() == digits))
+    let (name_prefix, digits) = name.rsplit_once('-').unwrap_or_default();
+    (name_prefix, digits.parse::<usize>().ok().filter(|ordinal| ordinal.to_string() == digits))
 }
 
 /// Whether these pods, each as `NAME` or `NAME=URL`, are known to stay. Kubernetes leaves an
 /// unresolved variable reference unexpanded, so any other value means that they are not known.
-pub(super) fn none_removed(pods: &[String], count: usize) -> bool {
-    let ordinal = |pod: &String| split_name(pod.split('=').next()?).1;
-    !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|index| index < count))
+pub(super) fn none_removed(pods: &[String], target_size: usize) -> bool {
+    let ordinal = |pod: &String| {
+        let (_, ordinal) = split_name(pod.split('=').next()?);
+        ordinal
+    };
+    !pods.is_empty() && pods.iter().all(|pod| ordinal(pod).is_some_and(|index| index < target_size))
 }
 
 /// The ordinal of each member. Fails unless their names can be those of one StatefulSet.
@@ -59,8 +62,8 @@ pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     let mut ordinals = Vec::new();
     for member in members {
         let name = pod_name(member);
-        let (stem, ordinal) = split_name(name);
-        let is_same_set = *set_name.get_or_insert(stem) == stem;
+        let (name_prefix, ordinal) = split_name(name);
+        let is_same_set = *set_name.get_or_insert(name_prefix) == name_prefix;
         match ordinal {
             Some(ordinal) if is_same_set && !ordinals.contains(&ordinal) => ordinals.push(ordinal),
             _ => {
@@ -75,11 +78,11 @@ pub(super) fn ordinals(members: &[Member]) -> Result<Vec<usize>, String> {
     Ok(ordinals)
 }
 
-/// The next step towards `count` members, or what blocks it. Some pod must have an ordinal of
-/// `count` or more.
-pub(super) fn next_step(pods: &[Pod<'_>], count: usize) -> Result<Step, String> {
+/// The next step towards `target_size` members, or what blocks it. Some pod must have an ordinal of
+/// `target_size` or more.
+pub(super) fn next_step(pods: &[Pod<'_>], target_size: usize) -> Result<Step, String> {
     let position = |ordinal| pods.iter().position(|pod| pod.ordinal == ordinal);
-    for ordinal in 0..count {
+    for ordinal in 0..target_size {
         let Some(pod) = position(ordinal).map(|index| &pods[index]) else {
             return Err(format!(
                 "the member with the ordinal {ordinal} would stay, but has not joined"
@@ -97,12 +100,12 @@ pub(super) fn next_step(pods: &[Pod<'_>], count: usize) -> Result<Step, String> 
     }
     let is_leader = |pod: &Pod<'_>| matches!(pod.health, Health::Up { is_leader: true, .. });
     let leader = pods.iter().position(is_leader).ok_or("no member that answers is the leader")?;
-    if pods[leader].ordinal >= count {
+    if pods[leader].ordinal >= target_size {
         return Ok(Step::MoveLeader { from: leader, to: position(0).expect("checked above") });
     }
     // Members that are down are removed first. The quorum could otherwise come to depend on them.
-    let leaving = pods.iter().enumerate().filter(|(_, pod)| pod.ordinal >= count);
-    let first = leaving
+    let to_remove = pods.iter().enumerate().filter(|(_, pod)| pod.ordinal >= target_size);
+    let first = to_remove
         .min_by_key(|(_, pod)| (matches!(pod.health, Health::Up { .. }), Reverse(pod.ordinal)));
     let (pod, _) = first.expect("a member has to go");
     Ok(Step::Remove { pod, leader })
@@ -118,7 +121,7 @@ mod tests {
 
     /// One letter for each ordinal: a leader, a follower, a member with an alarm, one that is down,
     /// a learner, or none.
-    fn step(states: &str, count: usize) -> Result<Step, String> {
+    fn step(states: &str, target_size: usize) -> Result<Step, String> {
         let member = |(ordinal, state)| Member {
             is_learner: state == 'n',
             ..named(&format!("e-{ordinal}"))
@@ -136,7 +139,7 @@ mod tests {
             };
             Pod { member, ordinal, health }
         });
-        next_step(&pods.collect::<Vec<_>>(), count)
+        next_step(&pods.collect::<Vec<_>>(), target_size)
     }
 
     #[test]

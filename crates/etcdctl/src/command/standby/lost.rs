@@ -36,24 +36,24 @@ const PAGE_KEYS: i64 = 500;
 
 /// Explains how to run this command after a failover.
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
-    let Plan { old_cluster_id, kept_revision, source, left_behind, .. } = plan;
+    let Plan { old_cluster_id, kept_revision, source: source_standby_id, left_behind, .. } = plan;
     let voters = left_behind.iter().filter(|member| !member.is_learner);
     let urls: Vec<&str> =
         voters.flat_map(|member| &member.client_urls).map(String::as_str).collect();
     // The plans of earlier releases do not record the old members.
     let endpoints = if urls.is_empty() { "OLD_MEMBERS".to_owned() } else { urls.join(",") };
-    let args = format!("standby lost {old_cluster_id:x} {kept_revision} {source:x}");
+    let args = format!("standby lost {old_cluster_id:x} {kept_revision} {source_standby_id:x}");
     let command = doctor::command_at(&endpoints, &access_variables(&session.input), &args);
     format!("To list the lost writes: {command}")
 }
 
 fn run(session: &mut Session) -> Result<(), Exit> {
-    let Arguments { cluster_id, failover_revision, source } =
+    let Arguments { cluster_id, failover_revision, source_standby_id } =
         arguments(session).ok_or_else(|| Exit::arguments(USAGE))?;
     session.configure(&[])?;
     let (reports, clients): (Vec<Witness>, Vec<Client>) =
         query_all(session, cluster_id)?.into_iter().unzip();
-    let assessment = Verdict::new(&reports, failover_revision, source)
+    let assessment = Verdict::new(&reports, failover_revision, source_standby_id)
         .ok_or_else(|| failure(NO_READABLE_MEMBER))?;
     let last_revision = reports[assessment.witness].revision;
     if last_revision > failover_revision {
@@ -83,18 +83,18 @@ struct Arguments {
     /// The last revision that survived the failover.
     failover_revision: i64,
     /// The ID of the standby whose data the new cluster started from.
-    source: Option<u64>,
+    source_standby_id: Option<u64>,
 }
 
 fn arguments(session: &Session) -> Option<Arguments> {
     let id = |index| u64::from_str_radix(&session.arg(index), 16).ok();
-    let source = match session.args().len() {
+    let source_standby_id = match session.args().len() {
         2 => None,
         3 => Some(id(2)?),
         _ => return None,
     };
     let failover_revision = session.arg(1).parse::<i64>().ok().filter(|revision| *revision > 0)?;
-    Some(Arguments { cluster_id: id(0)?, failover_revision, source })
+    Some(Arguments { cluster_id: id(0)?, failover_revision, source_standby_id })
 }
 
 /// Prints a line that is not part of the list.
@@ -112,7 +112,7 @@ fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)
         });
         match result {
             Ok((header, client)) if header.cluster_id == cluster_id => {
-                let current = session.wait(read_current(&client));
+                let current = session.wait(read_linearizable_state(&client));
                 let revision = current.as_ref().map_or(header.revision, |(revision, _)| *revision);
                 let members = current.map(|(_, members)| members);
                 reports.push((Witness { name: endpoint.clone(), revision, members }, client));
@@ -134,7 +134,7 @@ fn query_all(session: &Session, cluster_id: u64) -> Result<Vec<(Witness, Client)
 }
 
 /// The revision and the IDs of the members after a linearizable read.
-async fn read_current(client: &Client) -> Option<(i64, Vec<u64>)> {
+async fn read_linearizable_state(client: &Client) -> Option<(i64, Vec<u64>)> {
     let revision = client.get("health").await.ok()?.header?.revision;
     let list = client.member_list_serializable().await.ok()?;
     Some((revision, list.members.iter().map(|member| member.id).collect()))
@@ -193,10 +193,10 @@ async fn print_changed_keys(
     failover_revision: i64,
     last_revision: i64,
 ) -> client::Result<()> {
-    let mut from = vec![0];
+    let mut start_key = vec![0];
     loop {
         let page = client
-            .get(from)
+            .get(start_key)
             .from_key()
             .revision(last_revision)
             .serializable()
@@ -209,8 +209,8 @@ async fn print_changed_keys(
         if !page.more {
             return Ok(());
         }
-        let Some(end) = page.kvs.last() else { return Ok(()) };
-        from = [&end.key[..], &[0]].concat();
+        let Some(last_kv) = page.kvs.last() else { return Ok(()) };
+        start_key = [&last_kv.key[..], &[0]].concat();
     }
 }
 

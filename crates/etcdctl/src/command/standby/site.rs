@@ -21,8 +21,8 @@ use crate::{output, printable};
 
 const DEBUG_ENDPOINT: DebugEndpoint =
     DebugEndpoint { path: "/standby", bytes_max: 1 << 20, alternative: "" };
-const BUSY: &str = "waits for its data, as a new standby does, or is busy with a takeover: try again. If a takeover has lost all members that have its data, see 'If something goes wrong' in docs/tasks/standby.md";
-const IF_LOST: &str = "It may be restarting. Only if it is lost for good, drop it from --endpoints and name it in --without";
+const BUSY_MESSAGE: &str = "waits for its data, as a new standby does, or is busy with a takeover: try again. If a takeover has lost all members that have its data, see 'If something goes wrong' in docs/tasks/standby.md";
+const IF_LOST_ADVICE: &str = "It may be restarting. Only if it is lost for good, drop it from --endpoints and name it in --without";
 
 /// The timeout for a member that was unreachable in the last round. Each step of a failover incurs
 /// it.
@@ -39,10 +39,11 @@ pub(super) struct Site<'a> {
 
 /// The endpoints' responses.
 #[derive(Default)]
-pub(super) struct Round {
+pub(super) struct SiteResponses {
     pub(super) responses: Vec<MemberResponse<ReportPage>>,
-    /// The others, each with the reason.
+    /// The endpoints that did not respond, each with the reason.
     pub(super) failures: Vec<(String, String)>,
+    /// The responses of the other members that the standbys list.
     probes: Vec<Heard>,
 }
 
@@ -66,34 +67,31 @@ impl<'a> Site<'a> {
         })
     }
 
-    pub(super) fn query_standbys(&self) -> Round {
-        self.round(self.session.wait(self.reports()))
+    pub(super) fn query_standbys(&self) -> SiteResponses {
+        self.collect_responses(self.session.wait(self.reports()))
     }
 
     /// Queries the standbys, and the other members that they list. Both may wait long for a primary
-    /// site that is unreachable, so the members that were listed in the `last` round are queried at
-    /// the same time as the standbys.
-    pub(super) fn query_all(&self, last: &Round) -> Round {
-        let previous_urls = self.urls_to_query(last);
+    /// site that is unreachable, so the members that were listed in the `previous` round are
+    /// queried at the same time as the standbys.
+    pub(super) fn query_all(&self, previous: &SiteResponses) -> SiteResponses {
+        let previous_urls = self.urls_to_query(previous);
         let timeout_for = |url: &String| {
-            let was_unreachable =
-                previous_urls.contains(url) && last.probes.iter().all(|probe| probe.url != *url);
-            self.session.timeout().min(if was_unreachable {
-                UNREACHABLE_TIMEOUT
-            } else {
-                Duration::MAX
-            })
+            let was_unreachable = previous_urls.contains(url)
+                && previous.probes.iter().all(|probe| probe.url != *url);
+            let timeout = self.session.timeout();
+            if was_unreachable { timeout.min(UNREACHABLE_TIMEOUT) } else { timeout }
         };
         let probe_url = |url: &String| self.probe(url.clone(), timeout_for(url));
         let (reports, mut probes) =
             self.session.wait(join(self.reports(), join_all(previous_urls.iter().map(probe_url))));
-        let listed_urls = self.urls_to_query(&self.round(reports.clone()));
+        let listed_urls = self.urls_to_query(&self.collect_responses(reports.clone()));
         probes.extend(
             self.session.wait(join_all(listed_urls.difference(&previous_urls).map(probe_url))),
         );
         let probes =
             probes.into_iter().flatten().filter(|probe| listed_urls.contains(&probe.url)).collect();
-        Round { probes, ..self.round(reports) }
+        SiteResponses { probes, ..self.collect_responses(reports) }
     }
 
     /// The response of each endpoint, with the time of its arrival.
@@ -104,23 +102,27 @@ impl<'a> Site<'a> {
     }
 
     /// The ages in the result are relative to the current time.
-    fn round(&self, reports: Vec<Result<(ReportPage, Instant), String>>) -> Round {
-        let mut round = Round::default();
+    fn collect_responses(
+        &self,
+        reports: Vec<Result<(ReportPage, Instant), String>>,
+    ) -> SiteResponses {
+        let mut site_responses = SiteResponses::default();
         for (endpoint, result) in self.session.endpoints().iter().cloned().zip(reports) {
             match result {
                 Ok((mut body, arrival)) => {
                     body.report.age =
                         body.report.age.map(|age| age.saturating_add(arrival.elapsed()));
-                    round.responses.push(MemberResponse { endpoint, body });
+                    site_responses.responses.push(MemberResponse { endpoint, body });
                 }
-                Err(reason) => round.failures.push((endpoint, reason)),
+                Err(reason) => site_responses.failures.push((endpoint, reason)),
             }
         }
-        round
+        site_responses
     }
 
-    fn urls_to_query(&self, round: &Round) -> BTreeSet<String> {
-        let others = Member { client_urls: round.site_state().urls_to_ask(), ..Member::default() };
+    fn urls_to_query(&self, site_responses: &SiteResponses) -> BTreeSet<String> {
+        let others =
+            Member { client_urls: site_responses.site_state().urls_to_ask(), ..Member::default() };
         self.client.urls_of(&others).into_iter().collect()
     }
 
@@ -174,18 +176,18 @@ impl<'a> Site<'a> {
             Ok(response) if response.status == 401 && !self.credentials.is_null() => {
                 Err("refuses the name or the password of --user (401)".to_owned())
             }
-            Ok(response) if response.status == 503 => Err(BUSY.to_owned()),
+            Ok(response) if response.status == 503 => Err(BUSY_MESSAGE.to_owned()),
             result @ Err(Error::Unreachable { .. } | Error::DeadlineExceeded { .. }) => {
                 DEBUG_ENDPOINT
                     .interpret(result, endpoint)
-                    .map_err(|reason| add_sentence(&reason, IF_LOST))
+                    .map_err(|reason| add_sentence(&reason, IF_LOST_ADVICE))
             }
             result => DEBUG_ENDPOINT.interpret(result, endpoint),
         }
     }
 }
 
-impl Round {
+impl SiteResponses {
     pub(super) fn site_state(&self) -> Survey {
         let reports = self.responses.iter().map(|response| response.body.report.clone()).collect();
         let bodies = self.responses.iter().map(|response| &response.body);

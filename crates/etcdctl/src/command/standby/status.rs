@@ -6,7 +6,9 @@ use cluster::standby::{Concern, Report, ReportPage, Shortage};
 use cobra::Command;
 
 use super::site::Site;
-use super::{ENDPOINTS_VARIABLE, RETRY_DELAY, add_sentence, age_text, lost, print_line};
+use super::{
+    ENDPOINTS_VARIABLE_ADVICE, RETRY_DELAY, add_sentence, format_staleness, lost, print_line,
+};
 use crate::exit::{ERROR, Exit};
 use crate::member_responses::{MemberResponse, Row, print};
 use crate::session::{Action, Session};
@@ -24,29 +26,36 @@ const HEADER: [&str; 6] =
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let session = site.session;
-    let mut round = site.query_standbys();
-    if round.site_state().concerns().iter().any(Concern::may_pass) {
+    let mut site_responses = site.query_standbys();
+    if site_responses.site_state().concerns().iter().any(Concern::may_pass) {
         thread::sleep(RETRY_DELAY);
-        round = site.query_standbys();
+        site_responses = site.query_standbys();
     }
-    let rows: Vec<Row<'_>> = round.responses.iter().map(row).collect();
-    output::stdout(print(&round.responses, &HEADER, &rows, session.printer.format).as_bytes());
-    let takeover = round.responses.iter().find_map(|response| response.body.report.founding());
-    if let Some(plan) = takeover
+    let rows: Vec<Row<'_>> = site_responses.responses.iter().map(row).collect();
+    output::stdout(
+        print(&site_responses.responses, &HEADER, &rows, session.printer.format).as_bytes(),
+    );
+    let failover_plan =
+        site_responses.responses.iter().find_map(|response| response.body.report.founding());
+    if let Some(plan) = failover_plan
         && session.is_simple()
     {
         print_line(&format!("This cluster comes from a takeover. {}", lost::advice(session, plan)));
     }
-    round.print_failures();
-    let concerns = round.site_state().concerns();
-    for concern in &concerns {
-        let mut text = concern.to_string();
-        if matches!(concern, Concern::Apart(..) | Concern::UnfinishedMove(_)) {
-            text = add_sentence(&text, ENDPOINTS_VARIABLE);
+    site_responses.print_failures();
+    let warnings = site_responses.site_state().concerns();
+    for warning in &warnings {
+        let mut text = warning.to_string();
+        if matches!(warning, Concern::Apart(..) | Concern::UnfinishedMove(_)) {
+            text = add_sentence(&text, ENDPOINTS_VARIABLE_ADVICE);
         }
         output::stderr(&format!("Warning: {}\n", printable::escape(&text)));
     }
-    if round.failures.is_empty() && concerns.is_empty() { Ok(()) } else { Err(Exit::silent(ERROR)) }
+    if site_responses.failures.is_empty() && warnings.is_empty() {
+        Ok(())
+    } else {
+        Err(Exit::silent(ERROR))
+    }
 }
 
 pub(super) fn row(MemberResponse { endpoint, body }: &MemberResponse<ReportPage>) -> Row<'_> {
@@ -66,10 +75,12 @@ pub(super) fn row(MemberResponse { endpoint, body }: &MemberResponse<ReportPage>
     };
     let name = report.name();
     let revision = report.revision.to_string();
-    let revisions = report.revisions_behind.map_or("unknown".to_owned(), |count| count.to_string());
-    let time = report.age.map_or("unknown".to_owned(), |age| format!("up to {}", age_text(age)));
+    let revisions_behind =
+        report.revisions_behind.map_or("unknown".to_owned(), |count| count.to_string());
+    let time_behind =
+        report.age.map_or("unknown".to_owned(), |age| format!("up to {}", format_staleness(age)));
     let line = format!(
-        "{name}, {state}, revision {revision}, revisions behind: {revisions}, time behind: {time}"
+        "{name}, {state}, revision {revision}, revisions behind: {revisions_behind}, time behind: {time_behind}"
     );
-    Row::new(endpoint, line, &[&name, &state, &revision, &revisions, &time])
+    Row::new(endpoint, line, &[&name, &state, &revision, &revisions_behind, &time_behind])
 }

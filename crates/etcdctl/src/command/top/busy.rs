@@ -23,7 +23,7 @@ const DEBUG_ENDPOINT: DebugEndpoint = DebugEndpoint {
 };
 
 /// The length of a member's rankings. Below that rank, a merged ranking would have gaps.
-const RANKS: usize = 20;
+const RANKING_LENGTH: usize = 20;
 
 /// The maximum number of rows in the report's other lists.
 const ROWS_MAX: usize = 1000;
@@ -43,7 +43,7 @@ impl Load {
         self.seconds += other.seconds;
     }
 
-    fn by(self, sort: Sort) -> f64 {
+    fn sort_value(self, sort: Sort) -> f64 {
         match sort {
             Sort::Requests => self.requests as f64,
             Sort::Bytes => self.bytes as f64,
@@ -126,9 +126,9 @@ struct Failure {
 
 /// The load of each name, over all members.
 #[derive(Debug, Default)]
-struct Loads(BTreeMap<String, Load>);
+struct LoadByName(BTreeMap<String, Load>);
 
-impl Loads {
+impl LoadByName {
     fn add(&mut self, Rankings { by_requests, by_bytes, by_time }: Rankings) {
         // An entry may be in several rankings. The statistics are compared too, since two long keys
         // may have been cut to the same name.
@@ -143,9 +143,9 @@ impl Loads {
     /// The busiest names, largest first.
     fn ranking(&self, sort: Sort) -> Vec<Entry> {
         let mut loads: Vec<(&String, &Load)> = self.0.iter().collect();
-        loads.sort_by(|(_, a), (_, b)| b.by(sort).total_cmp(&a.by(sort)));
+        loads.sort_by(|(_, a), (_, b)| b.sort_value(sort).total_cmp(&a.sort_value(sort)));
         let entry = |(name, load): (&String, &Load)| Entry { name: name.clone(), load: *load };
-        loads.into_iter().take(RANKS).map(entry).collect()
+        loads.into_iter().take(RANKING_LENGTH).map(entry).collect()
     }
 }
 
@@ -158,9 +158,9 @@ pub(super) struct Report {
     /// The longest window of a member.
     window_seconds: f64,
     total: Load,
-    keys: Loads,
-    prefixes: Loads,
-    clients: Loads,
+    keys: LoadByName,
+    prefixes: LoadByName,
+    clients: LoadByName,
     slowest: Vec<SlowRequest>,
     watchers: Vec<Watchers>,
     leases: Vec<Leases>,
@@ -182,7 +182,7 @@ async fn query(Member { endpoint, client, .. }: Member) -> (String, Result<Page,
 impl Report {
     fn merge(responses: Vec<(String, Result<Page, String>)>) -> Self {
         let mut report = Self::default();
-        let mut members = BTreeSet::new();
+        let mut member_ids = BTreeSet::new();
         let mut watchers: BTreeMap<String, u64> = BTreeMap::new();
         let mut leases: BTreeMap<String, LeaseCounts> = BTreeMap::new();
         for (endpoint, response) in responses {
@@ -194,7 +194,7 @@ impl Report {
                 }
             };
             // A member with several client URLs counts once.
-            if !members.insert(response.member_id) {
+            if !member_ids.insert(response.member_id) {
                 continue;
             }
             report.window_seconds = report.window_seconds.max(response.window_seconds);
@@ -215,7 +215,7 @@ impl Report {
                 *max_counts = (*max_counts).max(LeaseCounts { leases: row.leases, keys: row.keys });
             }
         }
-        report.responding = members.len();
+        report.responding = member_ids.len();
         report.slowest.sort_by(|a, b| b.seconds.total_cmp(&a.seconds));
         report.slowest.truncate(ROWS_MAX);
         report.watchers =

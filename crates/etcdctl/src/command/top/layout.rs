@@ -2,7 +2,7 @@
 //! servers.
 
 use crate::printable::{escape, shorten, width};
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 
 /// Stands for a value that is not known.
 pub(super) const UNKNOWN: &str = "-";
@@ -56,7 +56,7 @@ impl Cell {
 pub(super) struct Canvas {
     /// The width of the terminal; `None` for a pipe or a file.
     pub(super) columns: Option<usize>,
-    pub(super) paint: Paint,
+    pub(super) colorizer: Colorizer,
 }
 
 impl Canvas {
@@ -71,18 +71,18 @@ impl Canvas {
                 None => lines.push(word.to_owned()),
             }
         }
-        lines.iter().map(|line| self.paint.on(style, line) + "\n").collect()
+        lines.iter().map(|line| self.colorizer.on(style, line) + "\n").collect()
     }
 
     /// A table whose names are shortened until it fits the terminal.
     pub(super) fn table(self, mut rows: Vec<Vec<Cell>>) -> String {
         if let Some(columns) = self.columns {
-            let limits = narrowed(&rows, columns);
+            let limits = fitted_widths(&rows, columns);
             for (cell, limit) in rows.iter_mut().flat_map(|row| row.iter_mut().zip(&limits)) {
                 cell.text = shorten(&cell.text, *limit);
             }
         }
-        lay_out(&rows, self.paint)
+        lay_out(&rows, self.colorizer)
     }
 }
 
@@ -115,7 +115,7 @@ fn widths(rows: &[Vec<Cell>]) -> Vec<usize> {
 }
 
 /// The widths with which a table fits into `max_width`: the widest column of names shrinks first.
-fn narrowed(rows: &[Vec<Cell>], max_width: usize) -> Vec<usize> {
+fn fitted_widths(rows: &[Vec<Cell>], max_width: usize) -> Vec<usize> {
     let mut widths = widths(rows);
     let cells = rows.last().into_iter().flatten().enumerate();
     let names: Vec<usize> =
@@ -132,14 +132,14 @@ fn narrowed(rows: &[Vec<Cell>], max_width: usize) -> Vec<usize> {
 }
 
 /// Aligns the cells. Columns are as wide as their widest cell, and separated by two spaces.
-pub(super) fn lay_out(rows: &[Vec<Cell>], paint: Paint) -> String {
+pub(super) fn lay_out(rows: &[Vec<Cell>], colorizer: Colorizer) -> String {
     let widths = widths(rows);
     let mut out = String::new();
     for row in rows {
         let last = row.len().saturating_sub(1);
         for (column, (cell, columns)) in row.iter().zip(&widths).enumerate() {
             let blanks = " ".repeat(columns.saturating_sub(width(&cell.text)));
-            let text = paint.on(cell.style, &cell.text);
+            let text = colorizer.on(cell.style, &cell.text);
             out += &match (cell.kind, column == last) {
                 (Kind::Number, _) => format!("{blanks}{text}"),
                 (_, true) => text,

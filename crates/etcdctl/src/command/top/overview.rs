@@ -16,7 +16,7 @@ use super::sampler::query_all;
 #[derive(Clone, Debug)]
 struct MemberSample {
     endpoint: String,
-    at: Instant,
+    sampled_at: Instant,
     status: Result<StatusResponse, String>,
     /// `None` if the endpoint does not serve metrics.
     metrics: Option<Readings>,
@@ -25,27 +25,27 @@ struct MemberSample {
 /// The data to show: the last two samples of each member, and the members' names.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ClusterView {
-    before: Vec<MemberSample>,
-    now: Vec<MemberSample>,
+    previous: Vec<MemberSample>,
+    current: Vec<MemberSample>,
     names: BTreeMap<u64, String>,
 }
 
 impl ClusterView {
     /// Whether there are the two samples that rates need.
     pub(super) fn has_rates(&self) -> bool {
-        !self.before.is_empty()
+        !self.previous.is_empty()
     }
 
     /// Samples all members. The current samples become the previous ones.
     pub(super) async fn update(&mut self, members: &[Member]) {
         let now = query_all(members, MemberSample::take).await;
-        self.before = std::mem::replace(&mut self.now, now);
+        self.previous = std::mem::replace(&mut self.current, now);
         let has_name =
             |sample: &MemberSample| sample.id().is_none_or(|id| self.names.contains_key(&id));
-        if self.now.iter().all(has_name) {
+        if self.current.iter().all(has_name) {
             return;
         }
-        for (member, sample) in members.iter().zip(&self.now) {
+        for (member, sample) in members.iter().zip(&self.current) {
             if let (Ok(client), Ok(_)) = (&member.client, &sample.status)
                 && let Ok(response) = client.member_list_serializable().await
             {
@@ -67,7 +67,7 @@ impl MemberSample {
         let metrics =
             async { crate::metrics::fetch(metrics_client.as_ref()?, &endpoint).await.ok() };
         let (status, metrics) = tokio::join!(status, metrics);
-        Self { endpoint, at: Instant::now(), status, metrics }
+        Self { endpoint, sampled_at: Instant::now(), status, metrics }
     }
 
     /// The ID of the member that responded.

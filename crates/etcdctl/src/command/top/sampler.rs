@@ -12,12 +12,12 @@ use super::{Member, Sample, busy};
 /// A source of samples. The first one is taken immediately.
 pub(super) struct Sampler {
     samples: mpsc::Receiver<Sample>,
-    /// Holds the task, and aborts it when the feed is dropped.
+    /// Holds the task, and aborts it when the sampler is dropped.
     task: JoinSet<()>,
 }
 
 impl Sampler {
-    /// A feed that never has a sample.
+    /// A sampler that never has a sample.
     pub(super) fn idle() -> Self {
         Self { samples: mpsc::channel(1).1, task: JoinSet::new() }
     }
@@ -27,10 +27,10 @@ impl Sampler {
         let mut ticks = ticks(period);
         Self::start(|samples| async move {
             let mut view = ClusterView::default();
-            while let Ok(slot) = samples.reserve().await {
+            while let Ok(permit) = samples.reserve().await {
                 ticks.tick().await;
                 view.update(&members).await;
-                slot.send(Sample::Overview(view.clone()));
+                permit.send(Sample::Overview(view.clone()));
             }
         })
     }
@@ -39,9 +39,9 @@ impl Sampler {
         let members = members.to_vec();
         let mut ticks = ticks(period);
         Self::start(|samples| async move {
-            while let Ok(slot) = samples.reserve().await {
+            while let Ok(permit) = samples.reserve().await {
                 ticks.tick().await;
-                slot.send(Sample::Busy(busy::fetch(&members).await));
+                permit.send(Sample::HotSpots(busy::fetch(&members).await));
             }
         })
     }

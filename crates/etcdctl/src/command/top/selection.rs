@@ -3,7 +3,7 @@
 use cobra::Input;
 
 use crate::exit::Exit;
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 
 /// What `top` shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,11 +90,11 @@ impl Selection {
     }
 
     /// Two lines that name the keys. The current choices are bold.
-    pub(super) fn help(self, paint: Paint) -> String {
+    pub(super) fn help(self, colorizer: Colorizer) -> String {
         let list = |names: &[&str], current: &str| {
             let item = |name: &&str| {
                 let style = if *name == current { Style::Bold } else { Style::Plain };
-                paint.on(style, &format!("{} {name}", &name[..1]))
+                colorizer.on(style, &format!("{} {name}", &name[..1]))
             };
             names.iter().map(item).collect::<Vec<_>>().join("  ")
         };
@@ -117,7 +117,7 @@ fn position(input: &Input, flag: &str, names: &[&str]) -> Result<usize, Exit> {
 #[cfg(test)]
 mod tests {
     use super::{Screen, Selection, Sort};
-    use crate::terminal::Paint;
+    use crate::terminal::Colorizer;
 
     #[test]
     fn keys_switch_the_screen_and_the_order() {
@@ -142,7 +142,7 @@ mod tests {
     #[test]
     fn the_help_names_the_keys() {
         assert_eq!(
-            Selection { screen: Screen::Keys, sort: Sort::Time }.help(Paint::NONE),
+            Selection { screen: Screen::Keys, sort: Sort::Time }.help(Colorizer::NONE),
             "o overview  k keys  p prefixes  c clients  s slowest  w watchers  l leases\n\
              q quits  sort by: r requests  b bytes  t time"
         );

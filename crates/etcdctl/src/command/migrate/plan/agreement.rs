@@ -11,20 +11,20 @@ use tokio::time::sleep;
 use super::checks::{self, Check};
 use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::Replica as _;
-use crate::command::migrate::members::{Node, explain};
+use crate::command::migrate::members::{Node, explain_error};
 
 /// The maximum number of query rounds before concurrent changes are reported as the cause of
 /// failure.
-const ROUNDS_MAX: usize = 4;
+const ATTEMPTS_MAX: usize = 4;
 
 /// What each member knows, with its name.
-type Responses = Vec<(String, BTreeSet<String>)>;
+type MemberViews = Vec<(String, BTreeSet<String>)>;
 
 /// Compares the voters. Learners do not serve `MemberList`.
-pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
+pub(super) async fn check_member_lists(nodes: &[Node], max_wait: Duration) -> Check {
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
     let read = async |node: &Node| {
-        let list = node.client.member_list().await.map_err(|error| explain(&error))?;
+        let list = node.client.member_list().await.map_err(|error| explain_error(&error))?;
         Ok(list.members.iter().map(doctor::member_line).collect())
     };
     check("the lists of members are equal", &voters, read, max_wait).await
@@ -32,9 +32,9 @@ pub(super) async fn lists(nodes: &[Node], max_wait: Duration) -> Check {
 
 /// Reads the revision from the metrics, because `AuthStatus` adds an entry to the Raft log and
 /// learners reject it.
-pub(super) async fn users(nodes: &[Node], max_wait: Duration) -> Check {
+pub(super) async fn check_auth_revisions(nodes: &[Node], max_wait: Duration) -> Check {
     let read = async |node: &Node| {
-        let revision = node.readings().await?.count("etcd_debugging_auth_revision");
+        let revision = node.scrape_metrics().await?.count("etcd_debugging_auth_revision");
         let revision = revision.ok_or("it has no metric etcd_debugging_auth_revision")?;
         Ok([format!("revision {revision} of the users and roles")].into())
     };
@@ -48,7 +48,7 @@ async fn check(
     max_wait: Duration,
 ) -> Check {
     let query = async || {
-        let mut responses = Responses::new();
+        let mut responses = MemberViews::new();
         for node in nodes {
             let name = node.name();
             let response =
@@ -59,19 +59,19 @@ async fn check(
         Ok(responses)
     };
     let catch_up = async || {
-        let mut applied = 0;
+        let mut target_index = 0;
         for node in nodes {
             let status = node.current_status().await;
             let status =
                 status.map_err(|reason| format!("cannot ask {}: {reason}", node.name()))?;
-            applied = applied.max(status.raft_index).max(status.raft_applied_index);
+            target_index = target_index.max(status.raft_index).max(status.raft_applied_index);
         }
-        let lagging = checks::wait_for_index(nodes.iter().copied(), applied, max_wait).await;
+        let lagging = checks::wait_for_index(nodes.iter().copied(), target_index, max_wait).await;
         sleep(POLL_INTERVAL).await;
-        lagging
-            .into_iter()
-            .next()
-            .map_or(Ok(()), |reason| Err(format!("not compared, because {reason}")))
+        match lagging.first() {
+            Some(reason) => Err(format!("not compared, because {reason}")),
+            None => Ok(()),
+        }
     };
     match compare(query, catch_up).await {
         Ok(differences) => Check::of_differences(name, differences),
@@ -81,11 +81,11 @@ async fn check(
 
 /// Returns the persistent differences, or why they could not be determined.
 async fn compare(
-    mut query: impl AsyncFnMut() -> Result<Responses, String>,
+    mut query: impl AsyncFnMut() -> Result<MemberViews, String>,
     catch_up: impl AsyncFn() -> Result<(), String>,
 ) -> Result<Vec<String>, String> {
     let mut previous = None;
-    for _ in 0..ROUNDS_MAX {
+    for _ in 0..ATTEMPTS_MAX {
         let responses = query().await?;
         let diffs = differences(&responses);
         if diffs.is_empty() || previous.as_ref() == Some(&responses) {
@@ -98,14 +98,14 @@ async fn compare(
 }
 
 /// A line for each fact that only some members know.
-fn differences(responses: &Responses) -> Vec<String> {
-    let mut holders: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
+fn differences(responses: &MemberViews) -> Vec<String> {
+    let mut members_by_fact: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for (name, facts) in responses {
         for fact in facts {
-            holders.entry(fact).or_default().push(name);
+            members_by_fact.entry(fact).or_default().push(name);
         }
     }
-    let partial = holders.into_iter().filter(|(_, names)| names.len() < responses.len());
+    let partial = members_by_fact.into_iter().filter(|(_, names)| names.len() < responses.len());
     partial.map(|(fact, names)| format!("only on {}: {fact}", names.join(", "))).collect()
 }
 

@@ -7,10 +7,10 @@ use cluster::Version;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
 
-use super::steps::{Goal, NEWEST, Server, Step};
+use super::steps::{Goal, MAX_CLUSTER_VERSION, Server, Step};
 use crate::command::migrate::POLL_INTERVAL;
 use crate::command::migrate::hashes::{self, HashResult, Replica as _};
-use crate::command::migrate::members::{Node, too_large_to_hash};
+use crate::command::migrate::members::{Node, hash_skip_reason};
 use crate::session::Session;
 
 /// A condition. It holds if there are no problems.
@@ -32,7 +32,7 @@ pub(super) struct Check {
 }
 
 /// What to do about members that differ.
-const REPAIR: &str = "The members differ, a restart does not repair that, and the majority can be wrong. If they differ only about a learner, remove it. Otherwise save a snapshot of each member, compare their keys, and restore the cluster from the right one: see \"When members differ\" in docs/tasks/migration.md, and docs/tasks/runbooks.md.";
+const DIVERGENCE_REMEDY: &str = "The members differ, a restart does not repair that, and the majority can be wrong. If they differ only about a learner, remove it. Otherwise save a snapshot of each member, compare their keys, and restore the cluster from the right one: see \"When members differ\" in docs/tasks/migration.md, and docs/tasks/runbooks.md.";
 
 impl Check {
     pub(super) fn new(name: &'static str, problems: impl IntoIterator<Item = String>) -> Self {
@@ -50,7 +50,7 @@ impl Check {
 
     /// A check whose problems are proven differences between members.
     pub(super) fn of_differences(name: &'static str, differences: Vec<String>) -> Self {
-        let remedy = (!differences.is_empty()).then(|| REPAIR.to_owned());
+        let remedy = if differences.is_empty() { None } else { Some(DIVERGENCE_REMEDY.to_owned()) };
         Self { remedy, ..Self::new(name, differences) }
     }
 }
@@ -86,38 +86,38 @@ pub(super) async fn v2_keys(nodes: &[Node], may_be_lost: bool) -> Option<Check> 
 }
 
 pub(super) fn alarms(nodes: &[Node]) -> Check {
-    const NOSPACE: &str = "For NOSPACE, make room, run `etcdctl alarm disarm`, and run this command again: see docs/tasks/nospace.md.";
-    const CORRUPT: &str = "For CORRUPT, see \"When members differ\" in docs/tasks/migration.md.";
+    const NOSPACE_REMEDY: &str = "For NOSPACE, make room, run `etcdctl alarm disarm`, and run this command again: see docs/tasks/nospace.md.";
+    const CORRUPT_REMEDY: &str =
+        "For CORRUPT, see \"When members differ\" in docs/tasks/migration.md.";
     let errors = nodes.iter().flat_map(|node| &node.status.errors);
     // Go's text format puts one space or two between fields, at random.
     let alarms: BTreeSet<String> = errors
         .filter(|text| !text.ends_with("no leader"))
         .map(|text| text.split_whitespace().collect::<Vec<_>>().join(" "))
         .collect();
-    let explained =
-        alarms.iter().map(|alarm| format!("{alarm}; `etcdctl doctor` names the remedy"));
+    let problems = alarms.iter().map(|alarm| format!("{alarm}; `etcdctl doctor` names the remedy"));
     let is_raised = |kind: &str| alarms.iter().any(|alarm| alarm.ends_with(kind));
     let remedy = if is_raised("alarm:CORRUPT") {
-        Some(CORRUPT.to_owned())
+        Some(CORRUPT_REMEDY.to_owned())
     } else if is_raised("alarm:NOSPACE") {
-        Some(NOSPACE.to_owned())
+        Some(NOSPACE_REMEDY.to_owned())
     } else {
         None
     };
-    Check { remedy, ..Check::new("no alarm is raised", explained) }
+    Check { remedy, ..Check::new("no alarm is raised", problems) }
 }
 
 /// Each member must apply, within `max_wait`, all that was committed when the members were reached.
 pub(super) async fn caught_up(nodes: &[Node], max_wait: Duration) -> Check {
-    let committed = nodes.iter().map(|node| node.status.raft_index).max().unwrap_or_default();
-    Check::new("all have caught up", wait_for_index(nodes, committed, max_wait).await)
+    let commit_index = nodes.iter().map(|node| node.status.raft_index).max().unwrap_or_default();
+    Check::new("all have caught up", wait_for_index(nodes, commit_index, max_wait).await)
 }
 
-/// Waits until the members have applied the entry `committed`. Returns a message about each that
+/// Waits until the members have applied the entry `commit_index`. Returns a message about each that
 /// has not.
 pub(super) async fn wait_for_index(
     nodes: impl IntoIterator<Item = &Node>,
-    committed: u64,
+    commit_index: u64,
     max_wait: Duration,
 ) -> Vec<String> {
     let deadline = Instant::now() + max_wait;
@@ -125,9 +125,9 @@ pub(super) async fn wait_for_index(
     for node in nodes {
         let problem = loop {
             match node.applied_index().await {
-                Ok(applied) if applied >= committed => break None,
+                Ok(applied) if applied >= commit_index => break None,
                 Ok(_) if Instant::now() < deadline => sleep(POLL_INTERVAL).await,
-                Ok(applied) => break Some(format!("is {} entries behind", committed - applied)),
+                Ok(applied) => break Some(format!("is {} entries behind", commit_index - applied)),
                 Err(reason) => break Some(format!("does not answer: {reason}")),
             }
         };
@@ -139,7 +139,7 @@ pub(super) async fn wait_for_index(
 /// Compares the voters. Learners do not serve `HashKV`.
 pub(super) async fn hashes(session: &Session, nodes: &[Node]) -> Check {
     const NAME: &str = "the hashes are equal";
-    if let Some(reason) = too_large_to_hash(session, nodes) {
+    if let Some(reason) = hash_skip_reason(session, nodes) {
         return Check { skipped: Some(reason), ..Check::new(NAME, []) };
     }
     let voters: Vec<&Node> = nodes.iter().filter(|node| !node.member.is_learner).collect();
@@ -173,7 +173,9 @@ pub(super) fn version(
     goal: Goal,
 ) -> Check {
     let name = match goal {
-        Goal::Migrate if version.is_none_or(|version| version < NEWEST) => "the version is held",
+        Goal::Migrate if version.is_none_or(|version| version < MAX_CLUSTER_VERSION) => {
+            "the version is held"
+        }
         Goal::Migrate | Goal::Finalize | Goal::Rollback(_) => "the version fits",
     };
     let mut problems: Vec<String> =
@@ -193,7 +195,7 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
             let problem = |step: &Step| {
                 let Server::Quorate { max_cluster_version, .. } = step.server else { return None };
                 let name = &step.name;
-                let limit = max_cluster_version.unwrap_or(NEWEST);
+                let limit = max_cluster_version.unwrap_or(MAX_CLUSTER_VERSION);
                 match limit.cmp(&version) {
                     std::cmp::Ordering::Equal => None,
                     std::cmp::Ordering::Greater => Some(format!(

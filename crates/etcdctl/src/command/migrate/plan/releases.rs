@@ -17,23 +17,26 @@ pub(super) fn check(
     steps: &[Step],
     goal: Goal,
     conditions: &[Condition],
-    is_allowed: bool,
+    allows_unsafe_release: bool,
 ) -> Check {
-    let target = match goal {
+    let rollback_target = match goal {
         Goal::Rollback(release) => Some((release, release.to_string())),
         Goal::Migrate | Goal::Finalize => None,
     };
     let mut members_to_check = Vec::new();
-    let mut lines = Vec::new();
+    let mut old_quorate_problems = Vec::new();
     let mut remedy = None;
-    if let Some((release, text)) = &target {
+    if let Some((release, text)) = &rollback_target {
         let member = ("--back-to".to_owned(), text.as_str());
-        remedy = is_rejected(member.clone(), conditions).then(|| {
-            format!("Go back to etcd {} or a later patch release.", oldest_safe(*release))
-        });
+        if is_rejected(member.clone(), conditions) {
+            remedy = Some(format!(
+                "Go back to etcd {} or a later patch release.",
+                oldest_safe(*release)
+            ));
+        }
         members_to_check.push(member);
     }
-    let is_rollback = target.is_some();
+    let is_rollback = rollback_target.is_some();
     // At the end of a rollback, no quorate member is left to diverge from etcd.
     if !is_rollback || steps.iter().any(|step| !step.done) {
         let has_etcd =
@@ -41,7 +44,7 @@ pub(super) fn check(
         members_to_check
             .extend(steps.iter().filter(|step| !is_quorate(step)).filter_map(name_and_release));
         let old_quorate = steps.iter().filter(|step| has_etcd && is_old_quorate(step));
-        lines.extend(old_quorate.clone().map(|step| {
+        old_quorate_problems.extend(old_quorate.clone().map(|step| {
             format!(
                 "{}: quorate 0.2.0 and earlier can write entries that etcd reads differently, or a database on which it panics; upgrade it to the quorate of this etcdctl",
                 step.name
@@ -49,17 +52,17 @@ pub(super) fn check(
         }));
         // Old quorate comes first, because it is unsafe in a mixed cluster with any etcd release.
         let order = |step: &&Step| (step.role, step.name.clone());
-        let next = old_quorate.min_by_key(order);
-        let next = next.or_else(|| {
-            steps.iter().filter(|step| is_old_etcd(step, conditions)).min_by_key(order)
+        let next_to_upgrade = old_quorate.min_by_key(order);
+        let next_to_upgrade = next_to_upgrade.or_else(|| {
+            steps.iter().filter(|step| is_unsafe_etcd(step, conditions)).min_by_key(order)
         });
-        remedy = remedy.or_else(|| next.map(upgrade));
+        remedy = remedy.or_else(|| next_to_upgrade.map(upgrade_advice));
     }
     let Releases { mut rejected, alternatives, unknown, assumed } =
         Releases::evaluate(members_to_check, conditions);
-    rejected.append(&mut lines);
+    rejected.append(&mut old_quorate_problems);
     let check = Check { unknown, assumed, ..Check::new(NAME, []) };
-    if is_allowed {
+    if allows_unsafe_release {
         return Check { allowed: rejected, ..check };
     }
     let flag = ALLOW_UNSAFE_RELEASE.name;
@@ -89,15 +92,15 @@ fn is_quorate(step: &Step) -> bool {
 }
 
 fn is_old_quorate(step: &Step) -> bool {
-    matches!(step.server, Server::Quorate { is_old: true, .. })
+    matches!(step.server, Server::Quorate { is_before_0_3: true, .. })
 }
 
-fn is_old_etcd(step: &Step, conditions: &[Condition]) -> bool {
+fn is_unsafe_etcd(step: &Step, conditions: &[Condition]) -> bool {
     !is_quorate(step)
         && name_and_release(step).is_some_and(|member| is_rejected(member, conditions))
 }
 
-fn upgrade(step: &Step) -> String {
+fn upgrade_advice(step: &Step) -> String {
     let binary = match version(step) {
         _ if is_quorate(step) => "the quorate of this etcdctl in place of 0.2.0".to_owned(),
         Some(version) if Verdict::of(version, &[]) == Verdict::NewerMinor => {
@@ -134,8 +137,8 @@ mod tests {
         let servers = members.iter().zip(releases).map(|(member, release)| {
             let (server, release) = match release.strip_prefix(['q', 'o']) {
                 Some(number) => {
-                    let is_old = release.starts_with('o');
-                    (Server::Quorate { max_cluster_version: None, is_old }, number)
+                    let is_before_0_3 = release.starts_with('o');
+                    (Server::Quorate { max_cluster_version: None, is_before_0_3 }, number)
                 }
                 None => (Server::Etcd { release: release.to_owned() }, release),
             };

@@ -7,10 +7,10 @@ use cluster::Version;
 use cluster::releases::oldest_safe;
 use serde::{Serialize, Serializer};
 
-use crate::command::migrate::members::{OLDEST, label};
+use crate::command::migrate::members::{OLDEST_SUPPORTED_RELEASE, display_name};
 
 /// The cluster version of a quorate cluster unless it is pinned.
-pub(super) const NEWEST: Version = Version::STORAGE_MAX;
+pub(super) const MAX_CLUSTER_VERSION: Version = Version::STORAGE_MAX;
 
 /// What the members should run in the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum Server {
     Quorate {
         max_cluster_version: Option<Version>,
         /// Whether it is 0.2.0 or earlier, which is not safe in a mixed cluster with etcd.
-        is_old: bool,
+        is_before_0_3: bool,
     },
     Unknown,
 }
@@ -41,7 +41,7 @@ pub(super) enum Server {
 /// leadership moves only once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(super) enum Role {
+pub(super) enum RaftRole {
     Learner,
     Follower,
     Leader,
@@ -52,7 +52,7 @@ pub(super) enum Role {
 pub(super) struct Step {
     pub(super) name: String,
     pub(super) id: String,
-    pub(super) role: Role,
+    pub(super) role: RaftRole,
     pub(super) server: Server,
     /// The version in its status; `None` if it does not respond.
     #[serde(skip)]
@@ -72,20 +72,27 @@ pub(super) struct MemberServer<'a> {
 pub(super) fn order(servers: Vec<MemberServer<'_>>, leader: Option<u64>, goal: Goal) -> Vec<Step> {
     let step = |MemberServer { member, server, release }| {
         let role = match member.is_learner {
-            true => Role::Learner,
-            false if Some(member.id) == leader => Role::Leader,
-            false => Role::Follower,
+            true => RaftRole::Learner,
+            false if Some(member.id) == leader => RaftRole::Leader,
+            false => RaftRole::Follower,
         };
         let done = match (goal, &server) {
             (Goal::Migrate, Server::Quorate { .. }) | (Goal::Rollback(_), Server::Etcd { .. }) => {
                 true
             }
             (Goal::Finalize, Server::Quorate { max_cluster_version, .. }) => {
-                max_cluster_version.is_none_or(|version| version >= NEWEST)
+                max_cluster_version.is_none_or(|version| version >= MAX_CLUSTER_VERSION)
             }
             _ => false,
         };
-        Step { name: label(member), id: format!("{:x}", member.id), role, server, release, done }
+        Step {
+            name: display_name(member),
+            id: format!("{:x}", member.id),
+            role,
+            server,
+            release,
+            done,
+        }
     };
     let mut steps: Vec<Step> = servers.into_iter().map(step).collect();
     steps.sort_by_key(|step| (!step.done, step.role, step.name.clone()));
@@ -98,31 +105,31 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
     let Some(next) = next else {
         return match goal {
             Goal::Rollback(_) => "Done: all members run etcd.".to_owned(),
-            Goal::Migrate if version < NEWEST => format!(
+            Goal::Migrate if version < MAX_CLUSTER_VERSION => format!(
                 "Done: all members run quorate, and the way back to etcd {version_text} is open. `etcdctl migrate plan --close` plans its end."
             ),
-            Goal::Migrate | Goal::Finalize if version >= NEWEST => format!(
+            Goal::Migrate | Goal::Finalize if version >= MAX_CLUSTER_VERSION => format!(
                 "Done: all members run quorate. The cluster has version {version_text}, on which no older etcd starts."
             ),
             Goal::Migrate | Goal::Finalize => "Done: all members run quorate.".to_owned(),
         };
     };
-    let start = match goal {
+    let replacement_binary = match goal {
         Goal::Rollback(release) if release == oldest_safe(release) => {
             format!("etcd {release} or a later patch release with the flags that it had before")
         }
         Goal::Rollback(release) => format!("etcd {release} with the flags that it had before"),
         Goal::Finalize => "quorate without --max-cluster-version".to_owned(),
-        Goal::Migrate if version < NEWEST => {
+        Goal::Migrate if version < MAX_CLUSTER_VERSION => {
             format!("quorate with the same flags and --max-cluster-version={version_text}")
         }
         Goal::Migrate => "quorate with the same flags".to_owned(),
     };
     let mut text = format!(
-        "Next: stop {} with SIGTERM, and on its data directory start {start}. Then run this command again.",
+        "Next: stop {} with SIGTERM, and on its data directory start {replacement_binary}. Then run this command again.",
         next.name
     );
-    if version < NEWEST
+    if version < MAX_CLUSTER_VERSION
         && !matches!(goal, Goal::Rollback(_))
         && matches!(next.server, Server::Etcd { .. })
     {
@@ -131,13 +138,13 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
     if let Goal::Rollback(release) = goal {
         text += &learner_advice(steps, release);
     }
-    if next.role != Role::Learner
-        && steps.iter().filter(|step| step.role != Role::Learner).count() < 3
+    if next.role != RaftRole::Learner
+        && steps.iter().filter(|step| step.role != RaftRole::Learner).count() < 3
     {
         text += " With fewer than three voters, the cluster does not serve meanwhile.";
     }
     if goal == Goal::Finalize
-        && version < NEWEST
+        && version < MAX_CLUSTER_VERSION
         && steps.iter().filter(|step| !step.done).count() == 1
     {
         text += &format!(" This step closes the way back to etcd {version_text}.");
@@ -147,11 +154,11 @@ pub(super) fn advice(steps: &[Step], next: Option<&Step>, version: Version, goal
 
 /// The sentences that a rollback to `release` needs if the cluster has learners.
 fn learner_advice(steps: &[Step], release: Version) -> String {
-    let learners = || steps.iter().filter(|step| step.role == Role::Learner);
+    let learners = || steps.iter().filter(|step| step.role == RaftRole::Learner);
     let count = learners().count();
     let mut text = String::new();
     // etcd 3.5 has no such flag, and checks its limit only when a learner is added.
-    if count > 1 && release.cluster() > OLDEST {
+    if count > 1 && release.cluster() > OLDEST_SUPPORTED_RELEASE {
         text += &format!(
             " etcd starts in a cluster with {count} learners only with --max-learners={count} or more, so keep the value that the member has now."
         );
@@ -167,7 +174,7 @@ fn learner_advice(steps: &[Step], release: Version) -> String {
     text
 }
 
-impl Role {
+impl RaftRole {
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Learner => "learner",
@@ -212,7 +219,7 @@ mod tests {
         let members = [member(1, "a"), member(2, "b"), member(3, "c"), member(4, "d")];
         let names = |goal| {
             let server = |member: &Member| match member.id {
-                3 => Server::Quorate { max_cluster_version: Some(old), is_old: false },
+                3 => Server::Quorate { max_cluster_version: Some(old), is_before_0_3: false },
                 _ => Server::Etcd { release: "3.5.1".to_owned() },
             };
             let steps = order(
@@ -239,7 +246,9 @@ mod tests {
             let members: Vec<Member> = (first..3).map(member).collect();
             let server = |member: &Member| match member.id < done {
                 true => Server::Etcd { release: version.to_string() },
-                false => Server::Quorate { max_cluster_version: Some(version), is_old: false },
+                false => {
+                    Server::Quorate { max_cluster_version: Some(version), is_before_0_3: false }
+                }
             };
             let goal = Goal::Rollback(version);
             let steps = order(

@@ -14,9 +14,9 @@ use serde::{Deserialize, Serialize};
 use super::failure;
 use crate::exit::Exit;
 
-const LOCK: &str = "shadow.lock";
-const RECORD: &str = "learner.json";
-const DATA: &str = "data";
+const LOCK_FILE: &str = "shadow.lock";
+const RECORD_FILE: &str = "learner.json";
+const DATA_DIR: &str = "data";
 
 /// The learner of a shadow.
 #[derive(Debug, Deserialize, PartialEq, Eq, Serialize)]
@@ -38,10 +38,12 @@ impl ShadowDir {
     /// Makes a new directory that only this user can enter.
     pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
         match DirBuilder::new().mode(0o700).create(path) {
-            Err(error) if error.kind() == ErrorKind::AlreadyExists => return Err(in_use(path)),
+            Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                return Err(in_use_error(path));
+            }
             result => result.map_err(|error| io_failure("create", path, &error))?,
         }
-        let lock = File::create_new(path.join(LOCK));
+        let lock = File::create_new(path.join(LOCK_FILE));
         let dir = Self::lock(path, lock.map_err(|error| io_failure("write to", path, &error))?)?;
         dir.write(record)?;
         Ok(dir)
@@ -54,7 +56,7 @@ impl ShadowDir {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
             result => result.map_err(|error| io_failure("read", path, &error))?,
         };
-        match File::options().write(true).open(path.join(LOCK)) {
+        match File::options().write(true).open(path.join(LOCK_FILE)) {
             Ok(lock) if metadata.is_dir() && is_owned_by_user(&metadata) => {
                 Self::lock(path, lock).map(Some)
             }
@@ -68,7 +70,7 @@ impl ShadowDir {
     fn lock(path: &Path, lock: File) -> Result<Self, Exit> {
         match lock.try_lock() {
             Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
-            Err(TryLockError::WouldBlock) => Err(in_use(path)),
+            Err(TryLockError::WouldBlock) => Err(in_use_error(path)),
             Err(TryLockError::Error(error)) => Err(io_failure("lock", path, &error)),
         }
     }
@@ -76,7 +78,7 @@ impl ShadowDir {
     /// The record; `None` if the shadow exited before it wrote one, and so before it tried to add a
     /// learner.
     pub(super) fn read(&self) -> Result<Option<Record>, Exit> {
-        let path = self.file(RECORD);
+        let path = self.file(RECORD_FILE);
         match fs::read(&path).and_then(|bytes| Ok(serde_json::from_slice(&bytes)?)) {
             Ok(record) => Ok(Some(record)),
             Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
@@ -89,7 +91,7 @@ impl ShadowDir {
 
     /// Replaces the record, so that it survives a crash of the machine.
     pub(super) fn write(&self, record: &Record) -> Result<(), Exit> {
-        let path = self.file(RECORD);
+        let path = self.file(RECORD_FILE);
         let temporary = path.with_extension("tmp");
         let write = || {
             let mut options = File::options();
@@ -109,7 +111,7 @@ impl ShadowDir {
 
     /// The server's data directory.
     pub(super) fn data(&self) -> PathBuf {
-        self.file(DATA)
+        self.file(DATA_DIR)
     }
 
     /// Removes the copy of the data, and keeps the record.
@@ -139,7 +141,7 @@ fn is_owned_by_user(_: &fs::Metadata) -> bool {
     false
 }
 
-fn in_use(path: &Path) -> Exit {
+fn in_use_error(path: &Path) -> Exit {
     failure(format!("another shadow is running in {}; wait for it, or end it", path.display()))
 }
 

@@ -20,7 +20,7 @@ impl Interrupts {
 
             use tokio::signal::unix::{SignalKind, signal};
             let has_terminal = io::stdin().is_terminal() || io::stderr().is_terminal();
-            has_terminal.then(|| signal(SignalKind::hangup())).transpose()?
+            if has_terminal { Some(signal(SignalKind::hangup())?) } else { None }
         };
         Ok(Self {
             stop: Stop::new()?,

@@ -11,7 +11,9 @@ use tokio::time::{Instant, sleep};
 
 use super::dir::{Record, ShadowDir};
 use super::{cleanup_error, failure, print_line};
-use crate::command::migrate::members::{Membership, Node, SHADOW_NAME, explain, label};
+use crate::command::migrate::members::{
+    Membership, Node, SHADOW_NAME, display_name, explain_error,
+};
 use crate::exit::Exit;
 
 /// How long `MemberAdd` is retried. etcd rejects it until the members have been connected for five
@@ -51,7 +53,10 @@ pub(super) async fn add(client: &Client, peer_url: &str) -> Result<(u64, Vec<Mem
         )));
     }
     if !error.may_have_taken_effect() {
-        return Err(AddError::Rejected(format!("cannot add the learner: {}", explain(&error))));
+        return Err(AddError::Rejected(format!(
+            "cannot add the learner: {}",
+            explain_error(&error)
+        )));
     }
     let members = client.member_list().await.map(|list| list.members).unwrap_or_default();
     let is_shadow = |member: &&Member| {
@@ -91,7 +96,7 @@ pub(super) async fn remove(clients: &[&Client], id: u64) -> Result<(), String> {
         if list.as_ref().is_ok_and(|list| list.members.iter().all(|member| member.id != id)) {
             return Ok(());
         }
-        reason = format!("cannot remove the learner {id:x}: {}", explain(&error));
+        reason = format!("cannot remove the learner {id:x}: {}", explain_error(&error));
         if Instant::now() >= deadline || error.is(EtcdError::PermissionDenied) {
             break;
         }
@@ -153,7 +158,7 @@ fn find_leftover(record: &Record, membership: &Membership) -> Result<Option<u64>
     }
     Err(format!(
         "its learner {id:x} has been promoted or changed since, and is now {} at {}. If the cluster does not need it, run `etcdctl member remove {id:x}`, and then this command again",
-        label(member),
+        display_name(member),
         member.peer_urls.join(",")
     ))
 }

@@ -70,7 +70,10 @@ impl Options {
         Ok(Self {
             peer_url,
             listen_url,
-            duration: Some(duration(session, "duration")?).filter(|duration| !duration.is_zero()),
+            duration: match duration(session, "duration")? {
+                Duration::ZERO => None,
+                duration => Some(duration),
+            },
             interval,
             catch_up_timeout: duration(session, "catch-up-timeout")?,
             max_learners,

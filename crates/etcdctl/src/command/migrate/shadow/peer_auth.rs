@@ -8,10 +8,10 @@ use client::cluster::Member;
 
 use super::options::Options;
 use super::{failure, print_line};
-use crate::command::migrate::members::label;
+use crate::command::migrate::members::display_name;
 use crate::exit::Exit;
 
-const ALLOWED_NAMES: &str = "--peer-cert-allowed-cn";
+const ALLOWED_CN_FLAG: &str = "--peer-cert-allowed-cn";
 
 /// Rejects a peer port that would be more open than those of the members. Returns an extra flag for
 /// the server, if it needs one.
@@ -48,14 +48,14 @@ pub(super) async fn flag(
     for member in members.iter().filter(|member| !member.is_learner) {
         names.insert(common_name(member, timeout).await.map_err(|reason| {
             failure(format!(
-                "cannot tell the certificate of {} from those of clients: {reason}. After --, give the members' {ALLOWED_NAMES} or --peer-cert-allowed-hostname; {ALLOWED_NAMES}= admits all of the authority",
-                label(member)
+                "cannot tell the certificate of {} from those of clients: {reason}. After --, give the members' {ALLOWED_CN_FLAG} or --peer-cert-allowed-hostname; {ALLOWED_CN_FLAG}= admits all of the authority",
+                display_name(member)
             ))
         })?);
     }
     let names = Vec::from_iter(names).join(",");
     print_line(&format!("The shadow admits peers with the common names {names}."));
-    Ok(Some(format!("{ALLOWED_NAMES}={names}")))
+    Ok(Some(format!("{ALLOWED_CN_FLAG}={names}")))
 }
 
 async fn common_name(member: &Member, timeout: Duration) -> Result<String, String> {

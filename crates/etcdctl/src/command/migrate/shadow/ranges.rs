@@ -9,13 +9,13 @@ use gotext::quote;
 use super::failure;
 use crate::access::{Credentials, SecurityConfig};
 use crate::command::migrate::hashes::Replica as _;
-use crate::command::migrate::members::{Node, explain};
+use crate::command::migrate::members::{Node, explain_error};
 use crate::exit::Exit;
 
 /// The number of ranges in one comparison. For each, a member counts the keys after its start.
-const RANGES: usize = 8;
+const RANGES_PER_COMPARISON: usize = 8;
 /// The number of keys per range. It is small, since each value may be megabytes in size.
-const RANGE_KEYS: i64 = 25;
+const KEYS_PER_RANGE: i64 = 25;
 
 /// How this command authenticates to the shadow, which has the cluster's users. No `Authenticate`
 /// RPC is sent to the shadow itself.
@@ -36,7 +36,7 @@ impl ShadowAuth {
     /// Also rejects a user without the root role, who could not add a learner.
     pub(super) async fn choose(cluster: &Client, access: &SecurityConfig) -> Result<Self, Exit> {
         let status = cluster.auth_status().await.map_err(|error| {
-            failure(format!("cannot read whether authentication is on: {}", explain(&error)))
+            failure(format!("cannot read whether authentication is on: {}", explain_error(&error)))
         })?;
         Ok(match (access.credentials.clone(), &access.tls) {
             _ if !status.enabled => Self::Disabled,
@@ -97,7 +97,7 @@ impl ShadowAuth {
     }
 }
 
-pub(super) enum Sample {
+pub(super) enum RangeComparison {
     /// This many keys were read from both.
     Equal(usize),
     Differs(String),
@@ -109,13 +109,18 @@ pub(super) async fn compare(
     shadow: &Client,
     voter: &Node,
     revision: i64,
-) -> Result<Sample, String> {
+) -> Result<RangeComparison, String> {
     let range_error = |name: &str, error: client::Error| format!("{name} gives no range: {error}");
     let mut start = vec![0];
     let mut sampled_keys = std::collections::BTreeSet::new();
-    for _ in 0..RANGES {
+    for _ in 0..RANGES_PER_COMPARISON {
         let get = |client: &Client| {
-            client.get(start.clone()).from_key().limit(RANGE_KEYS).revision(revision).serializable()
+            client
+                .get(start.clone())
+                .from_key()
+                .limit(KEYS_PER_RANGE)
+                .revision(revision)
+                .serializable()
         };
         let shadow_range = get(shadow).await.map_err(|error| range_error("the shadow", error))?;
         let voter_range =
@@ -123,7 +128,7 @@ pub(super) async fn compare(
         if let Some(detail) = difference(&shadow_range, &voter_range, &start) {
             let name = voter.name();
             let text = format!("at revision {revision}, {name} and the shadow differ in {detail}");
-            return Ok(Sample::Differs(text));
+            return Ok(RangeComparison::Differs(text));
         }
         sampled_keys.extend(shadow_range.kvs.into_iter().map(|kv| kv.key));
         let mut random = [0; 3];
@@ -135,14 +140,14 @@ pub(super) async fn compare(
         };
         start = nearby_key(existing_key, random[1], random[2]);
     }
-    Ok(Sample::Equal(sampled_keys.len()))
+    Ok(RangeComparison::Equal(sampled_keys.len()))
 }
 
 /// A key that shares a prefix with a known one. Keys have long common prefixes, so one that is all
 /// random would almost always lie before the first or after the last.
-fn nearby_key(existing_key: &[u8], cut: u8, next: u8) -> Vec<u8> {
-    let mut key = existing_key[..usize::from(cut) % existing_key.len().max(1)].to_vec();
-    key.push(b'/' + next % (b'z' - b'/' + 1));
+fn nearby_key(existing_key: &[u8], prefix_len_seed: u8, last_byte_seed: u8) -> Vec<u8> {
+    let mut key = existing_key[..usize::from(prefix_len_seed) % existing_key.len().max(1)].to_vec();
+    key.push(b'/' + last_byte_seed % (b'z' - b'/' + 1));
     key
 }
 
@@ -162,14 +167,15 @@ fn difference(
         });
     }
     let extent = |range: &GetResponse| (range.kvs.len(), range.count, range.more);
-    (extent(shadow_range) != extent(voter_range)).then(|| {
-        format!(
-            "the number of keys from {} on: {} and {}",
-            quote(start),
-            voter_range.count,
-            shadow_range.count
-        )
-    })
+    if extent(shadow_range) == extent(voter_range) {
+        return None;
+    }
+    Some(format!(
+        "the number of keys from {} on: {} and {}",
+        quote(start),
+        voter_range.count,
+        shadow_range.count
+    ))
 }
 
 #[cfg(test)]

@@ -7,35 +7,35 @@ use gotext::json;
 use metrics::Readings;
 use serde::Serialize;
 
-use super::server::APPLIED_INDEX;
+use super::server::APPLIED_INDEX_METRIC;
 use super::{RunEnd, failure};
 use crate::exit::{Exit, INTERRUPTED};
 use crate::printable::{escape, escape_json};
 
 /// One comparison of the shadow with all voters.
 #[derive(Debug, Default)]
-pub(super) struct Round {
+pub(super) struct ComparisonResult {
     pub(super) revision: i64,
     /// The voters with the same hash.
-    pub(super) equal: Vec<String>,
+    pub(super) matching_voters: Vec<String>,
     /// How many keys were equal in ranges, if those were compared.
-    pub(super) keys: Option<usize>,
+    pub(super) equal_key_count: Option<usize>,
     pub(super) differences: Vec<String>,
     /// Why parts of the comparison could not be made.
     pub(super) skip_reasons: Vec<String>,
 }
 
-impl Round {
+impl ComparisonResult {
     pub(super) fn failed(reason: String) -> Self {
         Self { skip_reasons: vec![reason], ..Self::default() }
     }
 
     pub(super) fn to_line(&self) -> String {
         let mut parts = Vec::new();
-        if !self.equal.is_empty() {
-            parts.push(format!("the same hash as {}", self.equal.join(", ")));
+        if !self.matching_voters.is_empty() {
+            parts.push(format!("the same hash as {}", self.matching_voters.join(", ")));
         }
-        if let Some(keys) = self.keys {
+        if let Some(keys) = self.equal_key_count {
             parts.push(format!("{keys} sampled keys are equal"));
         }
         if !self.differences.is_empty() {
@@ -52,7 +52,7 @@ impl Round {
 /// The measurements of one member, with the field names of the JSON output. What could not be read
 /// is `None`.
 #[derive(Debug, Default, Serialize)]
-pub(super) struct Usage {
+pub(super) struct ResourceUsage {
     name: String,
     server: String,
     /// The maximum number of entries that were committed but not yet applied by this member.
@@ -66,37 +66,39 @@ pub(super) struct Usage {
 
 #[derive(Debug, Default)]
 struct CpuTime {
-    last: Option<(Instant, f64)>,
+    /// The time of the last scrape, and the member's total CPU seconds then.
+    last_scrape: Option<(Instant, f64)>,
     used_seconds: f64,
     measured_seconds: f64,
 }
 
-impl Usage {
-    /// `release` is the version in the member's status; empty for the shadow.
+impl ResourceUsage {
+    /// `release` is the version in the member's status; it is empty for the shadow.
     pub(super) fn new(name: &str, release: &str) -> Self {
         let server = if release.is_empty() { "quorate".into() } else { format!("etcd {release}") };
         Self { name: name.to_owned(), server, ..Self::default() }
     }
 
-    /// Adds readings. The time since the previous ones counts only if `has_previous`.
-    pub(super) fn add(&mut self, readings: &Readings, committed: u64, has_previous: bool) {
-        if readings.is_quorate() == Some(true) {
+    /// Adds scraped metrics. The time since the previous ones counts only if `has_previous`.
+    pub(super) fn add(&mut self, metrics: &Readings, commit_index: u64, has_previous: bool) {
+        if metrics.is_quorate() == Some(true) {
             "quorate".clone_into(&mut self.server);
         }
-        let lag = readings.count(APPLIED_INDEX).map(|applied| committed.saturating_sub(applied));
+        let lag =
+            metrics.count(APPLIED_INDEX_METRIC).map(|applied| commit_index.saturating_sub(applied));
         self.lag_entries_max = self.lag_entries_max.max(lag);
-        let resident_bytes = readings.count("process_resident_memory_bytes");
+        let resident_bytes = metrics.count("process_resident_memory_bytes");
         self.resident_bytes_max = self.resident_bytes_max.max(resident_bytes);
         let now =
-            readings.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
-        let before = std::mem::replace(&mut self.cpu.last, now);
+            metrics.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
+        let previous = std::mem::replace(&mut self.cpu.last_scrape, now);
         // A restart resets the member's counters.
         if has_previous
-            && let (Some((then, before)), Some((now, seconds))) = (before, now)
-            && seconds >= before
+            && let (Some((previous_at, previous)), Some((now, seconds))) = (previous, now)
+            && seconds >= previous
         {
-            self.cpu.used_seconds += seconds - before;
-            self.cpu.measured_seconds += (now - then).as_secs_f64();
+            self.cpu.used_seconds += seconds - previous;
+            self.cpu.measured_seconds += (now - previous_at).as_secs_f64();
             self.cpu_percent = Some(100.0 * self.cpu.used_seconds / self.cpu.measured_seconds);
         }
     }
@@ -129,7 +131,7 @@ pub(super) struct Report {
     #[serde(rename = "obstacles")]
     skip_reasons: Vec<String>,
     /// The voters, and last the shadow.
-    pub(super) members: Vec<Usage>,
+    pub(super) members: Vec<ResourceUsage>,
     /// What the shadow has seen in the Raft log that makes a member's release unsafe.
     #[serde(skip)]
     pub(super) conditions: Vec<Condition>,
@@ -138,20 +140,20 @@ pub(super) struct Report {
 }
 
 impl Report {
-    pub(super) fn add(&mut self, round: Round) {
+    pub(super) fn add(&mut self, outcome: ComparisonResult) {
         self.comparisons += 1;
-        let has_evidence = !round.equal.is_empty() || round.keys.is_some();
-        self.is_last_equal = has_evidence && round.differences.is_empty();
+        let has_evidence = !outcome.matching_voters.is_empty() || outcome.equal_key_count.is_some();
+        self.is_last_equal = has_evidence && outcome.differences.is_empty();
         if self.is_last_equal {
             self.equal_comparisons += 1;
-            self.equal_revision = round.revision;
+            self.equal_revision = outcome.revision;
         }
-        self.sampled_keys += round.keys.unwrap_or(0);
-        self.differences.extend(round.differences);
-        self.skip_reasons = round.skip_reasons;
+        self.sampled_keys += outcome.equal_key_count.unwrap_or(0);
+        self.differences.extend(outcome.differences);
+        self.skip_reasons = outcome.skip_reasons;
     }
 
-    pub(super) fn has_rounds(&self) -> bool {
+    pub(super) fn has_comparisons(&self) -> bool {
         self.comparisons > 0
     }
 
@@ -161,7 +163,7 @@ impl Report {
         }
         let mut text = String::new();
         if self.members.iter().any(|usage| usage.lag_entries_max.is_some()) {
-            let rows: Vec<_> = self.members.iter().map(Usage::cells).collect();
+            let rows: Vec<_> = self.members.iter().map(ResourceUsage::cells).collect();
             text += &gotext::table(&["member", "runs", "max lag", "cpu", "max memory"], &rows);
             text += "The lag is in entries. The shadow serves no clients, so a member has more to do.\n";
         }
@@ -188,7 +190,7 @@ impl Report {
             ))
         } else if self.is_last_equal {
             Ok(())
-        } else if end == RunEnd::Interrupted && !self.has_rounds() {
+        } else if end == RunEnd::Interrupted && !self.has_comparisons() {
             Err(Exit::new(INTERRUPTED, "interrupted before the first comparison"))
         } else {
             Err(failure("the last comparison could not be made, so the result is open"))
@@ -204,16 +206,20 @@ mod tests {
     #[test]
     fn success_needs_an_equal_last_comparison() {
         let code = |report: &Report, end| report.conclude(end).err().map(|exit| exit.code);
-        let equal = || Round { revision: 9, equal: vec!["n1".to_owned()], ..Round::default() };
+        let equal = || ComparisonResult {
+            revision: 9,
+            matching_voters: vec!["n1".to_owned()],
+            ..ComparisonResult::default()
+        };
         let mut report = Report::default();
         assert_eq!(code(&report, RunEnd::Interrupted), Some(INTERRUPTED));
         report.add(equal());
         assert_eq!(code(&report, RunEnd::Interrupted), None);
-        report.add(Round::failed("it is behind".to_owned()));
+        report.add(ComparisonResult::failed("it is behind".to_owned()));
         assert_eq!(code(&report, RunEnd::Finished), Some(ERROR));
         report.add(equal());
         assert_eq!(code(&report, RunEnd::Finished), None);
-        report.add(Round { differences: vec!["n2 differs".to_owned()], ..equal() });
+        report.add(ComparisonResult { differences: vec!["n2 differs".to_owned()], ..equal() });
         assert_eq!(code(&report, RunEnd::Finished), Some(ERROR));
     }
 }

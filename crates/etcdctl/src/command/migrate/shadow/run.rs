@@ -9,8 +9,8 @@ use gotext::std_duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 use super::options::Options;
-use super::ranges::{self, Sample, ShadowAuth};
-use super::report::{Report, Round, Usage};
+use super::ranges::{self, RangeComparison, ShadowAuth};
+use super::report::{ComparisonResult, Report, ResourceUsage};
 use super::server::Server;
 use super::{failure, print_line};
 use crate::command::migrate::POLL_INTERVAL;
@@ -34,8 +34,8 @@ pub(super) struct ShadowRun<'a> {
 
 /// The cluster's replication progress.
 #[derive(Clone, Copy, Default)]
-struct Progress {
-    committed: u64,
+struct ReplicationProgress {
+    commit_index: u64,
     /// The revision of the voter that is furthest behind. All entries up to it are among the
     /// committed ones.
     revision: i64,
@@ -55,31 +55,43 @@ impl ShadowRun<'_> {
         })?;
         report.catch_up_seconds = started_at.elapsed().as_secs_f64();
         print_line(&format!("The shadow has caught up after {:.1} s.", report.catch_up_seconds));
-        let voters =
-            self.voters.iter().map(|voter| Usage::new(&voter.name(), &voter.status.version));
-        report.members = voters.chain([Usage::new(SHADOW_NAME, "")]).collect();
+        let voters = self
+            .voters
+            .iter()
+            .map(|voter| ResourceUsage::new(&voter.name(), &voter.status.version));
+        report.members = voters.chain([ResourceUsage::new(SHADOW_NAME, "")]).collect();
 
-        let mut end = None;
-        for number in 0.. {
-            let round = Box::pin(self.compare(number, timeout)).await.unwrap_or_else(Round::failed);
-            print_line(&round.to_line());
-            report.add(round);
-            if let Ok(readings) = self.server.readings().await {
-                report.conditions = doctor::observed_conditions(&readings);
+        let mut deadline = None;
+        for iteration in 0.. {
+            let outcome = Box::pin(self.compare(iteration, timeout))
+                .await
+                .unwrap_or_else(ComparisonResult::failed);
+            print_line(&outcome.to_line());
+            report.add(outcome);
+            if let Ok(metrics) = self.server.scrape_metrics().await {
+                report.conditions = doctor::observed_conditions(&metrics);
             }
             // The time counts from the end of the first comparison, so that a slow one leaves a
             // pause to measure.
-            end = end.or(self.options.duration.map(|duration| Instant::now() + duration));
-            if !report.differences.is_empty() || end.is_some_and(|end| Instant::now() >= end) {
+            if deadline.is_none() {
+                deadline = self.options.duration.map(|duration| Instant::now() + duration);
+            }
+            if !report.differences.is_empty()
+                || deadline.is_some_and(|deadline| Instant::now() >= deadline)
+            {
                 break;
             }
-            let next = Instant::now() + self.options.interval;
-            self.measure(end.map_or(next, |end| end.min(next)), &mut report.members).await?;
+            let next_comparison_at = Instant::now() + self.options.interval;
+            self.measure(
+                deadline.map_or(next_comparison_at, |deadline| deadline.min(next_comparison_at)),
+                &mut report.members,
+            )
+            .await?;
         }
         Ok(())
     }
 
-    async fn progress(&self) -> Result<Progress, String> {
+    async fn progress(&self) -> Result<ReplicationProgress, String> {
         let mut statuses = Vec::new();
         for voter in self.voters {
             let status = voter.current_status().await;
@@ -98,13 +110,13 @@ impl ShadowRun<'_> {
             }
             statuses.extend(status);
         }
-        let committed = statuses.iter().map(|status| status.raft_index).max();
+        let commit_index = statuses.iter().map(|status| status.raft_index).max();
         let revision =
             statuses.iter().map(|status| status.header.unwrap_or_default().revision).min();
-        let (Some(committed), Some(revision)) = (committed, revision) else {
+        let (Some(commit_index), Some(revision)) = (commit_index, revision) else {
             return Err("no voter answers".to_owned());
         };
-        Ok(Progress { committed, revision })
+        Ok(ReplicationProgress { commit_index, revision })
     }
 
     fn is_responsive(&self, voter: &Node) -> bool {
@@ -112,53 +124,59 @@ impl ShadowRun<'_> {
     }
 
     /// Waits until the shadow has applied all that is committed now.
-    async fn catch_up(&self, max_wait: Duration) -> Result<Progress, String> {
+    async fn catch_up(&self, max_wait: Duration) -> Result<ReplicationProgress, String> {
         let progress = self.progress().await?;
         let started_at = Instant::now();
-        let mut next_line = started_at + SCRAPE_INTERVAL;
+        let mut next_report_at = started_at + SCRAPE_INTERVAL;
         loop {
             // A server that is still starting does not respond.
             let applied = self.server.applied_index().await.unwrap_or(0);
-            if applied >= progress.committed {
+            if applied >= progress.commit_index {
                 return Ok(progress);
             }
-            let state = format!("has applied {applied} of {} entries", progress.committed);
+            let state = format!("has applied {applied} of {} entries", progress.commit_index);
             if started_at.elapsed() >= max_wait {
                 return Err(format!("after {}, the shadow {state}", std_duration(max_wait)));
             }
-            if Instant::now() >= next_line {
-                next_line += SCRAPE_INTERVAL;
+            if Instant::now() >= next_report_at {
+                next_report_at += SCRAPE_INTERVAL;
                 print_line(&format!("Waiting for the shadow, which {state}."));
             }
             sleep(POLL_INTERVAL).await;
         }
     }
 
-    async fn compare(&self, number: usize, timeout: Duration) -> Result<Round, String> {
+    async fn compare(
+        &self,
+        iteration: usize,
+        timeout: Duration,
+    ) -> Result<ComparisonResult, String> {
         // A shadow that has stalled would otherwise be equal at an old revision forever.
         let progress = self.catch_up(self.options.interval.max(timeout)).await?;
-        let mut round = Round { revision: progress.revision, ..Round::default() };
+        let mut outcome =
+            ComparisonResult { revision: progress.revision, ..ComparisonResult::default() };
         let (voters, unresponsive): (Vec<_>, Vec<_>) =
             self.voters.iter().partition(|voter| self.is_responsive(voter));
-        round
+        outcome
             .skip_reasons
             .extend(unresponsive.iter().map(|voter| format!("{} does not answer", voter.name())));
         let candidates = match &self.hash_skip_reason {
             Some(reason) => {
-                round.skip_reasons.push(format!("hashes are left out: {reason}"));
+                outcome.skip_reasons.push(format!("hashes are left out: {reason}"));
                 voters
             }
-            None => self.compare_hashes(voters, timeout, &mut round).await?,
+            None => self.compare_hashes(voters, timeout, &mut outcome).await?,
         };
         // Round robin over the voters.
-        if let Some(voter) = number.checked_rem(candidates.len()).map(|index| candidates[index]) {
-            match self.compare_ranges(voter, round.revision, timeout).await {
-                Ok(Sample::Equal(keys)) => round.keys = Some(keys),
-                Ok(Sample::Differs(text)) => round.differences.push(text),
-                Err(reason) => round.skip_reasons.push(reason),
+        if !candidates.is_empty() {
+            let voter = candidates[iteration % candidates.len()];
+            match self.compare_ranges(voter, outcome.revision, timeout).await {
+                Ok(RangeComparison::Equal(keys)) => outcome.equal_key_count = Some(keys),
+                Ok(RangeComparison::Differs(text)) => outcome.differences.push(text),
+                Err(reason) => outcome.skip_reasons.push(reason),
             }
         }
-        Ok(round)
+        Ok(outcome)
     }
 
     async fn compare_ranges(
@@ -166,7 +184,7 @@ impl ShadowRun<'_> {
         voter: &Node,
         revision: i64,
         timeout: Duration,
-    ) -> Result<Sample, String> {
+    ) -> Result<RangeComparison, String> {
         let shadow = self.auth.connect(&self.server.client_url, voter, timeout).await;
         let shadow = shadow.map_err(|error| format!("cannot log in for the ranges: {error}"))?;
         // The shadow learns of a token from the Raft log.
@@ -180,59 +198,62 @@ impl ShadowRun<'_> {
         &self,
         voters: Vec<&'v Node>,
         timeout: Duration,
-        round: &mut Round,
+        outcome: &mut ComparisonResult,
     ) -> Result<Vec<&'v Node>, String> {
         let comparison = hashes::compare(self.server, &voters, timeout).await?;
-        if comparison.revision < round.revision {
-            round.differences.push(format!(
+        if comparison.revision < outcome.revision {
+            outcome.differences.push(format!(
                 "the shadow has applied the same log as the members, but lacks revision {}",
-                round.revision
+                outcome.revision
             ));
         }
-        round.revision = comparison.revision;
+        outcome.revision = comparison.revision;
         let mut equal = Vec::new();
         let mut differing = Vec::new();
         for (voter, result) in voters.into_iter().zip(comparison.results) {
             match result {
                 HashResult::Equal => equal.push(voter),
                 HashResult::Differs(text) => {
-                    round.differences.push(text);
+                    outcome.differences.push(text);
                     differing.push(voter);
                 }
-                other => round.skip_reasons.extend(other.failure_reason(&voter.name())),
+                other => outcome.skip_reasons.extend(other.failure_reason(&voter.name())),
             }
         }
-        round.equal = equal.iter().map(|voter| voter.name()).collect();
+        outcome.matching_voters = equal.iter().map(|voter| voter.name()).collect();
         Ok(if differing.is_empty() { equal } else { differing })
     }
 
-    /// Reads the metrics of the voters and the shadow until `end`. The comparisons are left out,
-    /// since their work is not part of the cluster's.
-    async fn measure(&self, end: Instant, usages: &mut [Usage]) -> Result<(), Exit> {
+    /// Reads the metrics of the voters and the shadow until `deadline`. The comparisons are left
+    /// out, since their work is not part of the cluster's.
+    async fn measure(&self, deadline: Instant, usages: &mut [ResourceUsage]) -> Result<(), Exit> {
         let Some((shadow, voters)) = usages.split_last_mut() else { return Ok(()) };
         let mut has_previous = false;
         loop {
-            let is_last = Instant::now() >= end;
-            if let Ok(Progress { committed, .. }) = self.progress().await {
+            let is_last = Instant::now() >= deadline;
+            if let Ok(ReplicationProgress { commit_index, .. }) = self.progress().await {
                 // The shadow is read first, so that the order does not favour its lag.
-                let readings = self.server.readings().await.unwrap_or_default();
-                if readings.value("etcd_server_is_learner") == Some(0.0) {
+                let metrics = self.server.scrape_metrics().await.unwrap_or_default();
+                if metrics.value("etcd_server_is_learner") == Some(0.0) {
                     return Err(failure(
                         "another program has promoted the shadow; turn off what promotes learners before the next one",
                     ));
                 }
-                shadow.add(&readings, committed, has_previous);
+                shadow.add(&metrics, commit_index, has_previous);
                 for (voter, usage) in self.voters.iter().zip(&mut *voters) {
-                    let readings =
-                        if self.is_responsive(voter) { voter.readings().await.ok() } else { None };
-                    usage.add(&readings.unwrap_or_default(), committed, has_previous);
+                    let metrics = if self.is_responsive(voter) {
+                        voter.scrape_metrics().await.ok()
+                    } else {
+                        None
+                    };
+                    usage.add(&metrics.unwrap_or_default(), commit_index, has_previous);
                 }
                 has_previous = true;
             }
             if is_last {
                 return Ok(());
             }
-            sleep_until(end.min(Instant::now() + SCRAPE_INTERVAL)).await;
+            sleep_until(deadline.min(Instant::now() + SCRAPE_INTERVAL)).await;
         }
     }
 }

@@ -27,7 +27,7 @@ use crate::exit::Exit;
 use crate::server_binary;
 
 /// The metric with the index of the last entry that a member has applied.
-pub(super) const APPLIED_INDEX: &str = "etcd_server_proposals_applied_total";
+pub(super) const APPLIED_INDEX_METRIC: &str = "etcd_server_proposals_applied_total";
 
 const METRICS_TIMEOUT: Duration = Duration::from_secs(5);
 /// How much of the end of the log is searched for the last warning or error.
@@ -37,7 +37,7 @@ const ERROR_LINES_MAX: usize = 5;
 /// A running server. It is killed when this is dropped; its data is not needed afterwards.
 pub(super) struct Server {
     child: RefCell<Child>,
-    log: PathBuf,
+    log_path: PathBuf,
     pub(super) client_url: String,
     metrics_url: String,
     private_peer_url: String,
@@ -58,9 +58,9 @@ impl Server {
         let client_url = socket(auth.scheme(), "client.sock");
         let metrics_url = socket("unix", "metrics.sock");
         let private_peer_url = socket("unix", "peer.sock");
-        let log = dir.file("server.log");
-        let log_file = File::create(&log)
-            .map_err(|error| failure(format!("cannot create {}: {error}", log.display())))?;
+        let log_path = dir.file("server.log");
+        let log_file = File::create(&log_path)
+            .map_err(|error| failure(format!("cannot create {}: {error}", log_path.display())))?;
 
         let mut command = server_binary::command(&options.server_binary);
         command.args([
@@ -89,7 +89,7 @@ impl Server {
         let child = platform::end_with_parent(&mut command).spawn().map_err(|error| {
             failure(format!("cannot run {}: {error}", options.server_binary.display()))
         })?;
-        Ok(Self { child: child.into(), log, client_url, metrics_url, private_peer_url })
+        Ok(Self { child: child.into(), log_path, client_url, metrics_url, private_peer_url })
     }
 
     pub(super) fn process_id(&self) -> u32 {
@@ -127,7 +127,7 @@ impl Server {
     /// Returns the server's last logged warnings and errors, to append to an error message.
     pub(super) fn log_summary(&self) -> String {
         let mut tail = Vec::new();
-        let _ = File::open(&self.log).and_then(|mut file| {
+        let _ = File::open(&self.log_path).and_then(|mut file| {
             file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
             file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
         });
@@ -138,7 +138,7 @@ impl Server {
     }
 
     /// The server's metrics, which it serves without authentication.
-    pub(super) async fn readings(&self) -> Result<Readings, String> {
+    pub(super) async fn scrape_metrics(&self) -> Result<Readings, String> {
         let tls = client::Tls::default();
         let request = Box::pin(client::http_get(&self.metrics_url, "/metrics", &tls));
         let response = timeout(METRICS_TIMEOUT, request).await;
@@ -152,7 +152,10 @@ impl Replica for Server {
     }
 
     async fn applied_index(&self) -> Result<u64, String> {
-        self.readings().await?.count(APPLIED_INDEX).ok_or_else(|| "no applied index".to_owned())
+        self.scrape_metrics()
+            .await?
+            .count(APPLIED_INDEX_METRIC)
+            .ok_or_else(|| "no applied index".to_owned())
     }
 
     async fn hash(&self, revision: i64) -> Result<Hash, HashError> {
@@ -212,10 +215,10 @@ fn last_errors(log: &str) -> Vec<String> {
         messages.extend(log.lines().next().map(str::to_owned));
     }
     let mut seen = BTreeSet::new();
-    let new = messages.into_iter().rev().filter(|message| seen.insert(message.clone()));
-    let mut last: Vec<String> = new.take(ERROR_LINES_MAX).collect();
-    last.reverse();
-    last
+    let distinct = messages.into_iter().rev().filter(|message| seen.insert(message.clone()));
+    let mut last_messages: Vec<String> = distinct.take(ERROR_LINES_MAX).collect();
+    last_messages.reverse();
+    last_messages
 }
 
 /// A server that joins recognizes the others by their URLs. They are listed under their IDs,

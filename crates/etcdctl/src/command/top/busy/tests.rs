@@ -6,7 +6,7 @@ use crate::command::top::layout::Canvas;
 use crate::command::top::selection::{Screen, Selection, Sort};
 use crate::printable::tests::{HOSTILE, assert_harmless};
 use crate::printable::width;
-use crate::terminal::Paint;
+use crate::terminal::Colorizer;
 
 fn entry(name: &str, requests: u64, bytes: u64, seconds: f64) -> Value {
     json!({"name": name, "requests": requests, "bytes": bytes, "seconds": seconds})
@@ -47,7 +47,7 @@ fn report() -> Report {
 }
 
 fn text(report: &Report, screen: Screen, sort: Sort, columns: Option<usize>) -> String {
-    let canvas = Canvas { columns, paint: Paint::NONE };
+    let canvas = Canvas { columns, colorizer: Colorizer::NONE };
     view::text(report, Selection { screen, sort }, canvas, &TimeZone::UTC)
 }
 

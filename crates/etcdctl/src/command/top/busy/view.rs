@@ -7,7 +7,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde::Serialize;
 
-use super::{Entry, Loads, Report, SlowRequest};
+use super::{Entry, LoadByName, Report, SlowRequest};
 use crate::command::top::layout::{Canvas, Cell, UNKNOWN, duration};
 use crate::command::top::selection::{Screen, Selection, Sort};
 use crate::gojson::Object;
@@ -57,7 +57,7 @@ pub(crate) fn text(
 }
 
 /// The loads that a sortable screen shows, and the title of their names.
-fn loads(report: &Report, screen: Screen) -> (&Loads, &'static str) {
+fn loads(report: &Report, screen: Screen) -> (&LoadByName, &'static str) {
     match screen {
         Screen::Prefixes => (&report.prefixes, "PREFIX"),
         Screen::Clients => (&report.clients, "CLIENT"),
@@ -72,7 +72,7 @@ fn ranking(report: &Report, Selection { screen, sort }: Selection) -> Rows {
         let mut row = [load.requests.to_string(), size(load.bytes), duration(load.seconds)]
             .map(Cell::number)
             .to_vec();
-        row.extend([share(report, load.by(sort), sort), name]);
+        row.extend([share(report, load.sort_value(sort), sort), name]);
         row
     };
     let titles = titles(&["REQUESTS", "BYTES", "TIME", "SHARE"], &[title]);
@@ -81,7 +81,7 @@ fn ranking(report: &Report, Selection { screen, sort }: Selection) -> Rows {
 
 /// A figure as a percentage of the total.
 fn share(report: &Report, amount: f64, sort: Sort) -> Cell {
-    let total = report.total.by(sort);
+    let total = report.total.sort_value(sort);
     match total > 0.0 {
         // A member's statistics are estimates, which may exceed its total.
         true => Cell::number(format!("{:.0}%", (100.0 * amount / total).clamp(0.0, 100.0))),
@@ -90,9 +90,9 @@ fn share(report: &Report, amount: f64, sort: Sort) -> Cell {
 }
 
 fn slowest(report: &Report, zone: &TimeZone) -> Rows {
-    let has_several = report.responding > 1;
+    let has_several_members = report.responding > 1;
     let mut names = vec!["AT", "METHOD", "RESULT", "CLIENT", "KEY"];
-    if has_several {
+    if has_several_members {
         names.insert(1, "MEMBER");
     }
     let row = |request: &SlowRequest| {
@@ -102,7 +102,9 @@ fn slowest(report: &Report, zone: &TimeZone) -> Rows {
             Err(_) => UNKNOWN.to_owned(),
         };
         let mut row = vec![Cell::number(duration(*seconds)), Cell::word(at)];
-        row.extend(has_several.then(|| Cell::name(authority(endpoint))));
+        if has_several_members {
+            row.push(Cell::name(authority(endpoint)));
+        }
         // A method's name is clear without its service.
         row.push(Cell::name(method.rsplit('/').next().unwrap_or_default()));
         row.push(Cell::name(result).styled(if result == "OK" { Style::Plain } else { Style::Bad }));

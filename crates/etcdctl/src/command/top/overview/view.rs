@@ -9,7 +9,7 @@ use super::{ClusterView, MemberSample};
 use crate::command::top::layout::{Canvas, Cell, UNKNOWN, drop_columns, duration, lay_out};
 use crate::gojson::{self, Object, array};
 use crate::printable::escape;
-use crate::terminal::{Paint, Style};
+use crate::terminal::{Colorizer, Style};
 
 /// A metric, with its names in the table and in JSON.
 struct Column {
@@ -46,31 +46,31 @@ const LATENCIES: [Column; 3] = [
 ];
 
 /// The metrics of one member over the interval.
-struct Rates<'p> {
-    before: Option<&'p MemberSample>,
-    now: &'p MemberSample,
+struct IntervalMetrics<'p> {
+    previous: Option<&'p MemberSample>,
+    current: &'p MemberSample,
 }
 
-impl<'p> Rates<'p> {
-    fn of(view: &'p ClusterView, now: &'p MemberSample) -> Self {
-        let before = view.before.iter().find(|sample| sample.endpoint == now.endpoint);
-        Self { before: before.filter(|sample| sample.metrics.is_some()), now }
+impl<'p> IntervalMetrics<'p> {
+    fn of(view: &'p ClusterView, current: &'p MemberSample) -> Self {
+        let previous = view.previous.iter().find(|sample| sample.endpoint == current.endpoint);
+        Self { previous: previous.filter(|sample| sample.metrics.is_some()), current }
     }
 
     /// The increase per second; `None` without an earlier sample, or if the member was restarted.
     fn rate(&self, name: &str) -> Option<f64> {
-        let before = self.before?;
-        let elapsed = self.now.at.duration_since(before.at);
-        self.now.metrics.as_ref()?.rate(name, before.metrics.as_ref()?, elapsed)
+        let previous = self.previous?;
+        let elapsed = self.current.sampled_at.duration_since(previous.sampled_at);
+        self.current.metrics.as_ref()?.rate(name, previous.metrics.as_ref()?, elapsed)
     }
 
     fn gauge(&self, name: &str) -> Option<f64> {
-        self.now.metrics.as_ref()?.sum(name)
+        self.current.metrics.as_ref()?.sum(name)
     }
 
     fn quantile(&self, name: &str, quantile: f64) -> Option<f64> {
-        let before = self.before?.metrics.as_ref();
-        self.now.metrics.as_ref()?.quantile(name, before, quantile)
+        let previous = self.previous?.metrics.as_ref();
+        self.current.metrics.as_ref()?.quantile(name, previous, quantile)
     }
 }
 
@@ -79,36 +79,38 @@ impl<'p> Rates<'p> {
 pub(crate) fn text(
     view: &ClusterView,
     interval: Duration,
-    Canvas { columns, paint }: Canvas,
+    Canvas { columns, colorizer }: Canvas,
 ) -> String {
-    let mut state = vec![titles(
+    let mut state_table = vec![titles(
         &["MEMBER", "ENDPOINT", "VERSION", "ROLE"],
         &["TERM", "INDEX", "BEHIND", "DB SIZE", "IN USE", "QUOTA"],
     )];
-    let numbers: Vec<&str> = RATES.iter().chain(&GAUGES).map(|column| column.title).collect();
-    let mut load = vec![titles(&["MEMBER"], &numbers)];
-    let times = LATENCIES
+    let number_titles: Vec<&str> = RATES.iter().chain(&GAUGES).map(|column| column.title).collect();
+    let mut load_table = vec![titles(&["MEMBER"], &number_titles)];
+    let latency_titles = LATENCIES
         .iter()
         .flat_map(|Column { title, .. }| [format!("{title} P50"), "P99".to_owned()]);
-    let times: Vec<String> = times.collect();
-    let times: Vec<&str> = times.iter().map(String::as_str).collect();
-    let mut latency = vec![titles(&["MEMBER"], &times)];
+    let latency_titles: Vec<String> = latency_titles.collect();
+    let latency_titles: Vec<&str> = latency_titles.iter().map(String::as_str).collect();
+    let mut latency_table = vec![titles(&["MEMBER"], &latency_titles)];
     let mut error_lines = String::new();
-    for sample in &view.now {
-        state.push(state_row(view, sample));
-        load.push(load_row(view, sample));
-        latency.push(latency_row(view, sample));
+    for sample in &view.current {
+        state_table.push(state_row(view, sample));
+        load_table.push(load_row(view, sample));
+        latency_table.push(latency_row(view, sample));
         for error_text in errors_of(view, sample) {
             let line = escape(&format!("{}: {error_text}", sample.endpoint));
-            error_lines += &format!("{}\n", paint.on(Style::Bad, &line));
+            error_lines += &format!("{}\n", colorizer.on(Style::Bad, &line));
         }
     }
     if let Some(max_width) = columns {
-        drop_columns(&mut state, &["TERM", "INDEX", "VERSION", "ENDPOINT"], max_width);
-        drop_columns(&mut load, &["PROPOSALS/S", "TXNS/S", "DELETES/S"], max_width);
+        drop_columns(&mut state_table, &["TERM", "INDEX", "VERSION", "ENDPOINT"], max_width);
+        drop_columns(&mut load_table, &["PROPOSALS/S", "TXNS/S", "DELETES/S"], max_width);
     }
-    let summary = summary(view, interval, paint);
-    let tables = [&state, &load, &latency].map(|table| lay_out(table, paint)).join("\n");
+    let summary = summary(view, interval, colorizer);
+    let tables = [&state_table, &load_table, &latency_table]
+        .map(|table| lay_out(table, colorizer))
+        .join("\n");
     format!("{summary}\n{error_lines}\n{tables}")
 }
 
@@ -142,19 +144,21 @@ fn titles(text_columns: &[&str], numbers: &[&str]) -> Vec<Cell> {
     text_columns.chain(numbers).map(|cell| cell.styled(Style::Bold)).collect()
 }
 
-fn summary(view: &ClusterView, interval: Duration, paint: Paint) -> String {
-    let statuses = || view.now.iter().filter_map(|sample| sample.status.as_ref().ok());
-    let newest = statuses().max_by_key(|status| status.raft_term);
-    let leader = newest.map(|status| status.leader).filter(|leader| *leader != 0);
+fn summary(view: &ClusterView, interval: Duration, colorizer: Colorizer) -> String {
+    let statuses = || view.current.iter().filter_map(|sample| sample.status.as_ref().ok());
+    let highest_term_status = statuses().max_by_key(|status| status.raft_term);
+    let leader = highest_term_status.map(|status| status.leader).filter(|leader| *leader != 0);
     let leader = match leader {
-        Some(id) => paint.on(Style::Good, &escape(&name(view, id))),
-        None => paint.on(Style::Bad, "none"),
+        Some(id) => colorizer.on(Style::Good, &escape(&name(view, id))),
+        None => colorizer.on(Style::Bad, "none"),
     };
-    let term = newest.map_or(UNKNOWN.to_owned(), |status| status.raft_term.to_string());
-    let member_count = view.now.len();
+    let term =
+        highest_term_status.map_or(UNKNOWN.to_owned(), |status| status.raft_term.to_string());
+    let member_count = view.current.len();
     let responding = statuses().count();
     let style = if responding == member_count { Style::Plain } else { Style::Bad };
-    let availability = paint.on(style, &format!("{responding} of {member_count} members answer"));
+    let availability =
+        colorizer.on(style, &format!("{responding} of {member_count} members answer"));
     let interval = gotext::std_duration(interval);
     format!("leader {leader}, term {term}, {availability}, interval {interval}")
 }
@@ -167,8 +171,8 @@ fn name(view: &ClusterView, id: u64) -> String {
 
 fn name_of(view: &ClusterView, sample: &MemberSample) -> String {
     // If the member does not respond now, its ID is known from an earlier response.
-    let before = view.before.iter().find(|old| old.endpoint == sample.endpoint);
-    let id = sample.id().or_else(|| before.and_then(MemberSample::id));
+    let previous = view.previous.iter().find(|old| old.endpoint == sample.endpoint);
+    let id = sample.id().or_else(|| previous.and_then(MemberSample::id));
     id.map_or(UNKNOWN.to_owned(), |id| name(view, id))
 }
 
@@ -195,8 +199,8 @@ fn state_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
     row.push(Cell::word(role).styled(style));
     row.push(Cell::number(status.raft_term.to_string()));
     row.push(Cell::number(status.raft_index.to_string()));
-    let behind = status.raft_index.saturating_sub(status.raft_applied_index);
-    row.push(Cell::number(behind.to_string()));
+    let apply_lag = status.raft_index.saturating_sub(status.raft_applied_index);
+    row.push(Cell::number(apply_lag.to_string()));
     row.push(Cell::number(size(status.db_size.cast_unsigned())));
     row.push(Cell::number(size(status.db_size_in_use.cast_unsigned())));
     row.push(Cell::number(match status.db_size_quota {
@@ -207,7 +211,7 @@ fn state_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
 }
 
 fn load_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
-    let rates = Rates::of(view, sample);
+    let rates = IntervalMetrics::of(view, sample);
     let mut row = vec![Cell::word(name_of(view, sample))];
     let show = |value: Option<f64>| Cell::number(value.map_or(UNKNOWN.to_owned(), format_number));
     row.extend(RATES.iter().map(|column| show(rates.rate(column.metric))));
@@ -220,7 +224,7 @@ fn load_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
 }
 
 fn latency_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
-    let rates = Rates::of(view, sample);
+    let rates = IntervalMetrics::of(view, sample);
     let mut row = vec![Cell::word(name_of(view, sample))];
     for Column { metric, .. } in LATENCIES {
         for quantile in [0.5, 0.99] {
@@ -242,7 +246,7 @@ fn format_number(value: f64) -> String {
 
 /// An array with an object for each member. Unknown values are null.
 pub(crate) fn json(view: &ClusterView) -> String {
-    array(&view.now, |sample| member_json(view, sample))
+    array(&view.current, |sample| member_json(view, sample))
 }
 
 fn member_json(view: &ClusterView, sample: &MemberSample) -> String {
@@ -264,7 +268,7 @@ fn member_json(view: &ClusterView, sample: &MemberSample) -> String {
             .raw("errors", &array(&status.errors, |error| gojson::text(error.trim()))),
         Err(reason) => object.text("error", reason),
     };
-    let rates = Rates::of(view, sample);
+    let rates = IntervalMetrics::of(view, sample);
     for Column { field, metric, .. } in RATES {
         object = object.raw(field, &number(rates.rate(metric)));
     }

@@ -6,9 +6,9 @@ use tokio::time::Instant;
 
 use super::{Canvas, ClusterView, MemberSample, duration, format_number, json, text};
 use crate::printable::tests::{HOSTILE, assert_harmless};
-use crate::terminal::Paint;
+use crate::terminal::Colorizer;
 
-const PIPE: Canvas = Canvas { columns: None, paint: Paint::NONE };
+const PIPE: Canvas = Canvas { columns: None, colorizer: Colorizer::NONE };
 
 fn status(id: u64, index: u64) -> StatusResponse {
     StatusResponse {
@@ -38,7 +38,7 @@ fn view() -> ClusterView {
     let started_at = Instant::now();
     let sample = |endpoint: &str, at, status, metrics| MemberSample {
         endpoint: endpoint.to_owned(),
-        at,
+        sampled_at: at,
         status,
         metrics,
     };
@@ -47,8 +47,8 @@ fn view() -> ClusterView {
     let full =
         StatusResponse { errors: vec!["memberID:2 alarm:NOSPACE ".to_owned()], ..status(2, 90) };
     ClusterView {
-        before: vec![sample("a:1", started_at, Ok(status(1, 90)), Some(metrics_text(10, 0)))],
-        now: vec![
+        previous: vec![sample("a:1", started_at, Ok(status(1, 90)), Some(metrics_text(10, 0)))],
+        current: vec![
             sample("a:1", later, Ok(status(1, 100)), Some(metrics_text(15, 8))),
             sample("b:1", later, Ok(full), None),
             sample("c:1", later, down(), None),
@@ -87,7 +87,7 @@ one               -    -      500µs  990µs           -    -
 #[test]
 fn sizes_and_slow_watchers_fit_into_80_columns() {
     let mut view = view();
-    view.now[0].endpoint = "https://10.20.30.40:2379".to_owned();
+    view.current[0].endpoint = "https://10.20.30.40:2379".to_owned();
     let found = text(&view, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
     assert!(found.lines().all(|line| line.len() <= 79), "{found}");
     assert!(found.contains("IN USE  QUOTA") && found.contains("WATCHERS  SLOW"), "{found}");
@@ -115,9 +115,9 @@ fn the_overview_passes_on_no_control_characters() {
     view.names.insert(1, HOSTILE.to_owned());
     let version = HOSTILE.to_owned();
     let errors = vec![HOSTILE.to_owned()];
-    view.now[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
-    view.now[2].status = Err(HOSTILE.to_owned());
-    view.now[2].endpoint = HOSTILE.to_owned();
+    view.current[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
+    view.current[2].status = Err(HOSTILE.to_owned());
+    view.current[2].endpoint = HOSTILE.to_owned();
     let found = text(&view, Duration::from_secs(2), PIPE);
     assert_harmless(&found);
     assert_eq!(found.lines().count(), 18, "no line is added: {found}");

@@ -1,4 +1,4 @@
-//! The command `standby takeover`.
+//! The command `standby takeover`: an unplanned failover to the standby site.
 
 use std::hash::{BuildHasher, RandomState};
 
@@ -8,9 +8,10 @@ use cobra::Command;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
-use super::site::{Round, Site};
+use super::site::{Site, SiteResponses};
 use super::{
-    Progress, WAIT, WITHOUT, YES, age_text, failure, lost, names, print_line, status, unchanged,
+    EXCLUDE_FLAG, StepTracker, WAIT, YES, failure, failure_without_changes, format_staleness, lost,
+    names, print_line, status,
 };
 use crate::advice;
 use crate::exit::Exit;
@@ -23,7 +24,7 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
-.flags(&[YES, WAIT, WITHOUT]);
+.flags(&[YES, WAIT, EXCLUDE_FLAG]);
 
 const LONG: &str = "Bootstraps a new cluster from the standbys in --endpoints, using the most up-to-date one's data. Writes that\n\
                     were not replicated to it are lost; the command reports which before it asks for confirmation.\n\n\
@@ -33,45 +34,48 @@ fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
     let seed = RandomState::new().hash_one(std::process::id());
     print_line("Asking the standbys, and looking for the first site");
-    let mut round = site.query_all(&Round::default());
-    round
+    let mut site_responses = site.query_all(&SiteResponses::default());
+    site_responses
         .responses
         .iter()
         .for_each(|response| print_line(&format!("  {}", status::row(response).line)));
-    round.print_failures();
+    site_responses.print_failures();
     let excluded = site.session.input.list("without");
-    let mut takeover = Takeover::begin(&round.site_state(), excluded, seed).map_err(unchanged)?;
-    if takeover.is_founded() {
-        let source = takeover.plan().source_name();
+    let mut failover = Takeover::begin(&site_responses.site_state(), excluded, seed)
+        .map_err(failure_without_changes)?;
+    if failover.is_founded() {
+        let source = failover.plan().source_name();
         print_line(&format!("A takeover with the data of {source} has begun already."));
     }
-    let mut progress = Progress::new(site.session);
+    let mut tracker = StepTracker::new(site.session);
     loop {
-        let state = round.site_state();
-        match takeover.next_step(&state) {
+        let state = site_responses.site_state();
+        match failover.next_step(&state) {
             Ok(Step::Confirm(losses)) => {
-                if !takeover.is_founded() {
-                    print_plan(takeover.plan(), &state);
+                if !failover.is_founded() {
+                    print_plan(failover.plan(), &state);
                 }
                 losses.iter().for_each(|loss| print_line(&loss.to_string()));
-                if !progress.confirm(site.session)? {
+                if !tracker.confirm(site.session)? {
                     continue;
                 }
             }
-            Ok(Step::Offer(id)) => submit_plan(&site, &takeover, &round, id, &mut progress)?,
-            Ok(Step::Wait) => progress.wait(&reason_to_wait(&round))?,
+            Ok(Step::Offer(id)) => {
+                submit_plan(&site, &failover, &site_responses, id, &mut tracker)?
+            }
+            Ok(Step::Wait) => tracker.wait(&reason_to_wait(&site_responses))?,
             Ok(Step::Done(outcome)) => {
-                print_summary(site.session, &takeover, &outcome, &round);
+                print_summary(site.session, &failover, &outcome, &site_responses);
                 return Ok(());
             }
             Err(rejection) => {
                 if rejection == Refusal::Unanswered {
-                    round.print_failures();
+                    site_responses.print_failures();
                 }
-                return Err(progress.failure(rejection));
+                return Err(tracker.failure(rejection));
             }
         }
-        round = site.query_all(&round);
+        site_responses = site.query_all(&site_responses);
     }
 }
 
@@ -91,7 +95,10 @@ fn print_plan(plan: &Plan, state: &Survey) {
         Some(age) => {
             let time = Timestamp::now().checked_sub(age).unwrap_or(Timestamp::MIN);
             let time = gotext::rfc3339(time, &TimeZone::UTC);
-            format!("{source} was last known to be current {} ago, at {time}.", age_text(age))
+            format!(
+                "{source} was last known to be current {} ago, at {time}.",
+                format_staleness(age)
+            )
         }
         None => format!("It is not known when {source} was last current. It may be far behind."),
     });
@@ -102,32 +109,32 @@ fn print_plan(plan: &Plan, state: &Survey) {
 
 fn submit_plan(
     site: &Site<'_>,
-    takeover: &Takeover,
-    round: &Round,
+    failover: &Takeover,
+    site_responses: &SiteResponses,
     id: u64,
-    progress: &mut Progress,
+    tracker: &mut StepTracker,
 ) -> Result<(), Exit> {
     let MemberResponse { endpoint, body } =
-        round.response_of(id).expect("steps name members that answer");
-    let plan = takeover.plan();
-    progress.has_changes = true;
+        site_responses.response_of(id).expect("steps name members that answer");
+    let plan = failover.plan();
+    tracker.may_have_changed_cluster = true;
     match site.submit_plan(endpoint, plan) {
         Ok(Ok(())) => {
             let action = if id == plan.source { "founds the new cluster" } else { "follows" };
-            progress.on_step(&format!("{} {action}", body.report.name()));
+            tracker.on_step(&format!("{} {action}", body.report.name()));
             Ok(())
         }
-        Ok(Err(rejection)) if takeover.ends_with(id, &rejection) => Err(failure(rejection)),
+        Ok(Err(rejection)) if failover.ends_with(id, &rejection) => Err(failure(rejection)),
         Ok(Err(rejection)) => {
-            progress.wait(&format!("{} does not follow: {rejection}", body.report.name()))
+            tracker.wait(&format!("{} does not follow: {rejection}", body.report.name()))
         }
-        Err(reason) => progress.wait(&format!("{endpoint}: {reason}")),
+        Err(reason) => tracker.wait(&format!("{endpoint}: {reason}")),
     }
 }
 
-fn reason_to_wait(round: &Round) -> String {
+fn reason_to_wait(site_responses: &SiteResponses) -> String {
     let unresponsive: Vec<&str> =
-        round.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
+        site_responses.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
     match unresponsive.is_empty() {
         true => "the new cluster has no leader yet".to_owned(),
         false => format!(
@@ -137,12 +144,17 @@ fn reason_to_wait(round: &Round) -> String {
     }
 }
 
-fn print_summary(session: &Session, takeover: &Takeover, outcome: &Ending, round: &Round) {
-    let Plan { cluster_id, new_revision, .. } = takeover.plan();
+fn print_summary(
+    session: &Session,
+    failover: &Takeover,
+    outcome: &Ending,
+    site_responses: &SiteResponses,
+) {
+    let Plan { cluster_id, new_revision, .. } = failover.plan();
     print_line(&format!(
         "The takeover is complete: cluster {cluster_id:x} serves from revision {new_revision} on."
     ));
-    round.print_endpoints();
+    site_responses.print_endpoints();
     print_line(
         "Name only these members in their --initial-cluster. One that loses its disk needs that once the first site is back.",
     );
@@ -160,10 +172,10 @@ fn print_summary(session: &Session, takeover: &Takeover, outcome: &Ending, round
         ));
     }
     outcome.losses.iter().for_each(|loss| print_line(&loss.to_string()));
-    if round.responses.iter().any(|response| response.body.report.has_alarm) {
+    if site_responses.responses.iter().any(|response| response.body.report.has_alarm) {
         advise(
             "An alarm of the old cluster is still raised, so writes fail. Run `etcdctl doctor`.",
         );
     }
-    print_line(&lost::advice(session, takeover.origin()));
+    print_line(&lost::advice(session, failover.origin()));
 }

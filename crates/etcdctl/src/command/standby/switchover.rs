@@ -9,16 +9,17 @@ use cluster::standby::{Listing, Refusal, Seat};
 use cobra::{Command, Flag};
 use futures_util::future::join_all;
 
-use super::site::{Round, Site};
+use super::site::{Site, SiteResponses};
 use super::{
-    ENDPOINTS_VARIABLE, Progress, WAIT, WITHOUT, YES, add_sentence, names, print_line, unchanged,
+    ENDPOINTS_VARIABLE_ADVICE, EXCLUDE_FLAG, StepTracker, WAIT, YES, add_sentence,
+    failure_without_changes, names, print_line,
 };
 use crate::access::Credentials;
 use crate::command::migrate::hashes::{self, HashResult};
 use crate::command::migrate::members::Node;
 use crate::exit::Exit;
 use crate::member_responses::MemberResponse;
-use crate::session::{Action, CLIENT_LOG, Session};
+use crate::session::{Action, CLIENT_LOGGER, Session};
 
 pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     "move",
@@ -26,7 +27,7 @@ pub(super) const COMMAND: Command<Action> = Command::<Action>::new(
     run,
 )
 .long(LONG)
-.flags(&[YES, WAIT, WITHOUT, ALLOW_FEWER]);
+.flags(&[YES, WAIT, EXCLUDE_FLAG, ALLOW_FEWER]);
 
 const ALLOW_FEWER: Flag =
     Flag::switch("allow-fewer", "proceed even if fewer than three voters would remain");
@@ -48,20 +49,26 @@ struct LiveMember {
 
 fn run(session: &mut Session) -> Result<(), Exit> {
     let site = Site::new(session)?;
-    let mut round = site.query_all(&Round::default());
-    round.print_failures();
+    let mut site_responses = site.query_all(&SiteResponses::default());
+    site_responses.print_failures();
     let input = &site.session.input;
-    let plan = Move::new(&round.site_state(), input.list("without"), input.bool("allow-fewer"));
+    let plan =
+        Move::new(&site_responses.site_state(), input.list("without"), input.bool("allow-fewer"));
     let uses_password = matches!(site.session.access().credentials, Credentials::Password { .. });
-    let mut plan = plan.map_err(|rejection| unchanged(explain(&rejection, uses_password)))?;
-    let mut progress = Progress::new(site.session);
+    let mut plan =
+        plan.map_err(|rejection| failure_without_changes(explain(&rejection, uses_password)))?;
+    let mut tracker = StepTracker::new(site.session);
     let mut is_confirmed = plan.leaving.is_empty();
-    let mut unchecked = plan.staying.clone();
+    let mut unverified = plan.staying.clone();
     loop {
-        let state = round.site_state();
-        state.check_space().map_err(|concern| progress.failure(concern))?;
-        let live = site.session.wait(query_live_members(&site, &round, plan.participants(&state)));
-        let view = view_of(&live);
+        let state = site_responses.site_state();
+        state.check_space().map_err(|problem| tracker.failure(problem))?;
+        let live_members = site.session.wait(query_live_members(
+            &site,
+            &site_responses,
+            plan.participants(&state),
+        ));
+        let view = membership_view(&live_members);
         match plan.next_step(&state, &view) {
             Ok(Some(_)) if !is_confirmed => {
                 print_line(&format!("Voters afterwards: {}", names(&plan.staying)));
@@ -69,35 +76,41 @@ fn run(session: &mut Session) -> Result<(), Exit> {
                     "Removed for good: {}. Their clients need the new endpoints.",
                     names(&plan.leaving)
                 ));
-                progress.confirm(site.session)?;
+                tracker.confirm(site.session)?;
                 is_confirmed = true;
             }
-            Ok(Some(_)) if !unchecked.is_empty() => {
-                let voter = reference(&plan, &view);
-                unchecked.retain(|member| member.id != voter);
-                compare_data(site.session, &live, voter, &mut unchecked, &mut progress)?;
+            Ok(Some(_)) if !unverified.is_empty() => {
+                let reference_id = reference_voter(&plan, &view);
+                unverified.retain(|member| member.id != reference_id);
+                compare_hashes(
+                    site.session,
+                    &live_members,
+                    reference_id,
+                    &mut unverified,
+                    &mut tracker,
+                )?;
             }
             Ok(Some(step)) => {
-                progress.has_changes = true;
+                tracker.may_have_changed_cluster = true;
                 match site.session.wait(execute_step(
                     &step,
                     &site,
-                    &round,
-                    &live[&view.leader].node.client,
+                    &site_responses,
+                    &live_members[&view.leader].node.client,
                 )) {
-                    Ok(done) => progress.on_step(&done),
-                    Err(reason) => progress.wait(&reason)?,
+                    Ok(message) => tracker.on_step(&message),
+                    Err(reason) => tracker.wait(&reason)?,
                 }
             }
             Ok(None) => break,
             Err(rejection) if rejection.holds_move_up() => {
-                progress.wait(&explain(&rejection, uses_password))?
+                tracker.wait(&explain(&rejection, uses_password))?
             }
-            Err(rejection) => return Err(progress.failure(rejection)),
+            Err(rejection) => return Err(tracker.failure(rejection)),
         }
-        round = site.query_all(&round);
+        site_responses = site.query_all(&site_responses);
     }
-    print_summary(&plan, &round, progress.has_changes);
+    print_summary(&plan, &site_responses, tracker.may_have_changed_cluster);
     Ok(())
 }
 
@@ -106,7 +119,7 @@ fn run(session: &mut Session) -> Result<(), Exit> {
 fn explain(rejection: &Refusal, uses_password: bool) -> String {
     let text = rejection.to_string();
     match rejection {
-        Refusal::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE),
+        Refusal::TooFew(_) => add_sentence(&text, ENDPOINTS_VARIABLE_ADVICE),
         _ if uses_password && rejection.holds_move_up() => add_sentence(&text, IF_AUTH_IS_SLOW),
         _ => text,
     }
@@ -114,49 +127,51 @@ fn explain(rejection: &Refusal, uses_password: bool) -> String {
 
 /// The reference voter for the hash comparison: a departing one, if any responds. A follower is
 /// preferred, because etcd applies no writes while it computes a hash.
-fn reference(plan: &Move, view: &View) -> u64 {
+fn reference_voter(plan: &Move, view: &View) -> u64 {
     let current = view.current.iter().map(|listing| listing.id);
     let leaving = current.filter(|id| plan.leaving.iter().any(|member| member.id == *id));
     leaving.min_by_key(|id| *id == view.leader).unwrap_or(view.leader)
 }
 
-/// Removes the members that have the hash of `voter` from `unchecked`, and fails if one differs.
-/// Each has a comparison of its own, so that only two hashes must fit between two compactions.
-fn compare_data(
+/// Removes the members that have the hash of `reference_id` from `unverified`, and fails if one
+/// differs. Each has a comparison of its own, so that only two hashes must fit between two
+/// compactions.
+fn compare_hashes(
     session: &Session,
-    live: &BTreeMap<u64, LiveMember>,
-    voter: u64,
-    unchecked: &mut Vec<Seat>,
-    progress: &mut Progress,
+    live_members: &BTreeMap<u64, LiveMember>,
+    reference_id: u64,
+    unverified: &mut Vec<Seat>,
+    tracker: &mut StepTracker,
 ) -> Result<(), Exit> {
-    while let Some(member) = unchecked.first() {
-        let others = [&live[&member.id].node];
-        let comparison = hashes::compare(&live[&voter].node, &others, session.timeout());
+    while let Some(member) = unverified.first() {
+        let others = [&live_members[&member.id].node];
+        let comparison =
+            hashes::compare(&live_members[&reference_id].node, &others, session.timeout());
         let result = match session.wait(comparison) {
             Ok(mut comparison) => comparison.results.remove(0),
             Err(message) => HashResult::Unknown(message),
         };
         if let HashResult::Differs(detail) = result {
             let message = format!("the data of {member} differs from a voter's: {detail}");
-            return Err(progress.failure(format!("{message}. {IF_DATA_DIFFERS}")));
+            return Err(tracker.failure(format!("{message}. {IF_DATA_DIFFERS}")));
         }
         if let Some(reason) = result.failure_reason(&member.to_string()) {
-            return progress.wait(&reason);
+            return tracker.wait(&reason);
         }
-        progress.on_step(&format!("Checked the hash of {member}"));
-        unchecked.remove(0);
+        tracker.on_step(&format!("Checked the hash of {member}"));
+        unverified.remove(0);
     }
     Ok(())
 }
 
-fn print_summary(plan: &Move, round: &Round, has_changes: bool) {
+fn print_summary(plan: &Move, site_responses: &SiteResponses, may_have_changed_cluster: bool) {
     print_line(&format!("The move is complete: the voters are {}", names(&plan.staying)));
-    if !has_changes {
+    if !may_have_changed_cluster {
         print_line(
             "They were the only voters before this command. If you have just added them as standbys, they run on old data directories: stop them, and give them no client.",
         );
     }
-    round.print_endpoints();
+    site_responses.print_endpoints();
     print_line(
         "Give them to the backup process, too, and change --initial-cluster on each voter so that it names only the present members.",
     );
@@ -174,16 +189,16 @@ fn print_summary(plan: &Move, round: &Round, has_changes: bool) {
 async fn execute_step(
     step: &Step,
     site: &Site<'_>,
-    round: &Round,
+    site_responses: &SiteResponses,
     leader: &Client,
 ) -> Result<String, String> {
     let (message, result) = match step {
         Step::Announce(announcement, ids) => {
             for MemberResponse { endpoint, body } in
-                ids.iter().filter_map(|id| round.response_of(*id))
+                ids.iter().filter_map(|id| site_responses.response_of(*id))
             {
-                let announced = site.announce(endpoint, announcement).await;
-                announced.map_err(|reason| {
+                let announce_result = site.announce(endpoint, announcement).await;
+                announce_result.map_err(|reason| {
                     format!("{} has not noted the move: {reason}", body.report.name())
                 })?;
             }
@@ -205,7 +220,7 @@ async fn execute_step(
         .map_err(|error| format!("the leader has not taken the next step: {error}"))
 }
 
-fn view_of(live: &BTreeMap<u64, LiveMember>) -> View {
+fn membership_view(live: &BTreeMap<u64, LiveMember>) -> View {
     let leader = live.values().find(|member| member.leader == member.listing.id);
     View {
         current: live.values().map(|member| member.listing.clone()).collect(),
@@ -217,14 +232,14 @@ fn view_of(live: &BTreeMap<u64, LiveMember>) -> View {
 /// again.
 async fn query_live_members(
     site: &Site<'_>,
-    round: &Round,
+    site_responses: &SiteResponses,
     mut members: Vec<Seat>,
 ) -> BTreeMap<u64, LiveMember> {
     loop {
-        let live = query_members(site, round, &members).await;
-        let queried = members.len();
+        let live = query_members(site, site_responses, &members).await;
+        let queried_count = members.len();
         members.retain(|member| live.contains_key(&member.id));
-        if members.len() == queried {
+        if members.len() == queried_count {
             return live;
         }
     }
@@ -232,11 +247,12 @@ async fn query_live_members(
 
 async fn query_members(
     site: &Site<'_>,
-    round: &Round,
+    site_responses: &SiteResponses,
     members: &[Seat],
 ) -> BTreeMap<u64, LiveMember> {
     let query = async |target: &Seat| {
-        let configured_url = round.response_of(target.id).map(|response| response.endpoint.clone());
+        let configured_url =
+            site_responses.response_of(target.id).map(|response| response.endpoint.clone());
         let member = Member { client_urls: target.client_urls.clone(), ..Member::default() };
         let mut urls: Vec<String> =
             configured_url.into_iter().chain(site.client.urls_of(&member)).collect();
@@ -254,16 +270,16 @@ async fn query_members(
 async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<LiveMember> {
     let id = target.id;
     let member = Member { id, name: target.name.clone(), ..Member::default() };
-    let client = session.connector_for(url).ok()?.client(CLIENT_LOG).await.ok()?;
+    let client = session.connector_for(url).ok()?.client(CLIENT_LOGGER).await.ok()?;
     let client = client.with_timeout(session.timeout());
     let read = client.get("health").await.ok()?;
     let list = client.member_list_serializable().await.ok()?;
     let status = client.status(url).await.ok()?;
     // A URL may be that of a service for all members.
     let headers = [read.header, list.header, status.header];
-    let is_same = headers.iter().all(|header| header.is_some_and(|h| h.member_id == id));
+    let is_target_member = headers.iter().all(|header| header.is_some_and(|h| h.member_id == id));
     let cluster_id = list.header?.cluster_id;
-    let target = |Member { id, name, peer_urls, is_learner, .. }| Seat {
+    let to_member_info = |Member { id, name, peer_urls, is_learner, .. }| Seat {
         id,
         name,
         peer_urls,
@@ -271,10 +287,10 @@ async fn query_member_at(session: &Session, target: &Seat, url: &str) -> Option<
         ..Seat::default()
     };
     let listing =
-        Listing { id, cluster_id, members: list.members.into_iter().map(target).collect() };
+        Listing { id, cluster_id, members: list.members.into_iter().map(to_member_info).collect() };
     let leader = status.leader;
     let node = Node::new(session, member, status, client, url);
-    if is_same { Some(LiveMember { node, leader, listing }) } else { None }
+    if is_target_member { Some(LiveMember { node, leader, listing }) } else { None }
 }
 
 #[cfg(test)]
