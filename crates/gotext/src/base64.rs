@@ -32,7 +32,7 @@ pub fn decode(
 ) -> Result<(), usize> {
     let end = text.iter().position(|byte| *byte == b'=').unwrap_or(text.len());
     let (digits, padding) = text.split_at(end);
-    let written = append(digits, alphabet, out).ok_or_else(|| {
+    let decoded_len = append(digits, alphabet, out).ok_or_else(|| {
         let is_digit = |byte: &u8| {
             byte.is_ascii_alphanumeric()
                 || alphabet.last_two_symbols().contains(byte)
@@ -40,22 +40,25 @@ pub fn decode(
         };
         text.iter().position(|byte| !is_digit(byte)).unwrap_or(end.saturating_sub(1))
     })?;
-    let missing = (3 - written % 3) % 3;
+    let padding_len = (3 - decoded_len % 3) % 3;
     if padding.is_empty() {
-        return if is_padded && missing > 0 { Err(end + missing - 4) } else { Ok(()) };
+        return if is_padded && padding_len > 0 { Err(end + padding_len - 4) } else { Ok(()) };
     }
-    if !is_padded || missing == 0 {
+    if !is_padded || padding_len == 0 {
         return Err(end);
     }
     let mut rest = (end..).zip(padding).filter(|(_, byte)| !is_line_end(**byte));
-    for _ in 0..missing {
+    for _ in 0..padding_len {
         match rest.next() {
             Some((_, b'=')) => {}
             Some((at, _)) => return Err(at - 1),
             None => return Err(text.len()),
         }
     }
-    rest.next().map_or(Ok(()), |(at, _)| Err(at))
+    match rest.next() {
+        Some((trailing_offset, _)) => Err(trailing_offset),
+        None => Ok(()),
+    }
 }
 
 /// Appends the bytes of a string without padding, and returns how many there are.

@@ -16,7 +16,7 @@ impl NumberError {
     /// Whether the string is a number, but out of range.
     #[must_use]
     pub fn is_range(&self) -> bool {
-        self.reason == RANGE
+        self.reason == RANGE_ERROR
     }
 }
 
@@ -29,8 +29,8 @@ impl fmt::Display for NumberError {
 
 impl std::error::Error for NumberError {}
 
-const SYNTAX: &str = "invalid syntax";
-const RANGE: &str = "value out of range";
+const SYNTAX_ERROR: &str = "invalid syntax";
+const RANGE_ERROR: &str = "value out of range";
 
 /// `strconv.ParseInt` for 64 bits. With base 0, the string's prefix determines the base.
 ///
@@ -44,7 +44,7 @@ pub fn parse_int(text: &str, base: u32) -> Result<i64, NumberError> {
     };
     let magnitude = i128::from(magnitude(digits, base).map_err(fail)?);
     let value = if is_negative { -magnitude } else { magnitude };
-    i64::try_from(value).map_err(|_| fail(RANGE))
+    i64::try_from(value).map_err(|_| fail(RANGE_ERROR))
 }
 
 /// `strconv.ParseUint` for 64 bits.
@@ -67,7 +67,9 @@ pub fn parse_bool(text: &str) -> Result<bool, NumberError> {
     match text {
         "1" | "t" | "T" | "true" | "TRUE" | "True" => Ok(true),
         "0" | "f" | "F" | "false" | "FALSE" | "False" => Ok(false),
-        _ => Err(NumberError { function: "ParseBool", text: text.to_owned(), reason: SYNTAX }),
+        _ => {
+            Err(NumberError { function: "ParseBool", text: text.to_owned(), reason: SYNTAX_ERROR })
+        }
     }
 }
 
@@ -79,7 +81,7 @@ pub fn parse_float(text: &str) -> Result<f64, NumberError> {
     text.parse().map_err(|_| NumberError {
         function: "ParseFloat",
         text: text.to_owned(),
-        reason: SYNTAX,
+        reason: SYNTAX_ERROR,
     })
 }
 
@@ -89,9 +91,9 @@ fn magnitude(text: &str, base: u32) -> Result<u64, &'static str> {
         base => (text.to_owned(), base),
     };
     if digits.is_empty() || !digits.chars().all(|c| c.is_digit(base)) {
-        return Err(SYNTAX);
+        return Err(SYNTAX_ERROR);
     }
-    u64::from_str_radix(&digits, base).map_err(|_| RANGE)
+    u64::from_str_radix(&digits, base).map_err(|_| RANGE_ERROR)
 }
 
 /// Returns the digits without prefix and underscores, and their base. An underscore is allowed
@@ -111,7 +113,7 @@ fn strip_base_prefix(text: &str) -> Result<(String, u32), &'static str> {
     };
     let is_misplaced = digits.ends_with('_') || digits.contains("__");
     if is_misplaced || (base == 10 && digits.starts_with('_')) {
-        return Err(SYNTAX);
+        return Err(SYNTAX_ERROR);
     }
     Ok((digits.replace('_', ""), base))
 }

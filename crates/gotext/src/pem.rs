@@ -34,15 +34,15 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
             let before = rest.get(..=end)?;
             let after = rest.get(end + END.len()..)?;
             rest = after;
-            let Some((label, body)) = last_opening(before) else { continue };
-            let (closing, following) = split_line(after);
+            let Some((label, body)) = last_begin_line(before) else { continue };
+            let (end_line, following) = split_line(after);
             let (has_headers, body) = skip_headers(body);
-            if body.is_empty() && closing.contains(&b':') {
+            if body.is_empty() && end_line.contains(&b':') {
                 // Go takes this END line for a header, and gives up on the rest of the file.
                 rest = &[];
                 return None;
             }
-            if closing.strip_suffix(DASHES) != Some(label) || (has_headers && body.is_empty()) {
+            if end_line.strip_suffix(DASHES) != Some(label) || (has_headers && body.is_empty()) {
                 continue;
             }
             let Some(bytes) = decode(body) else { continue };
@@ -61,7 +61,7 @@ pub fn count_damaged(text: &[u8]) -> usize {
 }
 
 /// The label of the last BEGIN line and the lines after it; `None` if that line is malformed.
-fn last_opening(text: &[u8]) -> Option<(&[u8], &[u8])> {
+fn last_begin_line(text: &[u8]) -> Option<(&[u8], &[u8])> {
     let begin = text.windows(BEGIN.len()).rposition(|bytes| bytes == BEGIN)?;
     let (before, opening) = text.split_at(begin);
     if before.last().is_some_and(|byte| *byte != b'\n') {

@@ -29,14 +29,14 @@ pub struct Placeholders(Vec<Placeholder>);
 #[derive(Clone, Debug)]
 struct Placeholder {
     name: &'static str,
-    words: String,
+    value: String,
 }
 
 impl Placeholders {
-    /// Adds a value. The caller has quoted `words`. If they are empty, the placeholder is removed.
+    /// Adds a value. The caller has quoted `value`. If it is empty, the placeholder is removed.
     #[must_use]
-    pub fn with(mut self, name: &'static str, words: impl Into<String>) -> Self {
-        self.0.push(Placeholder { name, words: words.into() });
+    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
+        self.0.push(Placeholder { name, value: value.into() });
         self
     }
 
@@ -61,7 +61,7 @@ impl Placeholders {
         for (before, rest) in [word.split_at(0), word.split_at(value_start)] {
             let (name, after) = rest.split_at(rest.find(['.', '/']).unwrap_or(rest.len()));
             if let Some(placeholder) = self.0.iter().find(|other| other.name == name) {
-                let filled = format!("{before}{}{after}", placeholder.words);
+                let filled = format!("{before}{}{after}", placeholder.value);
                 return if filled.is_empty() { None } else { Some(filled) };
             }
         }

@@ -22,7 +22,7 @@ const SAMPLE_WEIGHT: f64 = 2.0 / 31.0;
 /// A progress bar. Its clones only count; [`Progress::until`] draws it.
 #[derive(Clone, Debug)]
 pub struct Progress {
-    done: Arc<AtomicU64>,
+    completed_steps: Arc<AtomicU64>,
     total: u64,
 }
 
@@ -30,12 +30,12 @@ impl Progress {
     /// A bar that is full after `total` steps.
     #[must_use]
     pub fn new(total: u64) -> Self {
-        Self { done: Arc::default(), total }
+        Self { completed_steps: Arc::default(), total }
     }
 
     /// Counts finished steps.
     pub fn add(&self, count: u64) {
-        self.done.fetch_add(count, Ordering::Relaxed);
+        self.completed_steps.fetch_add(count, Ordering::Relaxed);
     }
 
     /// Runs `work` to completion, and redraws the bar meanwhile.
@@ -45,11 +45,15 @@ impl Progress {
         loop {
             let result = tokio::time::timeout(REDRAW_INTERVAL, &mut work).await;
             let now = Instant::now();
-            let done = self.done.load(Ordering::Relaxed);
-            let meter = meter.get_or_insert_with(|| RateMeter::new(now, done));
+            let completed_steps = self.completed_steps.load(Ordering::Relaxed);
+            let meter = meter.get_or_insert_with(|| RateMeter::new(now, completed_steps));
             let is_last = result.is_ok();
-            let rate = if is_last { meter.overall(now, done) } else { meter.recent(now, done) };
-            Frame { done, total: self.total, rate, is_last }.draw();
+            let rate = if is_last {
+                meter.overall_rate(now, completed_steps)
+            } else {
+                meter.recent_rate(now, completed_steps)
+            };
+            Frame { completed_steps, total: self.total, rate, is_last }.draw();
             if let Ok(result) = result {
                 return result;
             }
@@ -62,39 +66,39 @@ struct RateMeter {
     started_at: Instant,
     sampled_at: Instant,
     sampled_steps: u64,
-    average: f64,
+    average_rate: f64,
 }
 
 impl RateMeter {
-    fn new(now: Instant, done: u64) -> Self {
-        Self { started_at: now, sampled_at: now, sampled_steps: done, average: 0.0 }
+    fn new(now: Instant, completed_steps: u64) -> Self {
+        Self { started_at: now, sampled_at: now, sampled_steps: completed_steps, average_rate: 0.0 }
     }
 
-    fn overall(&self, now: Instant, done: u64) -> f64 {
+    fn overall_rate(&self, now: Instant, completed_steps: u64) -> f64 {
         if now == self.started_at {
             0.0
         } else {
-            done as f64 / (now - self.started_at).as_secs_f64()
+            completed_steps as f64 / (now - self.started_at).as_secs_f64()
         }
     }
 
-    fn recent(&mut self, now: Instant, done: u64) -> f64 {
+    fn recent_rate(&mut self, now: Instant, completed_steps: u64) -> f64 {
         let elapsed = now - self.sampled_at;
         if elapsed >= SAMPLE_INTERVAL {
-            let sample = (done - self.sampled_steps) as f64 / elapsed.as_secs_f64();
-            let weight = if self.average > 0.0 { SAMPLE_WEIGHT } else { 1.0 };
-            self.average += (sample - self.average) * weight;
+            let sample = (completed_steps - self.sampled_steps) as f64 / elapsed.as_secs_f64();
+            let weight = if self.average_rate > 0.0 { SAMPLE_WEIGHT } else { 1.0 };
+            self.average_rate += (sample - self.average_rate) * weight;
             self.sampled_at = now;
-            self.sampled_steps = done;
+            self.sampled_steps = completed_steps;
         }
-        self.average
+        self.average_rate
     }
 }
 
 /// One state of the bar.
 #[derive(Clone, Copy)]
 struct Frame {
-    done: u64,
+    completed_steps: u64,
     total: u64,
     rate: f64,
     is_last: bool,
@@ -112,11 +116,15 @@ impl Frame {
     }
 
     fn line(self, columns: usize) -> String {
-        let Self { done, total, rate, .. } = self;
-        let left = if total > 0 { format!("{done} / {total} ") } else { format!("{done} ") };
+        let Self { completed_steps, total, rate, .. } = self;
+        let left = if total > 0 {
+            format!("{completed_steps} / {total} ")
+        } else {
+            format!("{completed_steps} ")
+        };
         let percent = match total {
             0 => "?".to_owned(),
-            _ => format!("{:.2}", done as f64 / (total as f64 / 100.0)),
+            _ => format!("{:.2}", completed_steps as f64 / (total as f64 / 100.0)),
         };
         let rate = if rate > 0.0 { rate.round().to_string() } else { "?".to_owned() };
         let right = format!(" {percent}% {rate} p/s");
@@ -129,9 +137,10 @@ impl Frame {
     }
 
     fn cells(self, width: usize) -> String {
-        let fraction = if self.total > 0 { self.done as f64 / self.total as f64 } else { 0.0 };
+        let fraction =
+            if self.total > 0 { self.completed_steps as f64 / self.total as f64 } else { 0.0 };
         let mut cells = "-".repeat((fraction.min(1.0) * width as f64).ceil() as usize);
-        let is_complete = self.is_last && self.done >= self.total;
+        let is_complete = self.is_last && self.completed_steps >= self.total;
         if !is_complete && cells.pop().is_some() {
             cells.push('>');
         }
@@ -163,14 +172,14 @@ mod tests {
 
     #[test]
     fn a_line_fills_the_terminal_as_in_etcd() {
-        let running = Frame { done: 1, total: 3, rate: 2.5, is_last: false };
-        let finished = Frame { done: 3, is_last: true, ..running };
+        let running = Frame { completed_steps: 1, total: 3, rate: 2.5, is_last: false };
+        let finished = Frame { completed_steps: 3, is_last: true, ..running };
         for (frame, line) in [
-            (Frame { done: 0, rate: 0.0, ..running }, "0 / 3 [__________] 0.00% ? p/s"),
+            (Frame { completed_steps: 0, rate: 0.0, ..running }, "0 / 3 [__________] 0.00% ? p/s"),
             (running, "1 / 3 [--->______] 33.33% 3 p/s"),
-            (Frame { done: 3, ..running }, "3 / 3 [--------->] 100.00% 3 p/s"),
+            (Frame { completed_steps: 3, ..running }, "3 / 3 [--------->] 100.00% 3 p/s"),
             (finished, "3 / 3 [----------] 100.00% 3 p/s"),
-            (Frame { done: 6, ..finished }, "6 / 3 [----------] 200.00% 3 p/s"),
+            (Frame { completed_steps: 6, ..finished }, "6 / 3 [----------] 200.00% 3 p/s"),
             (Frame { total: 0, ..finished }, "3 [__________] ?% 3 p/s"),
             (running, "1 / 3 [ 33.33% 3 p/s"),
             (running, "1 / 3  33."),
@@ -185,10 +194,10 @@ mod tests {
         let started_at = Instant::now();
         let at = |millis| started_at + Duration::from_millis(millis);
         let mut meter = RateMeter::new(started_at, 10);
-        assert_eq!(meter.overall(started_at, 10), 0.0);
-        assert_eq!(meter.recent(at(400), 50), 0.0);
-        assert_eq!(meter.recent(at(1000), 110), 100.0);
-        assert_eq!(meter.recent(at(2000), 520).round(), 120.0);
-        assert_eq!(meter.overall(at(2000), 520), 260.0);
+        assert_eq!(meter.overall_rate(started_at, 10), 0.0);
+        assert_eq!(meter.recent_rate(at(400), 50), 0.0);
+        assert_eq!(meter.recent_rate(at(1000), 110), 100.0);
+        assert_eq!(meter.recent_rate(at(2000), 520).round(), 120.0);
+        assert_eq!(meter.overall_rate(at(2000), 520), 260.0);
     }
 }

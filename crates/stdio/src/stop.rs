@@ -13,7 +13,8 @@ use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
 
 /// Whether no [`Stop`] has been created yet. Like signal handlers, this is process-wide.
 #[cfg(unix)]
-static IS_UNCAUGHT: LazyLock<Arc<AtomicBool>> = LazyLock::new(|| Arc::new(AtomicBool::new(true)));
+static HAS_NO_HANDLER: LazyLock<Arc<AtomicBool>> =
+    LazyLock::new(|| Arc::new(AtomicBool::new(true)));
 
 /// Whether this is PID 1 in a container, to which the kernel does not apply the default action of a
 /// signal.
@@ -29,10 +30,13 @@ pub fn end_first_process_on_signal() {
     #[cfg(unix)]
     if is_first_process() {
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-            let is_uncaught = Arc::clone(&IS_UNCAUGHT);
+            let has_no_handler = Arc::clone(&HAS_NO_HANDLER);
             // This fails only for signals that cannot be caught.
-            let _ =
-                signal_hook::flag::register_conditional_shutdown(signal, 128 + signal, is_uncaught);
+            let _ = signal_hook::flag::register_conditional_shutdown(
+                signal,
+                128 + signal,
+                has_no_handler,
+            );
         }
     }
 }
@@ -51,7 +55,7 @@ impl Stop {
         #[cfg(unix)]
         let signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         #[cfg(unix)]
-        IS_UNCAUGHT.store(false, Ordering::SeqCst);
+        HAS_NO_HANDLER.store(false, Ordering::SeqCst);
         #[cfg(windows)]
         let signals = (
             windows::ctrl_c()?,
@@ -66,9 +70,11 @@ impl Stop {
     pub async fn wait(&mut self) {
         let Self(signals) = self;
         #[cfg(unix)]
+        let (interrupt, terminate) = signals;
+        #[cfg(unix)]
         tokio::select! {
-            _ = signals.0.recv() => {}
-            _ = signals.1.recv() => {}
+            _ = interrupt.recv() => {}
+            _ = terminate.recv() => {}
         }
         #[cfg(windows)]
         tokio::select! {

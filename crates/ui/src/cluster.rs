@@ -16,7 +16,7 @@ pub(crate) use busy::busy;
 pub(crate) use diagnostics::examine;
 pub(crate) use leases::{lease, leases, revoke};
 pub(crate) use maintenance::{compact, defragment, disarm};
-pub(crate) use overview::{Overviews, latest};
+pub(crate) use overview::{OverviewReceiver, latest};
 pub(crate) use sampler::sample;
 pub(crate) use traffic::{Traffic, record};
 

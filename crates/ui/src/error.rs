@@ -54,7 +54,7 @@ pub(crate) struct Error {
 
 impl Error {
     /// The error of a write, which says whether the write may have taken effect.
-    pub(crate) fn of_write(error: client::Error) -> Self {
+    pub(crate) fn from_write_error(error: client::Error) -> Self {
         let is_uncertain = error.may_have_taken_effect();
         let mut error = Self::from(error);
         if is_uncertain {
@@ -63,11 +63,11 @@ impl Error {
         error
     }
 
-    /// Like [`Error::of_write`], but queries the members for the cause if the write failed for lack
-    /// of space.
-    pub(crate) async fn of_put(client: &client::Client, error: client::Error) -> Self {
+    /// Like [`Error::from_write_error`], but queries the members for the cause if the write failed
+    /// for lack of space.
+    pub(crate) async fn from_put_error(client: &client::Client, error: client::Error) -> Self {
         let lacks_space = error.is(EtcdError::NoSpace);
-        let mut error = Self::of_write(error);
+        let mut error = Self::from_write_error(error);
         if lacks_space {
             for cause in doctor::no_space_causes(client).await {
                 error.message = format!("{} Cause: {cause}.", error.message);
@@ -77,7 +77,7 @@ impl Error {
     }
 
     /// The error of a request that changes something other than keys.
-    pub(crate) fn of_request(error: client::Error) -> Self {
+    pub(crate) fn from_admin_error(error: client::Error) -> Self {
         let mut error = Self::from(error);
         if error.code == Code::Unavailable {
             error.message += " The cluster may still carry out the request.";

@@ -88,13 +88,13 @@ impl Server {
         let Self { listener, guard, client, options } = self;
         let client = client.with_timeout(options.timeout);
         let store = Store::new(&client, options.timeout, options.user.clone());
-        let (samples, overview) = watch::channel(None);
-        let (points, traffic) = watch::channel(cluster::Traffic::default());
-        let app = Arc::new(App::new(guard, store, overview.clone(), traffic, &options));
+        let (overview_tx, overview_rx) = watch::channel(None);
+        let (traffic_tx, traffic_rx) = watch::channel(cluster::Traffic::default());
+        let app = Arc::new(App::new(guard, store, overview_rx.clone(), traffic_rx, &options));
         tokio::select! {
             () = http::serve(listener, Arc::clone(&app)) => {}
-            () = cluster::sample(&client, options.timeout, samples) => {}
-            () = cluster::record(&client, overview, points) => {}
+            () = cluster::sample(&client, options.timeout, overview_tx) => {}
+            () = cluster::record(&client, overview_rx, traffic_tx) => {}
             () = stop => {}
         }
         app.plans.shut_down().await;

@@ -61,7 +61,7 @@ impl Readable {
 
 pub(crate) fn render(value: &[u8]) -> Readable {
     let text = as_text(value);
-    // Each renderer stops soon after the limit, so that the cut below is noticed.
+    // Each renderer stops soon after the limit, so that the truncation below is detected.
     let (kind, mut content, kubernetes) = if let Some((meta, yaml)) = kubernetes::render(value) {
         (Kind::Kubernetes, yaml, Some(meta))
     } else if let Some(text) = text {
@@ -72,14 +72,14 @@ pub(crate) fn render(value: &[u8]) -> Readable {
             Some(json) => (Kind::Json, json, None),
             None => {
                 let kind = if is_yaml(text) { Kind::Yaml } else { Kind::Text };
-                (kind, head(text, CONTENT_BYTES_MAX + 4).to_owned(), None)
+                (kind, truncate_to_bytes(text, CONTENT_BYTES_MAX + 4).to_owned(), None)
             }
         }
     } else {
         (Kind::Binary, hex_dump(value), None)
     };
     let is_truncated = content.len() > CONTENT_BYTES_MAX;
-    content.truncate(head(&content, CONTENT_BYTES_MAX).len());
+    content.truncate(truncate_to_bytes(&content, CONTENT_BYTES_MAX).len());
     let source = text.filter(|text| text.len() <= CONTENT_BYTES_MAX).map(str::to_owned);
     Readable { kind, content, cut: is_truncated, source, kubernetes, hidden: None }
 }
@@ -92,14 +92,14 @@ fn as_text(bytes: &[u8]) -> Option<&str> {
 }
 
 /// The longest prefix of `text` that has at most `bytes` bytes.
-fn head(text: &str, bytes: usize) -> &str {
+fn truncate_to_bytes(text: &str, bytes: usize) -> &str {
     (0..=bytes.min(text.len())).rev().find_map(|end| text.get(..end)).unwrap_or_default()
 }
 
 /// Whether a string is a mapping or a sequence in YAML. Without a line break, `error: no space` is
 /// treated as prose.
 fn is_yaml(text: &str) -> bool {
-    let start = head(text, YAML_BYTES_MAX);
+    let start = truncate_to_bytes(text, YAML_BYTES_MAX);
     let Some(last_break) = start.rfind('\n') else { return false };
     let lines = if start.len() < text.len() { &start[..last_break] } else { text };
     let mut options = Options::default();

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 
 use crate::error::{Code, Result};
 pub(crate) use scan::{Fields, Scan};
-pub(crate) use span::Span;
+pub(crate) use span::KeySpan;
 
 /// Scans cancel their streams, and a member closes a connection that cancels more than 512 a second
 /// after a burst of 4,096. So streams are opened at most this often, after a burst of
@@ -52,13 +52,13 @@ impl Store {
 
     /// Counts the keys of a span at a revision, or now if that is 0. The member visits each of
     /// them.
-    pub(crate) async fn count(&self, span: &Span, revision: i64) -> Result<GetResponse> {
+    pub(crate) async fn count(&self, span: &KeySpan, revision: i64) -> Result<GetResponse> {
         let get = self.client.get(span.start.clone()).range(span.range_end());
         Ok(get.revision(revision).count_only().await?)
     }
 
     /// The parts of `span` that the user has permission to read, in order. Fails if there are none.
-    pub(crate) async fn readable(&self, span: &Span) -> Result<Vec<Span>> {
+    pub(crate) async fn readable_spans(&self, span: &KeySpan) -> Result<Vec<KeySpan>> {
         let Some(user) = &self.user else {
             return Err(Code::Denied.with_message(
                 "The cluster denies these keys. Search for a prefix that you may read, or start etcdctl ui with --user.",
@@ -70,9 +70,9 @@ impl Store {
         let spans = permissions
             .filter(|permission| permission.perm_type() != PermissionType::Write)
             .filter_map(|permission| {
-                Span::of_range(permission.key, permission.range_end).intersection(span)
+                KeySpan::of_range(permission.key, permission.range_end).intersection(span)
             });
-        let spans = Span::merge(spans.collect());
+        let spans = KeySpan::merge(spans.collect());
         if spans.is_empty() {
             return Err(
                 Code::Denied.with_message("No role of this user allows reading these keys.")

@@ -14,10 +14,10 @@ pub use metrics::quotas::{Amount, PrefixQuota, Quotas};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
-use self::largest::Largest;
+use self::largest::TopUsage;
 use crate::error::{Code, Error, Result};
 use crate::http::Sink;
-use crate::store::{Fields, Scan, Span, Store};
+use crate::store::{Fields, KeySpan, Scan, Store};
 use crate::wire::{Base64, Key};
 
 /// The maximum folder depth that is reported.
@@ -26,7 +26,7 @@ pub const DEPTH_MAX: usize = 16;
 pub const ROWS_MAX: usize = 1000;
 
 /// The default number of rows in a ranking.
-const ROWS: usize = 20;
+const DEFAULT_ROWS: usize = 20;
 
 /// What to measure.
 #[derive(Clone, Debug)]
@@ -101,7 +101,7 @@ pub struct Usage {
     pub total: Sums,
     /// `None` if no member has reported its status.
     pub file: Option<File>,
-    /// The fullest per-prefix quotas that concern these keys; `None` if the member has none, or
+    /// The fullest per-prefix quotas that apply to these keys; `None` if the member has none, or
     /// does not serve metrics.
     pub quotas: Option<Quotas>,
     /// The folders and keys with the most bytes.
@@ -141,7 +141,7 @@ pub(crate) async fn stream(store: &Store, request: UsageRequest, sink: &Sink) ->
     let request = Request {
         prefix: request.prefix.0,
         depth: request.depth.unwrap_or(DEPTH_MAX),
-        rows: request.limit.unwrap_or(ROWS),
+        rows: request.limit.unwrap_or(DEFAULT_ROWS),
     };
     let progress = |done: u64, total: u64| {
         sink.try_send_line(
@@ -159,40 +159,41 @@ async fn read(
     request: &Request,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Usage> {
-    let all = Span::of_prefix(&request.prefix);
-    let (spans, restricted, (revision, count)) = match count(store, slice::from_ref(&all)).await {
-        Err(error) if error.code == Code::Denied && store.user.is_some() => {
-            let spans = store.readable(&all).await?;
-            let counted = count(store, &spans).await?;
-            (spans, true, counted)
-        }
-        counted => (vec![all], false, counted?),
-    };
+    let prefix_span = KeySpan::of_prefix(&request.prefix);
+    let (spans, restricted, (revision, count)) =
+        match count(store, slice::from_ref(&prefix_span)).await {
+            Err(error) if error.code == Code::Denied && store.user.is_some() => {
+                let spans = store.readable_spans(&prefix_span).await?;
+                let counted = count(store, &spans).await?;
+                (spans, true, counted)
+            }
+            counted => (vec![prefix_span], false, counted?),
+        };
     progress(0, count);
     // The database file is measured before the scan, so that its size corresponds to the revision.
     let file = file(store).await;
     let quotas = quotas(store, &spans, request.rows).await;
 
-    let mut largest = Largest::new(request);
+    let mut top_usage = TopUsage::new(request);
     let mut scan = Scan::new(store, spans, Fields::All, revision);
-    let mut done = 0;
+    let mut keys_read = 0;
     while let Some(keys) = scan.next().await.map_err(explain_compaction)? {
-        keys.iter().for_each(|kv| largest.add(kv));
-        done += keys.len() as u64;
-        progress(done, count);
+        keys.iter().for_each(|kv| top_usage.add(kv));
+        keys_read += keys.len() as u64;
+        progress(keys_read, count);
     }
-    let (total, [by_bytes, by_keys, by_writes]) = largest.finish();
+    let (total, [by_bytes, by_keys, by_writes]) = top_usage.finish();
 
     let has_all_keys = request.prefix.is_empty() && !restricted;
     let file = file.map(|file| {
-        let rest = (file.size - file.free).saturating_sub(total.bytes);
-        File { history_and_overhead: has_all_keys.then_some(rest), ..file }
+        let overhead = (file.size - file.free).saturating_sub(total.bytes);
+        File { history_and_overhead: if has_all_keys { Some(overhead) } else { None }, ..file }
     });
     Ok(Usage { revision, restricted, total, file, quotas, by_bytes, by_keys, by_writes })
 }
 
 /// Returns the current revision, and the number of keys in the spans at that revision.
-async fn count(store: &Store, spans: &[Span]) -> Result<(i64, u64)> {
+async fn count(store: &Store, spans: &[KeySpan]) -> Result<(i64, u64)> {
     let mut revision = 0;
     let mut keys = 0;
     for span in spans {
@@ -227,21 +228,21 @@ async fn file(store: &Store) -> Option<File> {
     Some(File {
         endpoint,
         size: bytes(status.db_size),
-        quota: Some(bytes(status.db_size_quota)).filter(|quota| *quota > 0),
+        quota: if status.db_size_quota > 0 { Some(bytes(status.db_size_quota)) } else { None },
         free: bytes(status.db_size).saturating_sub(bytes(status.db_size_in_use)),
         history_and_overhead: None,
     })
 }
 
 /// The quotas of the member that responds first, as far as they overlap `spans`.
-async fn quotas(store: &Store, spans: &[Span], rows: usize) -> Option<Quotas> {
+async fn quotas(store: &Store, spans: &[KeySpan], rows: usize) -> Option<Quotas> {
     let query =
         |endpoint: String| async move { store.client.http(&endpoint, "/metrics", None).await };
     let response = first_success(store, query).await?;
     let mut quotas =
         Quotas::read(metrics::text::samples(&String::from_utf8_lossy(&response.body)))?;
     quotas.prefixes.retain(|quota| {
-        let quota_span = Span::of_prefix(&quota.prefix_bytes().into());
+        let quota_span = KeySpan::of_prefix(&quota.prefix_bytes().into());
         spans.iter().any(|span| span.intersection(&quota_span).is_some())
     });
     quotas.prefixes.truncate(rows);

@@ -21,7 +21,7 @@ pub struct Url {
 
 /// The parts of a URL in which Go escapes different characters.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Part {
+enum Component {
     Host,
     Zone,
     Path,
@@ -47,12 +47,12 @@ impl Url {
             return Err(format!("URL scheme must be http, https, unix, or unixs: {text}"));
         }
         let (rest, query) = rest.split_at(rest.find('?').unwrap_or(rest.len()));
-        let hierarchy = Hierarchy::parse(rest, is_http).map_err(invalid)?;
+        let hier_part = HierPart::parse(rest, is_http).map_err(invalid)?;
         if is_http {
-            if split_host_port(&hierarchy.host).is_none() {
+            if split_host_port(&hier_part.host).is_none() {
                 return Err(format!("URL address does not have the form \"host:port\": {text}"));
             }
-            if !hierarchy.path.is_empty() {
+            if !hier_part.path.is_empty() {
                 return Err(format!("URL must not contain a path: {text}"));
             }
         }
@@ -60,13 +60,13 @@ impl Url {
             "" => String::new(),
             fragment => format!(
                 "#{}",
-                normalize(fragment, Part::Fragment)
+                normalize(fragment, Component::Fragment)
                     .map_err(|reason| format!("parse {text:?}: {reason}"))?
             ),
         };
         Ok(Self {
-            text: format!("{scheme}:{}{query}{fragment}", hierarchy.text),
-            address: hierarchy.host + &hierarchy.path,
+            text: format!("{scheme}:{}{query}{fragment}", hier_part.text),
+            address: hier_part.host + &hier_part.path,
         })
     }
 
@@ -148,7 +148,7 @@ impl Url {
         };
         let (authority, tail) = rest.split_at(rest.find(['?', '#']).unwrap_or(rest.len()));
         let user = authority.rfind('@').map_or("", |at| &authority[..=at]);
-        let host = escape(address.as_bytes(), Part::Host);
+        let host = escape(address.as_bytes(), Component::Host);
         Self { text: format!("{scheme}://{user}{host}{tail}"), address: address.to_owned() }
     }
 
@@ -200,21 +200,21 @@ fn split_scheme(url: &str) -> Result<(String, &str), &'static str> {
     }
 }
 
-/// The part of a URL between the scheme and the query.
-struct Hierarchy {
+/// The part of a URL between the scheme and the query, which RFC 3986 calls `hier-part`.
+struct HierPart {
     text: String,
     /// With the port, without escapes.
     host: String,
     path: String,
 }
 
-impl Hierarchy {
+impl HierPart {
     fn parse(rest: &str, is_http: bool) -> Result<Self, String> {
         let Some(after) = rest.strip_prefix("//") else {
             // This is `unix:a.sock` or `unix:/a.sock`. For the first one, Go's parser and therefore
             // etcd have no path.
             let (text, path) = if rest.starts_with('/') {
-                (normalize(rest, Part::Path)?, decode(rest, Part::Path)?)
+                (normalize(rest, Component::Path)?, decode(rest, Component::Path)?)
             } else {
                 (rest.to_owned(), rest.to_owned())
             };
@@ -235,9 +235,9 @@ impl Hierarchy {
             text.push_str(&user);
             text.push('@');
         }
-        text.push_str(&escape(host.as_bytes(), Part::Host));
-        text.push_str(&normalize(path, Part::Path)?);
-        Ok(Self { text, host, path: decode(path, Part::Path)? })
+        text.push_str(&escape(host.as_bytes(), Component::Host));
+        text.push_str(&normalize(path, Component::Path)?);
+        Ok(Self { text, host, path: decode(path, Component::Path)? })
     }
 }
 
@@ -257,7 +257,7 @@ fn parse_host(host: &str, is_http: bool) -> Result<String, String> {
             // of a socket may have more of them.
             let colon = if is_http { host.find(':') } else { host.rfind(':') };
             check_port(colon.map_or("", |at| &host[at..]))?;
-            decode(host, Part::Host)
+            decode(host, Component::Host)
         }
         Some(0) => {
             let end = host.rfind(']').ok_or("missing ']' in host")?;
@@ -266,9 +266,10 @@ fn parse_host(host: &str, is_http: bool) -> Result<String, String> {
             check_port(port)?;
             let literal = match literal.find("%25") {
                 Some(zone) => {
-                    decode(&literal[..zone], Part::Host)? + &decode(&literal[zone..], Part::Zone)?
+                    decode(&literal[..zone], Component::Host)?
+                        + &decode(&literal[zone..], Component::Zone)?
                 }
-                None => decode(literal, Part::Host)?,
+                None => decode(literal, Component::Host)?,
             };
             check_ip_literal(&literal)?;
             Ok(format!("[{literal}]{port}"))
@@ -311,7 +312,7 @@ fn normalize_user(user: &str) -> Result<String, String> {
         return Err("net/url: invalid userinfo".to_owned());
     }
     let normalize_part =
-        |text| Ok::<_, String>(escape(&decode_bytes(text, Part::User)?, Part::User));
+        |text| Ok::<_, String>(escape(&decode_bytes(text, Component::User)?, Component::User));
     match user.split_once(':') {
         Some((name, password)) => {
             Ok(format!("{}:{}", normalize_part(name)?, normalize_part(password)?))
@@ -321,27 +322,27 @@ fn normalize_user(user: &str) -> Result<String, String> {
 }
 
 /// Returns a path or a fragment as it was written, or escapes it again if some escapes are missing.
-fn normalize(text: &str, part: Part) -> Result<String, String> {
-    let decoded = decode_bytes(text, part)?;
-    let is_valid = |byte: u8| b"!$&'()*+,;=:@[]%".contains(&byte) || !must_escape(byte, part);
-    if text.bytes().all(is_valid) { Ok(text.to_owned()) } else { Ok(escape(&decoded, part)) }
+fn normalize(text: &str, component: Component) -> Result<String, String> {
+    let decoded = decode_bytes(text, component)?;
+    let is_valid = |byte: u8| b"!$&'()*+,;=:@[]%".contains(&byte) || !must_escape(byte, component);
+    if text.bytes().all(is_valid) { Ok(text.to_owned()) } else { Ok(escape(&decoded, component)) }
 }
 
 /// Whether a byte must be escaped in this part of a URL.
-fn must_escape(byte: u8, part: Part) -> bool {
-    let unescaped: &[u8] = match part {
-        Part::Host | Part::Zone => b"!$&'()*+,;=:[]<>\"",
-        Part::Path => b"$&+,/:;=@",
-        Part::User => b"$&+,;=",
-        Part::Fragment => b"$&+,/:;=?@!()*",
+fn must_escape(byte: u8, component: Component) -> bool {
+    let unescaped: &[u8] = match component {
+        Component::Host | Component::Zone => b"!$&'()*+,;=:[]<>\"",
+        Component::Path => b"$&+,/:;=@",
+        Component::User => b"$&+,;=",
+        Component::Fragment => b"$&+,/:;=?@!()*",
     };
     !byte.is_ascii_alphanumeric() && !b"-_.~".contains(&byte) && !unescaped.contains(&byte)
 }
 
-fn escape(bytes: &[u8], part: Part) -> String {
+fn escape(bytes: &[u8], component: Component) -> String {
     let mut text = String::with_capacity(bytes.len());
     for &byte in bytes {
-        if must_escape(byte, part) {
+        if must_escape(byte, component) {
             text.push_str(&format!("%{byte:02X}"));
         } else {
             text.push(char::from(byte));
@@ -351,19 +352,19 @@ fn escape(bytes: &[u8], part: Part) -> String {
 }
 
 /// Decodes the percent escapes in a string.
-fn decode(text: &str, part: Part) -> Result<String, String> {
-    String::from_utf8(decode_bytes(text, part)?).map_err(|_| format!("{text:?} is not UTF-8"))
+fn decode(text: &str, component: Component) -> Result<String, String> {
+    String::from_utf8(decode_bytes(text, component)?).map_err(|_| format!("{text:?} is not UTF-8"))
 }
 
-fn decode_bytes(text: &str, part: Part) -> Result<Vec<u8>, String> {
+fn decode_bytes(text: &str, component: Component) -> Result<Vec<u8>, String> {
     let mut decoded = Vec::with_capacity(text.len());
     let mut rest = text.as_bytes();
     while let [byte, tail @ ..] = rest {
         rest = tail;
         if *byte != b'%' {
-            if matches!(part, Part::Host | Part::Zone)
+            if matches!(component, Component::Host | Component::Zone)
                 && byte.is_ascii()
-                && must_escape(*byte, part)
+                && must_escape(*byte, component)
             {
                 return Err(format!(
                     "invalid character {:?} in host name",
@@ -381,10 +382,10 @@ fn decode_bytes(text: &str, part: Part) -> Result<Vec<u8>, String> {
         let value = (high * 16 + low) as u8;
         // A host may only escape bytes that are not ASCII, a zone only spaces and bytes that need
         // no escape in a host. `%25` is allowed everywhere.
-        let is_allowed = match part {
+        let is_allowed = match component {
             _ if value == b'%' => true,
-            Part::Host => !value.is_ascii(),
-            Part::Zone => value == b' ' || !must_escape(value, Part::Host),
+            Component::Host => !value.is_ascii(),
+            Component::Zone => value == b' ' || !must_escape(value, Component::Host),
             _ => true,
         };
         if !is_allowed {

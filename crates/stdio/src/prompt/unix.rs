@@ -9,7 +9,7 @@ use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, 
 use super::{Key, read_line};
 
 /// The terminal's special characters.
-const SPECIAL: [(SpecialCodeIndex, Key); 5] = [
+const CONTROL_CHARACTERS: [(SpecialCodeIndex, Key); 5] = [
     (SpecialCodeIndex::VEOF, Key::Enter),
     (SpecialCodeIndex::VINTR, Key::Interrupt),
     (SpecialCodeIndex::VQUIT, Key::Interrupt),
@@ -30,7 +30,7 @@ pub(super) fn read_hidden(terminal: &File) -> io::Result<String> {
     tcsetattr(terminal, OptionalActions::Drain, &no_echo)?;
     let line = read_line(terminal, |byte| {
         let is_match = |(index, _): &(_, Key)| byte != 0 && original.special_codes[*index] == byte;
-        SPECIAL.into_iter().find(is_match).map_or(Key::Byte(byte), |(_, key)| key)
+        CONTROL_CHARACTERS.into_iter().find(is_match).map_or(Key::Byte(byte), |(_, key)| key)
     });
     tcsetattr(terminal, OptionalActions::Drain, &original)?;
     line

@@ -84,6 +84,7 @@ fn permission(permission: &Permission) -> Value {
     });
     value["scope"] = json!(scope);
     value["range_end"] = json!(Base64(permission.range_end.clone()));
-    value["end"] = json!((scope == "range").then(|| Key(permission.range_end.clone())));
+    value["end"] =
+        if scope == "range" { json!(Key(permission.range_end.clone())) } else { Value::Null };
     value
 }

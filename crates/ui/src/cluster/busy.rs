@@ -13,9 +13,9 @@ pub(crate) async fn busy(store: &Store, overview: &Overview) -> Value {
     let members = overview.members.iter().map(|member| async move {
         let result = fetch_hot_spots(store, member).await;
         let supported = !matches!(result, Ok(None));
-        let busy = result.as_ref().ok();
+        let hot_spots = result.as_ref().ok();
         let error = result.as_ref().err();
-        json!({ "id": member.id, "name": member.name, "busy": busy, "supported": supported, "error": error })
+        json!({ "id": member.id, "name": member.name, "busy": hot_spots, "supported": supported, "error": error })
     });
     json!({ "members": join_all(members).await })
 }

@@ -26,9 +26,9 @@ pub(super) struct Forecast {
 
 /// The recent sizes of the database, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Growth(VecDeque<Sample>);
+pub(super) struct SizeHistory(VecDeque<Sample>);
 
-impl Growth {
+impl SizeHistory {
     pub(super) fn add(&mut self, sample: Sample) {
         match self.0.back() {
             // The clock was set back.
@@ -77,10 +77,10 @@ impl Growth {
 
 #[cfg(test)]
 mod tests {
-    use super::{Forecast, Growth, SAMPLES_MAX, Sample};
+    use super::{Forecast, SAMPLES_MAX, Sample, SizeHistory};
 
-    fn growth(seconds: i64, bytes_per_second: i64) -> Growth {
-        let mut growth = Growth::default();
+    fn growth(seconds: i64, bytes_per_second: i64) -> SizeHistory {
+        let mut growth = SizeHistory::default();
         for time in (0..=seconds).step_by(2) {
             growth.add(Sample { time, size: 9000, in_use: 1000 + time * bytes_per_second });
         }
@@ -99,7 +99,7 @@ mod tests {
 
     #[test]
     fn there_is_no_date_without_growth_a_quota_or_enough_samples() {
-        let date = |growth: Growth, quota| {
+        let date = |growth: SizeHistory, quota| {
             growth.forecast(quota).map(|forecast| forecast.seconds_to_quota)
         };
         assert_eq!(date(growth(60, 0), Some(10_000)), Some(None));

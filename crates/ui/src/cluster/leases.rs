@@ -10,7 +10,7 @@ use crate::error::{Code, Error, Result};
 use crate::store::Store;
 use crate::wire::{Id, Key};
 
-const LIMIT: usize = 50;
+const DEFAULT_LIMIT: usize = 50;
 const LIMIT_MAX: usize = 500;
 const KEYS_MAX: usize = 100;
 
@@ -26,9 +26,9 @@ pub(crate) struct LeaseRequest {
 }
 
 pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Value> {
-    let limit = request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
-    let all = store.client.leases().await?.leases;
-    let mut ids: Vec<Id> = all.iter().map(|lease| Id(lease.id.cast_unsigned())).collect();
+    let limit = request.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, LIMIT_MAX);
+    let all_leases = store.client.leases().await?.leases;
+    let mut ids: Vec<Id> = all_leases.iter().map(|lease| Id(lease.id.cast_unsigned())).collect();
     ids.retain(|id| Some(*id) >= request.cursor);
     ids.sort_unstable();
     let cursor = ids.get(limit).copied();
@@ -40,7 +40,7 @@ pub(crate) async fn leases(store: &Store, request: LeasesRequest) -> Result<Valu
     let leases = leases.iter().filter(|lease| lease.ttl >= 0).map(|lease| {
         json!({ "id": Id(lease.id.cast_unsigned()), "ttl": lease.ttl, "granted_ttl": lease.granted_ttl })
     });
-    Ok(json!({ "total": all.len(), "leases": leases.collect::<Vec<_>>(), "cursor": cursor }))
+    Ok(json!({ "total": all_leases.len(), "leases": leases.collect::<Vec<_>>(), "cursor": cursor }))
 }
 
 pub(crate) async fn lease(store: &Store, request: LeaseRequest) -> Result<Value> {
@@ -63,7 +63,7 @@ pub(crate) async fn revoke(store: &Store, request: LeaseRequest) -> Result<Value
     match store.client.lease_revoke(request.id.0.cast_signed()).await {
         Ok(_) => Ok(json!({})),
         Err(error) if error.is(EtcdError::LeaseNotFound) => Err(lease_not_found()),
-        Err(error) => Err(Error::of_write(error)),
+        Err(error) => Err(Error::from_write_error(error)),
     }
 }
 

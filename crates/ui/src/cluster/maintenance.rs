@@ -37,7 +37,7 @@ pub(crate) async fn compact(store: &Store, request: CompactRequest) -> Result<Va
             Err(Code::Compacted
                 .with_message("The history up to this revision is compacted already."))
         }
-        Err(error) => Err(Error::of_request(error)),
+        Err(error) => Err(Error::from_admin_error(error)),
     }
 }
 
@@ -57,13 +57,13 @@ pub(crate) async fn defragment(
         .with_timeout(TIMEOUT)
         .defragment(&status.endpoint)
         .await
-        .map_err(Error::of_request)?;
+        .map_err(Error::from_admin_error)?;
     Ok(json!({}))
 }
 
 /// Leaves the alarm `CORRUPT` alone: disarming it lets a corrupted member serve its data again.
 pub(crate) async fn disarm(store: &Store, request: MemberRequest) -> Result<Value> {
     let alarm = AlarmMember { member_id: request.member.0, alarm: AlarmType::Nospace.into() };
-    store.client.alarm_disarm(alarm).await.map_err(Error::of_request)?;
+    store.client.alarm_disarm(alarm).await.map_err(Error::from_admin_error)?;
     Ok(json!({}))
 }

@@ -13,10 +13,10 @@ use crate::error::{Error, Result};
 use crate::wire::Id;
 
 /// The newest overview; `None` until the first sample is complete.
-pub(crate) type Overviews = watch::Receiver<Option<Arc<Overview>>>;
+pub(crate) type OverviewReceiver = watch::Receiver<Option<Arc<Overview>>>;
 
 /// Returns the newest overview, or waits for the first one.
-pub(crate) async fn latest(overviews: &Overviews) -> Result<Arc<Overview>> {
+pub(crate) async fn latest(overviews: &OverviewReceiver) -> Result<Arc<Overview>> {
     let mut overviews = overviews.clone();
     let overview = overviews.wait_for(Option::is_some).await.ok().and_then(|latest| latest.clone());
     overview.ok_or_else(Error::timed_out)
@@ -62,12 +62,12 @@ pub(super) struct Member {
 #[derive(Clone, Debug, Serialize)]
 pub(super) struct Status {
     #[serde(skip)]
-    pub(super) member: Id,
+    pub(super) member_id: Id,
     #[serde(skip)]
-    pub(super) cluster: Id,
+    pub(super) cluster_id: Id,
     /// The leader that this member follows.
     #[serde(skip)]
-    pub(super) follows: Option<Id>,
+    pub(super) leader_id: Option<Id>,
     pub(super) endpoint: String,
     version: String,
     leader: bool,
@@ -93,9 +93,9 @@ impl Status {
         let mut errors = response.errors;
         errors.retain(|error| Alarm::parse(error).is_none());
         Self {
-            member: Id(header.member_id),
-            cluster: Id(header.cluster_id),
-            follows: (response.leader != 0).then_some(Id(response.leader)),
+            member_id: Id(header.member_id),
+            cluster_id: Id(header.cluster_id),
+            leader_id: if response.leader == 0 { None } else { Some(Id(response.leader)) },
             endpoint: endpoint.to_owned(),
             version: response.version,
             leader: response.leader == header.member_id,
@@ -105,7 +105,7 @@ impl Status {
             raft_applied_index: response.raft_applied_index,
             db_size: response.db_size,
             db_size_in_use: response.db_size_in_use,
-            quota: (response.db_size_quota > 0).then_some(response.db_size_quota),
+            quota: if response.db_size_quota > 0 { Some(response.db_size_quota) } else { None },
             latency_ms: latency.as_secs_f64() * 1e3,
             alarms,
             errors,

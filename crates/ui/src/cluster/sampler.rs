@@ -13,11 +13,11 @@ use jiff::Timestamp;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::forecast::{Growth, Sample};
+use super::forecast::{Sample, SizeHistory};
 use super::overview::{Alarm, Database, Member, Overview, Status};
 use crate::error::{Code, Error};
 use crate::wire::Id;
-use calls::Calls;
+use calls::InFlightRpcs;
 
 /// The time between two samples.
 const INTERVAL: Duration = Duration::from_secs(2);
@@ -31,10 +31,10 @@ pub(crate) async fn sample(
 ) {
     let mut sampler = Sampler {
         client: client.clone(),
-        calls: Calls::new(timeout),
+        status_rpcs: InFlightRpcs::new(timeout),
         members: Vec::new(),
         endpoints: BTreeMap::new(),
-        growth: Growth::default(),
+        size_history: SizeHistory::default(),
     };
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -49,34 +49,34 @@ type Statuses = BTreeMap<String, Result<Status, Error>>;
 
 struct Sampler {
     client: Client,
-    calls: Calls<StatusResponse>,
+    status_rpcs: InFlightRpcs<StatusResponse>,
     /// The last list of members that could be read.
     members: Vec<client::cluster::Member>,
     /// The endpoint at which each member last responded. Behind a tunnel, it is not the one that
     /// the member advertises.
     endpoints: BTreeMap<Id, String>,
-    growth: Growth,
+    size_history: SizeHistory,
 }
 
 impl Sampler {
     async fn overview(&mut self) -> Overview {
         let mut endpoints: BTreeSet<String> = self.client.endpoints().into_iter().collect();
         endpoints.extend(self.members.iter().filter_map(|member| self.endpoint(member)));
-        let timed_client = self.client.with_timeout(self.calls.longest_wait());
+        let timed_client = self.client.with_timeout(self.status_rpcs.longest_wait());
         let (list, mut responses) =
             join(timed_client.member_list_serializable(), self.fetch_statuses(endpoints)).await;
         if let Ok(list) = list {
             self.members = list.members;
         }
         for status in responses.values().flatten() {
-            self.endpoints.insert(status.member, status.endpoint.clone());
+            self.endpoints.insert(status.member_id, status.endpoint.clone());
         }
         self.endpoints.retain(|id, _| self.members.iter().any(|member| member.id == id.0));
-        let mut new: BTreeSet<String> =
+        let mut new_endpoints: BTreeSet<String> =
             self.members.iter().filter_map(|member| self.endpoint(member)).collect();
-        new.retain(|endpoint| !responses.contains_key(endpoint));
-        responses.extend(self.fetch_statuses(new).await);
-        self.calls.retain(|endpoint| responses.contains_key(endpoint));
+        new_endpoints.retain(|endpoint| !responses.contains_key(endpoint));
+        responses.extend(self.fetch_statuses(new_endpoints).await);
+        self.status_rpcs.retain(|endpoint| responses.contains_key(endpoint));
         let mut overview = self.summarize(&responses);
         if overview.alarm_kinds().contains("NOSPACE") {
             overview.no_space = doctor::no_space_causes(&timed_client).await;
@@ -93,10 +93,10 @@ impl Sampler {
         for endpoint in &endpoints {
             let client = self.client.clone();
             let url = endpoint.clone();
-            self.calls.start(endpoint, async move { Box::pin(client.status(&url)).await });
+            self.status_rpcs.start(endpoint, async move { Box::pin(client.status(&url)).await });
         }
         let mut responses = Statuses::new();
-        for (endpoint, outcome) in self.calls.wait(&endpoints).await {
+        for (endpoint, outcome) in self.status_rpcs.wait(&endpoints).await {
             let status = match outcome {
                 Some((Ok(response), latency)) => Ok(Status::new(&endpoint, response, latency)),
                 Some((Err(error), _)) => Err(Error::from(error)),
@@ -111,9 +111,9 @@ impl Sampler {
         let members: Vec<Member> =
             self.members.iter().map(|member| self.member(member, responses)).collect();
         let statuses = || members.iter().filter_map(|member| member.status.as_ref());
-        let followers = statuses().filter(|status| status.follows.is_some());
+        let followers = statuses().filter(|status| status.leader_id.is_some());
         let leader =
-            followers.max_by_key(|status| status.raft_term).and_then(|status| status.follows);
+            followers.max_by_key(|status| status.raft_term).and_then(|status| status.leader_id);
         let error = match (
             statuses().next(),
             responses.values().find_map(|result| result.as_ref().err()),
@@ -132,12 +132,12 @@ impl Sampler {
             let size = largest.db_size;
             let in_use = largest.db_size_in_use;
             let quota = largest.quota;
-            self.growth.add(Sample { time: Timestamp::now().as_second(), size, in_use });
-            let samples = self.growth.samples();
-            let forecast = self.growth.forecast(quota);
+            self.size_history.add(Sample { time: Timestamp::now().as_second(), size, in_use });
+            let samples = self.size_history.samples();
+            let forecast = self.size_history.forecast(quota);
             Database { size, in_use, quota, samples, forecast }
         });
-        let cluster_id = statuses().next().map(|status| status.cluster);
+        let cluster_id = statuses().next().map(|status| status.cluster_id);
         let revision = statuses().map(|status| status.revision).max();
         let alarms = alarms.into_iter().collect();
         Overview {
@@ -157,7 +157,7 @@ impl Sampler {
         let response =
             self.endpoint(member).and_then(|endpoint| responses.get_key_value(&endpoint));
         let status = match response {
-            Some((_, Ok(status))) if status.member == id => Ok(status.clone()),
+            Some((_, Ok(status))) if status.member_id == id => Ok(status.clone()),
             Some((endpoint, Ok(_))) => Err(format!("Another member answers at {endpoint}.")),
             Some((endpoint, Err(error))) if error.code == Code::Unavailable => {
                 Err(format!("The member does not answer at {endpoint}."))

@@ -12,7 +12,7 @@ use serde::Serialize;
 use tokio::sync::watch;
 use tokio::time::{MissedTickBehavior, interval};
 
-use super::overview::{Overviews, latest};
+use super::overview::{OverviewReceiver, latest};
 use crate::wire::Id;
 
 /// The time between two points.
@@ -20,14 +20,22 @@ const INTERVAL: Duration = Duration::from_secs(5);
 /// A quarter of an hour.
 const POINTS_MAX: usize = 180;
 
-const READS: &str = "etcd_mvcc_range_total";
-const PUTS: &str = "etcd_mvcc_put_total";
-const DELETES: &str = "etcd_mvcc_delete_total";
-const REQUESTS: &str = "etcd_server_request_duration_seconds_count";
+const RANGE_TOTAL: &str = "etcd_mvcc_range_total";
+const PUT_TOTAL: &str = "etcd_mvcc_put_total";
+const DELETE_TOTAL: &str = "etcd_mvcc_delete_total";
+const REQUEST_COUNT: &str = "etcd_server_request_duration_seconds_count";
 const REQUEST_SECONDS: &str = "etcd_server_request_duration_seconds_sum";
-const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds_count";
-const SYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
-const COUNTERS: [&str; 7] = [READS, PUTS, DELETES, REQUESTS, REQUEST_SECONDS, SYNCS, SYNC_SECONDS];
+const FSYNC_COUNT: &str = "etcd_disk_wal_fsync_duration_seconds_count";
+const FSYNC_SECONDS: &str = "etcd_disk_wal_fsync_duration_seconds_sum";
+const COUNTERS: [&str; 7] = [
+    RANGE_TOTAL,
+    PUT_TOTAL,
+    DELETE_TOTAL,
+    REQUEST_COUNT,
+    REQUEST_SECONDS,
+    FSYNC_COUNT,
+    FSYNC_SECONDS,
+];
 
 #[derive(Debug, Default, Serialize)]
 pub(crate) struct Traffic {
@@ -54,7 +62,11 @@ struct Point {
 type Rates = BTreeMap<&'static str, f64>;
 
 /// Adds a point after each interval, until the future is dropped.
-pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch::Sender<Traffic>) {
+pub(crate) async fn record(
+    client: &Client,
+    overviews: OverviewReceiver,
+    traffic: watch::Sender<Traffic>,
+) {
     let mut previous: BTreeMap<Id, (Instant, Readings)> = BTreeMap::new();
     let mut ticks = interval(INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -62,23 +74,24 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
         ticks.tick().await;
         let Ok(overview) = latest(&overviews).await else { return };
         let statuses = overview.members.iter().filter_map(|member| member.status.as_ref());
-        let scrapes =
-            statuses.map(|status| async { (status.member, read(client, &status.endpoint).await) });
+        let scrapes = statuses.map(|status| async {
+            (status.member_id, scrape_metrics(client, &status.endpoint).await)
+        });
         let mut current = BTreeMap::new();
         let mut rates = Vec::new();
         let mut error = None;
         let mut quorate = Vec::new();
         for (id, scrape) in join_all(scrapes).await {
             match scrape {
-                Ok((at, readings)) => {
-                    if readings.is_quorate() == Some(true) {
+                Ok((scraped_at, metrics)) => {
+                    if metrics.is_quorate() == Some(true) {
                         quorate.push(id);
                     }
-                    let old = previous.get(&id);
-                    rates.extend(old.and_then(|(previous_at, old)| {
-                        per_second(old, &readings, at - *previous_at)
+                    let previous_scrape = previous.get(&id);
+                    rates.extend(previous_scrape.and_then(|(previous_at, previous_scrape)| {
+                        counter_rates(previous_scrape, &metrics, scraped_at - *previous_at)
                     }));
-                    current.insert(id, (at, readings));
+                    current.insert(id, (scraped_at, metrics));
                 }
                 Err(reason) => error = Some(reason),
             }
@@ -98,7 +111,7 @@ pub(crate) async fn record(client: &Client, overviews: Overviews, traffic: watch
     }
 }
 
-async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Readings), String> {
+async fn scrape_metrics(client: &Client, endpoint: &str) -> Result<(Instant, Readings), String> {
     let failure =
         |reason| format!("The member at {endpoint} does not give its metrics ({reason}).");
     let response = client.http(endpoint, "/metrics", None).await;
@@ -108,30 +121,30 @@ async fn read(client: &Client, endpoint: &str) -> Result<(Instant, Readings), St
 }
 
 /// The rates of the counters that the member has; `None` if one has fallen, as after a restart.
-fn per_second(before: &Readings, now: &Readings, time: Duration) -> Option<Rates> {
-    let present = COUNTERS.into_iter().filter(|name| now.sum(name).is_some());
-    present.map(|name| Some((name, now.rate(name, before, time)?))).collect()
+fn counter_rates(previous: &Readings, current: &Readings, elapsed: Duration) -> Option<Rates> {
+    let present = COUNTERS.into_iter().filter(|name| current.sum(name).is_some());
+    present.map(|name| Some((name, current.rate(name, previous, elapsed)?))).collect()
 }
 
 impl Point {
     /// A read is served by one member, so reads are added up. A write is applied by all, so it
     /// counts once.
     fn new(time: i64, members: &[Rates]) -> Self {
-        let each = |name| members.iter().filter_map(move |rates| rates.get(name).copied());
-        let sum = |name| each(name).reduce(|a, b| a + b);
+        let member_rates = |name| members.iter().filter_map(move |rates| rates.get(name).copied());
+        let sum = |name| member_rates(name).reduce(|a, b| a + b);
         let mean = |seconds: Option<f64>, count: Option<f64>| {
             Some(seconds? / count.filter(|count| *count > 0.0)?)
         };
-        let syncs = members
-            .iter()
-            .filter_map(|rates| mean(rates.get(SYNC_SECONDS).copied(), rates.get(SYNCS).copied()));
+        let fsync_latencies = members.iter().filter_map(|rates| {
+            mean(rates.get(FSYNC_SECONDS).copied(), rates.get(FSYNC_COUNT).copied())
+        });
         Self {
             time,
-            reads: sum(READS),
-            puts: each(PUTS).reduce(f64::max),
-            deletes: each(DELETES).reduce(f64::max),
-            request_seconds: mean(sum(REQUEST_SECONDS), sum(REQUESTS)),
-            sync_seconds: syncs.reduce(f64::max),
+            reads: sum(RANGE_TOTAL),
+            puts: member_rates(PUT_TOTAL).reduce(f64::max),
+            deletes: member_rates(DELETE_TOTAL).reduce(f64::max),
+            request_seconds: mean(sum(REQUEST_SECONDS), sum(REQUEST_COUNT)),
+            sync_seconds: fsync_latencies.reduce(f64::max),
         }
     }
 }
@@ -140,7 +153,7 @@ impl Point {
 mod tests {
     use std::time::Duration;
 
-    use super::{Point, Readings, per_second};
+    use super::{Point, Readings, counter_rates};
 
     fn page(reads: u32, puts: u32, sync_seconds: u32) -> Readings {
         Readings::parse(&format!(
@@ -159,7 +172,7 @@ mod tests {
         let members = [page(110, 108, 11), page(106, 108, 13), page(900, 1, 0)];
         let rates = members
             .iter()
-            .filter_map(|readings| per_second(&before, readings, Duration::from_secs(2)));
+            .filter_map(|readings| counter_rates(&before, readings, Duration::from_secs(2)));
         let expected = Point {
             time: 7,
             reads: Some(8.0),
@@ -173,7 +186,7 @@ mod tests {
 
     #[test]
     fn an_idle_member_has_no_latency() {
-        let rates = per_second(&page(1, 1, 1), &page(1, 1, 1), Duration::from_secs(1));
+        let rates = counter_rates(&page(1, 1, 1), &page(1, 1, 1), Duration::from_secs(1));
         let point = Point::new(0, rates.as_slice());
         assert_eq!(
             (point.puts, point.request_seconds, point.sync_seconds),

@@ -14,7 +14,7 @@ use tokio::sync::OwnedSemaphorePermit;
 
 use super::plan::{Action, Counts, Operation, Plan};
 use super::transaction::{Commit, commit};
-use super::walk::{Batch, Walk};
+use super::walk::{Batch, BatchIterator};
 use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::Error;
 use crate::http::Sink;
@@ -39,9 +39,9 @@ impl OnConflict {
 
 /// Why a job ended early.
 #[derive(Debug)]
-enum Stop {
+enum StopReason {
     /// The preview showed conflicts, and the user has not decided about them.
-    Undecided,
+    UnresolvedConflicts,
     /// These keys have changed since the preview.
     Changed(Vec<Bytes>),
     /// Keys of the source or the target were deleted since the preview.
@@ -50,7 +50,7 @@ enum Stop {
     Failed(Error),
 }
 
-impl From<Error> for Stop {
+impl From<Error> for StopReason {
     fn from(error: Error) -> Self {
         Self::Failed(error)
     }
@@ -59,10 +59,10 @@ impl From<Error> for Stop {
 /// A job's progress.
 #[derive(Debug, Default)]
 struct JobProgress {
-    done: u64,
-    skipped: u64,
+    processed_keys: u64,
+    skipped_keys: u64,
     /// The keys of a transaction whose outcome is unknown.
-    uncertain: u64,
+    indeterminate_keys: u64,
     last_key: Option<Bytes>,
     /// The revision of the last write.
     revision: Option<i64>,
@@ -88,36 +88,36 @@ impl Job {
         };
         let message = self.message(result.as_ref().err(), &job_progress);
         (self.report)(&format!("{}: {message}", self.plan.describe()));
-        let (state, changed) = match result {
+        let (state, changed_keys) = match result {
             Ok(()) => ("done", Vec::new()),
-            Err(Stop::Changed(changed)) => ("conflict", changed),
-            Err(Stop::Undecided | Stop::Deleted) => ("conflict", Vec::new()),
-            Err(Stop::Cancelled) => ("cancelled", Vec::new()),
-            Err(Stop::Failed(_)) => ("failed", Vec::new()),
+            Err(StopReason::Changed(changed_keys)) => ("conflict", changed_keys),
+            Err(StopReason::UnresolvedConflicts | StopReason::Deleted) => ("conflict", Vec::new()),
+            Err(StopReason::Cancelled) => ("cancelled", Vec::new()),
+            Err(StopReason::Failed(_)) => ("failed", Vec::new()),
         };
         json!({
             "type": "outcome",
             "state": state,
             "message": message,
-            "done": job_progress.done,
-            "skipped": job_progress.skipped,
+            "done": job_progress.processed_keys,
+            "skipped": job_progress.skipped_keys,
             "total": self.plan.counts.total(),
             "last_key": job_progress.last_key.map(Key),
-            "uncertain": job_progress.uncertain,
+            "uncertain": job_progress.indeterminate_keys,
             "revision": job_progress.revision,
-            "changed": changed.into_iter().take(LISTED_KEYS_MAX).map(Key).collect::<Vec<_>>(),
+            "changed": changed_keys.into_iter().take(LISTED_KEYS_MAX).map(Key).collect::<Vec<_>>(),
         })
     }
 
-    async fn check(&self, store: &Store, sink: &Sink) -> Result<(), Stop> {
+    async fn check(&self, store: &Store, sink: &Sink) -> Result<(), StopReason> {
         let plan = &self.plan;
         if plan.counts.conflict > 0 && self.on_conflict == OnConflict::Stop {
-            return Err(Stop::Undecided);
+            return Err(StopReason::UnresolvedConflicts);
         }
         let mut progress = Progress::start(sink, "check", plan.counts.total());
-        let mut walk = Walk::new(store, plan, 0);
+        let mut batches = BatchIterator::new(store, plan, 0);
         let mut counts = Counts::default();
-        while let Some(batch) = self.next(&mut walk, sink).await? {
+        while let Some(batch) = self.next(&mut batches, sink).await? {
             batch.items.iter().for_each(|item| counts.add(item.action, 1));
             progress.update(counts.total());
         }
@@ -125,7 +125,7 @@ impl Job {
         if counts == plan.counts || plan.operation == Operation::Delete {
             Ok(())
         } else {
-            Err(Stop::Deleted)
+            Err(StopReason::Deleted)
         }
     }
 
@@ -134,47 +134,56 @@ impl Job {
         store: &Store,
         sink: &Sink,
         job_progress: &mut JobProgress,
-    ) -> Result<(), Stop> {
+    ) -> Result<(), StopReason> {
         let plan = &self.plan;
         let total = self.plan.counts.total();
         let mut progress = Progress::start(sink, "write", total);
-        let mut walk = Walk::new(store, plan, 0);
-        while let Some(batch) = self.next(&mut walk, sink).await? {
-            let keys = batch.items.len() as u64;
+        let mut batches = BatchIterator::new(store, plan, 0);
+        while let Some(batch) = self.next(&mut batches, sink).await? {
+            let key_count = batch.items.len() as u64;
             match commit(&store.client, plan, &batch, self.on_conflict).await {
                 Ok(Commit::Done(revision)) => {
                     job_progress.revision = revision.or(job_progress.revision)
                 }
-                Ok(Commit::Changed(changed)) => return Err(Stop::Changed(changed)),
+                Ok(Commit::Changed(changed_keys)) => return Err(StopReason::Changed(changed_keys)),
                 Err(error) => {
-                    job_progress.uncertain = if error.may_have_taken_effect() { keys } else { 0 };
-                    return Err(Stop::Failed(error.into()));
+                    job_progress.indeterminate_keys =
+                        if error.may_have_taken_effect() { key_count } else { 0 };
+                    return Err(StopReason::Failed(error.into()));
                 }
             }
             let skipped = batch.items.iter().filter(|item| self.on_conflict.skips(item.action));
-            job_progress.skipped += skipped.count() as u64;
-            job_progress.done += keys;
+            job_progress.skipped_keys += skipped.count() as u64;
+            job_progress.processed_keys += key_count;
             job_progress.last_key = batch.items.last().map(|item| item.source.key.clone());
-            progress.update(job_progress.done);
+            progress.update(job_progress.processed_keys);
         }
-        if job_progress.done == total || plan.operation == Operation::Delete {
+        if job_progress.processed_keys == total || plan.operation == Operation::Delete {
             Ok(())
         } else {
-            Err(Stop::Deleted)
+            Err(StopReason::Deleted)
         }
     }
 
     /// The next batch, unless it has changed since the preview or the job is cancelled.
-    async fn next(&self, walk: &mut Walk<'_>, sink: &Sink) -> Result<Option<Batch>, Stop> {
-        let Some(batch) = walk.next().await? else { return Ok(None) };
+    async fn next(
+        &self,
+        batches: &mut BatchIterator<'_>,
+        sink: &Sink,
+    ) -> Result<Option<Batch>, StopReason> {
+        let Some(batch) = batches.next().await? else { return Ok(None) };
         if self.is_cancelled.load(Ordering::Relaxed) || sink.is_closed() {
-            return Err(Stop::Cancelled);
+            return Err(StopReason::Cancelled);
         }
-        let changed: Vec<Bytes> = batch.changed_after(self.plan.revision).collect();
-        if changed.is_empty() { Ok(Some(batch)) } else { Err(Stop::Changed(changed)) }
+        let changed_keys: Vec<Bytes> = batch.changed_after(self.plan.revision).collect();
+        if changed_keys.is_empty() {
+            Ok(Some(batch))
+        } else {
+            Err(StopReason::Changed(changed_keys))
+        }
     }
 
-    fn message(&self, stop: Option<&Stop>, job_progress: &JobProgress) -> String {
+    fn message(&self, stop: Option<&StopReason>, job_progress: &JobProgress) -> String {
         let verb = match self.plan.operation {
             Operation::Copy => "Copied",
             Operation::Rename => "Renamed",
@@ -183,39 +192,43 @@ impl Job {
             Operation::Import => "Imported",
         };
         let mut text = match stop {
-            None => format!("{verb} {}.", keys(job_progress.done - job_progress.skipped)),
-            Some(Stop::Undecided) => {
+            None => {
+                format!("{verb} {}.", keys(job_progress.processed_keys - job_progress.skipped_keys))
+            }
+            Some(StopReason::UnresolvedConflicts) => {
                 "Choose whether to skip or overwrite the conflicts.".to_owned()
             }
-            Some(Stop::Changed(changed)) => {
-                let key = changed
+            Some(StopReason::Changed(changed_keys)) => {
+                let key = changed_keys
                     .first()
                     .map_or_else(|| "A key".to_owned(), |key| format!("\"{}\"", display(key)));
                 format!("{key} has changed since the preview. Make a new preview.")
             }
-            Some(Stop::Deleted) => {
+            Some(StopReason::Deleted) => {
                 "Keys were deleted since the preview. Make a new preview.".to_owned()
             }
-            Some(Stop::Cancelled) => "Cancelled.".to_owned(),
-            Some(Stop::Failed(error)) => error.message.clone(),
+            Some(StopReason::Cancelled) => "Cancelled.".to_owned(),
+            Some(StopReason::Failed(error)) => error.message.clone(),
         };
         if stop.is_some() {
-            let done = job_progress.done;
+            let done = job_progress.processed_keys;
             let total = keys(self.plan.counts.total());
             let _ = match &job_progress.last_key {
                 Some(last) => {
                     write!(text, " Finished {done} of {total}, up to \"{}\".", display(last))
                 }
-                None if job_progress.uncertain == 0 => write!(text, " Nothing was written."),
+                None if job_progress.indeterminate_keys == 0 => {
+                    write!(text, " Nothing was written.")
+                }
                 None => Ok(()),
             };
         }
-        if job_progress.skipped > 0 {
-            let _ = write!(text, " Skipped {} with a conflict.", keys(job_progress.skipped));
+        if job_progress.skipped_keys > 0 {
+            let _ = write!(text, " Skipped {} with a conflict.", keys(job_progress.skipped_keys));
         }
-        if job_progress.uncertain > 0 {
-            let next = if job_progress.done == 0 { "first" } else { "next" };
-            let uncertain = keys(job_progress.uncertain);
+        if job_progress.indeterminate_keys > 0 {
+            let next = if job_progress.processed_keys == 0 { "first" } else { "next" };
+            let uncertain = keys(job_progress.indeterminate_keys);
             let _ =
                 write!(text, " The transaction for the {next} {uncertain} may have taken effect.");
         }

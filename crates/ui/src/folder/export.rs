@@ -10,7 +10,7 @@ use serde_json::json;
 use super::file::FORMAT;
 use crate::error::Result;
 use crate::http::Sink;
-use crate::store::{Fields, Scan, Span, Store};
+use crate::store::{Fields, KeySpan, Scan, Store};
 use crate::wire::{Base64, Id};
 
 /// The number of bytes buffered before a chunk is sent.
@@ -36,7 +36,7 @@ impl Export {
     pub(crate) async fn start(store: &Store, request: ExportRequest) -> Result<Self> {
         let prefix = request.prefix.0;
         let revision = request.revision.filter(|revision| *revision > 0);
-        let response = store.count(&Span::of_prefix(&prefix), revision.unwrap_or(0)).await?;
+        let response = store.count(&KeySpan::of_prefix(&prefix), revision.unwrap_or(0)).await?;
         let header = response.header.unwrap_or_default();
         let revision = revision.unwrap_or(header.revision);
         Ok(Self { keys: response.count, revision, cluster_id: Id(header.cluster_id), prefix })
@@ -44,7 +44,7 @@ impl Export {
 
     pub(crate) async fn write(self, store: &Store, sink: &Sink) -> Result<()> {
         let Self { revision, cluster_id, prefix, .. } = self;
-        let mut scan = Scan::new(store, vec![Span::of_prefix(&prefix)], Fields::All, revision);
+        let mut scan = Scan::new(store, vec![KeySpan::of_prefix(&prefix)], Fields::All, revision);
         let prefix = field("prefix", &prefix);
         let mut out = format!(
             r#"{{"format":"{FORMAT}","cluster_id":"{cluster_id}","revision":{revision},{prefix},"keys":["#

@@ -30,9 +30,9 @@ pub(crate) struct CancelRequest {
 struct State {
     last_id: u64,
     /// The plans that were not started yet, oldest first, with their IDs.
-    waiting: VecDeque<(String, Plan)>,
+    previewed: VecDeque<(String, Plan)>,
     /// The ID of the plan that was started last, and the flag that cancels it.
-    started: Option<(String, Arc<AtomicBool>)>,
+    last_started: Option<(String, Arc<AtomicBool>)>,
 }
 
 #[derive(Debug)]
@@ -52,13 +52,13 @@ impl Plans {
     pub(super) fn insert(&self, plan: Plan) -> String {
         let mut state = self.state.lock();
         // An import holds its whole file, so only one is kept.
-        state.waiting.retain(|(_, old)| old.file.is_none() || plan.file.is_none());
-        if state.waiting.len() == PLANS_MAX {
-            state.waiting.pop_front();
+        state.previewed.retain(|(_, old)| old.file.is_none() || plan.file.is_none());
+        if state.previewed.len() == PLANS_MAX {
+            state.previewed.pop_front();
         }
         state.last_id += 1;
         let id = state.last_id.to_string();
-        state.waiting.push_back((id.clone(), plan));
+        state.previewed.push_back((id.clone(), plan));
         id
     }
 
@@ -68,22 +68,23 @@ impl Plans {
                 .with_message("Another folder operation is running. Wait for it, or cancel it.")
         })?;
         let mut state = self.state.lock();
-        let index = state.waiting.iter().position(|(id, _)| *id == request.plan);
-        let (id, plan) = index.and_then(|index| state.waiting.remove(index)).ok_or_else(|| {
-            Code::NotFound
-                .with_message("This preview was applied already or replaced. Make a new one.")
-        })?;
+        let index = state.previewed.iter().position(|(id, _)| *id == request.plan);
+        let (id, plan) =
+            index.and_then(|index| state.previewed.remove(index)).ok_or_else(|| {
+                Code::NotFound
+                    .with_message("This preview was applied already or replaced. Make a new one.")
+            })?;
         let is_cancelled = Arc::new(AtomicBool::new(false));
-        state.started = Some((id, Arc::clone(&is_cancelled)));
+        state.last_started = Some((id, Arc::clone(&is_cancelled)));
         let on_conflict = request.on_conflict.unwrap_or(OnConflict::Stop);
         Ok(Job { plan, on_conflict, is_cancelled, report: self.report, _permit: permit })
     }
 
     pub(crate) fn cancel(&self, request: &CancelRequest) -> Value {
         let mut state = self.state.lock();
-        state.waiting.retain(|(id, _)| *id != request.plan);
+        state.previewed.retain(|(id, _)| *id != request.plan);
         if let Some((_, is_cancelled)) =
-            state.started.as_ref().filter(|(id, _)| *id == request.plan)
+            state.last_started.as_ref().filter(|(id, _)| *id == request.plan)
         {
             is_cancelled.store(true, Ordering::Relaxed);
         }
@@ -92,7 +93,7 @@ impl Plans {
 
     /// Cancels the running job, and waits until it has reported its outcome.
     pub(crate) async fn shut_down(&self) {
-        if let Some((_, is_cancelled)) = &self.state.lock().started {
+        if let Some((_, is_cancelled)) = &self.state.lock().last_started {
             is_cancelled.store(true, Ordering::Relaxed);
         }
         let _permit = self.permits.acquire().await;

@@ -6,11 +6,11 @@ use serde_json::json;
 
 use super::plan::{Action, Counts, Operation, Plan};
 use super::plans::Plans;
-use super::walk::{Item, Walk};
+use super::walk::{BatchIterator, Item};
 use super::{LISTED_KEYS_MAX, Progress, keys};
 use crate::error::{Code, Result};
 use crate::http::Sink;
-use crate::store::{Span, Store};
+use crate::store::{KeySpan, Store};
 use crate::wire::{Id, Key};
 
 /// A key that a preview names.
@@ -43,14 +43,14 @@ pub(crate) async fn preview(
     mut plan: Plan,
     sink: &Sink,
 ) -> Result<()> {
-    let PlanSize { keys, action } = measure(store, &mut plan).await?;
+    let PlanSize { keys: key_count, action } = measure(store, &mut plan).await?;
     let mut counts = Counts::default();
     let mut sample = Vec::new();
     let mut conflicts = Vec::new();
-    let mut progress = Progress::start(sink, "preview", keys);
-    let mut walk = Walk::new(store, &plan, plan.revision);
+    let mut progress = Progress::start(sink, "preview", key_count);
+    let mut batches = BatchIterator::new(store, &plan, plan.revision);
     while action.is_none() || sample.len() < LISTED_KEYS_MAX {
-        let Some(batch) = walk.next().await? else { break };
+        let Some(batch) = batches.next().await? else { break };
         for item in &batch.items {
             counts.add(item.action, 1);
             if sample.len() < LISTED_KEYS_MAX {
@@ -62,9 +62,9 @@ pub(crate) async fn preview(
         }
         progress.update(counts.total());
     }
-    drop(walk);
+    drop(batches);
     match action {
-        Some(action) => plan.counts.add(action, keys),
+        Some(action) => plan.counts.add(action, key_count),
         None => plan.counts = counts,
     }
     let mut line = json!({
@@ -73,7 +73,7 @@ pub(crate) async fn preview(
         "revision": plan.revision,
         "source": Key(plan.source.clone()),
         "target": plan.target.clone().map(Key),
-        "keys": keys,
+        "keys": key_count,
         "counts": plan.counts,
         "sample": sample,
         "conflicts": conflicts,
@@ -87,15 +87,15 @@ pub(crate) async fn preview(
 
 /// Fixes the plan's revision, and counts its keys.
 async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
-    let source = Span::of_prefix(&plan.source);
-    let first = match &plan.file {
+    let source = KeySpan::of_prefix(&plan.source);
+    let first_key = match &plan.file {
         Some(file) => file.entries.first().and_then(|entry| plan.target_of(&entry.key)),
         None => Some(source.start.clone()),
     };
-    let first = first.ok_or_else(|| Code::Invalid.with_message("The file has no keys."))?;
-    let header = store.header(&first).await?;
+    let first_key = first_key.ok_or_else(|| Code::Invalid.with_message("The file has no keys."))?;
+    let header = store.header(&first_key).await?;
     plan.revision = header.revision;
-    let count = async |span: Span| -> Result<u64> {
+    let count = async |span: KeySpan| -> Result<u64> {
         Ok(store.count(&span, header.revision).await?.count.unsigned_abs())
     };
     Ok(match (&plan.file, &plan.target) {
@@ -105,8 +105,9 @@ async fn measure(store: &Store, plan: &mut Plan) -> Result<PlanSize> {
             PlanSize { keys: file.entries.len() as u64, action: None }
         }
         (None, Some(target)) => {
-            let (keys, existing) = try_join(count(source), count(Span::of_prefix(target))).await?;
-            PlanSize { keys, action: (existing == 0).then_some(Action::Create) }
+            let (keys, existing) =
+                try_join(count(source), count(KeySpan::of_prefix(target))).await?;
+            PlanSize { keys, action: if existing == 0 { Some(Action::Create) } else { None } }
         }
         (None, None) => {
             let action =

@@ -6,7 +6,7 @@ use client::{Client, Compare, Comparison, Delete, Get, Put, ResponseOp};
 use super::LISTED_KEYS_MAX;
 use super::apply::OnConflict;
 use super::plan::{Action, Operation, Plan};
-use super::walk::{Batch, range_of};
+use super::walk::{Batch, range_response};
 
 /// How a transaction ended.
 #[derive(Debug)]
@@ -63,31 +63,33 @@ pub(super) async fn commit(
     if response.succeeded {
         return Ok(Commit::Done(Some(response.header.unwrap_or_default().revision)));
     }
-    Ok(Commit::Changed(changed(plan, batch, on_conflict, response.responses)))
+    Ok(Commit::Changed(changed_keys(plan, batch, on_conflict, response.responses)))
 }
 
 /// The keys that made a transaction fail, from the reads of its failure branch.
-fn changed(
+fn changed_keys(
     plan: &Plan,
     batch: &Batch,
     on_conflict: OnConflict,
     reads: Vec<ResponseOp>,
 ) -> Vec<Bytes> {
-    let mut reads = reads.into_iter().map(|read| range_of(read).unwrap_or_default());
-    let mut changed = Vec::new();
+    let mut reads = reads.into_iter().map(|read| range_response(read).unwrap_or_default());
+    let mut changed_keys = Vec::new();
     if batch.span.is_some()
-        && let Some(folder) = reads.next()
+        && let Some(source_range) = reads.next()
     {
-        let written = folder.kvs.iter().filter(|kv| kv.mod_revision > plan.revision);
-        changed.extend(written.map(|kv| kv.key.clone()));
-        let is_deleted = |key: &Bytes| !folder.more && folder.kvs.iter().all(|kv| kv.key != key);
-        changed.extend(batch.items.iter().map(|item| item.source.key.clone()).filter(is_deleted));
+        let modified = source_range.kvs.iter().filter(|kv| kv.mod_revision > plan.revision);
+        changed_keys.extend(modified.map(|kv| kv.key.clone()));
+        let is_deleted =
+            |key: &Bytes| !source_range.more && source_range.kvs.iter().all(|kv| kv.key != key);
+        changed_keys
+            .extend(batch.items.iter().map(|item| item.source.key.clone()).filter(is_deleted));
     }
     for (item, read) in batch.items.iter().filter(|item| !on_conflict.skips(item.action)).zip(reads)
     {
         if read.kvs.first().map_or(0, |kv| kv.mod_revision) != item.target_revision {
-            changed.extend(item.target.clone());
+            changed_keys.extend(item.target.clone());
         }
     }
-    changed
+    changed_keys
 }

@@ -8,7 +8,7 @@ use client::{Get, GetResponse, KeyValue, OpResponse, ResponseOp};
 
 use super::plan::{Action, Operation, Plan};
 use crate::error::Result;
-use crate::store::{Fields, Scan, Span, Store};
+use crate::store::{Fields, KeySpan, Scan, Store};
 
 /// A transaction may have 128 comparisons and 128 operations. A renamed key takes two of each, and
 /// the span one more.
@@ -38,7 +38,7 @@ pub(super) struct Item {
 pub(super) struct Batch {
     pub(super) items: Vec<Item>,
     /// The part of the source folder that has exactly these keys; `None` for an import.
-    pub(super) span: Option<Span>,
+    pub(super) span: Option<KeySpan>,
 }
 
 impl Batch {
@@ -53,7 +53,7 @@ impl Batch {
     }
 }
 
-pub(super) struct Walk<'a> {
+pub(super) struct BatchIterator<'a> {
     store: &'a Store,
     plan: &'a Plan,
     /// 0 reads the newest revision, so that a compaction does not end a long operation.
@@ -62,14 +62,14 @@ pub(super) struct Walk<'a> {
     /// The keys that were read from the source and are in no batch yet.
     buffer: VecDeque<KeyValue>,
     /// The part of the source folder that is in no batch yet.
-    remaining: Span,
+    remaining: KeySpan,
     /// The number of keys that were read from the source.
     keys_read: usize,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> BatchIterator<'a> {
     pub(super) fn new(store: &'a Store, plan: &'a Plan, revision: i64) -> Self {
-        let remaining = Span::of_prefix(&plan.source);
+        let remaining = KeySpan::of_prefix(&plan.source);
         let fields = if plan.target.is_some() { Fields::All } else { Fields::KeysOnly };
         let scan = Scan::new(store, vec![remaining.clone()], fields, revision);
         Self { store, plan, revision, scan, buffer: VecDeque::new(), remaining, keys_read: 0 }
@@ -131,7 +131,7 @@ impl<'a> Walk<'a> {
 
     /// The span from the end of the last batch to the next key. The spans leave no gap in which a
     /// new key could hide.
-    fn take_span(&mut self) -> Span {
+    fn take_span(&mut self) -> KeySpan {
         let mut span = self.remaining.clone();
         if let Some(next) = self.buffer.front().map(|kv| &kv.key).or(self.scan.position()) {
             span.end = Some(next.clone());
@@ -150,7 +150,7 @@ impl<'a> Walk<'a> {
             return Err(client::Error::Unexpected("too few results of a transaction").into());
         }
         for (item, response) in items.iter_mut().zip(responses) {
-            let Some(current) = range_of(response)?.kvs.pop() else {
+            let Some(current) = range_response(response)?.kvs.pop() else {
                 item.action = Action::Create;
                 continue;
             };
@@ -172,6 +172,6 @@ impl<'a> Walk<'a> {
 }
 
 /// The result of a read in a transaction.
-pub(super) fn range_of(response: ResponseOp) -> client::Result<GetResponse> {
+pub(super) fn range_response(response: ResponseOp) -> client::Result<GetResponse> {
     OpResponse::try_from(response)?.try_into()
 }

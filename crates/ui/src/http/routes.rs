@@ -14,7 +14,7 @@ use tokio::sync::{Semaphore, watch};
 use super::guard::Guard;
 use super::reply::{self, Response, Sink};
 use crate::Options;
-use crate::cluster::{self, Overviews, Traffic};
+use crate::cluster::{self, OverviewReceiver, Traffic};
 use crate::error::{Code, Result};
 use crate::folder::{self, Export, Plan, Plans};
 use crate::keys::{self, Depth};
@@ -44,13 +44,13 @@ pub(crate) struct App {
     pub(super) guard: Guard,
     pub(crate) plans: Plans,
     store: Store,
-    overviews: Overviews,
+    overviews: OverviewReceiver,
     traffic: watch::Receiver<Traffic>,
     write: bool,
     manage_users: bool,
-    streams: Arc<Semaphore>,
+    stream_permits: Arc<Semaphore>,
     /// Admits one import file at a time, which bounds the memory that they take.
-    upload: Arc<Semaphore>,
+    upload_permits: Arc<Semaphore>,
     doctor_permits: Semaphore,
 }
 
@@ -58,7 +58,7 @@ impl App {
     pub(crate) fn new(
         guard: Guard,
         store: Store,
-        overviews: Overviews,
+        overviews: OverviewReceiver,
         traffic: watch::Receiver<Traffic>,
         options: &Options,
     ) -> Self {
@@ -70,8 +70,8 @@ impl App {
             traffic,
             write: options.write,
             manage_users: options.write && options.manage_users,
-            streams: Arc::new(Semaphore::new(STREAMS_MAX)),
-            upload: Arc::new(Semaphore::new(1)),
+            stream_permits: Arc::new(Semaphore::new(STREAMS_MAX)),
+            upload_permits: Arc::new(Semaphore::new(1)),
             doctor_permits: Semaphore::new(1),
         }
     }
@@ -87,7 +87,7 @@ impl App {
     }
 
     fn stream(&self, content_type: &'static str) -> Result<(Sink, Response)> {
-        let permit = Arc::clone(&self.streams).try_acquire_owned().map_err(|_| {
+        let permit = Arc::clone(&self.stream_permits).try_acquire_owned().map_err(|_| {
             Code::Busy.with_message("Too many streams are open. Close some tabs of this page.")
         })?;
         Ok(reply::streamed(content_type, permit))
@@ -194,7 +194,7 @@ async fn preview_import(app: Arc<App>, request: Request<Incoming>) -> Result<Res
             .map_err(|error| Code::Invalid.with_message(format!("X-Target has {error}.")))
     });
     let target = target.transpose()?.map(|target| target.0);
-    let upload = Arc::clone(&app.upload).acquire_owned().await;
+    let upload_permit = Arc::clone(&app.upload_permits).acquire_owned().await;
     let file = read(request.into_body(), IMPORT_BYTES_MAX).await?;
     let parsing = tokio::task::spawn_blocking(move || Plan::for_import(&file, target));
     let plan =
@@ -202,7 +202,7 @@ async fn preview_import(app: Arc<App>, request: Request<Incoming>) -> Result<Res
     let (sink, response) = app.stream(reply::JSON_LINES)?;
     tokio::spawn(async move {
         sink.run(Box::pin(folder::preview(&app.store, &app.plans, plan, &sink))).await;
-        drop(upload);
+        drop(upload_permit);
     });
     Ok(response)
 }

@@ -11,10 +11,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::time::{MissedTickBehavior, interval, timeout};
 
-use crate::cluster::Overviews;
+use crate::cluster::OverviewReceiver;
 use crate::error::{Code, Error, Result};
 use crate::http::Sink;
-use crate::store::{Span, Store};
+use crate::store::{KeySpan, Store};
 use crate::wire::{Base64, Key};
 
 const CHANGES_INTERVAL: Duration = Duration::from_millis(250);
@@ -38,13 +38,13 @@ struct Change {
 
 /// The changes that are not sent yet: the last one of each key.
 #[derive(Debug, Default)]
-struct Pending {
+struct PendingChanges {
     changes: BTreeMap<Bytes, Change>,
     revision: i64,
     overflow: bool,
 }
 
-impl Pending {
+impl PendingChanges {
     fn add(&mut self, event: Event) {
         let deleted = event.r#type() == EventType::Delete;
         let Some(kv) = event.kv else { return };
@@ -69,21 +69,21 @@ impl Pending {
 
 pub(crate) async fn events(
     store: &Store,
-    overviews: &Overviews,
+    overviews: &OverviewReceiver,
     request: EventsRequest,
     sink: &Sink,
 ) -> Result<()> {
     // A dedicated stream keeps a slow browser tab from delaying the others. A member without a
     // leader ends it.
     let client = store.client.with_watch_stream().with_require_leader();
-    let span = Span::of_prefix(&request.prefix.unwrap_or_default().0);
-    let start = request
+    let span = KeySpan::of_prefix(&request.prefix.unwrap_or_default().0);
+    let start_revision = request
         .revision
         .filter(|revision| *revision > 0)
         .map_or(0, |revision| revision.saturating_add(1));
-    let watchers = match watch(store, &client, std::slice::from_ref(&span), start).await {
+    let watchers = match watch(store, &client, std::slice::from_ref(&span), start_revision).await {
         Err(error) if error.code == Code::Denied => {
-            watch(store, &client, &store.readable(&span).await?, start).await?
+            watch(store, &client, &store.readable_spans(&span).await?, start_revision).await?
         }
         watchers => watchers?,
     };
@@ -91,10 +91,10 @@ pub(crate) async fn events(
         stream::unfold(watcher, |mut watcher| async { Some((watcher.next().await?, watcher)) })
             .boxed()
     }));
-    let mut flush = interval(CHANGES_INTERVAL);
-    let mut status = interval(STATUS_INTERVAL);
-    flush.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    status.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut flush_ticks = interval(CHANGES_INTERVAL);
+    let mut status_ticks = interval(STATUS_INTERVAL);
+    flush_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    status_ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let status_line = || match overviews.borrow().as_deref() {
         Some(overview) => json!({
             "type": "status",
@@ -104,13 +104,13 @@ pub(crate) async fn events(
         }),
         None => json!({ "type": "status", "error": null, "alarms": [], "unreachable": 0 }),
     };
-    status.reset();
+    status_ticks.reset();
     sink.line(status_line()).await;
-    let mut pending = Pending::default();
+    let mut pending = PendingChanges::default();
     loop {
         tokio::select! {
-            _ = status.tick() => sink.line(status_line()).await,
-            _ = flush.tick(), if !pending.changes.is_empty() => sink.line(pending.take_line()).await,
+            _ = status_ticks.tick() => sink.line(status_line()).await,
+            _ = flush_ticks.tick(), if !pending.changes.is_empty() => sink.line(pending.take_line()).await,
             response = responses.next() => {
                 let Some(response) = response else { return Ok(()) };
                 response?.events.into_iter().for_each(|event| pending.add(event));
@@ -119,11 +119,16 @@ pub(crate) async fn events(
     }
 }
 
-async fn watch(store: &Store, client: &Client, spans: &[Span], start: i64) -> Result<Vec<Watcher>> {
+async fn watch(
+    store: &Store,
+    client: &Client,
+    spans: &[KeySpan],
+    start_revision: i64,
+) -> Result<Vec<Watcher>> {
     let watches: Vec<_> = spans
         .iter()
         .map(|span| client.watch(span.start.clone()).range(span.range_end()))
-        .map(|watch| watch.start_revision(start).into_future())
+        .map(|watch| watch.start_revision(start_revision).into_future())
         .collect();
     Ok(timeout(store.timeout, try_join_all(watches)).await.map_err(|_| Error::timed_out())??)
 }
@@ -132,7 +137,7 @@ async fn watch(store: &Store, client: &Client, spans: &[Span], start: i64) -> Re
 mod tests {
     use client::{Event, KeyValue};
 
-    use super::{CHANGES_MAX, Pending};
+    use super::{CHANGES_MAX, PendingChanges};
 
     #[test]
     fn changes_are_coalesced_and_bounded() {
@@ -140,7 +145,7 @@ mod tests {
             kv: Some(KeyValue { key: key.into(), mod_revision, ..KeyValue::default() }),
             ..Event::default()
         };
-        let mut pending = Pending::default();
+        let mut pending = PendingChanges::default();
         (1..=1000).for_each(|revision| pending.add(put("a".into(), revision)));
         let line = pending.take_line();
         assert_eq!(line["changes"].as_array().map(Vec::len), Some(1));

@@ -11,11 +11,11 @@ use crate::error::Result;
 use crate::store::Store;
 use crate::wire::Base64;
 
-const LIMIT: usize = 20;
+const DEFAULT_LIMIT: usize = 20;
 const LIMIT_MAX: usize = 200;
 /// A page ends after this time, which matters for large values; but not before it has two versions
 /// to compare.
-const BUDGET: Duration = Duration::from_millis(100);
+const TIME_BUDGET: Duration = Duration::from_millis(100);
 /// The search for a deleted key tries each of this many revisions, and then goes back in growing
 /// steps.
 const RECENT_REVISIONS: i64 = 8;
@@ -46,7 +46,7 @@ struct Page {
 
 pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Value> {
     let key = &request.key.0[..];
-    let limit = request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
+    let limit = request.limit.unwrap_or(DEFAULT_LIMIT).clamp(1, LIMIT_MAX);
     let mut revision = match request.revision {
         Some(revision) if revision > 0 => revision,
         _ => store.header(key).await?.revision,
@@ -74,7 +74,7 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
         if kv.version <= 1 {
             break Some(End::Created);
         }
-        let is_over_budget = page.versions.len() > 1 && started_at.elapsed() > BUDGET;
+        let is_over_budget = page.versions.len() > 1 && started_at.elapsed() > TIME_BUDGET;
         if page.versions.len() == limit || is_over_budget {
             page.next = Some(revision);
             break None;
@@ -83,31 +83,37 @@ pub(crate) async fn history(store: &Store, request: HistoryRequest) -> Result<Va
     Ok(json!(page))
 }
 
-/// Looks for a revision that deleted `key`, which does not exist at `absent`.
+/// Looks for a revision that deleted `key`, which does not exist at `absent_revision`.
 ///
 /// Only a watch from the oldest revision would find it for certain, and that makes the member read
 /// its whole history.
-async fn find_deletion(store: &Store, key: &[u8], mut absent: i64) -> Result<Option<i64>> {
-    // No revision up to `oldest` can be read or has keys.
-    let newest = absent;
-    let mut oldest = 1;
-    let mut present = loop {
-        let step = ((newest - absent - RECENT_REVISIONS) / 2).min((absent - oldest) / 2).max(1);
-        let revision = absent - step;
-        if revision <= oldest {
+async fn find_deletion(store: &Store, key: &[u8], mut absent_revision: i64) -> Result<Option<i64>> {
+    // No revision up to `lower_bound` can be read or has keys.
+    let newest_revision = absent_revision;
+    let mut lower_bound = 1;
+    let mut present_revision = loop {
+        let step = ((newest_revision - absent_revision - RECENT_REVISIONS) / 2)
+            .min((absent_revision - lower_bound) / 2)
+            .max(1);
+        let revision = absent_revision - step;
+        if revision <= lower_bound {
             return Ok(None);
         }
         match store.client.get(key).revision(revision).count_only().await {
-            Err(error) if error.is(EtcdError::Compacted) => oldest = revision,
+            Err(error) if error.is(EtcdError::Compacted) => lower_bound = revision,
             Err(error) => return Err(error.into()),
             Ok(response) if response.count > 0 => break revision,
-            Ok(_) => absent = revision,
+            Ok(_) => absent_revision = revision,
         }
     };
-    while absent - present > 1 {
-        let middle = present.midpoint(absent);
+    while absent_revision - present_revision > 1 {
+        let middle = present_revision.midpoint(absent_revision);
         let exists = store.client.get(key).revision(middle).count_only().await?.count > 0;
-        *(if exists { &mut present } else { &mut absent }) = middle;
+        if exists {
+            present_revision = middle;
+        } else {
+            absent_revision = middle;
+        }
     }
-    Ok(Some(absent))
+    Ok(Some(absent_revision))
 }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::pattern::Pattern;
 use crate::error::{Code, Result};
-use crate::store::{Fields, Scan, Span, Store};
+use crate::store::{Fields, KeySpan, Scan, Store};
 use crate::wire::{Base64, Key, display};
 
 const LIMIT: usize = 200;
@@ -63,10 +63,10 @@ struct Page {
 }
 
 pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> Result<Value> {
-    let span = Span::of_prefix(&request.prefix.0);
+    let span = KeySpan::of_prefix(&request.prefix.0);
     let page = match read_page(store, vec![span.clone()], &request, depth).await {
         Err(error) if error.code == Code::Denied && store.user.is_some() => {
-            let spans = store.readable(&span).await?;
+            let spans = store.readable_spans(&span).await?;
             Page { restricted: true, ..read_page(store, spans, &request, depth).await? }
         }
         Err(error) if error.code == Code::Denied => {
@@ -80,22 +80,24 @@ pub(crate) async fn list(store: &Store, request: ListRequest, depth: Depth) -> R
 
 async fn read_page(
     store: &Store,
-    spans: Vec<Span>,
+    spans: Vec<KeySpan>,
     request: &ListRequest,
     depth: Depth,
 ) -> Result<Page> {
     let prefix = &request.prefix.0;
     let limit = request.limit.unwrap_or(LIMIT).clamp(1, LIMIT_MAX);
-    let name = Pattern::new(&request.parts)?;
-    let value = Pattern::new(&request.value_parts)?;
+    let name_pattern = Pattern::new(&request.parts)?;
+    let value_pattern = Pattern::new(&request.value_parts)?;
     let Some(first) = spans.first() else { return Ok(Page::default()) };
     // The revision is read first, so that a watch from it misses no change to this page of results.
     let mut page = Page { revision: store.header(&first.start).await?.revision, ..Page::default() };
-    let remaining = Span::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
+    let remaining =
+        KeySpan::of_range(request.cursor.clone().unwrap_or_default().0, prefix_end(b""));
     let spans = spans.iter().filter_map(|span| span.intersection(&remaining)).collect();
-    let fields = if value.is_empty() { Fields::KeysOnly } else { Fields::All };
+    let fields = if value_pattern.is_empty() { Fields::KeysOnly } else { Fields::All };
     let mut scan = Scan::new(store, spans, fields, 0);
-    let budget = if name.is_empty() && value.is_empty() { BUDGET } else { SEARCH_BUDGET };
+    let budget =
+        if name_pattern.is_empty() && value_pattern.is_empty() { BUDGET } else { SEARCH_BUDGET };
     let mut started_at = None;
     // The folder of the last entry, and how many of its keys were read.
     let mut folder = None::<Bytes>;
@@ -103,8 +105,8 @@ async fn read_page(
     while let Some(keys) = scan.next().await? {
         for kv in keys {
             page.keys_read += 1;
-            if !name.matches(kv.key.get(prefix.len()..).unwrap_or_default())
-                || !value.matches(&kv.value)
+            if !name_pattern.matches(kv.key.get(prefix.len()..).unwrap_or_default())
+                || !value_pattern.matches(&kv.value)
             {
                 continue;
             }
@@ -116,7 +118,7 @@ async fn read_page(
             if page.entries.len() == limit {
                 return Ok(Page { cursor: Some(Base64(entry.key.0)), ..page });
             }
-            folder = entry.folder.then(|| entry.key.0.clone());
+            folder = if entry.folder { Some(entry.key.0.clone()) } else { None };
             folder_keys = 1;
             page.entries.push(entry);
         }
@@ -143,8 +145,8 @@ fn entry(kv: &KeyValue, prefix_len: usize, depth: Depth) -> Entry {
         key: Key(Bytes::copy_from_slice(&kv.key[..kv.key.len().min(prefix_len + name.len())])),
         name: display(name),
         folder: slash.is_some(),
-        mod_revision: slash.is_none().then_some(kv.mod_revision),
-        version: slash.is_none().then_some(kv.version),
+        mod_revision: if slash.is_some() { None } else { Some(kv.mod_revision) },
+        version: if slash.is_some() { None } else { Some(kv.version) },
     }
 }
 
@@ -154,7 +156,7 @@ pub(crate) struct CountRequest {
 }
 
 pub(crate) async fn count(store: &Store, request: CountRequest) -> Result<Value> {
-    let response = store.count(&Span::of_prefix(&request.prefix.0), 0).await?;
+    let response = store.count(&KeySpan::of_prefix(&request.prefix.0), 0).await?;
     Ok(json!({ "revision": response.header.unwrap_or_default().revision, "keys": response.count }))
 }
 

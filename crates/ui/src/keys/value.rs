@@ -35,7 +35,7 @@ impl From<&KeyValue> for Version {
             create_revision: kv.create_revision,
             version: kv.version,
             size: kv.value.len(),
-            lease: (kv.lease != 0).then(|| Id(kv.lease.cast_unsigned())),
+            lease: if kv.lease == 0 { None } else { Some(Id(kv.lease.cast_unsigned())) },
         }
     }
 }

@@ -45,7 +45,7 @@ pub(crate) async fn put(store: &Store, request: PutRequest) -> Result<Value> {
     let lease = match store.client.lease_grant(ttl).await {
         Ok(lease) => lease.id,
         Err(error) if error.is(client::EtcdError::NoSpace) => {
-            return Err(Error::of_put(&store.client, error).await);
+            return Err(Error::from_put_error(&store.client, error).await);
         }
         Err(error) => return Err(error.into()),
     };
@@ -74,7 +74,7 @@ async fn commit(store: &Store, key: Bytes, mod_revision: i64, op: Op) -> Result<
     let is_unchanged = Compare::mod_revision(key, Comparison::Equal, mod_revision);
     let response = match store.client.txn().when(is_unchanged).then(op).await {
         Ok(response) => response,
-        Err(error) => return Err(Error::of_put(&store.client, error).await),
+        Err(error) => return Err(Error::from_put_error(&store.client, error).await),
     };
     if response.succeeded {
         return Ok(json!({ "revision": response.header.unwrap_or_default().revision }));

@@ -99,9 +99,9 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
     }
     // JSON within a string has its line breaks and quotation marks escaped.
     let text = text.replace("\\n", "\n").replace('\\', "");
-    let mut earlier = [""; 3];
+    let mut preceding_words = [""; 3];
     for (word, rest) in words(&text) {
-        let [third, _, previous] = earlier;
+        let [third_last, _, previous] = preceding_words;
         if word == "Secret" && previous == "kind" && !is_built_in {
             return Some(KUBERNETES_SECRET);
         }
@@ -112,13 +112,15 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
             let next = || words(rest).next().map(|(next, _)| next);
             // A container's environment variable has its name in one field, and its value in
             // another.
-            let is_variable = previous == "name" && (third == "value" || next() == Some("value"));
+            let is_variable =
+                previous == "name" && (third_last == "value" || next() == Some("value"));
             let is_reference = is_built_in && KUBERNETES_REFERENCES.contains(&&*letters(word));
             is_variable
                 || assigned_value(word, rest).is_some_and(|value| {
                     let is_collection = value.starts_with(['{', '[', '-']) || is_field(value);
-                    let refers = is_collection && (is_reference || next() == Some("secretName"));
-                    !refers
+                    let refers_to_secret =
+                        is_collection && (is_reference || next() == Some("secretName"));
+                    !refers_to_secret
                         && !HARMLESS_LITERALS
                             .iter()
                             .any(|literal| starts_with_value(value, literal))
@@ -127,7 +129,7 @@ fn search(text: &str, is_built_in: bool) -> Option<&'static str> {
         if is_secret_name(word) && is_set() {
             return Some("It has a field that is named like a secret.");
         }
-        earlier = [earlier[1], previous, word];
+        preceding_words = [preceding_words[1], previous, word];
     }
     None
 }

@@ -7,62 +7,66 @@
 use bytes::Bytes;
 use client::prefix_end;
 
-use super::Span;
+use super::KeySpan;
 
 #[derive(Debug, Default)]
 pub(super) struct EndEstimator {
     /// The end to try next. Without one, it is the end of the prefix that the position shares with
-    /// `previous`.
-    guess: Option<Bytes>,
-    previous: Bytes,
+    /// `previous_start`.
+    estimated_end: Option<Bytes>,
+    previous_start: Bytes,
     /// The target of the last skip, and the number of bytes that it shared with the one before.
     last_skip: Option<(Bytes, usize)>,
 }
 
 impl EndEstimator {
     /// The first part of `span`, or all of it if nothing is known.
-    pub(super) fn narrow(&self, span: &Span) -> Span {
-        let shared = shared_len(&self.previous, &span.start);
-        let end = self.guess.clone().unwrap_or_else(|| prefix_end(&span.start[..shared]));
-        span.intersection(&Span::of_range(Bytes::new(), end)).unwrap_or_else(|| span.clone())
+    pub(super) fn narrow(&self, span: &KeySpan) -> KeySpan {
+        let common_len = common_prefix_len(&self.previous_start, &span.start);
+        let end =
+            self.estimated_end.clone().unwrap_or_else(|| prefix_end(&span.start[..common_len]));
+        span.intersection(&KeySpan::of_range(Bytes::new(), end)).unwrap_or_else(|| span.clone())
     }
 
     /// Records a skip to the end of a folder.
     pub(super) fn record_skip(&mut self, key: Bytes) {
         // The last byte stands for the folder's slash.
         let last_of_name = key.len().saturating_sub(2);
-        let (shared, previous_shared) = match &self.last_skip {
-            Some((last, previous_shared)) => (shared_len(last, &key), *previous_shared),
+        let (common_len, previous_common_len) = match &self.last_skip {
+            Some((last, previous_common_len)) => {
+                (common_prefix_len(last, &key), *previous_common_len)
+            }
             None => (last_of_name, 0),
         };
-        let varying = shared.max(previous_shared).min(last_of_name);
-        let next_name = key.get(..=varying).map(prefix_end);
-        self.guess = next_name.map(|name| prefix_end(&name));
-        self.last_skip = Some((key, shared));
+        let varying_index = common_len.max(previous_common_len).min(last_of_name);
+        let next_name = key.get(..=varying_index).map(prefix_end);
+        self.estimated_end = next_name.map(|name| prefix_end(&name));
+        self.last_skip = Some((key, common_len));
     }
 
     /// Records a range that began at `first`, and its end if it ran out.
     pub(super) fn record_range(&mut self, first: Bytes, exhausted_end: Option<Bytes>) {
-        let was_guessed = self.guess.is_some();
-        self.guess = if was_guessed { None } else { exhausted_end.map(|end| prefix_end(&end)) };
-        self.previous = first;
+        let was_guessed = self.estimated_end.is_some();
+        self.estimated_end =
+            if was_guessed { None } else { exhausted_end.map(|end| prefix_end(&end)) };
+        self.previous_start = first;
     }
 }
 
-fn shared_len(a: &[u8], b: &[u8]) -> usize {
+fn common_prefix_len(a: &[u8], b: &[u8]) -> usize {
     a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{EndEstimator, Span};
+    use super::{EndEstimator, KeySpan};
 
     #[test]
     fn ends_move_away_while_ranges_run_out() {
         let mut end_estimator = EndEstimator::default();
         end_estimator.record_skip("d080".into());
         end_estimator.record_skip("d090".into());
-        let mut span = Span::of_range("d090".into(), "\0".into());
+        let mut span = KeySpan::of_range("d090".into(), "\0".into());
         let mut tried = Vec::new();
         while let Some(end) = end_estimator.narrow(&span).end {
             end_estimator

@@ -16,18 +16,18 @@ use bytes::Bytes;
 use client::{Client, Code as GrpcCode, Get, KeyValue, RangeStream};
 
 use super::end_estimator::EndEstimator;
-use super::{Span, Store};
+use super::{KeySpan, Store};
 use crate::error::{Error, Result};
 
 /// The ranges with a near end that are tried after a skip, before a stream is opened.
 const NARROW_ATTEMPTS: u8 = 3;
 /// The limit of a `Range` after a skip.
-const LIMIT_SKIP: i64 = 64;
+const LIMIT_AFTER_SKIP: i64 = 64;
 /// The limit of the first `Range` that reads values.
-const LIMIT_VALUES: i64 = 16;
+const INITIAL_LIMIT_WITH_VALUES: i64 = 16;
 /// The limit of the first `Range` that reads only keys. It covers a page, since this range has the
 /// farthest end.
-const LIMIT_PAGE: i64 = 256;
+const INITIAL_LIMIT_KEYS_ONLY: i64 = 256;
 const LIMIT_MAX: i64 = 4096;
 /// The limit doubles while responses are smaller than this, and halves otherwise.
 const RESPONSE_BYTES: usize = 1 << 20;
@@ -44,7 +44,7 @@ pub(crate) enum Fields {
 pub(crate) struct Scan<'a> {
     store: &'a Store,
     /// What is left to read.
-    spans: VecDeque<Span>,
+    spans: VecDeque<KeySpan>,
     fields: Fields,
     /// 0 reads each chunk at the newest revision.
     revision: i64,
@@ -55,8 +55,17 @@ pub(crate) struct Scan<'a> {
 }
 
 impl<'a> Scan<'a> {
-    pub(crate) fn new(store: &'a Store, spans: Vec<Span>, fields: Fields, revision: i64) -> Self {
-        let limit = if fields == Fields::KeysOnly { LIMIT_PAGE } else { LIMIT_VALUES };
+    pub(crate) fn new(
+        store: &'a Store,
+        spans: Vec<KeySpan>,
+        fields: Fields,
+        revision: i64,
+    ) -> Self {
+        let limit = if fields == Fields::KeysOnly {
+            INITIAL_LIMIT_KEYS_ONLY
+        } else {
+            INITIAL_LIMIT_WITH_VALUES
+        };
         let spans = spans.into();
         let end_estimator = EndEstimator::default();
         Self {
@@ -81,7 +90,7 @@ impl<'a> Scan<'a> {
         self.cancel_stream();
         self.advance(&key);
         self.end_estimator.record_skip(key);
-        self.limit = LIMIT_SKIP;
+        self.limit = LIMIT_AFTER_SKIP;
         self.narrow_attempts_left = NARROW_ATTEMPTS;
     }
 
@@ -112,7 +121,7 @@ impl<'a> Scan<'a> {
         self.read_range(narrowed).await.map(Some)
     }
 
-    async fn read_stream(&mut self, span: &Span) -> client::Result<Vec<KeyValue>> {
+    async fn read_stream(&mut self, span: &KeySpan) -> client::Result<Vec<KeyValue>> {
         let mut stream = match self.stream.take() {
             Some(stream) => stream,
             None => self.get(span).stream().await?,
@@ -121,8 +130,8 @@ impl<'a> Scan<'a> {
         match chunk.kvs.last() {
             // Only the last chunk has a header.
             Some(last) if chunk.header.is_none() => {
-                let next = Span::after(&last.key);
-                self.stream = span.ends_after(&next).then_some(stream);
+                let next = KeySpan::after(&last.key);
+                self.stream = if span.ends_after(&next) { Some(stream) } else { None };
                 self.advance(&next);
             }
             _ => {
@@ -133,12 +142,12 @@ impl<'a> Scan<'a> {
         Ok(chunk.kvs)
     }
 
-    async fn read_range(&mut self, narrowed: Span) -> Result<Vec<KeyValue>> {
+    async fn read_range(&mut self, narrowed: KeySpan) -> Result<Vec<KeyValue>> {
         let response = self.get(&narrowed).limit(self.limit).await?;
         let resume_after = if response.more { response.kvs.last() } else { None };
         match (resume_after, &narrowed.end) {
             (Some(last), _) => {
-                self.advance(&Span::after(&last.key));
+                self.advance(&KeySpan::after(&last.key));
                 let bytes: usize =
                     response.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
                 let limit = if bytes < RESPONSE_BYTES { self.limit * 2 } else { self.limit / 2 };
@@ -154,7 +163,7 @@ impl<'a> Scan<'a> {
         Ok(response.kvs)
     }
 
-    fn get(&self, span: &Span) -> Get<Client> {
+    fn get(&self, span: &KeySpan) -> Get<Client> {
         let get = self.store.client.get(span.start.clone()).range(span.range_end());
         let get = get.revision(self.revision);
         if self.fields == Fields::KeysOnly { get.keys_only() } else { get }

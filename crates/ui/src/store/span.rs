@@ -8,13 +8,13 @@ const ZERO: Bytes = Bytes::from_static(b"\0");
 
 /// The keys from `start` up to `end`, which is excluded.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Span {
+pub(crate) struct KeySpan {
     pub(crate) start: Bytes,
     /// `None` if the span has no upper bound.
     pub(crate) end: Option<Bytes>,
 }
 
-impl Span {
+impl KeySpan {
     pub(crate) fn of_prefix(prefix: &Bytes) -> Self {
         Self::of_range(prefix.clone(), prefix_end(prefix))
     }
@@ -47,7 +47,7 @@ impl Span {
     pub(crate) fn intersection(&self, other: &Self) -> Option<Self> {
         let start = (&self.start).max(&other.start).clone();
         let span = Self { start, end: self.end.iter().chain(&other.end).min().cloned() };
-        span.ends_after(&span.start).then_some(span)
+        if span.ends_after(&span.start) { Some(span) } else { None }
     }
 
     /// Sorts spans, and joins those that overlap or touch.
@@ -70,17 +70,17 @@ impl Span {
 
 #[cfg(test)]
 mod tests {
-    use super::Span;
+    use super::KeySpan;
 
-    fn span(key: &'static str, range_end: &'static str) -> Span {
-        Span::of_range(key.into(), range_end.into())
+    fn span(key: &'static str, range_end: &'static str) -> KeySpan {
+        KeySpan::of_range(key.into(), range_end.into())
     }
 
     #[test]
     fn spans_merge_and_intersect() {
         let spans =
             vec![span("x", "\0"), span("c", "d"), span("a", "c"), span("y", ""), span("f", "")];
-        assert_eq!(Span::merge(spans), [span("a", "d"), span("f", "f\0"), span("x", "\0")]);
+        assert_eq!(KeySpan::merge(spans), [span("a", "d"), span("f", "f\0"), span("x", "\0")]);
         assert_eq!(span("a", "\0").intersection(&span("", "c")), Some(span("a", "c")));
         assert_eq!(span("a", "c").intersection(&span("c", "\0")), None);
     }

@@ -23,12 +23,12 @@ impl AddAssign for Sums {
     }
 }
 
-pub(super) struct Largest {
+pub(super) struct TopUsage {
     prefix_len: usize,
-    depth: usize,
+    max_depth: usize,
     last_key: Vec<u8>,
     /// The folders that contain the last key, outermost first.
-    open: Vec<Folder>,
+    open_folders: Vec<Folder>,
     total: Sums,
     rankings: [Ranking; 3],
 }
@@ -42,16 +42,16 @@ struct Folder {
     keys_of_last_entry: u64,
 }
 
-impl Largest {
+impl TopUsage {
     pub(super) fn new(request: &Request) -> Self {
         let rows_max = request.rows.clamp(1, ROWS_MAX);
         let scores: [fn(Sums) -> u64; 3] =
             [|sums| sums.bytes, |sums| sums.keys, |sums| sums.writes];
         Self {
             prefix_len: request.prefix.len(),
-            depth: request.depth.clamp(1, DEPTH_MAX),
+            max_depth: request.depth.clamp(1, DEPTH_MAX),
             last_key: Vec::new(),
-            open: Vec::new(),
+            open_folders: Vec::new(),
             total: Sums::default(),
             rankings: scores.map(|score| Ranking { score, rows_max, rows: BTreeMap::new() }),
         }
@@ -59,7 +59,7 @@ impl Largest {
 
     pub(super) fn add(&mut self, kv: &KeyValue) {
         while self
-            .open
+            .open_folders
             .last()
             .is_some_and(|folder| !kv.key.starts_with(&self.last_key[..folder.len]))
         {
@@ -67,14 +67,15 @@ impl Largest {
         }
         self.last_key.clear();
         self.last_key.extend_from_slice(&kv.key);
-        let start = self.open.last().map_or(self.prefix_len, |folder| folder.len);
+        let start = self.open_folders.last().map_or(self.prefix_len, |folder| folder.len);
         let ends = (start..kv.key.len()).filter(|at| kv.key[*at] == b'/').map(|slash| slash + 1);
-        let levels_left = self.depth - self.open.len();
-        self.open.extend(ends.take(levels_left).map(|len| Folder { len, ..Folder::default() }));
+        let levels_left = self.max_depth - self.open_folders.len();
+        self.open_folders
+            .extend(ends.take(levels_left).map(|len| Folder { len, ..Folder::default() }));
 
         let bytes = (kv.key.len() + kv.value.len()) as u64;
         let sums = Sums { keys: 1, bytes, writes: u64::try_from(kv.version).unwrap_or_default() };
-        if self.open.len() < self.depth {
+        if self.open_folders.len() < self.max_depth {
             self.rank(kv.key.len(), Kind::Key, sums);
         }
         self.add_to_folder(sums);
@@ -82,14 +83,14 @@ impl Largest {
 
     /// Returns the total, and the rankings by bytes, keys and writes.
     pub(super) fn finish(mut self) -> (Sums, [Vec<Row>; 3]) {
-        while !self.open.is_empty() {
+        while !self.open_folders.is_empty() {
             self.close_folder();
         }
         (self.total, self.rankings.map(Ranking::into_tree))
     }
 
     fn close_folder(&mut self) {
-        let Some(folder) = self.open.pop() else { return };
+        let Some(folder) = self.open_folders.pop() else { return };
         // The row of a folder with one entry would repeat the row of that entry.
         if folder.keys_of_last_entry != folder.sums.keys {
             self.rank(folder.len, Kind::Folder, folder.sums);
@@ -98,8 +99,8 @@ impl Largest {
     }
 
     fn add_to_folder(&mut self, entry: Sums) {
-        let has_row = self.open.len() < self.depth;
-        match self.open.last_mut() {
+        let has_row = self.open_folders.len() < self.max_depth;
+        match self.open_folders.last_mut() {
             Some(folder) => {
                 folder.sums += entry;
                 folder.keys_of_last_entry = if has_row { entry.keys } else { 0 };
@@ -165,10 +166,10 @@ mod tests {
 
     use client::KeyValue;
 
-    use super::{Largest, Request, Row, Sums};
+    use super::{Request, Row, Sums, TopUsage};
 
     fn measure(keys: &BTreeMap<String, usize>, request: &Request) -> (Sums, [Vec<Row>; 3]) {
-        let mut largest = Largest::new(request);
+        let mut largest = TopUsage::new(request);
         for (key, size) in keys {
             let key = key.clone().into();
             let value = vec![0; *size].into();

@@ -173,5 +173,5 @@ fn explain(error: client::Error) -> Error {
             "Only a user with the role root may change users and roles. Run etcdctl ui with such a user.",
         );
     }
-    Error::of_request(error)
+    Error::from_admin_error(error)
 }

@@ -16,20 +16,20 @@ use super::INTERVAL;
 type Outcome<T> = (client::Result<T>, Duration);
 
 /// The RPCs in flight, at most one per endpoint.
-pub(super) struct Calls<T> {
+pub(super) struct InFlightRpcs<T> {
     /// How long a sample waits for an endpoint that is queried for the first time.
-    first_wait: Duration,
+    initial_wait: Duration,
     endpoints: BTreeMap<String, Endpoint<T>>,
 }
 
 struct Endpoint<T> {
     wait: Duration,
-    call: Option<BoxFuture<'static, Outcome<T>>>,
+    pending_rpc: Option<BoxFuture<'static, Outcome<T>>>,
 }
 
-impl<T: 'static> Calls<T> {
-    pub(super) fn new(first_wait: Duration) -> Self {
-        Self { first_wait, endpoints: BTreeMap::new() }
+impl<T: 'static> InFlightRpcs<T> {
+    pub(super) fn new(initial_wait: Duration) -> Self {
+        Self { initial_wait, endpoints: BTreeMap::new() }
     }
 
     /// Starts an RPC, unless one to this endpoint is still in flight.
@@ -38,11 +38,11 @@ impl<T: 'static> Calls<T> {
         name: &str,
         call: impl Future<Output = client::Result<T>> + Send + 'static,
     ) {
-        let new = Endpoint { wait: self.first_wait, call: None };
+        let new = Endpoint { wait: self.initial_wait, pending_rpc: None };
         let endpoint = self.endpoints.entry(name.to_owned()).or_insert(new);
-        if endpoint.call.is_none() {
+        if endpoint.pending_rpc.is_none() {
             let started_at = Instant::now();
-            endpoint.call = Some(Box::pin(async move {
+            endpoint.pending_rpc = Some(Box::pin(async move {
                 let result = call.await;
                 (result, started_at.elapsed())
             }));
@@ -65,7 +65,7 @@ impl<T: 'static> Calls<T> {
 
     /// The longest time that a sample waits for an endpoint.
     pub(super) fn longest_wait(&self) -> Duration {
-        self.endpoints.values().map(|endpoint| endpoint.wait).max().unwrap_or(self.first_wait)
+        self.endpoints.values().map(|endpoint| endpoint.wait).max().unwrap_or(self.initial_wait)
     }
 
     /// Forgets the other endpoints, and cancels their RPCs.
@@ -77,8 +77,8 @@ impl<T: 'static> Calls<T> {
 impl<T: 'static> Endpoint<T> {
     async fn outcome(&mut self) -> Option<Outcome<T>> {
         let wait = std::mem::replace(&mut self.wait, INTERVAL);
-        let (result, latency) = timeout(wait, self.call.as_mut()?).await.ok()?;
-        self.call = None;
+        let (result, latency) = timeout(wait, self.pending_rpc.as_mut()?).await.ok()?;
+        self.pending_rpc = None;
         if result.is_ok() {
             self.wait = INTERVAL.max(2 * latency);
         }
@@ -92,7 +92,7 @@ mod tests {
 
     /// Takes a sample of a member that needs this many seconds. Returns whether it has responded,
     /// and the seconds waited.
-    async fn sample(calls: &mut Calls<()>, seconds: u64) -> (bool, u64) {
+    async fn sample(calls: &mut InFlightRpcs<()>, seconds: u64) -> (bool, u64) {
         let started_at = Instant::now();
         calls.start("a", async move {
             tokio::time::sleep(Duration::from_secs(seconds)).await;
@@ -104,7 +104,7 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_distant_member_is_waited_for_and_a_dead_one_is_not() {
-        let mut calls = Calls::new(Duration::from_secs(30));
+        let mut calls = InFlightRpcs::new(Duration::from_secs(30));
         for (seconds, expected) in [
             (5, (true, 5)),
             (7, (true, 7)),

@@ -8,7 +8,7 @@ use client::{Client, Config, Put};
 use testkit::etcd::embedded::{self, Cluster};
 
 use super::{Depth, ListRequest, read_page};
-use crate::store::{Span, Store};
+use crate::store::{KeySpan, Store};
 use crate::wire::Base64;
 
 /// Short keys from the bytes around the slash and at both ends of the order, and folders that are
@@ -42,7 +42,7 @@ async fn all_pages(
     limit: usize,
 ) -> Vec<Vec<u8>> {
     let prefix = Base64(Bytes::from_static(prefix));
-    let span = Span::of_prefix(&prefix.0);
+    let span = KeySpan::of_prefix(&prefix.0);
     let mut request = ListRequest {
         prefix,
         parts: Vec::new(),
