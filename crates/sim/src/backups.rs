@@ -7,16 +7,16 @@ use std::time::Duration;
 use apply::SnapshotView;
 
 use crate::healing::has_corrupt_record;
-use crate::mistakes::volume;
+use crate::operator_errors::volume;
 use crate::plan::{MS, SECOND};
 use crate::process::{Identity, Process};
 use crate::world::{Action, World};
 
 /// The events that must occur at least once across many runs.
-pub(crate) const EVENTS: [&str; 3] = [RESTORED, OF_STANDBY, UNDER_QUOTAS];
+pub(crate) const EVENTS: [&str; 3] = [RESTORED, STANDBY_BACKUP_RESTORED, RESTORED_WITH_QUOTAS];
 const RESTORED: &str = "backup restored";
-const OF_STANDBY: &str = "backup of a standby restored";
-const UNDER_QUOTAS: &str = "backup restored under prefix quotas";
+const STANDBY_BACKUP_RESTORED: &str = "backup of a standby restored";
+const RESTORED_WITH_QUOTAS: &str = "backup restored under prefix quotas";
 /// The token of the command that requests the database.
 pub(crate) const TOKEN: u64 = 3;
 
@@ -30,11 +30,11 @@ pub(crate) struct Backup {
 }
 
 impl World {
-    /// Completes the downloads, and begins another backup while there are faults.
+    /// Completes the downloads, and starts another backup while there are faults.
     pub(crate) fn step_backups(&mut self) {
         for node in self.running() {
-            let complete = self.nodes[node].backup.take_if(|backup| backup.view.is_some());
-            if let Some(Backup { min_revision, view: Some(view) }) = complete {
+            let downloaded = self.nodes[node].backup.take_if(|backup| backup.view.is_some());
+            if let Some(Backup { min_revision, view: Some(view) }) = downloaded {
                 self.select_cluster_of(node);
                 if let Err(err) = self.check_backup(node, min_revision, &view) {
                     self.observer.violation(format!("the backup of m{node} is unusable: {err}"));
@@ -53,8 +53,8 @@ impl World {
             process.command(TOKEN, apply::Command::View);
             self.schedule(node);
         }
-        let pause = self.rng.between(100 * MS, 3 * SECOND);
-        self.after(pause, Action::Backup);
+        let delay = self.rng.between(100 * MS, 3 * SECOND);
+        self.after(delay, Action::Backup);
     }
 
     pub(crate) fn start_download(&mut self, node: usize, view: SnapshotView) {
@@ -73,7 +73,7 @@ impl World {
         let failures = self.nodes[node].disk.failures();
         let read = view.tx.image().read_at(0, &mut database);
         if self.nodes[node].disk.failures() != failures
-            || (read.is_err() && self.nodes[node].healer.has_lost_data)
+            || (read.is_err() && self.nodes[node].healing.has_lost_data)
         {
             // The operator sees that the download has failed.
             return Ok(());
@@ -93,7 +93,7 @@ impl World {
         }
         self.count_event(RESTORED);
         if self.nodes[node].standby.is_enabled() && !self.is_voter(node) {
-            self.count_event(OF_STANDBY);
+            self.count_event(STANDBY_BACKUP_RESTORED);
         }
         if restored.is_counting() {
             return Err(
@@ -103,7 +103,7 @@ impl World {
         if let Some(space) = &self.space
             && space.tenants.compare_quota_usage(&restored)?
         {
-            self.count_event(UNDER_QUOTAS);
+            self.count_event(RESTORED_WITH_QUOTAS);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
 //! Checkers for the histories that clients observe.
 
-pub mod linear;
-pub mod users;
+pub mod linearizability;
+pub mod rbac;

@@ -18,11 +18,11 @@ use replica::Event;
 use replica::admission::Reach;
 use replica::relay::Request;
 
-use self::bulk::{BULK_CLIENT, Unserved};
+use self::bulk::{BULK_CLIENT, PendingProbes};
 pub use self::request::KINDS;
 use self::request::Op;
 use self::verify::record_unknown;
-use crate::check::linear::{Call, Did, Value};
+use crate::check::linearizability::{Call, RegisterOp, Value};
 use crate::observer::Observer;
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Output;
@@ -31,7 +31,7 @@ use crate::rng::Rng;
 use crate::trace;
 use crate::world::{Action, World};
 use crate::write_path::Write;
-use crate::{backups, users};
+use crate::{backups, rbac};
 
 /// A request that waits for its response.
 #[derive(Clone, Debug)]
@@ -43,7 +43,7 @@ struct PendingRequest {
     started_at: u64,
     /// When the client gives up.
     deadline: u64,
-    /// The highest revision that any client had seen when the request began.
+    /// The highest revision that any client had seen when the request started.
     min_revision: i64,
     /// How long the client waits before the next request.
     think_time: u64,
@@ -57,7 +57,7 @@ struct PendingRequest {
 pub struct Lease {
     /// Seconds granted.
     pub ttl: i64,
-    /// When the grant and each successful keep-alive began.
+    /// When the grant and each successful keep-alive started.
     pub keep_alive_times: Vec<u64>,
     /// Whether a client has asked to revoke it.
     pub is_revoke_requested: bool,
@@ -77,8 +77,8 @@ pub(crate) struct ClusterView {
 pub struct Clients {
     pending: BTreeMap<u64, PendingRequest>,
     /// The requests that a standby has delayed until a linearizable read completes.
-    catching_up: BTreeSet<u64>,
-    busy: BTreeSet<usize>,
+    awaiting_read_index: BTreeSet<u64>,
+    busy_clients: BTreeSet<usize>,
     /// The requests on each key that have ended, with or without a response.
     histories: BTreeMap<u64, Vec<Call>>,
     /// The leases whose grant was acknowledged.
@@ -93,7 +93,7 @@ pub struct Clients {
     pub unknown: u64,
     /// Requests that had no effect.
     pub failed: u64,
-    /// For each node, when the last successful put through it began.
+    /// For each node, when the last successful put through it started.
     pub last_put_at: BTreeMap<usize, u64>,
     /// When all faults ended. From then on, clients favour puts through members that have not
     /// served one since.
@@ -103,21 +103,21 @@ pub struct Clients {
     /// Clients send no requests before this time, while faults last.
     pub idle_until: u64,
     /// How many values were drawn with the limit for large ones.
-    pub large: u64,
+    pub large_value_count: u64,
     /// The writes that were reported to their clients as having no effect.
-    without_effect: Vec<u64>,
+    rejected_writes: Vec<u64>,
     /// See [`World::check_service_after_loss`].
-    unserved: Unserved,
-    large_values: u64,
+    pending_probes: PendingProbes,
+    large_value_rate: u64,
     /// Whether clients also delete ranges, which members then do in steps.
     deletes_ranges: bool,
     keys: u64,
     value_bytes: u64,
     think_time: u64,
-    weights: Vec<u64>,
-    numbers: u64,
+    request_weights: Vec<u64>,
+    last_number: u64,
     /// How many steps clients have taken.
-    steps: u64,
+    step_count: u64,
     /// The numbers of the steps at which a client made a request.
     pub request_steps: Vec<u64>,
     /// The generator for everything that clients draw.
@@ -130,8 +130,8 @@ impl Clients {
     pub fn new(plan: &Plan, rng: Rng) -> Self {
         Self {
             pending: BTreeMap::new(),
-            catching_up: BTreeSet::new(),
-            busy: BTreeSet::new(),
+            awaiting_read_index: BTreeSet::new(),
+            busy_clients: BTreeSet::new(),
             histories: BTreeMap::new(),
             leases: BTreeMap::new(),
             last_read: BTreeMap::new(),
@@ -143,17 +143,17 @@ impl Clients {
             faults_ended_at: None,
             is_working: true,
             idle_until: 0,
-            large: 0,
-            without_effect: Vec::new(),
-            unserved: Unserved::default(),
-            large_values: plan.large_values,
+            large_value_count: 0,
+            rejected_writes: Vec::new(),
+            pending_probes: PendingProbes::default(),
+            large_value_rate: plan.large_value_rate,
             deletes_ranges: plan.settings.deletion_step_keys.is_some(),
             keys: plan.keys,
             value_bytes: plan.value_bytes,
             think_time: plan.think_time,
-            weights: plan.request_weights.clone(),
-            numbers: 0,
-            steps: 0,
+            request_weights: plan.request_weights.clone(),
+            last_number: 0,
+            step_count: 0,
             request_steps: Vec::new(),
             rng,
         }
@@ -181,16 +181,16 @@ impl Clients {
     pub(crate) fn view_after_failover(
         &self,
         successor: &Observer,
-        keeps: impl Fn(i64) -> bool,
+        keeps_lease: impl Fn(i64) -> bool,
     ) -> ClusterView {
         let min_revision = successor.revision();
         let history = |key| {
             let value =
                 successor.value_at(&key_of(key), min_revision).and_then(|(bytes, _)| parse(bytes));
-            (key, vec![Call { begin: 0, end: 0, did: Did::Write(value) }])
+            (key, vec![Call { start: 0, end: 0, register_op: RegisterOp::Write(value) }])
         };
         let mut leases = self.leases.clone();
-        leases.retain(|id, _| keeps(*id));
+        leases.retain(|id, _| keeps_lease(*id));
         ClusterView { histories: (0..self.keys).map(history).collect(), leases, min_revision }
     }
 
@@ -200,9 +200,9 @@ impl Clients {
         self.pending.contains_key(&id)
     }
 
-    fn number(&mut self) -> u64 {
-        self.numbers += 1;
-        self.numbers
+    fn next_number(&mut self) -> u64 {
+        self.last_number += 1;
+        self.last_number
     }
 }
 
@@ -238,66 +238,67 @@ impl World {
 
     /// Lets a client begin a request, unless it still waits for a response.
     pub fn step_client(&mut self, client: usize) {
-        if !self.clients.is_working || self.clients.busy.contains(&client) {
+        if !self.clients.is_working || self.clients.busy_clients.contains(&client) {
             return;
         }
-        let idle = self.clients.idle_until.saturating_sub(self.now);
-        if idle > 0 && self.faults_enabled {
-            return self.after(idle + client as u64 * MS, Action::Client(client));
+        let idle_remaining = self.clients.idle_until.saturating_sub(self.now);
+        if idle_remaining > 0 && self.faults_enabled {
+            return self.after(idle_remaining + client as u64 * MS, Action::Client(client));
         }
-        let step = self.clients.steps;
-        self.clients.steps += 1;
+        let step = self.clients.step_count;
+        self.clients.step_count += 1;
         // Each step has its own generator, so that leaving one out does not change the others.
         let rng = self.clients.rng.fork();
-        let before = std::mem::replace(&mut self.clients.rng, rng);
-        if self.mask.has_call(step) {
+        let parent_rng = std::mem::replace(&mut self.clients.rng, rng);
+        if self.mask.includes_request(step) {
             self.start_request(client, step);
         } else {
             let think_time = 5 * MS + self.clients.rng.below(2 * self.clients.think_time + 1);
             self.after(think_time, Action::Client(client));
         }
-        self.clients.rng = before;
+        self.clients.rng = parent_rng;
     }
 
     fn start_request(&mut self, client: usize, step: u64) {
         self.select_random_cluster();
-        let mut op = self.clients.draw(self.now);
+        let mut op = self.clients.draw_op(self.now);
         let mut caller = "";
         if self.plan.has_users {
-            caller = users::caller(&mut self.clients.rng);
+            caller = rbac::caller(&mut self.clients.rng);
             // Runs with standbys have few requests, but must still get as far as enabling
             // authentication.
-            let changes = if self.has_standbys() { 200_000 } else { 60_000 };
+            let auth_change_rate = if self.has_standbys() { 200_000 } else { 60_000 };
             if let Some((_, model)) = self.observer.users.last_key_value()
-                && self.clients.rng.chance(changes)
+                && self.clients.rng.chance(auth_change_rate)
             {
-                op = Op::Users(users::change(model, &mut self.clients.rng));
+                op = Op::ChangeRbac(rbac::change(model, &mut self.clients.rng));
                 // Such requests are mostly denied for other users.
                 caller = if self.clients.rng.chance(100_000) { caller } else { "root" };
             }
         }
-        let mut running = self.serving();
-        if let Some(healed) = self.clients.faults_ended_at
+        let mut candidates = self.serving();
+        if let Some(faults_ended_at) = self.clients.faults_ended_at
             && self.clients.rng.chance(500_000)
         {
             op = Op::Put {
                 key: self.clients.rng.below(self.plan.keys),
-                value: self.clients.number(),
+                value: self.clients.next_number(),
             };
             caller = if self.plan.has_users { "root" } else { caller };
             let members = self.members();
-            running.retain(|node| members.contains(node));
-            let served = |node: &usize| self.clients.last_put_at.get(node) > Some(&healed);
-            if !running.iter().all(served) {
-                running.retain(|node| !served(node));
+            candidates.retain(|node| members.contains(node));
+            let has_served_put =
+                |node: &usize| self.clients.last_put_at.get(node) > Some(&faults_ended_at);
+            if !candidates.iter().all(has_served_put) {
+                candidates.retain(|node| !has_served_put(node));
             }
         }
-        if running.is_empty() {
+        if candidates.is_empty() {
             return self.after(20 * MS, Action::Client(client));
         }
-        let node = *self.clients.rng.pick(&running);
+        let node = *self.clients.rng.pick(&candidates);
         let member_id = self.nodes[node].identity.metadata.node_id;
-        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.number());
+        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.next_number());
         let min_revision = self.clients.min_revision;
         let incarnation = self.nodes[node].incarnation;
         let think_time = self.clients.rng.below(2 * self.clients.think_time + 1);
@@ -323,7 +324,7 @@ impl World {
             format!("c{client} {caller} asks m{node}: {op:?} ({id:x}, call {step})")
         });
         self.clients.pending.insert(id, pending);
-        self.clients.busy.insert(client);
+        self.clients.busy_clients.insert(client);
         self.trace.add(self.now, &[trace::REQUEST, client as u64, node as u64, id]);
         self.after(timeout, Action::Timeout(id));
         self.send_request(node, id, caller, &op);
@@ -333,7 +334,7 @@ impl World {
         match self.check_gate(node, op.need()) {
             Passage::Now => self.handle_request(node, id, caller, op),
             Passage::AfterRead => {
-                self.clients.catching_up.insert(id);
+                self.clients.awaiting_read_index.insert(id);
                 self.send_event(node, Event::Read { id });
             }
             Passage::Denied(_) => self.fail(node, id),
@@ -342,7 +343,7 @@ impl World {
 
     fn handle_request(&mut self, node: usize, id: u64, caller: &str, op: &Op) {
         let process = self.nodes[node].process.as_ref();
-        let identity = process.map(|process| users::identity(process, caller)).unwrap_or_default();
+        let identity = process.map(|process| rbac::identity(process, caller)).unwrap_or_default();
         let data = self.proposal(id, &identity, op);
         let Some(process) = &mut self.nodes[node].process else { return };
         match (op, data) {
@@ -376,7 +377,7 @@ impl World {
     /// Handles what a member's RPC layer sends to clients and watchers.
     pub fn handle_output(&mut self, node: usize, output: Output) {
         match output {
-            Output::Reply(reply) if self.has_mistakes() => self.record_reply(node, &reply),
+            Output::Reply(reply) if self.has_operator_errors() => self.record_reply(node, &reply),
             Output::Reply(reply) => {
                 self.on_result(node, reply.id, Some(reply.took));
                 self.handle_reply(node, reply.id, reply.result);
@@ -408,7 +409,7 @@ impl World {
 
     /// Ends a write that has had no effect, and never will.
     pub(crate) fn fail(&mut self, node: usize, id: u64) {
-        self.clients.without_effect.push(id);
+        self.clients.rejected_writes.push(id);
         if let Some(pending) = self.take_pending(node, id) {
             self.trace.log(self.now, || format!("c{} is refused {id:x}", pending.client));
             self.clients.failed += 1;
@@ -418,7 +419,7 @@ impl World {
 
     /// Checks that no write is committed after it was reported as having no effect.
     pub(crate) fn check_rejected_writes(&mut self) {
-        let rejected = &self.clients.without_effect;
+        let rejected = &self.clients.rejected_writes;
         if let Some(id) = rejected.iter().find(|id| self.observer.is_committed(**id)) {
             self.observer
                 .violation(format!("request {id:x} was refused or retried, but is committed"));
@@ -438,7 +439,7 @@ impl World {
         if pending.client >= BULK_CLIENT {
             return;
         }
-        self.clients.busy.remove(&pending.client);
+        self.clients.busy_clients.remove(&pending.client);
         self.after(pending.think_time, Action::Client(pending.client));
     }
 
@@ -501,7 +502,7 @@ impl World {
         if pending.node != node || pending.incarnation != self.nodes[node].incarnation {
             return;
         }
-        if self.clients.catching_up.remove(&id) {
+        if self.clients.awaiting_read_index.remove(&id) {
             return self.handle_request(node, id, pending.caller, &pending.op);
         }
         let (key, range_end) = match pending.op {
@@ -515,27 +516,29 @@ impl World {
         }
         let Some(process) = &mut self.nodes[node].process else { return };
         let args = RangeArgs { key: &key, range_end: &range_end, ..RangeArgs::default() };
-        let mut rows: Vec<Bytes> = Vec::new();
-        let result = process.reader.range(&args, |row| rows.push(row.to_owned()));
+        let mut records: Vec<Bytes> = Vec::new();
+        let result = process.reader.range(&args, |record| records.push(record.to_owned()));
         let revision = result.expect("the newest revision can be read").revision;
         self.take_pending(node, id);
         self.clients.completed += 1;
         self.trace.log(self.now, || {
-            let actual: Vec<Value> = rows
+            let actual: Vec<Value> = records
                 .iter()
-                .map(|row| KeyValueRef::decode(row).ok().and_then(|row| parse(row.value)))
+                .map(|record| {
+                    KeyValueRef::decode(record).ok().and_then(|record| parse(record.value))
+                })
                 .collect();
             format!("c{} reads {id:x} at revision {revision}: {actual:?}", pending.client)
         });
-        self.check_range(&key, &range_end, &rows, revision);
+        self.check_range(&key, &range_end, &records, revision);
         match pending.op {
             Op::SerializableGet(key) => {
-                self.record_value_read(key, rows.first().map(|row| &row[..]));
+                self.record_value_read(key, records.first().map(|record| &record[..]));
             }
             Op::Get(key) => {
                 self.check_revision(&pending, revision, false);
-                let actual = self.record_value_read(key, rows.first().map(|row| &row[..]));
-                self.record_op(&pending, key, Did::Read(actual));
+                let actual = self.record_value_read(key, records.first().map(|record| &record[..]));
+                self.record_op(&pending, key, RegisterOp::Read(actual));
             }
             _ => self.check_revision(&pending, revision, false),
         }

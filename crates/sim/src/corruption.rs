@@ -15,19 +15,19 @@ use crate::world::{Action, World};
 const META_BYTES: u64 = 2 * 4096;
 
 /// How many random offsets are tried to find a byte that is not zero.
-const TRIES: usize = 100;
+const OFFSET_ATTEMPTS: usize = 100;
 
 /// The summary's names for the kinds of data loss in power failures.
-pub const LOSSES: [&str; 4] =
+pub const DATA_LOSS_EVENTS: [&str; 4] =
     ["lost unsynced write", "torn write", "reordered write", "lost directory entry"];
 /// The summary's name for the replacement of a member that can't start.
-pub const REPLACED: &str = "corrupted member replaced";
+pub const MEMBER_REPLACED_EVENT: &str = "corrupted member replaced";
 
 impl World {
     /// Counts the data lost in a power failure.
     pub fn count_losses(&mut self, losses: Losses) {
         let Losses { changes, torn, reordered, names } = losses;
-        for (name, count) in LOSSES.into_iter().zip([changes, torn, reordered, names]) {
+        for (name, count) in DATA_LOSS_EVENTS.into_iter().zip([changes, torn, reordered, names]) {
             if count > 0 {
                 *self.event_counts.entry(name).or_default() += count;
             }
@@ -57,7 +57,7 @@ impl World {
             return false;
         }
         self.kill_and_restart(node, false);
-        for _ in 0..TRIES {
+        for _ in 0..OFFSET_ATTEMPTS {
             let (path, len) = self.rng.pick(&candidates);
             let offset = self.rng.below(*len);
             let bit = self.rng.below(8);
@@ -96,7 +96,7 @@ impl World {
 
     /// Abandons a member that can't start from its disk, and schedules its replacement.
     pub fn abandon_member(&mut self, node: usize) {
-        self.nodes[node].stays_down = true;
+        self.nodes[node].is_restart_disabled = true;
         self.after(SECOND, Action::Replace(node));
     }
 
@@ -122,7 +122,7 @@ impl World {
             return None;
         }
         self.nodes[node].is_corrupted = false;
-        self.count_event(REPLACED);
+        self.count_event(MEMBER_REPLACED_EVENT);
         Some(())
     }
 }

@@ -3,24 +3,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::corruption::{LOSSES, REPLACED};
+use crate::corruption::{DATA_LOSS_EVENTS, MEMBER_REPLACED_EVENT};
 use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{backups, healing, housekeeping, mistakes, space, standby};
+use crate::{backups, healing, housekeeping, operator_errors, space, standby};
 
 /// The number of seeds after which every event must have occurred; `None` if the seeds do not
 /// choose the features.
 #[must_use]
 pub fn seeds_needed(options: &Options) -> Option<u64> {
-    if options.features.is_some() || options.forced != Features::default() {
+    if options.features.is_some() || options.extra_features != Features::default() {
         return None;
     }
-    Some(if options.is_long || options.has_mistakes { 300 } else { 1000 })
+    Some(if options.is_long || options.has_operator_errors { 300 } else { 1000 })
 }
 
 /// Events other than faults that are counted, and must happen.
-const OTHERS: [&str; 32] = [
+const NON_FAULT_EVENTS: [&str; 32] = [
     "starved process",
     "slow leader",
     "priority leadership transfer",
@@ -57,13 +57,18 @@ const OTHERS: [&str; 32] = [
 
 /// The names of all events that have never happened. Short runs must show those of all features.
 #[must_use]
-pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&'static str> {
+pub fn missing_events(
+    counts: &BTreeMap<&'static str, u64>,
+    options: &Options,
+) -> Vec<&'static str> {
     let kinds = KINDS.iter().map(|(_, name)| *name);
     let all: Vec<_> = match options {
-        Options { has_mistakes: true, .. } => mistakes::EVENTS.into(),
-        Options { is_long: true, .. } => {
-            kinds.chain(LOSSES).chain([REPLACED]).chain(OTHERS).collect()
-        }
+        Options { has_operator_errors: true, .. } => operator_errors::EVENTS.into(),
+        Options { is_long: true, .. } => kinds
+            .chain(DATA_LOSS_EVENTS)
+            .chain([MEMBER_REPLACED_EVENT])
+            .chain(NON_FAULT_EVENTS)
+            .collect(),
         _ => [
             &healing::EVENTS[..],
             &space::EVENTS,
@@ -81,17 +86,15 @@ pub fn missing(counts: &BTreeMap<&'static str, u64>, options: &Options) -> Vec<&
 pub(crate) struct FrequencyCap {
     pub(crate) name: &'static str,
     /// The counter of the runs that could hit it; `None` for all runs.
-    pub(crate) among: Option<&'static str>,
+    pub(crate) eligible_runs_counter: Option<&'static str>,
     pub(crate) per_thousand: u64,
 }
 
 fn frequency_caps() -> impl Iterator<Item = FrequencyCap> {
-    let for_mistakes = mistakes::frequency_caps().map(|(name, per_thousand)| FrequencyCap {
-        name,
-        among: None,
-        per_thousand,
+    let for_operator_errors = operator_errors::frequency_caps().map(|(name, per_thousand)| {
+        FrequencyCap { name, eligible_runs_counter: None, per_thousand }
     });
-    for_mistakes.chain(healing::FREQUENCY_CAPS)
+    for_operator_errors.chain(healing::FREQUENCY_CAPS)
 }
 
 /// Whether this counts a known limitation of self-healing.
@@ -103,13 +106,16 @@ pub fn is_healing_limitation(name: &str) -> bool {
 /// The limitations and exemptions that exceeded their upper bounds for this number of runs, each
 /// with its bound.
 #[must_use]
-pub fn too_frequent(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
-    let allowed = frequency_caps().map(|FrequencyCap { name, among, per_thousand }| {
-        let runs = among.and_then(|among| counts.get(among)).unwrap_or(&runs);
-        let expected = per_thousand * runs / 1000;
-        // Allow for the variance of small samples.
-        (name, expected + 3 * expected.isqrt() + 2)
-    });
+pub fn exceeded_caps(counts: &BTreeMap<&'static str, u64>, runs: u64) -> Vec<(&'static str, u64)> {
+    let allowed =
+        frequency_caps().map(|FrequencyCap { name, eligible_runs_counter, per_thousand }| {
+            let runs = eligible_runs_counter
+                .and_then(|eligible_runs_counter| counts.get(eligible_runs_counter))
+                .unwrap_or(&runs);
+            let expected = per_thousand * runs / 1000;
+            // Allow for the variance of small samples.
+            (name, expected + 3 * expected.isqrt() + 2)
+        });
     allowed.filter(|(name, max)| counts.get(name).is_some_and(|count| count > max)).collect()
 }
 
@@ -118,9 +124,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_limit_that_is_met_too_often_is_reported() {
+    fn an_exceeded_frequency_cap_is_reported() {
         for FrequencyCap { name, per_thousand, .. } in frequency_caps() {
-            let exceeded = |count| too_frequent(&[(name, count)].into(), 100_000);
+            let exceeded = |count| exceeded_caps(&[(name, count)].into(), 100_000);
             assert!(exceeded(100 * per_thousand).is_empty());
             assert_eq!(exceeded(200 * per_thousand).first().map(|(name, _)| *name), Some(name));
         }
@@ -130,11 +136,11 @@ mod tests {
     fn coverage_reports_events_that_never_happened() {
         let mut counts: BTreeMap<&'static str, u64> = BTreeMap::new();
         let options = Options { is_long: true, ..Options::default() };
-        let all = missing(&counts, &options);
+        let all = missing_events(&counts, &options);
         assert!(all.len() > KINDS.len());
         counts.extend(all.iter().map(|name| (*name, 1)));
-        assert!(missing(&counts, &options).is_empty());
+        assert!(missing_events(&counts, &options).is_empty());
         counts.insert("torn write", 0);
-        assert_eq!(missing(&counts, &options), ["torn write"]);
+        assert_eq!(missing_events(&counts, &options), ["torn write"]);
     }
 }

@@ -18,9 +18,9 @@ use std::str::FromStr;
 
 use platform::{MemDisk, Moment};
 
-use self::check::{LeaderLog, Reference};
+use self::check::{ExpectedState, LeaderLog};
 use self::harness::{Acked, Harness, Incarnation, TARGET};
-use self::image::Survivors;
+use self::image::SurvivingWrites;
 use self::workload::{Target, WORKLOADS, Workload, settings};
 use crate::rng::Rng;
 
@@ -88,7 +88,7 @@ pub struct CrashStats {
     /// Operations at which the power failed.
     pub crash_points: u64,
     /// Images that were skipped, since an equal one had been checked.
-    pub repeated: u64,
+    pub duplicates: u64,
 }
 
 impl CrashStats {
@@ -98,7 +98,7 @@ impl CrashStats {
         self.failed.extend(other.failed);
         self.recoveries += other.recoveries;
         self.crash_points += other.crash_points;
-        self.repeated += other.repeated;
+        self.duplicates += other.duplicates;
     }
 }
 
@@ -116,17 +116,17 @@ impl FromStr for ImageId {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let bad = || format!("{text} is not an image id");
+        let invalid_id = || format!("{text} is not an image id");
         let mut parts = text.split(':');
-        let workload = parts.next().ok_or_else(bad)?.to_owned();
-        let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or_else(bad)?;
+        let workload = parts.next().ok_or_else(invalid_id)?.to_owned();
+        let seed = parts.next().and_then(|seed| seed.parse().ok()).ok_or_else(invalid_id)?;
         let failures = parts.map(|part| {
             let numbers: Result<Vec<usize>, _> = part.split('.').map(str::parse).collect();
             match &numbers.as_deref() {
                 &Ok(&[incarnation, crash_point, variant]) => {
                     Ok(PowerFailure { incarnation, crash_point, variant })
                 }
-                _ => Err(bad()),
+                _ => Err(invalid_id()),
             }
         });
         Ok(Self { workload, seed, failures: failures.collect::<Result<_, _>>()? })
@@ -142,7 +142,7 @@ pub fn cases(first_seed: u64) -> impl Iterator<Item = Case> {
 /// A workload that was run, with what is needed to check its images.
 #[derive(Debug)]
 struct Recording {
-    reference: Reference,
+    expected_state: ExpectedState,
     incarnations: Vec<Incarnation>,
 }
 
@@ -170,8 +170,9 @@ impl Case {
         };
         let identity = harness.members[TARGET].identity.clone();
         let observer = std::mem::take(&mut harness.observer);
-        let reference = Reference { identity, target, settings, observer, recoveries: 0, log };
-        Recording { reference, incarnations: harness.incarnations }
+        let expected_state =
+            ExpectedState { identity, target, settings, observer, recoveries: 0, log };
+        Recording { expected_state, incarnations: harness.incarnations }
     }
 
     fn id(&self, failures: Vec<PowerFailure>) -> ImageId {
@@ -181,7 +182,7 @@ impl Case {
     /// Simulates a power failure at every operation of the case, with every variant.
     #[must_use]
     pub fn run(&self, sampling: Sampling) -> CrashStats {
-        let mut run = Run { case: *self, stats: CrashStats::default(), sampling, images: 0 };
+        let mut run = CaseRun { case: *self, stats: CrashStats::default(), sampling, images: 0 };
         let recording = match catch_unwind(AssertUnwindSafe(|| self.record_run())) {
             Ok(recording) => recording,
             Err(panic) => {
@@ -189,28 +190,28 @@ impl Case {
                 return run.stats;
             }
         };
-        for (number, incarnation) in recording.incarnations.iter().enumerate() {
-            run.incarnation(&recording.reference, incarnation, &[], number);
+        for (image_seed, incarnation) in recording.incarnations.iter().enumerate() {
+            run.incarnation(&recording.expected_state, incarnation, &[], image_seed);
         }
         run.stats
     }
 }
 
 /// A case that is being examined.
-struct Run {
+struct CaseRun {
     case: Case,
     stats: CrashStats,
     sampling: Sampling,
     images: u64,
 }
 
-impl Run {
+impl CaseRun {
     fn incarnation(
         &mut self,
-        reference: &Reference,
+        expected_state: &ExpectedState,
         incarnation: &Incarnation,
-        before: &[PowerFailure],
-        number: usize,
+        earlier_failures: &[PowerFailure],
+        incarnation_index: usize,
     ) {
         let mut seen = BTreeSet::new();
         for (position, crash_point) in incarnation.crash_points.iter().enumerate() {
@@ -223,35 +224,45 @@ impl Run {
                     continue;
                 }
                 let disk = survivors.image(crash_point);
-                if !seen.insert((disk.fingerprint(), acked.applied, acked.logged, acked.term)) {
-                    self.stats.repeated += 1;
+                if !seen.insert((
+                    disk.fingerprint(),
+                    acked.applied,
+                    acked.last_acked_index,
+                    acked.term,
+                )) {
+                    self.stats.duplicates += 1;
                     continue;
                 }
-                let mut failures = before.to_vec();
-                failures.push(PowerFailure { incarnation: number, crash_point: position, variant });
-                self.image(reference, &disk, &acked, failures);
+                let mut failures = earlier_failures.to_vec();
+                failures.push(PowerFailure {
+                    incarnation: incarnation_index,
+                    crash_point: position,
+                    variant,
+                });
+                self.image(expected_state, &disk, &acked, failures);
             }
         }
     }
 
     fn image(
         &mut self,
-        reference: &Reference,
+        expected_state: &ExpectedState,
         disk: &MemDisk,
         acked: &Acked,
         failures: Vec<PowerFailure>,
     ) {
-        let number = seed_of(&failures);
+        let image_seed = seed_of(&failures);
         let is_first = failures.len() == 1;
-        let records_recovery = is_first && number.is_multiple_of(RECOVERY_EVERY);
+        let records_recovery = is_first && image_seed.is_multiple_of(RECOVERY_EVERY);
         self.stats.recoveries += u64::from(!is_first);
-        match check_image(reference, disk, acked, number, records_recovery) {
+        match check_image(expected_state, disk, acked, image_seed, records_recovery) {
             Err(reason) => self.stats.failed.push((self.case.id(failures), reason)),
             Ok(harness) => {
                 self.stats.passed += 1;
                 if records_recovery {
-                    let (reference, incarnation) = recovery(reference, harness, acked);
-                    self.incarnation(&reference, &incarnation, &failures, 0);
+                    let (expected_state, incarnation) =
+                        record_recovery(expected_state, harness, acked);
+                    self.incarnation(&expected_state, &incarnation, &failures, 0);
                 }
             }
         }
@@ -267,16 +278,16 @@ fn seed_of(failures: &[PowerFailure]) -> u64 {
 
 /// Checks an image; a panic counts as a failure.
 fn check_image(
-    reference: &Reference,
+    expected_state: &ExpectedState,
     disk: &MemDisk,
     acked: &Acked,
-    number: u64,
-    record: bool,
+    image_seed: u64,
+    records_disk_ops: bool,
 ) -> Result<Harness, String> {
     let result = catch_unwind(AssertUnwindSafe(|| {
-        let harness = reference.check_image(disk, acked, number, record)?;
-        if !record && number.is_multiple_of(SECOND_FAILURE_EVERY) {
-            crash_again(reference, harness, acked, number)
+        let harness = expected_state.check_image(disk, acked, image_seed, records_disk_ops)?;
+        if !records_disk_ops && image_seed.is_multiple_of(SECOND_FAILURE_EVERY) {
+            crash_again(expected_state, harness, acked, image_seed)
                 .map_err(|reason| format!("the second time: {reason}"))
         } else {
             Ok(harness)
@@ -287,50 +298,58 @@ fn check_image(
 
 /// Lets the power fail once more, keeping only what was fsynced, and checks the result.
 fn crash_again(
-    reference: &Reference,
+    expected_state: &ExpectedState,
     harness: Harness,
     acked: &Acked,
-    number: u64,
+    image_seed: u64,
 ) -> Result<Harness, String> {
     let disk = harness.members[TARGET].disk.crashed();
-    let (reference, acked) = resumed(reference, harness, acked);
-    reference.check_image(&disk, &acked, number, false)
+    let (expected_state, acked) = resumed(expected_state, harness, acked);
+    expected_state.check_image(&disk, &acked, image_seed, false)
 }
 
 /// Records a recovery as an `Incarnation`, so that power failures can be injected into it as well.
-fn recovery(reference: &Reference, harness: Harness, acked: &Acked) -> (Reference, Incarnation) {
+fn record_recovery(
+    expected_state: &ExpectedState,
+    harness: Harness,
+    acked: &Acked,
+) -> (ExpectedState, Incarnation) {
     let crash_points = harness.members[TARGET].disk.recorded();
     let first = Acked { operations: 0, ..*acked };
     let acks = std::iter::once(first).chain(harness.acks.iter().copied()).collect();
-    let (reference, _) = resumed(reference, harness, acked);
-    (reference, Incarnation { crash_points, acks })
+    let (expected_state, _) = resumed(expected_state, harness, acked);
+    (expected_state, Incarnation { crash_points, acks })
 }
 
 /// The reference for a member that has recovered, and all that it has acknowledged by then.
-fn resumed(reference: &Reference, mut harness: Harness, acked: &Acked) -> (Reference, Acked) {
-    let acked = harness.acks.iter().copied().fold(*acked, Acked::and);
-    let Reference { identity, target, settings, log, .. } = reference;
-    let reference = Reference {
+fn resumed(
+    expected_state: &ExpectedState,
+    mut harness: Harness,
+    acked: &Acked,
+) -> (ExpectedState, Acked) {
+    let acked = harness.acks.iter().copied().fold(*acked, Acked::merge);
+    let ExpectedState { identity, target, settings, log, .. } = expected_state;
+    let expected_state = ExpectedState {
         identity: identity.clone(),
         target: *target,
         settings: settings.clone(),
         observer: std::mem::take(&mut harness.observer),
-        recoveries: reference.recoveries + 1,
+        recoveries: expected_state.recoveries + 1,
         log: log.clone(),
     };
-    (reference, acked)
+    (expected_state, acked)
 }
 
 /// The ways in which unsynced data may survive a power failure at this crash point.
-fn variants(crash_point: &Moment) -> Vec<Survivors> {
-    Survivors::variants(&crash_point.unsynced(), crash_point.operations())
+fn variants(crash_point: &Moment) -> Vec<SurvivingWrites> {
+    SurvivingWrites::variants(&crash_point.unsynced(), crash_point.operations())
 }
 
 impl Incarnation {
     /// What the member had acknowledged by the time its disk had done `until` operations.
     fn acked_at(&self, until: u64) -> Acked {
         let sent = self.acks.iter().filter(|acked| acked.operations <= until);
-        sent.copied().reduce(Acked::and).unwrap_or_default()
+        sent.copied().reduce(Acked::merge).unwrap_or_default()
     }
 }
 
@@ -342,8 +361,8 @@ pub fn replay(id: &ImageId) -> Result<(String, Result<(), String>), String> {
     let workload = WORKLOADS.iter().find(|workload| workload.name == id.workload);
     let workload = workload.ok_or(format!("no history {}", id.workload))?;
     let case = Case { workload, seed: id.seed };
-    let Recording { mut reference, mut incarnations } = case.record_run();
-    let mut description = format!("{id}: {:#?}", reference.settings);
+    let Recording { mut expected_state, mut incarnations } = case.record_run();
+    let mut description = format!("{id}: {:#?}", expected_state.settings);
     let mut outcome = Ok(());
     for (depth, &PowerFailure { incarnation, crash_point, variant }) in
         id.failures.iter().enumerate()
@@ -359,15 +378,15 @@ pub fn replay(id: &ImageId) -> Result<(String, Result<(), String>), String> {
         for op in crash_point.unsynced() {
             description.push_str(&format!("  not synced: {op:?}\n"));
         }
-        let record = depth + 1 < id.failures.len();
+        let records_disk_ops = depth + 1 < id.failures.len();
         let disk = survivors.image(crash_point);
         description.push_str(&disk.describe());
-        let number = seed_of(&id.failures[..=depth]);
-        match check_image(&reference, &disk, &acked, number, record) {
+        let image_seed = seed_of(&id.failures[..=depth]);
+        match check_image(&expected_state, &disk, &acked, image_seed, records_disk_ops) {
             Err(reason) => outcome = Err(reason),
-            Ok(harness) if record => {
-                let (next, incarnation) = recovery(&reference, harness, &acked);
-                reference = next;
+            Ok(harness) if records_disk_ops => {
+                let (next, incarnation) = record_recovery(&expected_state, harness, &acked);
+                expected_state = next;
                 incarnations = vec![incarnation];
             }
             Ok(_) => {}

@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn sets_are_read_as_they_are_written() {
+    fn feature_sets_round_trip() {
         for set in (0..200).map(|seed| Features::draw(seed, false)) {
             assert_eq!(Features::parse(&set.to_string()), Some(set));
         }

@@ -24,7 +24,7 @@ use replica::{ConfProposal, Event, Promoter};
 
 pub(crate) use self::faults::has_corrupt_record;
 pub(crate) use self::limits::FREQUENCY_CAPS;
-use self::peer_queries::Round;
+use self::peer_queries::QueryRound;
 use crate::plan::MS;
 use crate::process::{Exit, Process};
 use crate::world::{Action, Node, World};
@@ -63,11 +63,11 @@ pub(crate) const EVENTS: [&str; 22] = [
 
 /// The self-healing of a node.
 #[derive(Debug, Default)]
-pub struct Healer {
+pub struct HealingState {
     /// The state that is lost when the process exits.
-    pub(crate) task: Option<Task>,
+    pub(crate) task: Option<HealingTask>,
     /// The peer queries that the task is waiting for.
-    round: Option<Round>,
+    query_round: Option<QueryRound>,
     /// Whether the node has lost data and is not healed yet.
     pub(crate) has_lost_data: bool,
     /// Whether that loss may have touched its WAL. Otherwise it must keep its ID.
@@ -91,9 +91,9 @@ pub struct Healer {
 
 /// What a node's process is doing.
 #[derive(Debug)]
-pub(crate) enum Task {
-    Recovery { recovery: Box<Clearance<MemDisk>>, since: u64 },
-    Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, since: u64 },
+pub(crate) enum HealingTask {
+    Recovery { recovery: Box<Clearance<MemDisk>>, started_at: u64 },
+    Running { monitor: Box<Monitor<MemDisk>>, promoter: Promoter, started_at: u64 },
 }
 
 pub(crate) fn url(node: usize) -> String {
@@ -110,7 +110,7 @@ impl Node {
     }
 
     pub(crate) fn monitor(&self) -> Option<(&Monitor<MemDisk>, &Process)> {
-        let Some(Task::Running { monitor, .. }) = &self.healer.task else { return None };
+        let Some(HealingTask::Running { monitor, .. }) = &self.healing.task else { return None };
         Some((monitor, self.process.as_deref()?))
     }
 
@@ -122,17 +122,17 @@ impl Node {
 
     /// Whether it has lost data, or the others might not recognize it after a loss.
     fn is_at_risk(&self) -> bool {
-        self.healer.has_lost_data || !(self.healer.is_persisted_by_peers || self.runs_etcd)
+        self.healing.has_lost_data || !(self.healing.is_persisted_by_peers || self.simulates_etcd)
     }
 
     /// Whether its startup recovery is running.
     pub(crate) fn is_recovering(&self) -> bool {
-        matches!(self.healer.task, Some(Task::Recovery { .. }))
+        matches!(self.healing.task, Some(HealingTask::Recovery { .. }))
     }
 
     /// Why its startup recovery waits.
     pub(crate) fn blocker(&self) -> Option<heal::Obstacle> {
-        if self.is_recovering() { self.healer.blocker } else { None }
+        if self.is_recovering() { self.healing.blocker } else { None }
     }
 
     /// Whether its process runs, and self-healing does not keep clients away.
@@ -148,11 +148,11 @@ impl Node {
 impl World {
     /// Whether a node has `--self-heal`.
     pub(crate) fn heals(&self, node: usize) -> bool {
-        self.plan.heals() && !self.nodes[node].runs_etcd
+        self.plan.heals() && !self.nodes[node].simulates_etcd
     }
 
     fn has_etcd(&self) -> bool {
-        self.nodes.iter().any(|host| host.runs_etcd)
+        self.nodes.iter().any(|host| host.simulates_etcd)
     }
 
     /// Starts a member that has usable data, or else its startup recovery.
@@ -168,14 +168,14 @@ impl World {
             Some(start) => return self.start_with_monitor(node, &start),
             None => {}
         }
-        let original = self.nodes[node].copy_of.unwrap_or(node);
+        let original = self.nodes[node].clone_of.unwrap_or(node);
         let initial_nodes = self.nodes[original].deployment.initial_nodes.clone();
         let initial_nodes = initial_nodes.unwrap_or_else(|| (0..self.plan.members).collect());
         let others = initial_nodes.into_iter().filter(|other| *other != original);
-        let is_bootstrapping = match self.has_operator() {
+        let is_bootstrapping = match self.is_operator_managed() {
             true => !self.nodes[node].deployment.state_is_existing,
             // After data loss, the initial cluster state may be either `new` or `existing`.
-            false => !self.nodes[node].healer.has_lost_data || self.rng.chance(500_000),
+            false => !self.nodes[node].healing.has_lost_data || self.rng.chance(500_000),
         };
         self.record_startup_recovery(node);
         let request = Applicant {
@@ -194,7 +194,7 @@ impl World {
             Some(join) => recovery.with_join(join),
             None => recovery,
         });
-        self.start_task(node, Task::Recovery { recovery, since: self.now });
+        self.start_task(node, HealingTask::Recovery { recovery, started_at: self.now });
         Ok(())
     }
 
@@ -205,24 +205,24 @@ impl World {
         heal::Precheck::new(files)?.finish(&peer_reports)
     }
 
-    fn start_task(&mut self, node: usize, task: Task) {
+    fn start_task(&mut self, node: usize, task: HealingTask) {
         let host = &mut self.nodes[node];
-        host.healer.task = Some(task);
-        host.healer.round = None;
+        host.healing.task = Some(task);
+        host.healing.query_round = None;
         let incarnation = host.incarnation;
         self.after(MS, Action::Heal(node, incarnation));
     }
 
     fn start_with_monitor(&mut self, node: usize, start: &Start) -> io::Result<()> {
         let host = &mut self.nodes[node];
-        host.healer.task = None;
+        host.healing.task = None;
         if let Start::Successor(cluster) = start {
             host.identity.metadata.node_id = cluster.local_id();
             host.identity.initial_members.clear();
         }
         let files = host.files();
         let interval =
-            if self.has_mistakes() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
+            if self.has_operator_errors() { HASH_CHECK_INTERVAL / 2 } else { HASH_CHECK_INTERVAL };
         let options = MonitorOptions { interval, is_dry_run: false };
         let monitor = Box::new(Monitor::new(files.clone(), options, start)?);
         let mut history = files.history()?;
@@ -233,7 +233,7 @@ impl World {
             history.set_opening(process.replica.opening());
             process.history = Some(history);
             let promoter = Promoter::default();
-            self.start_task(node, Task::Running { monitor, promoter, since: self.now });
+            self.start_task(node, HealingTask::Running { monitor, promoter, started_at: self.now });
         } else if is_corrupted && !matches!(start, Start::Forced) {
             self.check_data_was_lost(node, "corruption found at startup");
             // The power may have failed, which gives the node another disk.
@@ -285,7 +285,7 @@ impl World {
         }
         // Runs with an operator must be short, so a task that waits for no response is polled
         // less often there.
-        let is_idle = self.has_operator() && self.nodes[node].healer.round.is_none();
+        let is_idle = self.is_operator_managed() && self.nodes[node].healing.query_round.is_none();
         self.after(
             if is_idle { 3 * POLL_INTERVAL } else { POLL_INTERVAL },
             Action::Heal(node, incarnation),
@@ -293,21 +293,28 @@ impl World {
     }
 
     fn step_healer(&mut self, node: usize) {
-        if !self.has_operator() {
+        if !self.is_operator_managed() {
             self.promote_caught_up(node);
         }
-        let healer = &mut self.nodes[node].healer;
-        let finished_round = healer.round.take_if(|round| round.is_over(self.now));
-        if healer.round.is_some() {
+        let healing = &mut self.nodes[node].healing;
+        let finished_queries =
+            healing.query_round.take_if(|query_round| query_round.is_complete(self.now));
+        if healing.query_round.is_some() {
             return;
         }
-        let result = match (&healer.task, finished_round) {
-            (Some(Task::Recovery { .. }), Some(round)) => self.step_startup_recovery(node, &round),
-            (Some(Task::Recovery { .. }), None) => return self.start_recovery_round(node),
-            (Some(Task::Running { .. }), Some(round)) if !round.has_queried_peers() => {
-                return self.continue_hash_check(node, round);
+        let result = match (&healing.task, finished_queries) {
+            (Some(HealingTask::Recovery { .. }), Some(query_round)) => {
+                self.step_startup_recovery(node, &query_round)
             }
-            (Some(Task::Running { .. }), round) => self.step_monitor(node, round),
+            (Some(HealingTask::Recovery { .. }), None) => return self.start_recovery_round(node),
+            (Some(HealingTask::Running { .. }), Some(query_round))
+                if !query_round.has_queried_peers() =>
+            {
+                return self.continue_hash_check(node, query_round);
+            }
+            (Some(HealingTask::Running { .. }), query_round) => {
+                self.step_monitor(node, query_round)
+            }
             (None, _) => return,
         };
         self.exit_on_error(node, result);
@@ -320,18 +327,21 @@ impl World {
         self.schedule(node);
     }
 
-    fn step_startup_recovery(&mut self, node: usize, round: &Round) -> io::Result<()> {
+    fn step_startup_recovery(&mut self, node: usize, query_round: &QueryRound) -> io::Result<()> {
         self.repair_during_recovery(node)?;
         let dialers = self.dialers_of(node);
-        let responses = self.collect_responses(node, round, None);
-        let responders = self.live_responders(round);
+        let responses = self.collect_responses(node, query_round, None);
+        let responders = self.live_responders(query_round);
         let operations = self.nodes[node].disk.operations();
-        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
+        let Some(HealingTask::Recovery { recovery, .. }) = &mut self.nodes[node].healing.task
+        else {
             return Ok(());
         };
-        dialers.into_iter().for_each(|(from, to, urls)| recovery.on_call(from, to, urls));
+        for dialer in dialers {
+            recovery.on_call(dialer.id, dialer.target_id, dialer.peer_urls);
+        }
         let step = recovery.step(&responses).and_then(|step| match step {
-            Step::Copy(url) => self.copy_database(node, &url, round),
+            Step::Copy(url) => self.copy_database(node, &url, query_round),
             step => Ok(step),
         });
         if self.nodes[node].disk.operations() != operations {
@@ -341,7 +351,7 @@ impl World {
         self.trace.log(self.now, || format!("m{node} is told by its clearance: {step:x?}"));
         match step {
             Step::Start(start) => {
-                self.nodes[node].healer.busy_until = self.now;
+                self.nodes[node].healing.busy_until = self.now;
                 if matches!(start, Start::Successor(_)) {
                     self.count_event("replacement member started");
                     self.mark_wal_lost(node);
@@ -350,16 +360,16 @@ impl World {
             }
             Step::Propose { cluster_id, message, .. } => {
                 self.nodes[node].identity.metadata.cluster_id = cluster_id;
-                self.nodes[node].healer.busy_until = self.now;
+                self.nodes[node].healing.busy_until = self.now;
                 self.check_wal_is_lost(node);
                 self.check_proposal(node, &message, &responders);
                 self.send(node, *message);
             }
             Step::Copy(_) => unreachable!("a copy leads to another step"),
             Step::Wait(blocker) => {
-                self.nodes[node].healer.blocker = Some(blocker);
+                self.nodes[node].healing.blocker = Some(blocker);
                 if matches!(blocker, heal::Obstacle::Pause | heal::Obstacle::Overtaken) {
-                    self.nodes[node].healer.busy_until = self.now;
+                    self.nodes[node].healing.busy_until = self.now;
                 }
                 return Ok(());
             }
@@ -369,16 +379,20 @@ impl World {
         Ok(())
     }
 
-    fn step_monitor(&mut self, node: usize, round: Option<Round>) -> io::Result<()> {
-        let hash_check = round.map(|round| self.hash_check(node, round)).transpose()?;
+    fn step_monitor(&mut self, node: usize, query_round: Option<QueryRound>) -> io::Result<()> {
+        let hash_check =
+            query_round.map(|query_round| self.hash_check(node, query_round)).transpose()?;
         let is_hash_check = hash_check.is_some();
         let operations = self.nodes[node].disk.operations();
-        let Node { process: Some(process), healer, .. } = &mut self.nodes[node] else {
+        let Node { process: Some(process), healing, .. } = &mut self.nodes[node] else {
             return Ok(());
         };
-        let Some(Task::Running { monitor, since, .. }) = &mut healer.task else { return Ok(()) };
+        let Some(HealingTask::Running { monitor, started_at: since, .. }) = &mut healing.task
+        else {
+            return Ok(());
+        };
         let uptime = Duration::from_nanos(self.now - *since);
-        if !is_hash_check && std::mem::take(&mut healer.has_rejected_message) {
+        if !is_hash_check && std::mem::take(&mut healing.has_rejected_message) {
             monitor.note_refusal(uptime);
         }
         let facts = Facts {
@@ -458,8 +472,8 @@ impl World {
     }
 
     fn promote_caught_up(&mut self, node: usize) {
-        let Node { process: Some(process), healer, .. } = &mut self.nodes[node] else { return };
-        if let Some(Task::Running { promoter, .. }) = &mut healer.task
+        let Node { process: Some(process), healing, .. } = &mut self.nodes[node] else { return };
+        if let Some(HealingTask::Running { promoter, .. }) = &mut healing.task
             && let Some(learner) =
                 promoter.tick(&process.replica, process.applier.cluster(), |_| true)
         {

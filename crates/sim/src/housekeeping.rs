@@ -38,7 +38,7 @@ const RETAINED_REVISIONS: i64 = 3;
 /// etcd's auto-compaction interval in revision mode.
 const REVISION_INTERVAL: u64 = 300 * SECOND;
 /// The time for a task that is due: a leader change, a replication, and a few commits.
-const WORK_TIME: u64 = 4 * SECOND;
+const PROCESSING_ALLOWANCE: u64 = 4 * SECOND;
 /// No less than the simulator's intervals of purges and of hash checks.
 const TIMER_INTERVAL: u64 = 5 * SECOND;
 /// A leader that lasts for this long has time to checkpoint the long lease, and to revoke the short
@@ -102,8 +102,8 @@ fn draw_plan(rng: &mut Rng) -> Plan {
     let mut plan = Plan::quiet(rng);
     plan.clients = 0;
     plan.watchers = 0;
-    plan.window = WINDOW;
-    plan.drift = 0;
+    plan.admission_window = WINDOW;
+    plan.max_clock_drift = 0;
     plan.latency = Some(Latency {
         round_trip: MS,
         sync: rng.between(20 * MS, 150 * MS),
@@ -131,7 +131,7 @@ impl Scenario {
                 apply::Settings { auto_compaction: Some(self.mode), ..apply::Settings::default() };
             world.set_space(node, settings, false);
         }
-        world.step_until(60 * SECOND, "start", |world| {
+        world.run_until_condition(60 * SECOND, "start", |world| {
             world.leader().is_some() && world.serving().len() == nodes
         });
         world.latency = world.plan.latency;
@@ -160,8 +160,8 @@ impl Scenario {
                 revision: world.observer.revision(),
             };
             self.progress.insert(world.now, progress);
-            if let Err(what) = self.check(world, puts % nodes) {
-                world.observer.violation(format!("m{} {what}", puts % nodes));
+            if let Err(message) = self.check(world, puts % nodes) {
+                world.observer.violation(format!("m{} {message}", puts % nodes));
             }
         }
         if !world.observer.violations.is_empty() {
@@ -183,8 +183,8 @@ impl Scenario {
     /// tenth of the interval.
     fn compaction_deadline(&self) -> u64 {
         match self.mode {
-            AutoCompaction::Periodic(_) => RETENTION + RETENTION * 12 / 10 + WORK_TIME,
-            AutoCompaction::Revision(_) => REVISION_INTERVAL * 11 / 10 + WORK_TIME,
+            AutoCompaction::Periodic(_) => RETENTION + RETENTION * 12 / 10 + PROCESSING_ALLOWANCE,
+            AutoCompaction::Revision(_) => REVISION_INTERVAL * 11 / 10 + PROCESSING_ALLOWANCE,
         }
     }
 
@@ -202,51 +202,58 @@ impl Scenario {
         let process = world.nodes[node].process.as_deref().ok_or("does not run")?;
         self.check_compaction(process, world.now)?;
         let settings = &world.plan.settings;
-        let index = self.progress_before(world.now, WORK_TIME).index;
+        let index = self.progress_before(world.now, PROCESSING_ALLOWANCE).index;
         let file = process.applier.backend().reader().snapshot();
         let committed = ConsistentIndex::of_file(&file).expect("the file can be read").index;
         check_deadline("backend commit", committed, index)?;
         check_deadline("snapshot", process.snapshot_index() + settings.snapshot_count, index)?;
-        let index = self.progress_before(world.now, WORK_TIME + TIMER_INTERVAL).index;
+        let index = self.progress_before(world.now, PROCESSING_ALLOWANCE + TIMER_INTERVAL).index;
         if let Some(surplus_since) = process.surplus_files_since() {
             check_deadline("purge", surplus_since + settings.snapshot_count + 1, index)?;
         }
         if let Some((monitor, _)) = world.nodes[node].monitor() {
             let checked_at =
                 monitor.status().last_audit.map_or(0, |check| check.time.as_nanos() as u64);
-            check_deadline("audit", checked_at + TIMER_INTERVAL + WORK_TIME, world.now)?;
+            check_deadline("audit", checked_at + TIMER_INTERVAL + PROCESSING_ALLOWANCE, world.now)?;
         }
         Ok(())
     }
 
     fn check_compaction(&self, process: &Process, now: u64) -> Result<(), String> {
-        let mut due = self.progress_before(now, self.compaction_deadline()).revision;
-        let allowed = match self.mode {
+        let mut required_revision = self.progress_before(now, self.compaction_deadline()).revision;
+        let max_revision = match self.mode {
             AutoCompaction::Periodic(_) => {
                 self.progress_before(now, RETENTION - 2 * self.put_interval).revision
             }
             AutoCompaction::Revision(retained) => {
-                due -= retained;
+                required_revision -= retained;
                 process.reader.current_revision() - retained
             }
         };
-        let compacted = process.reader.compact_revision();
-        if compacted > allowed.max(1) {
-            return Err(format!("has compacted to {compacted}, but must keep {allowed}"));
+        let compact_revision = process.reader.compact_revision();
+        if compact_revision > max_revision.max(1) {
+            return Err(format!(
+                "has compacted to {compact_revision}, but must keep {max_revision}"
+            ));
         }
         let file = process.applier.backend().reader().snapshot();
-        let mark = file
+        let finished_compact_value = file
             .get(Bucket::Meta.name(), mvcc::FINISHED_COMPACT_KEY)
             .expect("the file can be read");
-        let finished =
-            mark.and_then(<[u8]>::first_chunk).map_or(0, |bytes| u64::from_be_bytes(*bytes));
-        check_deadline("automatic compaction", finished, due.max(0).cast_unsigned())
+        let finished_revision = finished_compact_value
+            .and_then(<[u8]>::first_chunk)
+            .map_or(0, |bytes| u64::from_be_bytes(*bytes));
+        check_deadline(
+            "automatic compaction",
+            finished_revision,
+            required_revision.max(0).cast_unsigned(),
+        )
     }
 }
 
-fn check_deadline(task: &str, reached: u64, due: u64) -> Result<(), String> {
-    if reached < due {
-        return Err(format!("is late with its {task}: it covers {reached}, but {due} is due"));
+fn check_deadline(task: &str, actual: u64, required: u64) -> Result<(), String> {
+    if actual < required {
+        return Err(format!("is late with its {task}: it covers {actual}, but {required} is due"));
     }
     Ok(())
 }

@@ -15,7 +15,7 @@
 //! stage runs and how much it takes, when a message arrives, what survives a power failure. Nothing
 //! depends on the order of a hash map or on an address, so a seed always gives the same run.
 //!
-//! A run begins with fault injection, during which only safety is checked. Then the faults stop and
+//! A run starts with fault injection, during which only safety is checked. Then the faults stop and
 //! liveness is checked: the members must serve requests and converge before a deadline.
 
 pub mod backups;
@@ -29,10 +29,10 @@ pub mod healing;
 pub mod housekeeping;
 pub mod mask;
 pub mod membership;
-pub mod mistakes;
 pub mod nemesis;
 pub mod net;
 pub mod observer;
+pub mod operator_errors;
 pub mod plan;
 pub mod process;
 pub mod queue;
@@ -41,11 +41,11 @@ mod request_id;
 pub mod rng;
 pub mod write_path;
 
+pub mod rbac;
 pub mod run;
 pub mod shrink;
 pub mod space;
 pub mod standby;
 pub mod trace;
-pub mod users;
 pub mod watchers;
 pub mod world;

@@ -34,7 +34,7 @@ fn main() -> ExitCode {
     std::panic::set_hook(Box::new(|_| {}));
     let is_success = match &options {
         Options { is_quiet_hour: true, .. } => quiet_hour(&options),
-        Options { shrinks: true, .. } => shrink(&options),
+        Options { should_shrink: true, .. } => shrink(&options),
         _ => run_all(&options),
     };
     if is_success { ExitCode::SUCCESS } else { ExitCode::FAILURE }
@@ -42,11 +42,11 @@ fn main() -> ExitCode {
 
 /// Measures the cost of one idle hour in a three-member cluster. Returns whether the run passed.
 fn quiet_hour(options: &Options) -> bool {
-    let mut rng = Rng::new(options.first);
+    let mut rng = Rng::new(options.first_seed);
     let plan = Plan::quiet(&mut rng);
     let start = Instant::now();
     let cpu = cpu_time();
-    let report = run::run_plan(options.first, plan, rng, &options.run);
+    let report = run::run_plan(options.first_seed, plan, rng, &options.run);
     let elapsed = cpu_time().zip(cpu).map_or(start.elapsed(), |(end, start)| end - start);
     report.violations.iter().for_each(|violation| println!("{violation}"));
     let hours = report.time as f64 / 3.6e12;
@@ -63,7 +63,7 @@ fn cpu_time() -> Option<Duration> {
 
 /// Prints the smallest run of the seed that still fails; true if there is one.
 fn shrink(options: &Options) -> bool {
-    let seed = options.first;
+    let seed = options.first_seed;
     let Some(shrunk) = shrink::shrink(seed, &options.run) else {
         println!("seed {seed} does not fail");
         return false;
@@ -90,7 +90,7 @@ fn repro_command(options: &Options, seed: u64, run: &run::Options) -> String {
     if run.is_long {
         line.push_str(" --long");
     }
-    if run.has_mistakes {
+    if run.has_operator_errors {
         line.push_str(" --mistakes");
     }
     if !run.has_idle_phase {
@@ -116,10 +116,10 @@ fn run_all(options: &Options) -> bool {
             let should_stop = &should_stop;
             scope.spawn(move || {
                 while !should_stop.load(Ordering::Relaxed)
-                    && options.limit.is_none_or(|limit| started_at.elapsed() < limit)
+                    && options.time_limit.is_none_or(|limit| started_at.elapsed() < limit)
                     && let number = next.fetch_add(1, Ordering::Relaxed)
                     && number < options.seeds
-                    && let report = run::run(options.first + number, &options.run)
+                    && let report = run::run(options.first_seed + number, &options.run)
                 {
                     if options.stops_at_first_failure && !report.violations.is_empty() {
                         should_stop.store(true, Ordering::Relaxed);
@@ -161,7 +161,7 @@ fn print_report(options: &Options, report: &Report) {
     for limit in report.counts.keys().filter(|name| coverage::is_healing_limitation(name)) {
         println!("{limit} (seed {seed}, {})", report.features);
     }
-    if options.traces {
+    if options.prints_checksums {
         println!("seed {seed}: trace {:016x} of {} steps", report.trace, report.steps);
     }
 }

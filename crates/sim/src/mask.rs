@@ -5,34 +5,34 @@ use std::fmt;
 
 /// A set of numbers, kept and written as ranges: `3,7-12`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Numbers {
+pub struct RangeSet {
     ranges: Vec<(u64, u64)>,
 }
 
 /// Which faults and which steps of clients take place, by number; `None` means all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Mask {
+pub struct StepFilter {
     /// Numbers of faults, in the order in which they are drawn.
-    pub faults: Option<Numbers>,
+    pub faults: Option<RangeSet>,
     /// Numbers of clients' steps.
-    pub calls: Option<Numbers>,
+    pub calls: Option<RangeSet>,
 }
 
-impl Mask {
+impl StepFilter {
     /// Whether a fault takes place.
     #[must_use]
-    pub fn has_fault(&self, number: u64) -> bool {
+    pub fn includes_fault(&self, number: u64) -> bool {
         self.faults.as_ref().is_none_or(|numbers| numbers.contains(number))
     }
 
     /// Whether a client sends a request at this step.
     #[must_use]
-    pub fn has_call(&self, number: u64) -> bool {
+    pub fn includes_request(&self, number: u64) -> bool {
         self.calls.as_ref().is_none_or(|numbers| numbers.contains(number))
     }
 }
 
-impl Numbers {
+impl RangeSet {
     /// Makes a set of numbers, which must ascend.
     #[must_use]
     pub fn new(numbers: &[u64]) -> Self {
@@ -65,7 +65,7 @@ impl Numbers {
     }
 }
 
-impl fmt::Display for Numbers {
+impl fmt::Display for RangeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.ranges.is_empty() {
             return f.write_str("none");
@@ -86,17 +86,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_are_read_as_they_are_written() {
+    fn range_sets_round_trip() {
         for (numbers, text) in
             [(&[][..], "none"), (&[4], "4"), (&[0, 1, 2, 7, 9, 10], "0-2,7,9-10")]
         {
-            let mask = Numbers::new(numbers);
+            let mask = RangeSet::new(numbers);
             assert_eq!(mask.to_string(), text);
-            assert_eq!(Numbers::parse(text), Some(mask.clone()));
+            assert_eq!(RangeSet::parse(text), Some(mask.clone()));
             let kept: Vec<u64> = (0..20).filter(|number| mask.contains(*number)).collect();
             assert_eq!(kept, numbers);
         }
-        assert_eq!(Numbers::parse("3-x"), None);
-        assert_eq!(Numbers::parse(""), None);
+        assert_eq!(RangeSet::parse("3-x"), None);
+        assert_eq!(RangeSet::parse(""), None);
     }
 }

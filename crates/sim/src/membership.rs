@@ -68,7 +68,7 @@ impl World {
                 return self.start_joiner();
             }
             Change::AddLearner | Change::AddVoter => {
-                let alive = self.nodes.iter().filter(|node| !node.stays_down).count();
+                let alive = self.nodes.iter().filter(|node| !node.is_restart_disabled).count();
                 if self.nodes.len() >= NODES_MAX || alive >= NODES_ALIVE_MAX {
                     return false;
                 }
@@ -138,7 +138,7 @@ impl World {
             metadata: wal::Metadata { node_id: id, cluster_id },
             initial_members: Vec::new(),
         }));
-        self.draw_clock(number);
+        self.randomize_clock_rate(number);
         // An operator starts the new member without knowing whether it was added.
         let delay = self.rng.between(50 * MS, 3 * SECOND);
         self.after(delay, Action::Boot(number));
@@ -218,7 +218,7 @@ impl World {
     }
 
     /// Clears all alarms, and does so repeatedly as long as clients work.
-    pub fn disarm_until_quiet(&mut self) {
+    pub fn disarm_while_clients_run(&mut self) {
         self.disarm();
         if self.clients.is_working {
             self.after(500 * MS, Action::Disarm);

@@ -10,7 +10,7 @@ use crate::net::Throttle;
 use crate::plan::{MS, SECOND};
 use crate::process::{STAGES, Stage};
 use crate::trace;
-use crate::world::{Action, World};
+use crate::world::{Action, ClockJump, World};
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -178,12 +178,12 @@ impl World {
         self.faults_drawn += 1;
         // Each fault has its own generator, so that leaving one out does not change the others.
         let rng = self.fault_rng.fork();
-        if self.mask.has_fault(number) {
-            let before = std::mem::replace(&mut self.rng, rng);
+        if self.mask.includes_fault(number) {
+            let parent_rng = std::mem::replace(&mut self.rng, rng);
             if self.draw_fault() {
                 self.faults_injected.push(number);
             }
-            self.rng = before;
+            self.rng = parent_rng;
         }
     }
 
@@ -194,13 +194,13 @@ impl World {
         if total == 0 {
             return false;
         }
-        let mut at = self.rng.below(total);
-        let hit = weights.iter().position(|weight| {
-            let hit = at < *weight;
-            at = at.saturating_sub(*weight);
-            hit
+        let mut remaining_weight = self.rng.below(total);
+        let selected = weights.iter().position(|weight| {
+            let selected = remaining_weight < *weight;
+            remaining_weight = remaining_weight.saturating_sub(*weight);
+            selected
         });
-        let (fault, name) = KINDS[hit.unwrap_or(0)];
+        let (fault, name) = KINDS[selected.unwrap_or(0)];
         let node = self.rng.below(self.nodes.len() as u64) as usize;
         self.select_cluster_of(node);
         let node = match self.rng.below(10) {
@@ -215,7 +215,7 @@ impl World {
             self.count_event(name);
             let number = self.faults_drawn - 1;
             self.trace.log(self.now, || format!("fault {number}: {name} (m{node})"));
-            self.trace.add(self.now, &[trace::FAULT, hit.unwrap_or(0) as u64, node as u64]);
+            self.trace.add(self.now, &[trace::FAULT, selected.unwrap_or(0) as u64, node as u64]);
         }
         is_injected
     }
@@ -245,11 +245,11 @@ impl World {
                 self.crash_loop(node, times);
             }
             Fault::Pause if is_running => {
-                let time =
+                let duration =
                     *self.rng.pick(&[50 * MS, 500 * MS, 3 * SECOND, 6 * SECOND, 10 * SECOND]);
                 let is_any = self.rng.chance(500_000);
                 let node = if is_any { node } else { self.leader().unwrap_or(node) };
-                self.nodes[node].paused_until = self.now + self.rng.between(time / 2, time);
+                self.nodes[node].paused_until = self.now + self.rng.between(duration / 2, duration);
                 if self.rng.chance(200_000) {
                     self.nodes[node].starved_until = self.now + self.rng.between(5, 25) * SECOND;
                     self.count_event("starved process");
@@ -257,9 +257,9 @@ impl World {
             }
             Fault::Stall if is_running => {
                 let stage = *self.rng.pick(&STAGES);
-                let time = *self.rng.pick(&[20 * MS, 500 * MS, 3 * SECOND, 10 * SECOND]);
-                let until = self.now + self.rng.between(time / 2, time);
-                self.nodes[node].stalled = Some((stage, until));
+                let duration = *self.rng.pick(&[20 * MS, 500 * MS, 3 * SECOND, 10 * SECOND]);
+                let until = self.now + self.rng.between(duration / 2, duration);
+                self.nodes[node].stalled_stage = Some((stage, until));
             }
             Fault::Split | Fault::Isolate | Fault::OneWay | Fault::Bridge
                 if self.nodes.len() > 1 =>
@@ -316,7 +316,7 @@ impl World {
                 self.schedule_end(FaultEnd::Disk(node));
             }
             Fault::Slow => {
-                self.nodes[node].slow = self.rng.between(10, 1000);
+                self.nodes[node].disk_slowdown = self.rng.between(10, 1000);
                 self.schedule_end(FaultEnd::Disk(node));
             }
             Fault::Transfer => {
@@ -346,14 +346,14 @@ impl World {
             Fault::Wipe if self.plan.heals() => return self.lose_data(node),
             Fault::Wipe => return self.wipe(node),
             Fault::Drift => {
-                let drift = *self.rng.pick(&[self.plan.drift, CLOCK_DRIFT]);
+                let drift = *self.rng.pick(&[self.plan.max_clock_drift, CLOCK_DRIFT]);
                 self.set_clock(node, drift, 0);
             }
             Fault::ClockJump => {
                 let max_duration = *self.rng.pick(&[200 * MS, 2 * SECOND, 60 * SECOND]);
                 let jump = self.rng.below(max_duration);
-                self.set_clock(node, self.plan.drift, jump);
-                self.clock_jumps.push((self.now, jump));
+                self.set_clock(node, self.plan.max_clock_drift, jump);
+                self.clock_jumps.push(ClockJump { at: self.now, nanos: jump });
             }
             Fault::Disarm => return self.disarm(),
             Fault::IdleClients => {
@@ -370,8 +370,10 @@ impl World {
             Fault::LongApply if is_running => {
                 // An entry that is inherently slow to apply is slow on all members.
                 let nodes = if self.rng.chance(500_000) { self.running() } else { vec![node] };
-                let time = self.rng.between(SECOND / 2, 6 * SECOND);
-                nodes.into_iter().for_each(|node| self.nodes[node].applying.extra = time);
+                let duration = self.rng.between(SECOND / 2, 6 * SECOND);
+                nodes
+                    .into_iter()
+                    .for_each(|node| self.nodes[node].apply_delay.extra_delay = duration);
             }
             Fault::Burst if self.nodes[node].serves() => self.burst(node),
             Fault::Members(change) => return self.change_members(change, node),
@@ -398,7 +400,7 @@ impl World {
                 true => self.crash(node),
                 false => self.kill(node),
             }
-            self.draw_clock(node);
+            self.randomize_clock_rate(node);
         }
         let delay = self.rng.between(5 * MS, 100 * MS);
         self.after(delay, Action::Boot(node));
@@ -412,14 +414,14 @@ impl World {
     /// Breaks a member's connection to its leader or another peer, in one or both directions, often
     /// with writes in flight.
     fn break_connection(&mut self, node: usize) {
-        let any =
+        let random_peer =
             (node + self.rng.between(1, self.nodes.len() as u64 - 1) as usize) % self.nodes.len();
-        let other = self.leader().filter(|leader| *leader != node).unwrap_or(any);
+        let other = self.leader().filter(|leader| *leader != node).unwrap_or(random_peer);
         let links = [(node, other), (other, node)];
-        let time = self.rng.between(5 * MS, 400 * MS);
+        let duration = self.rng.between(5 * MS, 400 * MS);
         for &(from, to) in &links[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
             self.net.set_broken(from, to, true);
-            self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
+            self.after(duration, Action::EndFault(FaultEnd::Break(from, to)));
         }
         if self.plan.has(Fault::Burst) && self.nodes[node].serves() && self.rng.chance(500_000) {
             self.burst(node);
@@ -456,7 +458,7 @@ impl World {
             Fault::Stall => {
                 // The other members go on meanwhile, so that another snapshot may be due.
                 let until = self.now + self.rng.below(30 * SECOND);
-                self.nodes[node].stalled = Some((Stage::Commit, until));
+                self.nodes[node].stalled_stage = Some((Stage::Commit, until));
                 if self.rng.chance(500_000) {
                     self.request_membership_change();
                 }
@@ -464,7 +466,7 @@ impl World {
                     // The member still receives some entries after the snapshot, or none.
                     let max_duration = *self.rng.pick(&[1, 3 * SECOND]);
                     let delay = self.rng.below(max_duration);
-                    self.after(delay, Action::Cut(node));
+                    self.after(delay, Action::Isolate(node));
                 }
             }
             _ => self.kill_during_io(node, 16, fault == Fault::CrashDuringIo),
@@ -479,7 +481,7 @@ impl World {
         } else {
             self.kill(node)
         }
-        self.draw_clock(node);
+        self.randomize_clock_rate(node);
         let max_duration = *self.rng.pick(&[100 * MS, SECOND, 5 * SECOND, 15 * SECOND]);
         let delay = self.rng.between(10 * MS, max_duration);
         self.after(delay, Action::Boot(node));
@@ -494,8 +496,8 @@ impl World {
             let is_affected = from == node || to == node || is_wide;
             if from != to && is_affected && self.rng.chance(700_000) {
                 self.net.clog(from, to);
-                let time = self.rng.between(100 * MS, max_duration);
-                self.after(time, Action::EndFault(FaultEnd::Clog(from, to)));
+                let duration = self.rng.between(100 * MS, max_duration);
+                self.after(duration, Action::EndFault(FaultEnd::Clog(from, to)));
             }
         }
     }
@@ -515,7 +517,7 @@ impl World {
             _ => side[node] = true,
         }
         let other = self.rng.below(count as u64) as usize;
-        let both = fault != Fault::OneWay;
+        let is_symmetric = fault != Fault::OneWay;
         let inbound = self.rng.chance(500_000);
         for (from, to) in (0..count).flat_map(|from| (0..count).map(move |to| (from, to))) {
             if from == to || side[from] == side[to] {
@@ -525,9 +527,9 @@ impl World {
                 continue;
             }
             // A one-way partition affects the messages to or from all others, or just one of them.
-            let hit =
-                both || (side[from] != inbound && (other == node || other == from || other == to));
-            if hit {
+            let is_blocked = is_symmetric
+                || (side[from] != inbound && (other == node || other == from || other == to));
+            if is_blocked {
                 self.net.block(from, to);
             }
         }
@@ -580,17 +582,17 @@ impl World {
         host.disk.set_short(0);
         host.loses_power_on_disk_error = false;
         host.is_killed_on_disk_error = false;
-        host.slow = 1;
+        host.disk_slowdown = 1;
     }
 
     /// Ends all faults: disks and links work again, and every member starts.
-    pub fn heal(&mut self) {
+    pub fn end_all_faults(&mut self) {
         self.faults_enabled = false;
         self.clients.faults_ended_at = Some(self.now);
         self.net.unblock();
         self.net.quality.loss = 0;
         self.net.quality.duplication = 0;
-        self.net.quality.straggle = 0;
+        self.net.quality.straggler_rate = 0;
         self.net.quality.max_delay = self.net.quality.max_delay.min(20 * MS);
         self.net.quality.snapshot_nanos_per_byte = 0;
         self.net.quality.queue = usize::MAX;
@@ -610,8 +612,8 @@ impl World {
             self.repair_disk(node);
             self.nodes[node].paused_until = self.now;
             self.nodes[node].starved_until = self.now;
-            self.nodes[node].stalled = None;
-            self.nodes[node].applying.extra = 0;
+            self.nodes[node].stalled_stage = None;
+            self.nodes[node].apply_delay.extra_delay = 0;
             let delay = self.rng.below(500 * MS);
             self.after(delay, Action::Boot(node));
         }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raft::Message;
 
-use crate::plan::{Net, SECOND};
+use crate::plan::{NetworkConfig, SECOND};
 use crate::rng::Rng;
 
 /// The longest delay of a straggling message, unless the network is slower than that anyway.
@@ -58,12 +58,12 @@ struct Link {
     /// Whether all messages are lost because the link between two sites is down. That outlasts the
     /// other faults.
     is_severed: bool,
-    /// Whether all messages are held back, in `waiting`.
+    /// Whether all messages are held back, in `held_messages`.
     is_clogged: bool,
-    waiting: Vec<Envelope>,
+    held_messages: Vec<Envelope>,
     throttle: Throttle,
     /// The latest time at which a message sent so far arrives.
-    last: u64,
+    last_arrival_at: u64,
     /// When a slow link will have transmitted everything sent so far.
     free_at: u64,
     /// Messages sent that have not arrived.
@@ -97,7 +97,7 @@ struct RecordedMessage {
 #[derive(Debug)]
 pub struct Network {
     /// The current quality of the network.
-    pub quality: Net,
+    pub quality: NetworkConfig,
     links: BTreeMap<(usize, usize), Link>,
     recorded: VecDeque<RecordedMessage>,
     /// Messages lost.
@@ -109,14 +109,14 @@ pub struct Network {
     /// Messages rejected because too many were in flight.
     pub rejected: u64,
     /// Databases whose transfer was slow.
-    pub slow_streams: u64,
+    pub slow_snapshot_transfers: u64,
     rng: Rng,
 }
 
 impl Network {
     /// A network of this quality, without partitions.
     #[must_use]
-    pub fn new(quality: Net, rng: Rng) -> Self {
+    pub fn new(quality: NetworkConfig, rng: Rng) -> Self {
         Self {
             quality,
             links: BTreeMap::new(),
@@ -125,7 +125,7 @@ impl Network {
             duplicated: 0,
             blocked: 0,
             rejected: 0,
-            slow_streams: 0,
+            slow_snapshot_transfers: 0,
             rng,
         }
     }
@@ -169,7 +169,7 @@ impl Network {
     pub fn release(&mut self, from: usize, to: usize) -> Vec<Envelope> {
         let link = self.link(from, to);
         link.is_clogged = false;
-        std::mem::take(&mut link.waiting)
+        std::mem::take(&mut link.held_messages)
     }
 
     /// All clogged links.
@@ -217,7 +217,7 @@ impl Network {
         }
         if link.is_clogged {
             link.in_flight += 1;
-            link.waiting.push(envelope.clone());
+            link.held_messages.push(envelope.clone());
             return Sent::Queued;
         }
         if self.rng.chance(self.quality.loss) {
@@ -245,16 +245,16 @@ impl Network {
             at = at.max(link.free_at) + link.throttle.delay;
         }
         if is_ordered {
-            at = at.max(link.last + 1);
+            at = at.max(link.last_arrival_at + 1);
         }
-        link.last = at.max(link.last);
+        link.last_arrival_at = at.max(link.last_arrival_at);
         at
     }
 
     fn delay(&mut self) -> u64 {
-        let Net { min_delay, max_delay, .. } = self.quality;
+        let NetworkConfig { min_delay, max_delay, .. } = self.quality;
         let delay = self.rng.between(min_delay, max_delay.max(min_delay));
-        match self.rng.chance(self.quality.straggle) {
+        match self.rng.chance(self.quality.straggler_rate) {
             true => (delay * 100).min(STRAGGLER_MAX.max(delay)),
             false => delay,
         }
@@ -273,7 +273,7 @@ impl Network {
             return None;
         }
         let time = self.delay() + self.quality.snapshot_nanos_per_byte * bytes as u64;
-        self.slow_streams += u64::from(time > SLOW_STREAM);
+        self.slow_snapshot_transfers += u64::from(time > SLOW_STREAM);
         Some(time)
     }
 

@@ -16,7 +16,7 @@ use prost::Message;
 use raft::{Entry, EntryType, MessageType};
 use replica::Persist;
 
-use crate::check::users::Users;
+use crate::check::rbac::RbacModel;
 use crate::healing::has_corrupt_record;
 use crate::request_id::{self, CLIENT_REACTOR};
 
@@ -29,7 +29,7 @@ pub type Change = (EventKind, Bytes);
 
 /// A lease that was revoked by an entry of the log.
 #[derive(Clone, Copy, Debug)]
-pub struct Revoked {
+pub struct Revocation {
     /// When the first member was given the entry to apply.
     pub at: u64,
     /// The ID of the request.
@@ -46,14 +46,14 @@ pub struct Observer {
     /// The times at which a higher index became known as committed, each with that index.
     committed_at: Vec<(u64, u64)>,
     /// Checksums of entries in any log, by term and index.
-    logged: BTreeMap<(u64, u64), u32>,
-    leaders: BTreeMap<u64, u64>,
+    entry_checksums: BTreeMap<(u64, u64), u32>,
+    leader_by_term: BTreeMap<u64, u64>,
     /// When the leader of each term was elected.
     elected_at: BTreeMap<u64, u64>,
     /// Checksums of the whole state, by index.
-    states: BTreeMap<u64, Vec<u32>>,
+    state_checksums: BTreeMap<u64, Vec<u32>>,
     /// The changes of each revision.
-    revisions: BTreeMap<i64, Vec<Change>>,
+    changes_by_revision: BTreeMap<i64, Vec<Change>>,
     /// Per key: revision and value, `None` for deleted.
     keys: BTreeMap<Bytes, BTreeMap<i64, Option<Bytes>>>,
     /// The highest index that some member has applied.
@@ -65,19 +65,19 @@ pub struct Observer {
     removed: BTreeMap<u64, u64>,
     /// The IDs in the CORRUPT alarms after the last recorded entry. During such an alarm, no lease
     /// is revoked.
-    corrupt: BTreeSet<u64>,
+    corrupt_alarm_members: BTreeSet<u64>,
     /// The IDs of members that have lost their WAL.
-    pub amnesiacs: BTreeSet<u64>,
+    pub members_without_wal: BTreeSet<u64>,
     /// The IDs of learners that were given a lower `--max-learners` than the others. As in etcd
     /// they then list other members, so their states are not compared. Their entries, events and
     /// responses are.
     pub truncated_member_lists: BTreeSet<u64>,
     /// Leases that were revoked, by ID.
-    pub revoked: BTreeMap<i64, Revoked>,
+    pub revoked: BTreeMap<i64, Revocation>,
     /// Users and roles after each entry that has changed them; empty in a run without users.
-    pub users: BTreeMap<u64, Arc<Users>>,
+    pub users: BTreeMap<u64, Arc<RbacModel>>,
     /// How many requests were rightly rejected because the user lacks the permission.
-    pub forbidden: u64,
+    pub permission_denials: u64,
     /// Whether states are compared at every entry.
     pub checks_every_entry: bool,
     /// Whether members may disagree, because an operator breaks the assumptions of Raft. Then
@@ -88,26 +88,26 @@ pub struct Observer {
     /// How often members have made each kind of decision about their space.
     pub space_events: BTreeMap<&'static str, u64>,
     /// How many snapshots were installed.
-    pub installs: u64,
+    pub snapshot_installs: u64,
     /// How often a leader whose disk had stalled transferred leadership.
-    pub stalled_leaders: u64,
+    pub stalled_leader_transfers: u64,
     /// How often a slow leader did.
-    pub slow_leaders: u64,
+    pub slow_leader_transfers: u64,
     /// How often a leader transferred leadership to a member with a higher priority.
     pub priority_transfers: u64,
     /// How many proposals were reported as lost.
     pub lost: u64,
     /// How many ticks have left a small batch waiting for longer than the batch interval.
-    pub waiting_batches: u64,
+    pub deferred_commits: u64,
     /// How many replies were finished after apply had gone on.
     pub deferred_scans: u64,
     /// The revisions that a member has deleted in steps, and whether later ones were written
     /// meanwhile.
     pub stepped_deletions: BTreeMap<i64, bool>,
     /// How often a leader has read entries from its WAL for a follower.
-    pub log_reads: u64,
+    pub wal_reads: u64,
     /// The IDs of the clients' requests among the recorded entries.
-    requests: BTreeSet<u64>,
+    committed_request_ids: BTreeSet<u64>,
     /// How many states were compared.
     pub states_compared: u64,
     /// All violations found so far.
@@ -120,9 +120,9 @@ fn checksum(entry: &Entry) -> u32 {
 
 impl Observer {
     /// Reports a violation.
-    pub fn violation(&mut self, what: String) {
+    pub fn violation(&mut self, message: String) {
         if !self.checks_disabled {
-            self.violations.push(what);
+            self.violations.push(message);
         }
     }
 
@@ -130,9 +130,10 @@ impl Observer {
     /// everywhere.
     pub fn on_persist(&mut self, id: u64, persist: &Persist) {
         for entry in &persist.entries {
-            let sum = checksum(entry);
-            let expected = *self.logged.entry((entry.term, entry.index)).or_insert(sum);
-            if expected != sum {
+            let entry_crc = checksum(entry);
+            let expected =
+                *self.entry_checksums.entry((entry.term, entry.index)).or_insert(entry_crc);
+            if expected != entry_crc {
                 let index = entry.index;
                 let term = entry.term;
                 self.violation(format!("{id:x} has a different entry at {index} of term {term}"));
@@ -149,10 +150,10 @@ impl Observer {
             self.committed_at.push((self.now, last.index));
         }
         for entry in entries {
-            let (term, sum) = (entry.term, checksum(entry));
+            let (term, entry_crc) = (entry.term, checksum(entry));
             let (expected_term, expected_sum) =
-                *self.committed.entry(entry.index).or_insert((term, sum));
-            if (expected_term, expected_sum) != (term, sum) {
+                *self.committed.entry(entry.index).or_insert((term, entry_crc));
+            if (expected_term, expected_sum) != (term, entry_crc) {
                 self.violation(format!(
                     "{id:x} has committed entry {} with term {}, another member with term {}",
                     entry.index, term, expected_term
@@ -166,7 +167,8 @@ impl Observer {
     pub fn on_send(&mut self, id: u64, message: &raft::Message) {
         use MessageType::{AppResp, HeartbeatResp, Vote, VoteResp};
         let kind = message.msg_type;
-        if self.amnesiacs.contains(&id) && matches!(kind, Vote | VoteResp | AppResp | HeartbeatResp)
+        if self.members_without_wal.contains(&id)
+            && matches!(kind, Vote | VoteResp | AppResp | HeartbeatResp)
         {
             self.violation(format!(
                 "{id:x} has lost its log, but takes part in a quorum: {kind:?}"
@@ -175,12 +177,12 @@ impl Observer {
     }
 
     /// Records which leader a member knows. A term has only one leader.
-    pub fn on_role(&mut self, id: u64, term: u64, leader: u64) {
+    pub fn on_leader_change(&mut self, id: u64, term: u64, leader: u64) {
         if leader == raft::NONE {
             return;
         }
         self.elected_at.entry(term).or_insert(self.now);
-        let expected = *self.leaders.entry(term).or_insert(leader);
+        let expected = *self.leader_by_term.entry(term).or_insert(leader);
         if expected != leader {
             self.violation(format!(
                 "{id:x} considers {leader:x} the leader of term {term}, others {expected:x}"
@@ -197,7 +199,7 @@ impl Observer {
     /// Checks that proposals which a member reports as lost are not committed.
     pub fn on_lost(&mut self, ids: &[u64]) {
         self.lost += ids.len() as u64;
-        if let Some(id) = ids.iter().find(|id| self.requests.contains(id)) {
+        if let Some(id) = ids.iter().find(|id| self.committed_request_ids.contains(id)) {
             self.violation(format!("request {id:x} is committed, but was reported as lost"));
         }
     }
@@ -205,14 +207,14 @@ impl Observer {
     /// Whether a client's request is among the entries that a member was given to apply.
     #[must_use]
     pub fn is_committed(&self, id: u64) -> bool {
-        self.requests.contains(&id)
+        self.committed_request_ids.contains(&id)
     }
 
     /// Counts a leadership transfer by the reason that the leader logged. Members log nothing else
     /// here.
     pub fn on_transfer(&mut self, line: &str) {
-        self.stalled_leaders += u64::from(line.contains("has stalled"));
-        self.slow_leaders += u64::from(line.contains("slow leader"));
+        self.stalled_leader_transfers += u64::from(line.contains("has stalled"));
+        self.slow_leader_transfers += u64::from(line.contains("slow leader"));
         self.priority_transfers += u64::from(line.contains("leader priority"));
         if line.contains("short of disk space") {
             *self.space_events.entry("leader short of space").or_default() += 1;
@@ -221,7 +223,7 @@ impl Observer {
 
     /// Records that a member is told to install a snapshot.
     pub fn on_install(&mut self) {
-        self.installs += 1;
+        self.snapshot_installs += 1;
     }
 
     /// Records that a member has installed a snapshot.
@@ -251,7 +253,7 @@ impl Observer {
         let upto = |(at, state): (&u64, &Vec<u32>)| (*at, state.clone());
         Self {
             committed: self.committed.range(..=index).map(|(at, entry)| (*at, *entry)).collect(),
-            states: self.states.range(..=index).map(upto).collect(),
+            state_checksums: self.state_checksums.range(..=index).map(upto).collect(),
             checks_every_entry: self.checks_every_entry,
             ..Self::default()
         }
@@ -265,9 +267,9 @@ impl Observer {
         keys.values_mut().for_each(|history| history.retain(|at, _| *at <= revision));
         Self {
             keys,
-            revisions: [(new_revision, Vec::new())].into(),
+            changes_by_revision: [(new_revision, Vec::new())].into(),
             users: self.users_at(index).map(|users| (0, Arc::clone(users))).into_iter().collect(),
-            requests: self.requests.clone(),
+            committed_request_ids: self.committed_request_ids.clone(),
             ..Self::default()
         }
     }
@@ -277,9 +279,11 @@ impl Observer {
     pub fn has_same_keys(&self, reader: &mvcc::Reader) -> bool {
         let mut actual = Vec::new();
         let all = RangeArgs { key: b"\0", range_end: b"\0", ..RangeArgs::default() };
-        let read = reader.range(&all, |row| {
-            actual
-                .extend(KeyValueRef::decode(&row).map(|row| (row.key.to_vec(), row.mod_revision)));
+        let read = reader.range(&all, |record| {
+            actual.extend(
+                KeyValueRef::decode(&record)
+                    .map(|record| (record.key.to_vec(), record.mod_revision)),
+            );
         });
         let revision = read.expect("the newest revision can be read").revision;
         let expected = self.keys.keys().filter_map(|key| {
@@ -297,8 +301,8 @@ impl Observer {
                 self.violation(format!("entry {at} has changed"));
             }
         }
-        for (at, state) in other.states.range(..=index) {
-            self.states.entry(*at).or_insert_with(|| state.clone());
+        for (at, state) in other.state_checksums.range(..=index) {
+            self.state_checksums.entry(*at).or_insert_with(|| state.clone());
         }
     }
 
@@ -311,7 +315,7 @@ impl Observer {
     /// Checksums of the state at `index`, if they were computed there.
     #[must_use]
     pub fn state(&self, index: u64) -> Option<&[u32]> {
-        self.states.get(&index).map(Vec::as_slice)
+        self.state_checksums.get(&index).map(Vec::as_slice)
     }
 
     /// Records the requests in entries that a member is given to apply. Entries that still have to
@@ -327,7 +331,7 @@ impl Observer {
 
     /// Users and roles as they are after the entry at `index`.
     #[must_use]
-    pub fn users_at(&self, index: u64) -> Option<&Arc<Users>> {
+    pub fn users_at(&self, index: u64) -> Option<&Arc<RbacModel>> {
         self.users.range(..=index).next_back().map(|(_, users)| users)
     }
 
@@ -340,8 +344,8 @@ impl Observer {
         let request = InternalRequestRef::decode(&entry.data).ok()?;
         let caller = (str::from_utf8(request.username).ok()?, request.auth_revision);
         let op = request.op?;
-        let permitted = users.request(caller, op, &|id| keys_of(applier, id));
-        Some(permitted.and_then(|()| Users::clone(users).change(caller, op)))
+        let permitted = users.request(caller, op, &|id| lease_keys(applier, id));
+        Some(permitted.and_then(|()| RbacModel::clone(users).change(caller, op)))
     }
 
     /// Like [`Observer::expected`], for the keep-alive of a lease.
@@ -357,7 +361,7 @@ impl Observer {
             return Some(Err(Error::UserEmpty));
         }
         let caller = (&*identity.name, identity.revision);
-        Some(users.lease(caller, true, id, &|id| keys_of(applier, id)))
+        Some(users.lease(caller, true, id, &|id| lease_keys(applier, id)))
     }
 
     /// Compares the outcome of a request with what its user may do. Alarms are checked before
@@ -388,7 +392,7 @@ impl Observer {
             (Err(expected), Err(actual)) => expected == actual,
             (Err(_), Ok(())) => false,
         };
-        self.forbidden += u64::from(is_correct && expected.is_err());
+        self.permission_denials += u64::from(is_correct && expected.is_err());
         if !is_correct {
             let request = entry.map(|entry| {
                 let request =
@@ -427,12 +431,13 @@ impl Observer {
             return;
         }
         let index = applier.applied_index();
-        let sum = state_checksums(applier);
-        let expected = self.states.entry(index).or_insert_with(|| sum.clone());
+        let checksums = state_checksums(applier);
+        let expected = self.state_checksums.entry(index).or_insert_with(|| checksums.clone());
         self.states_compared += 1;
-        if *expected != sum {
+        if *expected != checksums {
             let id = applier.cluster().local_id();
-            let differences = expected.iter().zip(&sum).map(|(expected, sum)| expected != sum);
+            let differences =
+                expected.iter().zip(&checksums).map(|(expected, checksums)| expected != checksums);
             let differences: Vec<bool> = differences.collect();
             self.violation(format!(
                 "{id:x} differs from the other members at index {index}, in {differences:?} of store, compact revision, revision, leases, members, removed, cluster, alarms, authentication, users, roles, configuration"
@@ -463,11 +468,11 @@ impl Observer {
         let is_of_client = entry.entry_type == EntryType::Normal
             && request_id::member_of(request.id) != 0
             && request_id::reactor_of(request.id) == CLIENT_REACTOR;
-        if is_of_client && !self.requests.insert(request.id) {
+        if is_of_client && !self.committed_request_ids.insert(request.id) {
             self.violation(format!("request {:x} is committed twice", request.id));
         }
         if let (Some(op), Some((_, users))) = (request.op, self.users.last_key_value()) {
-            let mut changed = Users::clone(users);
+            let mut changed = RbacModel::clone(users);
             if changed
                 .change((&String::from_utf8_lossy(request.username), request.auth_revision), op)
                 .is_ok()
@@ -482,18 +487,18 @@ impl Observer {
             self.alarms += u64::from(alarm.action == AlarmAction::Activate as i32);
             if alarm.alarm() == api::etcdserverpb::AlarmType::Corrupt {
                 match alarm.action() {
-                    AlarmAction::Activate => self.corrupt.insert(alarm.member_id),
-                    AlarmAction::Deactivate => self.corrupt.remove(&alarm.member_id),
+                    AlarmAction::Activate => self.corrupt_alarm_members.insert(alarm.member_id),
+                    AlarmAction::Deactivate => self.corrupt_alarm_members.remove(&alarm.member_id),
                     AlarmAction::Get => false,
                 };
             }
         }
         if let Some(OpRef::LeaseRevoke(message)) = request.op
             && is_permitted
-            && self.corrupt.is_empty()
+            && self.corrupt_alarm_members.is_empty()
             && let Ok(revoke) = api::etcdserverpb::LeaseRevokeRequest::decode(message)
         {
-            let revoked = Revoked { at: self.now, request: request.id };
+            let revoked = Revocation { at: self.now, request: request.id };
             self.revoked.entry(revoke.id).or_insert(revoked);
         }
     }
@@ -504,7 +509,7 @@ impl Observer {
         for batch in batches {
             let changes: Vec<Change> =
                 batch.events.iter().map(|event| (event.kind, event.kv.clone())).collect();
-            match self.revisions.get(&batch.revision) {
+            match self.changes_by_revision.get(&batch.revision) {
                 Some(expected) if *expected == changes => {}
                 Some(_) => {
                     let revision = batch.revision;
@@ -512,13 +517,13 @@ impl Observer {
                 }
                 None => {
                     for (kind, kv) in &changes {
-                        let Ok(row) = KeyValueRef::decode(kv) else { continue };
-                        let key = Bytes::copy_from_slice(row.key);
+                        let Ok(record) = KeyValueRef::decode(kv) else { continue };
+                        let key = Bytes::copy_from_slice(record.key);
                         let value =
-                            (*kind == EventKind::Put).then(|| Bytes::copy_from_slice(row.value));
+                            (*kind == EventKind::Put).then(|| Bytes::copy_from_slice(record.value));
                         self.keys.entry(key).or_default().insert(batch.revision, value);
                     }
-                    self.revisions.insert(batch.revision, changes);
+                    self.changes_by_revision.insert(batch.revision, changes);
                 }
             }
         }
@@ -532,8 +537,8 @@ impl Observer {
         let keys_at = |revision| {
             let all = RangeArgs { range_end: b"\0", keys_only: true, ..RangeArgs::default() };
             let mut keys = BTreeSet::new();
-            let read = applier.reader().range(&RangeArgs { revision, ..all }, |row| {
-                keys.extend(KeyValueRef::decode(&row).map(|row| row.key.to_vec()));
+            let read = applier.reader().range(&RangeArgs { revision, ..all }, |record| {
+                keys.extend(KeyValueRef::decode(&record).map(|record| record.key.to_vec()));
             });
             read.expect("a deletion holds up compactions");
             keys
@@ -552,7 +557,7 @@ impl Observer {
     /// The changes of all revisions in a range, in ascending order.
     pub fn changes(&self, from: i64, to: i64) -> impl Iterator<Item = (i64, &Vec<Change>)> {
         let to = to.max(from);
-        self.revisions.range(from..=to).map(|(revision, changes)| (*revision, changes))
+        self.changes_by_revision.range(from..=to).map(|(revision, changes)| (*revision, changes))
     }
 
     /// A key's value at a revision, and the revision that set it; `None` if there is none, or if
@@ -573,7 +578,7 @@ impl Observer {
 
     /// The highest revision seen.
     pub fn revision(&self) -> i64 {
-        self.revisions.last_key_value().map_or(1, |(revision, _)| *revision)
+        self.changes_by_revision.last_key_value().map_or(1, |(revision, _)| *revision)
     }
 
     /// The highest index that some member has applied.
@@ -594,18 +599,18 @@ impl Observer {
 }
 
 /// The keys attached to a lease, if it exists. Scans all key-value pairs.
-fn keys_of(applier: &Applier, id: i64) -> Vec<Vec<u8>> {
+fn lease_keys(applier: &Applier, id: i64) -> Vec<Vec<u8>> {
     let lease = applier.backend().get(Bucket::Lease, &id.to_be_bytes());
     if lease.expect("the backend can be read").is_none() {
         return Vec::new();
     }
     let mut keys = Vec::new();
     let args = RangeArgs { key: b"\0", range_end: b"\0", ..RangeArgs::default() };
-    let read = applier.reader().range(&args, |row| {
-        if let Ok(row) = KeyValueRef::decode(&row)
-            && row.lease == id
+    let read = applier.reader().range(&args, |record| {
+        if let Ok(record) = KeyValueRef::decode(&record)
+            && record.lease == id
         {
-            keys.push(row.key.to_vec());
+            keys.push(record.key.to_vec());
         }
     });
     read.expect("the newest revision can be read");
@@ -620,7 +625,7 @@ pub(crate) fn state_checksums(applier: &Applier) -> Vec<u32> {
     let reader = applier.reader();
     let (hash, _) = reader.hash_kv(0).expect("the store can be hashed");
     let mut sums = vec![hash.hash, hash.compact_revision as u32, hash.revision as u32];
-    let rows = applier.backend().reader();
+    let records = applier.backend().reader();
     let buckets = [
         Bucket::Lease,
         Bucket::Members,
@@ -632,17 +637,17 @@ pub(crate) fn state_checksums(applier: &Applier) -> Vec<u32> {
         Bucket::AuthRoles,
     ];
     for bucket in buckets {
-        let mut sum = 0;
-        let scanned = rows.scan(bucket, &[], &[], 0, |key, value| {
-            sum = crc32c::crc32c_append(sum, &(key.len() as u64).to_le_bytes());
-            sum = crc32c::crc32c_append(sum, key);
-            sum = crc32c::crc32c_append(sum, value);
+        let mut bucket_crc = 0;
+        let scanned = records.scan(bucket, &[], &[], 0, |key, value| {
+            bucket_crc = crc32c::crc32c_append(bucket_crc, &(key.len() as u64).to_le_bytes());
+            bucket_crc = crc32c::crc32c_append(bucket_crc, key);
+            bucket_crc = crc32c::crc32c_append(bucket_crc, value);
             ControlFlow::Continue(())
         });
         scanned.expect("the backend can be read");
-        sums.push(sum);
+        sums.push(bucket_crc);
     }
-    let conf_state = rows.get(Bucket::Meta, cluster::CONF_STATE_KEY);
+    let conf_state = records.get(Bucket::Meta, cluster::CONF_STATE_KEY);
     sums.push(crc32c::crc32c(&conf_state.expect("the backend can be read").unwrap_or_default()));
     sums
 }

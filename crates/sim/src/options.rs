@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use sim::features::Features;
-use sim::mask::Numbers;
+use sim::mask::RangeSet;
 use sim::run;
 
 pub(crate) const USAGE: &str =
@@ -34,14 +34,14 @@ pub(crate) const USAGE: &str =
 /// What to run.
 #[derive(Debug)]
 pub(crate) struct Options {
-    pub(crate) first: u64,
+    pub(crate) first_seed: u64,
     pub(crate) seeds: u64,
-    pub(crate) limit: Option<Duration>,
+    pub(crate) time_limit: Option<Duration>,
     pub(crate) threads: usize,
-    pub(crate) traces: bool,
+    pub(crate) prints_checksums: bool,
     /// Whether to stop at the first seed that fails.
     pub(crate) stops_at_first_failure: bool,
-    pub(crate) shrinks: bool,
+    pub(crate) should_shrink: bool,
     pub(crate) is_quiet_hour: bool,
     /// The name of the known bug that was reintroduced.
     pub(crate) known_bug: Option<String>,
@@ -50,13 +50,13 @@ pub(crate) struct Options {
 
 pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
     let mut options = Options {
-        first: 1,
+        first_seed: 1,
         seeds: 100,
-        limit: None,
+        time_limit: None,
         threads: std::thread::available_parallelism().map_or(1, usize::from),
-        traces: false,
+        prints_checksums: false,
         stops_at_first_failure: false,
-        shrinks: false,
+        should_shrink: false,
         is_quiet_hour: false,
         known_bug: None,
         run: run::Options::default(),
@@ -66,26 +66,26 @@ pub(crate) fn parse(arguments: &[String]) -> Result<Options, String> {
         let mut value = || args.next().ok_or(format!("{flag} needs a value"));
         match flag.as_str() {
             "--seed" => {
-                options.first = number(value()?)?;
+                options.first_seed = number(value()?)?;
                 options.seeds = 1;
-                options.traces = true;
+                options.prints_checksums = true;
             }
             "--seeds" => options.seeds = number(value()?)?,
-            "--first-seed" => options.first = number(value()?)?,
+            "--first-seed" => options.first_seed = number(value()?)?,
             "--minutes" => {
-                options.limit = Some(Duration::from_secs(number(value()?)? * 60));
+                options.time_limit = Some(Duration::from_secs(number(value()?)? * 60));
                 options.seeds = u64::MAX / 2;
             }
             "--threads" => options.threads = number(value()?)?.clamp(1, 64) as usize,
-            "--traces" => options.traces = true,
+            "--traces" => options.prints_checksums = true,
             "--first-failure" => options.stops_at_first_failure = true,
             "--story" => options.run.keeps_log = true,
             "--quiet-hour" => options.is_quiet_hour = true,
             "--long" => options.run.is_long = true,
             "--features" => options.run.features = Some(features(value()?)?),
-            "--with" => options.run.forced = features(value()?)?,
-            "--mistakes" => options.run.has_mistakes = true,
-            "--shrink" => options.shrinks = true,
+            "--with" => options.run.extra_features = features(value()?)?,
+            "--mistakes" => options.run.has_operator_errors = true,
+            "--shrink" => options.should_shrink = true,
             "--faults" => options.run.mask.faults = Some(list(value()?)?),
             "--calls" => options.run.mask.calls = Some(list(value()?)?),
             "--no-rest" => options.run.has_idle_phase = false,
@@ -106,8 +106,8 @@ fn features(text: &str) -> Result<Features, String> {
     Features::parse(text).ok_or(format!("{text} is not a list of features"))
 }
 
-fn list(text: &str) -> Result<Numbers, String> {
-    Numbers::parse(text).ok_or(format!("{text} is not a list of numbers"))
+fn list(text: &str) -> Result<RangeSet, String> {
+    RangeSet::parse(text).ok_or(format!("{text} is not a list of numbers"))
 }
 
 fn number(text: &str) -> Result<u64, String> {

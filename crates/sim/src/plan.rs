@@ -8,8 +8,8 @@ use replica::admission::WINDOW;
 
 use crate::features::{Feature, Features};
 use crate::membership::Change;
-use crate::mistakes::Schedule;
 use crate::nemesis::{Fault, KINDS};
+use crate::operator_errors::Schedule;
 use crate::process::Settings;
 use crate::rng::Rng;
 
@@ -20,7 +20,7 @@ pub const SECOND: u64 = 1000 * MS;
 
 /// How often each kind of fault is injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Weights {
+pub struct FaultWeights {
     /// The weight of each of [`crate::nemesis::KINDS`]; 0 for never.
     pub kinds: Vec<u64>,
     /// The mean time between two faults, in nanoseconds.
@@ -50,7 +50,7 @@ const FAULT_GROUPS: [&[Fault]; 8] = [
 
 /// How messages travel between members.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Net {
+pub struct NetworkConfig {
     /// Messages lost, in parts per million.
     pub loss: u64,
     /// Messages that arrive twice, in parts per million.
@@ -60,7 +60,7 @@ pub struct Net {
     /// The longest delay, in nanoseconds.
     pub max_delay: u64,
     /// Messages that take a hundred times as long, in parts per million.
-    pub straggle: u64,
+    pub straggler_rate: u64,
     /// Whether messages between two members keep their order.
     pub ordered: bool,
     /// How many messages may be in flight from one member to another.
@@ -119,25 +119,25 @@ pub struct Plan {
     /// The mean pause of a client between two requests, in nanoseconds.
     pub think_time: u64,
     /// How long faults go on, in nanoseconds.
-    pub faults_for: u64,
+    pub fault_phase_duration: u64,
     /// Which kinds of faults occur, and how often.
-    pub weights: Weights,
+    pub weights: FaultWeights,
     /// How long clients go on after all members serve again, in nanoseconds.
-    pub work_for: u64,
+    pub workload_phase_duration: u64,
     /// The length of the final idle period, in nanoseconds.
-    pub idle_for: u64,
+    pub idle_phase_duration: u64,
     /// The network.
-    pub net: Net,
+    pub net: NetworkConfig,
     /// Now and then the delay of a stage is multiplied by this.
-    pub lag: u64,
+    pub stage_delay_factor: u64,
     /// How far clocks run fast or slow at most, in parts per million.
-    pub drift: u64,
+    pub max_clock_drift: u64,
     /// The maximum random padding in a value, in bytes.
     pub value_bytes: u64,
     /// Values that may have a hundred times as much padding, in parts per million.
-    pub large_values: u64,
+    pub large_value_rate: u64,
     /// The size of a member's admission window for writes.
-    pub window: u64,
+    pub admission_window: u64,
     /// The maximum time that applying an entry takes while faults go on, in nanoseconds.
     pub apply_time: u64,
     /// The weights of the kinds of requests, in the order of `Clients::draw`.
@@ -146,7 +146,7 @@ pub struct Plan {
     pub has_users: bool,
     /// The optional features.
     pub features: Features,
-    /// In a run with an operator's mistakes: all faults and requests.
+    /// In a run with operator errors: all faults and requests.
     pub schedule: Option<Schedule>,
     /// The members' options.
     pub settings: Settings,
@@ -192,20 +192,20 @@ impl Plan {
         self.clients = self.clients.min(3);
         self.watchers = self.watchers.min(1);
         self.think_time = *rng.pick(&[50 * MS, 150 * MS]);
-        self.faults_for = rng.between(6, 16) * SECOND;
-        self.work_for = SECOND;
-        self.idle_for = 0;
+        self.fault_phase_duration = rng.between(6, 16) * SECOND;
+        self.workload_phase_duration = SECOND;
+        self.idle_phase_duration = 0;
         self.latency = None;
         self.value_bytes = self.value_bytes.min(200);
-        self.large_values = 0;
+        self.large_value_rate = 0;
         self.settings.log_bytes = None;
         self.weights.interval = *rng.pick(&[500 * MS, SECOND, 3 * SECOND]);
     }
 
     /// Leaves the members and the alarms to self-healing, or to the operator of the standbys.
     pub(crate) fn disable_operator_faults(&mut self) {
-        self.faults_for = self.faults_for.min(60 * SECOND);
-        self.idle_for = 0;
+        self.fault_phase_duration = self.fault_phase_duration.min(60 * SECOND);
+        self.idle_phase_duration = 0;
         self.latency = None;
         self.settings.quota = None;
         self.settings.log_bytes = None;
@@ -280,33 +280,33 @@ impl Plan {
             watchers: rng.below(5) as usize,
             keys: if has_long_ranges { LONG_RANGE_KEYS } else { *rng.pick(&[1, 2, 4, 8, 30]) },
             think_time: if is_long { 200 * MS } else { *rng.pick(&[MS, 5 * MS, 20 * MS]) },
-            faults_for: match (is_short, is_long) {
+            fault_phase_duration: match (is_short, is_long) {
                 (true, _) => 10 * SECOND,
                 (false, true) => rng.between(120, 400) * SECOND,
                 (false, false) => rng.between(10, 60) * SECOND,
             },
-            weights: Weights {
+            weights: FaultWeights {
                 kinds: weights,
                 interval: *rng.pick(&[200 * MS, 500 * MS, SECOND, 3 * SECOND]),
             },
-            work_for: *rng.pick(&[5, 10, 30]) * SECOND,
-            idle_for: rng.between(600, 1900) * SECOND,
-            net: Net {
+            workload_phase_duration: *rng.pick(&[5, 10, 30]) * SECOND,
+            idle_phase_duration: rng.between(600, 1900) * SECOND,
+            net: NetworkConfig {
                 loss: draw_rate(rng),
                 duplication: draw_rate(rng),
                 min_delay: rng.between(10_000, 500_000),
                 max_delay: longest_delay,
-                straggle: draw_rate(rng) / 10,
+                straggler_rate: draw_rate(rng) / 10,
                 ordered: rng.chance(500_000),
                 queue: *rng.pick(&[20, 100, 4096, 4096]),
                 snapshot_nanos_per_byte: *rng.pick(&[0, 0, 0, 1_000, 20_000, 100_000]),
                 recorded: *rng.pick(&[0, 1_000, 20_000]),
             },
-            lag: *rng.pick(&[1, 1, 10, 100]),
-            drift: *rng.pick(&[0, 0, 1_000, 20_000]),
+            stage_delay_factor: *rng.pick(&[1, 1, 10, 100]),
+            max_clock_drift: *rng.pick(&[0, 0, 1_000, 20_000]),
             value_bytes,
-            large_values: *rng.pick(&[0, 0, 0, 2_000]),
-            window: *side_rng.pick(&[8 << 10, 32 << 10, WINDOW, WINDOW]),
+            large_value_rate: *rng.pick(&[0, 0, 0, 2_000]),
+            admission_window: *side_rng.pick(&[8 << 10, 32 << 10, WINDOW, WINDOW]),
             apply_time: *side_rng.pick(&[0, 0, MS / 10, 5 * MS]),
             request_weights,
             has_users,
@@ -326,7 +326,11 @@ impl Plan {
                     *rng.pick(&[10, 50, 200, 10_000])
                 },
                 catchup_entries: if compacts_eagerly { 0 } else { *rng.pick(&[0, 5, 100, 5_000]) },
-                log_bytes: (side_rng.below(6) == 5).then(|| *side_rng.pick(&[200, 2_000, 20_000])),
+                log_bytes: if side_rng.below(6) == 5 {
+                    Some(*side_rng.pick(&[200, 2_000, 20_000]))
+                } else {
+                    None
+                },
                 has_priorities: side_rng.chance(200_000),
                 cache_bytes: *side_rng.pick(&[0, 1_000, 30_000, 4 << 20]),
                 hands_over_when_slow: true,
@@ -344,7 +348,7 @@ impl Plan {
                 quota,
                 deletion_step_keys: NonZeroUsize::new(*side_rng.pick(&[0, 1, 1, 2])),
             },
-            latency: (side_rng.below(6) == 0).then(|| Latency::draw(&mut side_rng)),
+            latency: if side_rng.below(6) == 0 { Some(Latency::draw(&mut side_rng)) } else { None },
         }
     }
 
@@ -371,23 +375,23 @@ impl Plan {
         plan.weights.kinds.fill(0);
         plan.clients = 1;
         plan.watchers = 1;
-        plan.faults_for = SECOND;
-        plan.work_for = SECOND;
+        plan.fault_phase_duration = SECOND;
+        plan.workload_phase_duration = SECOND;
         plan.has_users = false;
         plan.settings.has_priorities = false;
-        plan.idle_for = 3600 * SECOND;
-        plan.net = Net {
+        plan.idle_phase_duration = 3600 * SECOND;
+        plan.net = NetworkConfig {
             loss: 0,
             duplication: 0,
             min_delay: 100_000,
             max_delay: MS,
-            straggle: 0,
+            straggler_rate: 0,
             ordered: true,
             queue: 4096,
             snapshot_nanos_per_byte: 0,
             recorded: 0,
         };
-        plan.lag = 1;
+        plan.stage_delay_factor = 1;
         plan.apply_time = 0;
         plan.latency = None;
         plan

@@ -26,7 +26,7 @@ use replica::lazy::{Untold, Unwritten};
 use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
 pub use self::boot::{Identity, Settings};
-use self::space::{Guard, GuardedDisk, WaitingWrite};
+use self::space::{BlockedWrite, DiskGuard, GuardedDisk};
 use crate::observer::Observer;
 
 /// A part of the member that has its own thread in production.
@@ -99,7 +99,7 @@ pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
 }
 
 /// Runs code of a member. A panic ends only the process of that member.
-pub(crate) fn guarded<T>(work: impl FnOnce() -> Result<T, Exit>) -> Result<T, Exit> {
+pub(crate) fn catch_panic<T>(work: impl FnOnce() -> Result<T, Exit>) -> Result<T, Exit> {
     let result = catch_unwind(AssertUnwindSafe(work));
     result.unwrap_or_else(|panic| Err(Exit::Panic(panic_text(&*panic))))
 }
@@ -137,6 +137,15 @@ enum WatchInput {
     Restored(Reader),
 }
 
+/// The length of the apply stage's queue.
+#[derive(Clone, Copy, Debug)]
+pub struct ApplyBacklog {
+    /// The queued inputs.
+    pub inputs: usize,
+    /// The Raft entries in those inputs.
+    pub entries: usize,
+}
+
 /// A running member.
 #[derive(Debug)]
 pub struct Process {
@@ -150,13 +159,13 @@ pub struct Process {
     pub leadership: Leadership,
     /// The etcd incompatibilities found in the files at startup. [`Process::begin`] reports them.
     pub(crate) findings: Vec<replica::invariants::Finding>,
-    checked_rows: invariants::CheckedRows,
+    checked_records: invariants::CheckedRecords,
     /// The consensus stage.
     pub replica: Replica,
     /// The apply stage, which has the member's state.
     pub applier: Applier,
     /// Whether the consensus stage is going to be woken for a check of its pace.
-    pub is_pace_scheduled: bool,
+    pub is_slow_leader_check_scheduled: bool,
     /// With self-healing: snapshots for other members, which the monitor has not taken yet.
     pub pending_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
@@ -165,30 +174,30 @@ pub struct Process {
     wal_dir: PathBuf,
     pub(crate) disk: MemDisk,
     committer: Committer<GuardedDisk>,
-    guard: Guard,
-    waiting_writes: Vec<WaitingWrite>,
+    disk_guard: DiskGuard,
+    blocked_writes: Vec<BlockedWrite>,
     /// Whether its disk shows no free space.
-    reports_full: bool,
-    slots: DefragSlots,
-    has_slot: bool,
+    reports_disk_full: bool,
+    defrag_slots: DefragSlots,
+    has_defrag_slot: bool,
     /// The watchers.
     pub hub: Hub,
     settings: Settings,
     keep_alives: keep_alives::KeepAlives,
     events: VecDeque<Event>,
-    writes: VecDeque<DiskInput>,
+    disk_queue: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
     intake: apply::Intake,
-    commits: VecDeque<CommitInput>,
+    commit_inputs: VecDeque<CommitInput>,
     watch: VecDeque<WatchInput>,
-    unreported: Untold,
+    unreported_results: Untold,
     /// The applied index that the apply stage has published without an event, as in the server's
     /// `AppliedIndex`.
-    published: u64,
+    published_index: u64,
     /// Whether the consensus stage wants to be woken for the next one.
     awaits_applied: bool,
-    unwritten: Unwritten,
-    scans: VecDeque<apply::UnfinishedReply>,
+    unpersisted_entries: Unwritten,
+    deferred_scans: VecDeque<apply::UnfinishedReply>,
 }
 
 fn disk_error(err: impl std::fmt::Display) -> Exit {
@@ -202,27 +211,27 @@ impl Process {
         match stage {
             Stage::Consensus => {
                 !self.events.is_empty()
-                    || (self.awaits_applied && self.published > self.replica.applied())
+                    || (self.awaits_applied && self.published_index > self.replica.applied())
             }
-            Stage::Scans => !self.scans.is_empty(),
-            Stage::Disk => !self.writes.is_empty() && !self.is_waiting(stage),
+            Stage::Scans => !self.deferred_scans.is_empty(),
+            Stage::Disk => !self.disk_queue.is_empty() && !self.is_waiting(stage),
             Stage::Apply => !self.inputs.is_empty(),
-            Stage::Commit => !self.commits.is_empty() && !self.is_waiting(stage),
+            Stage::Commit => !self.commit_inputs.is_empty() && !self.is_waiting(stage),
             Stage::Watch => !self.watch.is_empty() || self.hub.has_work(),
         }
     }
 
-    /// How many inputs wait for the apply stage, and how many entries they have.
+    /// The work that waits for the apply stage.
     #[must_use]
-    pub fn unapplied(&self) -> (usize, usize) {
+    pub fn apply_backlog(&self) -> ApplyBacklog {
         let entries = |input: &Input| if let Input::Entries(list) = input { list.len() } else { 0 };
-        (self.inputs.len(), self.inputs.iter().map(entries).sum())
+        ApplyBacklog { inputs: self.inputs.len(), entries: self.inputs.iter().map(entries).sum() }
     }
 
     /// How many inputs wait for the disk stage.
     #[must_use]
     pub fn disk_inputs(&self) -> usize {
-        self.writes.len()
+        self.disk_queue.len()
     }
 
     /// Queues an event for the consensus stage.
@@ -263,7 +272,7 @@ impl Process {
             Stage::Disk | Stage::Commit => self.run_writer(stage, batch, now, observer),
             Stage::Apply => self.run_apply(batch, now, out, observer),
             Stage::Scans => {
-                let Some(unfinished) = self.scans.pop_front() else { return Ok(()) };
+                let Some(unfinished) = self.deferred_scans.pop_front() else { return Ok(()) };
                 observer.deferred_scans += 1;
                 out.push(Output::Reply(unfinished.finish(&|| {})));
                 Ok(())
@@ -281,20 +290,23 @@ impl Process {
     pub fn is_settled(&self) -> bool {
         let index = self.applier.applied_index();
         self.replica.committed() == index
-            && self.unreported.told() == index
-            && self.unreported.is_empty()
+            && self.unreported_results.told() == index
+            && self.unreported_results.is_empty()
             && self.events.is_empty()
     }
 
     /// Describes how Raft's configuration differs from the list of members. It must not when the
     /// member is settled.
     #[must_use]
-    pub fn misconfigured(&self) -> Option<String> {
+    pub fn conf_state_mismatch(&self) -> Option<String> {
         let listed = self.applier.cluster().conf_state();
         let (voters, learners) = self.replica.configuration();
         let is_same = (&listed.voters, &listed.learners) == (&voters, &learners);
         let id = self.id;
-        (!is_same).then(|| format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
+        if is_same {
+            return None;
+        }
+        Some(format!("{id:x} lists {listed:x?}, but votes {voters:x?} {learners:x?}"))
     }
 
     /// Queues a tick for the consensus stage, unless that needs none. It also serves as the lease

@@ -20,7 +20,7 @@ const NO_BATCHING_EVERY: usize = 3;
 
 /// A member's state for forwarding keep-alives.
 #[derive(Debug, Default)]
-pub struct Relaying {
+pub struct LeaseForwarding {
     relay: Option<Relay>,
     /// When the relay is next woken.
     wakes_at: Option<u64>,
@@ -29,7 +29,7 @@ pub struct Relaying {
     last_token: u64,
 }
 
-impl Relaying {
+impl LeaseForwarding {
     /// Whether no keep-alive of the member's clients is open, and no attempt is in flight.
     #[must_use]
     pub fn is_empty(&self) -> bool {
@@ -86,18 +86,18 @@ impl World {
         let batch_max = if self.latency.is_some() { HIGH_LATENCY_BATCH_MAX } else { BATCH_MAX };
         let host = &mut self.nodes[node];
         let id = host.identity.metadata.node_id;
-        host.relaying.relay.get_or_insert_with(|| Relay::new(id, batch_max))
+        host.lease_forwarding.relay.get_or_insert_with(|| Relay::new(id, batch_max))
     }
 
     pub(crate) fn relay_step(&mut self, node: usize, incarnation: u64, step: Step) {
-        let Some(wait) = self.suspension_left(node, incarnation) else { return };
+        let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         if wait > 0 {
             return self.after(wait, Action::Relay(node, incarnation, Box::new(step)));
         }
         let now = self.clock(node);
         match step {
             Step::Wake => {
-                self.nodes[node].relaying.wakes_at.take_if(|at| *at <= self.now);
+                self.nodes[node].lease_forwarding.wakes_at.take_if(|at| *at <= self.now);
             }
             Step::Request(origin, requests) => {
                 return self.query_consensus(node, origin, &requests);
@@ -127,8 +127,8 @@ impl World {
         // Somewhat later, so that a slow clock has reached the time, too.
         let delay = due.saturating_sub(now).as_nanos() as u64 * 9 / 8 + 1;
         let host = &mut self.nodes[node];
-        if host.relaying.wakes_at.is_none_or(|at| self.now + delay < at) {
-            host.relaying.wakes_at = Some(self.now + delay);
+        if host.lease_forwarding.wakes_at.is_none_or(|at| self.now + delay < at) {
+            host.lease_forwarding.wakes_at = Some(self.now + delay);
             let incarnation = host.incarnation;
             self.after(delay, Action::Relay(node, incarnation, Box::new(Step::Wake)));
         }
@@ -162,9 +162,9 @@ impl World {
                 Request::Renew(id) => LeaseQuestion::Renew(id),
                 Request::TimeToLive { id, .. } => LeaseQuestion::TimeToLive(id),
             };
-            host.relaying.last_token += 1;
-            let token = host.relaying.last_token;
-            host.relaying
+            host.lease_forwarding.last_token += 1;
+            let token = host.lease_forwarding.last_token;
+            host.lease_forwarding
                 .pending
                 .insert(token, ForwardedRequest { origin, position, received_at: self.now });
             process.send(Event::Lease { token, question: query });
@@ -195,11 +195,12 @@ impl World {
     /// Returns a response from the consensus stage to the requesting member. The last response
     /// completes the attempt.
     pub(crate) fn relay_response(&mut self, node: usize, token: u64, response: LeaseAnswer) {
-        let asked = &mut self.nodes[node].relaying.pending;
-        let Some(ForwardedRequest { origin, position, received_at }) = asked.remove(&token) else {
+        let pending = &mut self.nodes[node].lease_forwarding.pending;
+        let Some(ForwardedRequest { origin, position, received_at }) = pending.remove(&token)
+        else {
             return;
         };
-        let is_last = asked.values().all(|other| other.origin != origin);
+        let is_last = pending.values().all(|other| other.origin != origin);
         if matches!(response, LeaseAnswer::Alive { .. }) {
             self.check_former_leader(node, received_at);
         }

@@ -22,7 +22,7 @@ impl Rng {
         x ^ (x >> 31)
     }
 
-    /// A number below `max_staleness`; 0 if that is 0.
+    /// A number below `bound`; 0 if that is 0.
     pub fn below(&mut self, bound: u64) -> u64 {
         ((u128::from(self.draw()) * u128::from(bound)) >> 64) as u64
     }

@@ -7,9 +7,9 @@ use api::key_value::KeyValueRef;
 use backend::Bucket;
 use mvcc::RangeArgs;
 
-use crate::check::linear;
+use crate::check::linearizability;
 use crate::features::{Feature, Features};
-use crate::mask::Mask;
+use crate::mask::StepFilter;
 use crate::nemesis::{CLOCK_DRIFT, Fault};
 use crate::plan::{Plan, SECOND};
 use crate::process::{Leadership, Process, panic_text};
@@ -72,7 +72,7 @@ pub struct Options {
     /// Whether to keep a readable trace.
     pub keeps_log: bool,
     /// Which faults and requests take place.
-    pub mask: Mask,
+    pub mask: StepFilter,
     /// Whether the run ends with a long idle period.
     pub has_idle_phase: bool,
     /// Whether the run is long, and has many requests.
@@ -80,21 +80,21 @@ pub struct Options {
     /// The features, unless the seed draws them.
     pub features: Option<Features>,
     /// Features that the run has in addition.
-    pub forced: Features,
-    /// Whether the plans are those of [`Plan::mistakes`], each with a control run.
-    pub has_mistakes: bool,
+    pub extra_features: Features,
+    /// Whether the plans are those of [`Plan::with_operator_errors`], each with a control run.
+    pub has_operator_errors: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
         Self {
             keeps_log: false,
-            mask: Mask::default(),
+            mask: StepFilter::default(),
             has_idle_phase: true,
             is_long: false,
             features: None,
-            forced: Features::default(),
-            has_mistakes: false,
+            extra_features: Features::default(),
+            has_operator_errors: false,
         }
     }
 }
@@ -104,7 +104,7 @@ impl Options {
     #[must_use]
     pub fn features_of(&self, seed: u64) -> Features {
         let features = self.features.unwrap_or_else(|| Features::draw(seed, self.is_long));
-        features.iter().chain(self.forced.iter()).collect()
+        features.iter().chain(self.extra_features.iter()).collect()
     }
 }
 
@@ -130,8 +130,8 @@ impl Report {
 /// Runs a seed.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
-    if options.has_mistakes {
-        return crate::mistakes::run(seed, options);
+    if options.has_operator_errors {
+        return crate::operator_errors::run(seed, options);
     }
     let features = options.features_of(seed);
     let mut rng = Rng::new(seed);
@@ -183,29 +183,29 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
         ("lost message", world.net.lost),
         ("duplicated message", world.net.duplicated),
         ("blocked message", world.net.blocked),
-        ("installed snapshot", world.observer.installs),
-        ("stalled leader", world.observer.stalled_leaders),
-        ("slow leader", world.observer.slow_leaders),
+        ("installed snapshot", world.observer.snapshot_installs),
+        ("stalled leader", world.observer.stalled_leader_transfers),
+        ("slow leader", world.observer.slow_leader_transfers),
         ("priority leadership transfer", world.observer.priority_transfers),
         ("lost proposal", world.observer.lost),
-        ("deferred small commit", world.observer.waiting_batches),
+        ("deferred small commit", world.observer.deferred_commits),
         ("deferred scan", world.observer.deferred_scans),
         ("deletion in steps", deletions.len() as u64),
         (
             "write during a deletion",
             deletions.values().filter(|has_writes| **has_writes).count() as u64,
         ),
-        ("entries read from the WAL", world.observer.log_reads),
+        ("entries read from the WAL", world.observer.wal_reads),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
         ("full send queue", world.net.rejected),
-        ("slow snapshot", world.net.slow_streams),
+        ("slow snapshot", world.net.slow_snapshot_transfers),
         ("alarm raised", world.observer.alarms),
         ("watch from a past revision", world.watchers.from_past_revision),
         ("watch from a future revision", world.watchers.from_future_revision),
-        ("large value", world.clients.large),
+        ("large value", world.clients.large_value_count),
         ("users changed", world.observer.users.len().saturating_sub(1) as u64),
-        ("permission denied", world.observer.forbidden),
+        ("permission denied", world.observer.permission_denials),
     ]);
     Report {
         seed,
@@ -239,9 +239,9 @@ impl World {
         }
         match self.has_standbys() {
             true => self.run_disaster_recovery(),
-            false => self.run_until(self.plan.faults_for),
+            false => self.run_until(self.plan.fault_phase_duration),
         }
-        self.heal();
+        self.end_all_faults();
         let faults_ended_at = self.now;
         // The operator of a run with standbys has repaired the members already.
         let loses_data = self.plan.heals() && !self.has_standbys();
@@ -249,35 +249,39 @@ impl World {
             self.await_healing();
         }
         self.await_space(faults_ended_at);
-        self.step_until(self.now + PROGRESS_TIMEOUT, "serve all clients", |world| {
+        self.run_until_condition(self.now + PROGRESS_TIMEOUT, "serve all clients", |world| {
             world.has_served_since(faults_ended_at)
         });
         // With other faults active, a leader seldom lasts long enough to detect that it is slow.
         if let Some(leader) = self.leader()
-            && self.plan.work_for > STARVED_FOR
+            && self.plan.workload_phase_duration > STARVED_FOR
         {
             self.nodes[leader].starved_until = self.now + STARVED_FOR;
         }
-        self.run_until(self.now + self.plan.work_for);
+        self.run_until(self.now + self.plan.workload_phase_duration);
         self.clients.is_working = false;
         self.end_space_workload();
-        let stopped = self.now;
-        self.step_until(stopped + QUIESCENCE_TIMEOUT, "agree", |world| {
-            world.now > stopped + SECOND && world.is_quiescent()
+        let stopped_at = self.now;
+        self.run_until_condition(stopped_at + QUIESCENCE_TIMEOUT, "agree", |world| {
+            world.now > stopped_at + SECOND && world.is_quiescent()
         });
         if !self.plan.heals() && !self.has_standbys() && self.observer.violations.is_empty() {
             self.check_service_after_loss();
-            let served = self.now;
-            self.step_until(served + QUIESCENCE_TIMEOUT, "agree again", |world| {
-                world.now > served + SECOND && world.is_quiescent()
+            let served_at = self.now;
+            self.run_until_condition(served_at + QUIESCENCE_TIMEOUT, "agree again", |world| {
+                world.now > served_at + SECOND && world.is_quiescent()
             });
         }
         if self.observer.violations.is_empty() {
             self.check_budgets();
             self.for_each_cluster(Self::check_rejected_writes);
         }
-        let what = "give back the budgets of watches";
-        self.step_until(self.now + QUIESCENCE_TIMEOUT, what, Self::are_watch_budgets_released);
+        let description = "give back the budgets of watches";
+        self.run_until_condition(
+            self.now + QUIESCENCE_TIMEOUT,
+            description,
+            Self::are_watch_budgets_released,
+        );
         self.compare_states();
         if self.has_idle_phase {
             self.run_idle_phase();
@@ -297,7 +301,7 @@ impl World {
         }
     }
 
-    /// Whether all members run, and each voter has served a put that began after this time.
+    /// Whether all members run, and each voter has served a put that started after this time.
     pub(crate) fn has_served_since(&self, time: u64) -> bool {
         let members = self.members();
         !members.is_empty()
@@ -331,19 +335,21 @@ impl World {
         let mut violations = Vec::new();
         for node in self.members() {
             let Some(process) = &self.nodes[node].process else { continue };
-            violations.extend(process.misconfigured());
+            violations.extend(process.conf_state_mismatch());
             if !self.honors_pinned_version(process) {
                 violations.push(format!("m{node} has left the held version"));
             }
-            let rows = process.applier.backend().reader();
+            let records = process.applier.backend().reader();
             let args = RangeArgs { key: b"a", range_end: b"\0", ..RangeArgs::default() };
-            let read = process.reader.range(&args, |row| {
-                let Ok(row) = KeyValueRef::decode(&row) else { return };
-                let lease = rows.get(Bucket::Lease, &row.lease.to_be_bytes());
-                if row.lease != 0 && lease.is_ok_and(|lease| lease.is_none()) {
-                    let key = String::from_utf8_lossy(row.key);
-                    violations
-                        .push(format!("m{node} has {key} of lease {}, which is gone", row.lease));
+            let read = process.reader.range(&args, |record| {
+                let Ok(record) = KeyValueRef::decode(&record) else { return };
+                let lease = records.get(Bucket::Lease, &record.lease.to_be_bytes());
+                if record.lease != 0 && lease.is_ok_and(|lease| lease.is_none()) {
+                    let key = String::from_utf8_lossy(record.key);
+                    violations.push(format!(
+                        "m{node} has {key} of lease {}, which is gone",
+                        record.lease
+                    ));
                 }
             });
             read.expect("the newest revision can be read");
@@ -359,7 +365,7 @@ impl World {
             processes.map(|process| process.leadership).collect()
         };
         // A lease can be granted although its client has given up.
-        self.step_until(self.now + QUIESCENCE_TIMEOUT, "end all leases", |world| {
+        self.run_until_condition(self.now + QUIESCENCE_TIMEOUT, "end all leases", |world| {
             let mut members = world.members().into_iter();
             let has_lease =
                 |process: &Process| process.applier.leases().table().ids().next().is_some();
@@ -368,15 +374,15 @@ impl World {
         });
         self.is_idle_phase = true;
         if self.plan.settings.has_priorities {
-            let what = "let the highest priority lead";
-            self.step_until(self.now + PRIORITY_TRANSFER_TIMEOUT, what, |world| {
+            let description = "let the highest priority lead";
+            self.run_until_condition(self.now + PRIORITY_TRANSFER_TIMEOUT, description, |world| {
                 world.has_preferred_leader() && world.is_quiescent()
             });
             // The others may not have learned of the last transfer yet.
             self.run_until(self.now + 2 * SECOND);
         }
         let before = terms(self);
-        self.run_until(self.now + self.plan.idle_for);
+        self.run_until(self.now + self.plan.idle_phase_duration);
         if self.observer.violations.is_empty() && (terms(self) != before || !self.is_quiescent()) {
             let state = self.describe();
             self.observer
@@ -395,11 +401,18 @@ impl World {
     }
 
     /// Goes on until a condition holds, which must happen before `end`.
-    pub(crate) fn step_until(&mut self, end: u64, what: &str, condition: impl Fn(&Self) -> bool) {
+    pub(crate) fn run_until_condition(
+        &mut self,
+        end: u64,
+        description: &str,
+        condition: impl Fn(&Self) -> bool,
+    ) {
         while self.observer.violations.is_empty() && !condition(self) {
             if self.now >= end {
                 let state = self.describe();
-                return self.observer.violation(format!("the members do not {what}: {state}"));
+                return self
+                    .observer
+                    .violation(format!("the members do not {description}: {state}"));
             }
             self.run_until((self.now + SECOND / 10).min(end));
         }
@@ -452,7 +465,7 @@ impl World {
             self.nodes[*node].process.as_ref().is_some_and(|process| {
                 process.applier.applied_index() == committed
                     && self.nodes[*node].write_path.is_empty()
-                    && self.nodes[*node].relaying.is_empty()
+                    && self.nodes[*node].lease_forwarding.is_empty()
                     && process.reader.current_revision() == revision
             })
         });
@@ -469,43 +482,48 @@ impl World {
     /// Checks that no lease has expired early.
     fn check_leases(&mut self) {
         let drift = if self.plan.has(Fault::Drift) { CLOCK_DRIFT } else { 0 };
-        let slack = 1_000_000 - 2 * self.plan.drift.max(drift);
-        let mut early = Vec::new();
+        let min_clock_rate = 1_000_000 - 2 * self.plan.max_clock_drift.max(drift);
+        let mut violations = Vec::new();
         for (id, lease) in &self.clients.leases {
             let Some(revoked) = self.observer.revoked.get(id) else { continue };
             let is_expired = request_id::reactor_of(revoked.request) == SERVER_REACTOR;
-            let min_lifetime = lease.ttl as u64 * SECOND / 1_000_000 * slack;
-            let jumped = |sent_at: u64| -> u64 {
-                let clock_jumps =
-                    self.clock_jumps.iter().filter(|(at, _)| (sent_at..=revoked.at).contains(at));
-                clock_jumps.map(|(_, by)| by).sum()
+            let min_lifetime = lease.ttl as u64 * SECOND / 1_000_000 * min_clock_rate;
+            let clock_jumps_since = |sent_at: u64| -> u64 {
+                let clock_jumps = self
+                    .clock_jumps
+                    .iter()
+                    .filter(|jump| (sent_at..=revoked.at).contains(&jump.at));
+                clock_jumps.map(|jump| jump.nanos).sum()
             };
             let is_violated = |sent_at: &&u64| {
                 **sent_at < revoked.at
-                    && revoked.at < (**sent_at + min_lifetime).saturating_sub(jumped(**sent_at))
+                    && revoked.at
+                        < (**sent_at + min_lifetime).saturating_sub(clock_jumps_since(**sent_at))
             };
             if is_expired && let Some(sent_at) = lease.keep_alive_times.iter().find(is_violated) {
-                let after = (revoked.at - sent_at) / 1_000_000;
+                let lifetime_ms = (revoked.at - sent_at) / 1_000_000;
                 let ttl = lease.ttl;
-                early.push(format!("lease {id} of {ttl} s ended {after} ms after it was renewed"));
+                violations.push(format!(
+                    "lease {id} of {ttl} s ended {lifetime_ms} ms after it was renewed"
+                ));
             }
         }
-        early.into_iter().for_each(|what| self.observer.violation(what));
+        violations.into_iter().for_each(|description| self.observer.violation(description));
     }
 
     fn check_linearizability(&mut self) -> u64 {
         let mut inconclusive = 0;
         for (key, calls) in self.clients.histories(self.cluster_id) {
-            match linear::is_linearizable(&calls) {
+            match linearizability::is_linearizable(&calls) {
                 Ok(true) => {}
                 Ok(false) => {
-                    let calls = linear::shortest(&calls);
+                    let calls = linearizability::shortest_failing_prefix(&calls);
                     let last = &calls[calls.len().saturating_sub(12)..];
                     self.observer.violation(format!(
                         "the history of key {key} is not linearizable; its last calls: {last:?}"
                     ));
                 }
-                Err(linear::TooHard) => inconclusive += 1,
+                Err(linearizability::StepLimitExceeded) => inconclusive += 1,
             }
         }
         inconclusive

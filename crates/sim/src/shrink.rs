@@ -1,11 +1,11 @@
 //! Shrinks a failing seed: faults and requests are left out as long as it still fails.
 //!
-//! A run fails in the same way if its first violation begins with the same words, apart from
+//! A run fails in the same way if its first violation starts with the same words, apart from
 //! numbers. Every fault and every step of a client has its own generator, so leaving one out does
 //! not change what the others draw. Their effects may change all the same, so each step is a new
 //! run.
 
-use crate::mask::{Mask, Numbers};
+use crate::mask::{RangeSet, StepFilter};
 use crate::run::{self, Options, Report};
 
 /// The number of runs after which the shrinker stops.
@@ -13,7 +13,7 @@ const RUNS_MAX: usize = 200;
 
 /// A seed that was shrunk.
 #[derive(Clone, Debug)]
-pub struct Shrunk {
+pub struct ShrinkResult {
     /// The options that repeat it.
     pub options: Options,
     /// The smallest run that failed.
@@ -24,13 +24,14 @@ pub struct Shrunk {
 
 /// Shrinks a seed; `None` if it does not fail.
 #[must_use]
-pub fn shrink(seed: u64, options: &Options) -> Option<Shrunk> {
+pub fn shrink(seed: u64, options: &Options) -> Option<ShrinkResult> {
     let report = run::run(seed, options);
     if report.violations.is_empty() {
         return None;
     }
-    let mut search = Search { seed, shrunk: Shrunk { options: options.clone(), report, runs: 1 } };
-    search.try_options(Options { has_idle_phase: false, ..search.shrunk.options.clone() });
+    let mut search =
+        Search { seed, best: ShrinkResult { options: options.clone(), report, runs: 1 } };
+    search.try_options(Options { has_idle_phase: false, ..search.best.options.clone() });
     // With fewer requests, more faults can be left out, and the other way round.
     for _ in 0..2 {
         search.minimize(
@@ -40,28 +41,28 @@ pub fn shrink(seed: u64, options: &Options) -> Option<Shrunk> {
         search
             .minimize(|report| &report.requests_sent, |mask, retained| mask.calls = Some(retained));
     }
-    Some(search.shrunk)
+    Some(search.best)
 }
 
 /// The first words of the first violation, without those that contain a digit.
-fn kind(report: &Report) -> Vec<&str> {
+fn failure_signature(report: &Report) -> Vec<&str> {
     let words = report.violations.iter().take(1).flat_map(|text| text.split_whitespace());
     words.filter(|word| !word.contains(|c: char| c.is_ascii_digit())).take(5).collect()
 }
 
 struct Search {
     seed: u64,
-    shrunk: Shrunk,
+    best: ShrinkResult,
 }
 
 impl Search {
     /// Tries a run, and keeps it as the smallest if it still fails in the same way.
     fn try_options(&mut self, options: Options) -> bool {
-        self.shrunk.runs += 1;
+        self.best.runs += 1;
         let report = run::run(self.seed, &options);
-        let fails = kind(&report) == kind(&self.shrunk.report);
+        let fails = failure_signature(&report) == failure_signature(&self.best.report);
         if fails {
-            self.shrunk = Shrunk { options, report, runs: self.shrunk.runs };
+            self.best = ShrinkResult { options, report, runs: self.best.runs };
         }
         fails
     }
@@ -70,24 +71,24 @@ impl Search {
     fn minimize(
         &mut self,
         numbers: impl Fn(&Report) -> &Vec<u64>,
-        set: impl Fn(&mut Mask, Numbers),
+        set: impl Fn(&mut StepFilter, RangeSet),
     ) {
-        let mut retained = numbers(&self.shrunk.report).clone();
-        let mut size = retained.len().div_ceil(2);
-        while size > 0 && !retained.is_empty() {
-            let mut at = 0;
-            while at < retained.len() && self.shrunk.runs < RUNS_MAX {
-                let mut fewer = retained.clone();
-                fewer.drain(at..(at + size).min(retained.len()));
-                let mut options = self.shrunk.options.clone();
-                set(&mut options.mask, Numbers::new(&fewer));
+        let mut retained = numbers(&self.best.report).clone();
+        let mut chunk_size = retained.len().div_ceil(2);
+        while chunk_size > 0 && !retained.is_empty() {
+            let mut offset = 0;
+            while offset < retained.len() && self.best.runs < RUNS_MAX {
+                let mut candidate = retained.clone();
+                candidate.drain(offset..(offset + chunk_size).min(retained.len()));
+                let mut options = self.best.options.clone();
+                set(&mut options.mask, RangeSet::new(&candidate));
                 if self.try_options(options) {
-                    retained = fewer;
+                    retained = candidate;
                 } else {
-                    at += size;
+                    offset += chunk_size;
                 }
             }
-            size = if size == 1 { 0 } else { size.div_ceil(2) };
+            chunk_size = if chunk_size == 1 { 0 } else { chunk_size.div_ceil(2) };
         }
     }
 }

@@ -73,14 +73,14 @@ impl Plan {
     pub(crate) fn add_tenants(&mut self, rng: &mut Rng) {
         self.keys = self.keys.min(8);
         self.think_time = self.think_time.max(100 * MS);
-        self.faults_for = self.faults_for.min(60 * SECOND);
+        self.fault_phase_duration = self.fault_phase_duration.min(60 * SECOND);
         self.value_bytes = self.value_bytes.min(200);
-        self.large_values = 0;
+        self.large_value_rate = 0;
         self.settings.quota = None;
         self.settings.log_bytes = None;
         self.settings.segment_bytes = 64 << 10;
         if self.features.has(Feature::AutoFree) && rng.chance(850_000) {
-            self.drift = 0;
+            self.max_clock_drift = 0;
             self.request_weights[COMPACT] = 0;
             self.set_weight(0, |fault| {
                 matches!(fault, Fault::Drift | Fault::ClockJump | Fault::Burst)
@@ -91,7 +91,7 @@ impl Plan {
     /// Whether only the members compact, and measure the retention with exact clocks.
     fn has_exact_retention(&self) -> bool {
         self.request_weights[COMPACT] == 0
-            && self.drift == 0
+            && self.max_clock_drift == 0
             && !self.has(Fault::Drift)
             && !self.has(Fault::ClockJump)
     }
@@ -105,7 +105,7 @@ pub(crate) struct Space {
     /// The newest revision at each step, by cluster and time.
     revisions: BTreeMap<u64, BTreeMap<u64, i64>>,
     /// The nodes whose settings or disks the operator has to repair.
-    changed: BTreeSet<usize>,
+    misconfigured_nodes: BTreeSet<usize>,
 }
 
 impl World {
@@ -124,15 +124,19 @@ impl World {
         if self.plan.features.has(Feature::PrefixQuotas) {
             defaults.prefix_quotas = tenants.draw_rules();
         }
-        self.space =
-            Some(Space { tenants, defaults, revisions: BTreeMap::new(), changed: BTreeSet::new() });
+        self.space = Some(Space {
+            tenants,
+            defaults,
+            revisions: BTreeMap::new(),
+            misconfigured_nodes: BTreeSet::new(),
+        });
         self.step_space();
     }
 
     pub(crate) fn step_space(&mut self) {
         let Some(mut space) = self.space.take() else { return };
         for node in 0..self.nodes.len() {
-            let is_repaired = !self.faults_enabled && space.changed.remove(&node);
+            let is_repaired = !self.faults_enabled && space.misconfigured_nodes.remove(&node);
             if is_repaired || self.nodes[node].space.is_none() {
                 self.set_space(node, space.defaults.clone(), false);
             }
@@ -140,7 +144,7 @@ impl World {
         self.poll_defrag_slots();
         self.for_each_cluster(|world| space.check_history(world));
         if self.faults_enabled {
-            space.make_mistake(self);
+            space.maybe_misconfigure(self);
             self.select_random_cluster();
             space.tenants.write(self);
         } else if space.defaults.quota.is_some() {
@@ -156,18 +160,18 @@ impl World {
 
     /// Gives a node its settings and the state of its disk. An etcd member ignores the settings,
     /// and has a large quota.
-    pub(crate) fn set_space(&mut self, node: usize, settings: Settings, reports_full: bool) {
+    pub(crate) fn set_space(&mut self, node: usize, settings: Settings, reports_disk_full: bool) {
         let host = &mut self.nodes[node];
-        if host.runs_etcd {
+        if host.simulates_etcd {
             return;
         }
         self.trace
-            .log(self.now, || format!("m{node} gets {settings:?}, full disk: {reports_full}"));
+            .log(self.now, || format!("m{node} gets {settings:?}, full disk: {reports_disk_full}"));
         if let Some(process) = &mut host.process {
-            process.configure_space(&settings, reports_full);
+            process.configure_space(&settings, reports_disk_full);
         }
         host.space = Some(settings);
-        host.reports_full = reports_full;
+        host.reports_disk_full = reports_disk_full;
         self.schedule(node);
     }
 
@@ -183,7 +187,7 @@ impl World {
         if self.space.is_none() {
             return;
         }
-        self.step_until(self.now + RECLAIM_TIMEOUT, "take a put at each voter", |world| {
+        self.run_until_condition(self.now + RECLAIM_TIMEOUT, "take a put at each voter", |world| {
             world.has_served_since(faults_ended_at)
         });
         self.check_all_quota_usage();
@@ -195,7 +199,7 @@ impl World {
         if self.space.is_none() {
             return;
         }
-        self.step_until(self.now + RECLAIM_TIMEOUT, "agree without an alarm", |world| {
+        self.run_until_condition(self.now + RECLAIM_TIMEOUT, "agree without an alarm", |world| {
             let mut members =
                 world.members().into_iter().filter_map(|node| world.nodes[node].process.as_ref());
             members.all(|process| process.applier.alarms().is_empty() && !process.is_counting())
@@ -204,10 +208,10 @@ impl World {
         self.check_all_quota_usage();
         let Some(space) = &mut self.space else { return };
         space.defaults.quota = None;
-        space.changed.extend(0..self.nodes.len());
+        space.misconfigured_nodes.extend(0..self.nodes.len());
         // An alarm may have been proposed already.
         self.run_until(self.now + SECOND);
-        self.step_until(self.now + RECLAIM_TIMEOUT, "end the last alarm", |world| {
+        self.run_until_condition(self.now + RECLAIM_TIMEOUT, "end the last alarm", |world| {
             !world.has_space_alarm()
         });
         self.space = None;
@@ -224,31 +228,37 @@ impl World {
 
 impl Space {
     /// Now and then changes one machine, or all.
-    fn make_mistake(&mut self, world: &mut World) {
+    fn maybe_misconfigure(&mut self, world: &mut World) {
         let rng = &mut world.rng;
         if !rng.chance(50_000) {
             return;
         }
-        let only = rng.chance(600_000).then(|| rng.below(world.nodes.len() as u64) as usize);
+        let single_node = if rng.chance(600_000) {
+            Some(rng.below(world.nodes.len() as u64) as usize)
+        } else {
+            None
+        };
         let first = if world.plan.features.has(Feature::AutoFree) { 0 } else { 3 };
         let last = if world.plan.features.has(Feature::PrefixQuotas) { 4 } else { 2 };
         let kind = rng.between(first, last);
         let quota = *rng.pick(&[Some(QUOTA / 4), Some(QUOTA), Some(2 * QUOTA), None]);
         let retention = *rng.pick(&[None, Some(RETENTION), Some(3600 * SECOND)]);
         let rules = self.tenants.draw_rules();
-        for node in (0..world.nodes.len()).filter(|node| only.is_none_or(|only| only == *node)) {
+        for node in (0..world.nodes.len())
+            .filter(|node| single_node.is_none_or(|single_node| single_node == *node))
+        {
             let Some(mut settings) = world.nodes[node].space.clone() else { continue };
-            let mut reports_full = world.nodes[node].reports_full;
+            let mut reports_disk_full = world.nodes[node].reports_disk_full;
             match kind {
                 0 => settings.quota = quota,
                 1 => settings.auto_free_retention = retention.map(Duration::from_nanos),
-                2 => reports_full = !reports_full,
+                2 => reports_disk_full = !reports_disk_full,
                 _ => settings.prefix_quotas = rules.clone(),
             }
-            world.set_space(node, settings, reports_full);
-            self.changed.insert(node);
+            world.set_space(node, settings, reports_disk_full);
+            self.misconfigured_nodes.insert(node);
         }
-        if only.is_some() {
+        if single_node.is_some() {
             world.count_event("settings differ");
         }
     }

@@ -1,5 +1,5 @@
 //! Disaster recovery runs with `--standby`: among the other faults, an operator performs a
-//! switchover or a failover to the standby site, and makes mistakes.
+//! switchover or a failover to the standby site, and makes errors.
 //!
 //! The decisions are those of [`cluster::standby`]. `start.rs`, `member.rs` and `endpoint.rs` carry
 //! them out as the server does, and `commands.rs` as `etcdctl` does. `primary_site.rs` and
@@ -73,12 +73,12 @@ impl Plan {
         self.watchers = 1;
         self.keys = self.keys.min(8);
         self.think_time = 250 * MS;
-        self.faults_for /= 2;
-        self.work_for = 0;
+        self.fault_phase_duration /= 2;
+        self.workload_phase_duration = 0;
         self.value_bytes = self.value_bytes.min(200);
-        self.large_values = 0;
-        self.window = 8 << 10;
-        self.lag = self.lag.min(10);
+        self.large_value_rate = 0;
+        self.admission_window = 8 << 10;
+        self.stage_delay_factor = self.stage_delay_factor.min(10);
         // A leader and a learner whose Raft log was rolled back exchange appends and rejections as
         // fast as the network allows.
         self.net.min_delay = 2 * MS;
@@ -147,12 +147,12 @@ pub(crate) struct DisasterRecoveryState {
     is_partitioned: bool,
     /// Whether members lose data at random, and have to heal without the operator.
     has_random_losses: bool,
-    announced: Option<AnnouncedEndpoints>,
+    announced_endpoints: Option<AnnouncedEndpoints>,
     /// The plans whose source has started in the new cluster.
-    bootstrapped: Vec<takeover::Plan>,
+    bootstrapped_plans: Vec<takeover::Plan>,
     /// The nodes that have followed a plan or were its source, as pairs of the new cluster ID and
     /// the node.
-    moved: BTreeSet<(u64, usize)>,
+    nodes_in_new_cluster: BTreeSet<(u64, usize)>,
     /// By cluster and node, the IDs of the voters that a command has removed for good.
     permanently_removed: BTreeMap<(u64, usize), u64>,
 }

@@ -16,7 +16,7 @@ pub(crate) struct Summary {
     steps: u64,
     completed: u64,
     unknown: u64,
-    without_effect: u64,
+    rejected_writes: u64,
     events: u64,
     states: u64,
     inconclusive: u64,
@@ -41,7 +41,7 @@ impl Summary {
         self.steps += report.steps;
         self.completed += report.completed;
         self.unknown += report.unknown;
-        self.without_effect += report.failed;
+        self.rejected_writes += report.failed;
         self.events += report.events;
         self.states += report.states;
         self.inconclusive += report.inconclusive;
@@ -52,7 +52,7 @@ impl Summary {
 
     /// Counts each known limitation that was hit too often as a failure.
     pub(crate) fn check_frequency_caps(&mut self) {
-        for (name, max) in coverage::too_frequent(&self.counts, self.passed + self.failed) {
+        for (name, max) in coverage::exceeded_caps(&self.counts, self.passed + self.failed) {
             println!("more than {max} times: {name}");
             self.failed += 1;
         }
@@ -64,7 +64,7 @@ impl Summary {
         if coverage::seeds_needed(options).is_none_or(|needed| self.passed + self.failed < needed) {
             return;
         }
-        for name in coverage::missing(&self.counts, options) {
+        for name in coverage::missing_events(&self.counts, options) {
             println!("never happened: {name}");
             self.failed += 1;
         }
@@ -97,7 +97,7 @@ impl Summary {
         println!("{:10} operations checked", self.completed);
         println!(
             "{:10} operations of unknown outcome, {} without effect",
-            self.unknown, self.without_effect
+            self.unknown, self.rejected_writes
         );
         println!("{:10} watch events checked", self.events);
         println!("{:10} states compared", self.states);

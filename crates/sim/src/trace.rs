@@ -24,10 +24,10 @@ impl Trace {
     }
 
     /// Adds an event to the checksum.
-    pub fn add(&mut self, at: u64, what: &[u64]) {
+    pub fn add(&mut self, at: u64, fields: &[u64]) {
         self.steps += 1;
         self.mix(at);
-        what.iter().for_each(|number| self.mix(*number));
+        fields.iter().for_each(|number| self.mix(*number));
     }
 
     fn mix(&mut self, number: u64) {
@@ -36,11 +36,11 @@ impl Trace {
     }
 
     /// Adds a line to the readable trace, if one is kept.
-    pub fn log(&mut self, at: u64, what: impl FnOnce() -> String) {
+    pub fn log(&mut self, at: u64, format_line: impl FnOnce() -> String) {
         if let Some(lines) = &mut self.log_lines {
             let seconds = at / 1_000_000_000;
             let micros = at / 1000 % 1_000_000;
-            lines.push(format!("{seconds:4}.{micros:06} {}", what()));
+            lines.push(format!("{seconds:4}.{micros:06} {}", format_line()));
         }
     }
 

@@ -82,7 +82,7 @@ struct Watcher {
 /// All watchers.
 #[derive(Debug)]
 pub struct Watchers {
-    list: Vec<Watcher>,
+    all: Vec<Watcher>,
     streams: BTreeMap<u64, usize>,
     next_stream: u64,
     /// Events received.
@@ -91,9 +91,9 @@ pub struct Watchers {
     pub progress: u64,
     /// How often a watcher resumed on a new stream.
     pub resumed: u64,
-    /// How often a watcher began at an old revision.
+    /// How often a watcher started at an old revision.
     pub from_past_revision: u64,
-    /// How often a watcher began at a future revision.
+    /// How often a watcher started at a future revision.
     pub from_future_revision: u64,
     rng: Rng,
 }
@@ -117,7 +117,7 @@ impl Watchers {
             })
             .collect();
         Self {
-            list,
+            all: list,
             streams: BTreeMap::new(),
             next_stream: 1,
             events: 0,
@@ -131,15 +131,15 @@ impl Watchers {
 
     /// Ends the streams of a node whose process has died.
     pub fn handle_exit(&mut self, node: usize) {
-        for watcher in &mut self.list {
+        for watcher in &mut self.all {
             watcher.stream.take_if(|stream| stream.node == node);
         }
     }
 
-    /// Now and then makes a watcher forget what it has received, so that it begins with the next
+    /// Now and then makes a watcher forget what it has received, so that it starts with the next
     /// change, at an old revision, or at one that is yet to come.
     fn maybe_reset_start_revision(&mut self, number: usize, min_revision: i64) {
-        let received_revision = &mut self.list[number].received_revision;
+        let received_revision = &mut self.all[number].received_revision;
         if received_revision.is_none() || !self.rng.chance(300_000) {
             return;
         }
@@ -159,12 +159,12 @@ impl Watchers {
     /// The revision up to which every watcher has received everything.
     #[must_use]
     pub fn received_revision(&self) -> i64 {
-        self.list.iter().filter_map(|watcher| watcher.received_revision).min().unwrap_or(i64::MAX)
+        self.all.iter().filter_map(|watcher| watcher.received_revision).min().unwrap_or(i64::MAX)
     }
 }
 
 impl Watcher {
-    fn wants(&self, key: &[u8]) -> bool {
+    fn matches_key(&self, key: &[u8]) -> bool {
         match &self.range_end[..] {
             b"" => self.key == key,
             b"\0" => &self.key[..] <= key,
@@ -174,7 +174,7 @@ impl Watcher {
 }
 
 fn key_of(kv: &[u8]) -> &[u8] {
-    KeyValueRef::decode(kv).map(|row| row.key).unwrap_or_default()
+    KeyValueRef::decode(kv).map(|record| record.key).unwrap_or_default()
 }
 
 impl World {
@@ -183,7 +183,7 @@ impl World {
         let max_delay = if self.is_idle_phase { 10_000 * MS } else { 300 * MS };
         let delay = self.watchers.rng.between(10 * MS, max_delay);
         self.after(delay, Action::Watcher(number));
-        match self.watchers.list[number].stream {
+        match self.watchers.all[number].stream {
             None => self.open_stream(number),
             Some(Stream { node, .. }) => {
                 self.select_cluster_of(node);
@@ -222,7 +222,7 @@ impl World {
         let stream = watchers.next_stream;
         watchers.next_stream += 1;
         watchers.streams.insert(stream, number);
-        let watcher = &mut watchers.list[number];
+        let watcher = &mut watchers.all[number];
         watchers.resumed += u64::from(watcher.received_revision.is_some());
         let create = Create {
             stream,
@@ -241,7 +241,7 @@ impl World {
         });
         let mut commands = Commands::default();
         commands.push(Command::Create(create));
-        self.watchers.list[number].stream = Some(Stream {
+        self.watchers.all[number].stream = Some(Stream {
             node,
             outbox: Outbox::new(stream),
             commands,
@@ -256,7 +256,7 @@ impl World {
     fn drive_stream(&mut self, number: usize, node: usize) {
         let faults_enabled = self.faults_enabled;
         let is_on_removed_member = !faults_enabled && !self.members().contains(&node);
-        let Watchers { list, rng, .. } = &mut self.watchers;
+        let Watchers { all: list, rng, .. } = &mut self.watchers;
         if is_on_removed_member || (faults_enabled && rng.chance(10_000)) {
             return self.close_stream(number);
         }
@@ -272,7 +272,7 @@ impl World {
             stream.commands.push(Command::Progress { stream: stream.outbox.stream() });
         }
         self.serve_stream(number);
-        if let Some(stream) = &mut self.watchers.list[number].stream {
+        if let Some(stream) = &mut self.watchers.all[number].stream {
             stream.commands.tick();
         }
         self.submit_commands(number);
@@ -280,16 +280,15 @@ impl World {
 
     /// Closes the streams of a node, as a member does when it is fenced.
     pub(crate) fn close_streams(&mut self, node: usize) {
-        for number in 0..self.watchers.list.len() {
-            if self.watchers.list[number].stream.as_ref().is_some_and(|stream| stream.node == node)
-            {
+        for number in 0..self.watchers.all.len() {
+            if self.watchers.all[number].stream.as_ref().is_some_and(|stream| stream.node == node) {
                 self.close_stream(number);
             }
         }
     }
 
     fn close_stream(&mut self, number: usize) {
-        let Some(stream) = self.watchers.list[number].stream.take() else { return };
+        let Some(stream) = self.watchers.all[number].stream.take() else { return };
         if let Some(process) = &mut self.nodes[stream.node].process {
             process.watch(Command::Close { stream: stream.outbox.stream() });
         }
@@ -299,7 +298,7 @@ impl World {
     /// Passes the commands of a stream to the hub if they are due. Now and then the hub's queue is
     /// full.
     fn submit_commands(&mut self, number: usize) {
-        let Watchers { list, rng, .. } = &mut self.watchers;
+        let Watchers { all: list, rng, .. } = &mut self.watchers;
         let Some(stream) = list[number].stream.as_mut().filter(|stream| stream.commands.is_due())
         else {
             return;
@@ -319,8 +318,8 @@ impl World {
 
     /// Lets a watcher read unless it pauses, sends what fits, and acknowledges it.
     fn serve_stream(&mut self, number: usize) {
-        let is_paused = self.faults_enabled && self.now < self.watchers.list[number].paused_until;
-        while let Some(stream) = &mut self.watchers.list[number].stream {
+        let is_paused = self.faults_enabled && self.now < self.watchers.all[number].paused_until;
+        while let Some(stream) = &mut self.watchers.all[number].stream {
             if !is_paused {
                 stream.unsent = Unsent::default();
             }
@@ -338,7 +337,7 @@ impl World {
     /// Takes a response of a hub.
     pub fn handle_watch_response(&mut self, node: usize, response: Response) {
         let Some(number) = self.watchers.streams.get(&response.stream).copied() else { return };
-        let Some(stream) = &mut self.watchers.list[number].stream else { return };
+        let Some(stream) = &mut self.watchers.all[number].stream else { return };
         if stream.node != node || stream.outbox.stream() != response.stream {
             return;
         }
@@ -366,7 +365,7 @@ impl World {
     pub fn are_watch_budgets_released(&self) -> bool {
         self.members().into_iter().all(|node| {
             let Some(process) = &self.nodes[node].process else { return true };
-            let streams = self.watchers.list.iter().filter_map(|watcher| watcher.stream.as_ref());
+            let streams = self.watchers.all.iter().filter_map(|watcher| watcher.stream.as_ref());
             let streams = streams.filter(|stream| stream.node == node).count();
             let idle = Stats { streams, watchers: streams, ..Stats::default() };
             process.hub.stats() == idle && process.hub.borrowed_bytes() == 0
@@ -376,7 +375,7 @@ impl World {
     /// Checks a response that a watcher reads.
     fn read_response(&mut self, number: usize, response: Response) {
         let bytes = response.bytes();
-        let watcher = &mut self.watchers.list[number];
+        let watcher = &mut self.watchers.all[number];
         match response.kind {
             Kind::Created => {
                 watcher.received_revision.get_or_insert(response.revision);
@@ -410,7 +409,7 @@ impl World {
                         "w{number} is canceled for the compaction to {compact_revision}, but has received up to {received_revision}"
                     ));
                 }
-                let watcher = &mut self.watchers.list[number];
+                let watcher = &mut self.watchers.all[number];
                 watcher.received_revision = Some(received_revision.max(compact_revision - 1));
                 self.close_stream(number);
             }
@@ -427,7 +426,7 @@ impl World {
 
     /// Checks events for a watcher, which has then received everything up to `revision`.
     fn handle_events(&mut self, number: usize, events: &[Event], revision: i64) {
-        let watcher = &self.watchers.list[number];
+        let watcher = &self.watchers.all[number];
         let Some(received_revision) = watcher.received_revision else {
             return self
                 .observer
@@ -441,7 +440,7 @@ impl World {
             .changes(received_revision + 1, revision)
             .filter(|(at, _)| *at > received_revision && *at <= revision)
             .flat_map(|(_, changes)| changes)
-            .filter(|(_, kv)| watcher.wants(key_of(kv)))
+            .filter(|(_, kv)| watcher.matches_key(key_of(kv)))
             .collect();
         let same = expected.len() == events.len()
             && expected
@@ -450,9 +449,9 @@ impl World {
                 .all(|((kind, kv), event)| *kind == event.kind && *kv == event.kv);
         if !same {
             let name = |kind: EventKind, kv: &[u8]| {
-                let row = KeyValueRef::decode(kv).unwrap_or_default();
-                let key = String::from_utf8_lossy(row.key).into_owned();
-                format!("{kind:?} {key}@{}", row.mod_revision)
+                let record = KeyValueRef::decode(kv).unwrap_or_default();
+                let key = String::from_utf8_lossy(record.key).into_owned();
+                format!("{kind:?} {key}@{}", record.mod_revision)
             };
             let expected_names: Vec<String> =
                 expected.iter().map(|(kind, kv)| name(*kind, kv)).collect();
@@ -463,24 +462,24 @@ impl World {
             ));
         }
         self.check_prev_kvs(number, events);
-        self.watchers.list[number].received_revision = Some(revision);
+        self.watchers.all[number].received_revision = Some(revision);
     }
 
     /// Checks that the previous key-value pairs in events are what the keys held. They may be
     /// missing after a compaction.
     fn check_prev_kvs(&mut self, number: usize, events: &[Event]) {
-        if !self.watchers.list[number].prev_kv {
+        if !self.watchers.all[number].prev_kv {
             return;
         }
         for event in events {
-            let Ok(row) = KeyValueRef::decode(&event.kv) else { continue };
+            let Ok(record) = KeyValueRef::decode(&event.kv) else { continue };
             let Some(previous) = &event.prev_kv else { continue };
             let previous = KeyValueRef::decode(previous).unwrap_or_default();
-            let before = self.observer.value_at(row.key, row.mod_revision - 1);
+            let before = self.observer.value_at(record.key, record.mod_revision - 1);
             if before.map(|(value, at)| (&value[..], at))
                 != Some((previous.value, previous.mod_revision))
             {
-                let revision = row.mod_revision;
+                let revision = record.mod_revision;
                 self.observer
                     .violation(format!("w{number} receives a wrong previous row at {revision}"));
             }

@@ -17,11 +17,11 @@ use self::delivery::SnapshotTransfer;
 pub use self::node::Node;
 use crate::clients::Clients;
 use crate::features::Feature;
-use crate::mask::Mask;
-use crate::mistakes::Operator;
+use crate::mask::StepFilter;
 use crate::nemesis::FaultEnd;
 use crate::net::{Envelope, Network};
 use crate::observer::Observer;
+use crate::operator_errors::Operator;
 use crate::plan::{Latency, MS, Plan, SECOND};
 use crate::process::{Exit, Identity, Stage};
 use crate::queue::Queue;
@@ -40,7 +40,7 @@ pub enum Action {
     /// A timer of a member's process is due: node, incarnation, timer.
     Timer(usize, u64, Timer),
     /// The consensus stage of a leader checks its pace: node, incarnation.
-    CheckPace(usize, u64),
+    CheckSlowLeader(usize, u64),
     /// A message arrives: sender, receiver, message.
     Deliver(usize, usize, Box<Envelope>),
     /// The transfer of a snapshot ends, unless it was broken off before.
@@ -53,7 +53,7 @@ pub enum Action {
     Relay(usize, u64, Box<relay::Step>),
     /// A member finds that connections to another one are refused: node, incarnation, the other's
     /// ID.
-    Gone(usize, u64, u64),
+    PeerDown(usize, u64, u64),
     /// A client takes a step.
     Client(usize),
     /// A request times out.
@@ -67,7 +67,7 @@ pub enum Action {
     /// A member starts.
     Boot(usize),
     /// The process of a removed member exits: node, incarnation.
-    Leave(usize, u64),
+    ExitRemovedMember(usize, u64),
     /// An operator replaces a member whose disk is corrupted.
     Replace(usize),
     /// An operator clears the alarms that are left.
@@ -76,10 +76,10 @@ pub enum Action {
     PromoteLearner(u64, u64),
     /// The tenants and their operator take a step.
     Space,
-    /// A backup begins, and earlier ones are completed.
+    /// A backup starts, and earlier ones are completed.
     Backup,
     /// A member is cut off.
-    Cut(usize),
+    Isolate(usize),
     /// The self-healing of a member takes a step: node, incarnation.
     Heal(usize, u64),
     /// A scheduled action is due: its number, and the remaining retries.
@@ -102,6 +102,15 @@ pub enum Timer {
     Watch,
     /// The removal of old files.
     Purge,
+}
+
+/// A forward jump of a node's clock.
+#[derive(Clone, Copy, Debug)]
+pub struct ClockJump {
+    /// The simulation time of the jump.
+    pub at: u64,
+    /// Its size in nanoseconds.
+    pub nanos: u64,
 }
 
 /// A run in progress.
@@ -127,7 +136,7 @@ pub struct World {
     pub clients: Clients,
     /// The watchers.
     pub watchers: Watchers,
-    /// The operator, in runs with mistakes.
+    /// The operator, in runs with operator errors.
     pub operator: Operator,
     /// What the operator has done and learned, in runs with standbys.
     pub(crate) disaster_recovery: DisasterRecoveryState,
@@ -136,7 +145,7 @@ pub struct World {
     /// The tenants and their operator, while they are at work.
     pub(crate) space: Option<Space>,
     /// How many IDs [`World::next_request_id`] has made.
-    pub(crate) requests: u64,
+    pub(crate) auxiliary_request_count: u64,
     /// A checksum of everything that has happened.
     pub trace: Trace,
     /// How often each fault or other counted event has occurred.
@@ -148,26 +157,26 @@ pub struct World {
     /// The node that the last fault has hit.
     pub last_fault_node: usize,
     /// Which faults and requests take place.
-    pub mask: Mask,
+    pub mask: StepFilter,
     /// Whether the run ends with a long idle period.
     pub has_idle_phase: bool,
     /// Whether the idle period is in progress.
     pub is_idle_phase: bool,
     /// Whether faults are still being injected.
     pub faults_enabled: bool,
-    /// The plan's latencies, once the high-latency phase has begun.
+    /// The plan's latencies, once the high-latency phase has started.
     pub latency: Option<Latency>,
-    /// The latest time at which a suspended stage goes on. One that has begun to wait does so even
-    /// after the faults have ended.
+    /// The latest time at which a suspended stage goes on. One that has started to wait does so
+    /// even after the faults have ended.
     pub stages_resume_at: u64,
     /// The generator from which each fault gets its own.
     pub fault_rng: Rng,
-    /// When clocks have jumped forward, and by how much.
-    pub clock_jumps: Vec<(u64, u64)>,
+    /// The forward jumps of all clocks so far.
+    pub clock_jumps: Vec<ClockJump>,
     /// The IDs of the members that an operator has tried to remove.
     pub removals_requested: BTreeSet<u64>,
     /// Snapshots that are being transferred.
-    transfers: BTreeMap<u64, SnapshotTransfer>,
+    snapshot_transfers: BTreeMap<u64, SnapshotTransfer>,
     next_transfer_id: u64,
     queue: Queue<Action>,
 }
@@ -212,14 +221,14 @@ impl World {
             disaster_recovery: DisasterRecoveryState::default(),
             scenario_requests: PendingRequests::default(),
             space: None,
-            requests: 0,
+            auxiliary_request_count: 0,
             nodes,
             trace,
             event_counts: BTreeMap::new(),
             faults_injected: Vec::new(),
             faults_drawn: 0,
             last_fault_node: 0,
-            mask: Mask::default(),
+            mask: StepFilter::default(),
             has_idle_phase: true,
             is_idle_phase: false,
             faults_enabled: true,
@@ -228,20 +237,20 @@ impl World {
             fault_rng: rng.fork(),
             clock_jumps: Vec::new(),
             removals_requested: BTreeSet::new(),
-            transfers: BTreeMap::new(),
+            snapshot_transfers: BTreeMap::new(),
             next_transfer_id: 0,
             queue: Queue::default(),
             rng,
             plan,
         };
         if world.plan.features.has(Feature::EtcdMember) {
-            world.nodes[world.plan.members - 1].runs_etcd = true;
+            world.nodes[world.plan.members - 1].simulates_etcd = true;
         }
         if world.plan.has_users {
             world.observer.users.insert(0, Arc::default());
         }
         for node in 0..world.nodes.len() {
-            world.draw_clock(node);
+            world.randomize_clock_rate(node);
             let delay = world.rng.below(20 * MS);
             world.after(delay, Action::Boot(node));
         }
@@ -260,14 +269,14 @@ impl World {
         let name = format!("m{}", self.nodes.len());
         let metadata = wal::Metadata { node_id: 0, cluster_id: self.cluster_id };
         let mut node = Node::new(Identity { name, metadata, initial_members: Vec::new() });
-        node.stays_down = true;
+        node.is_restart_disabled = true;
         self.nodes.push(node);
     }
 
     /// Whether an operator chooses the flags and the data directories of the members, and a
     /// supervisor restarts them.
-    pub(crate) fn has_operator(&self) -> bool {
-        self.has_mistakes() || self.has_standbys()
+    pub(crate) fn is_operator_managed(&self) -> bool {
+        self.has_operator_errors() || self.has_standbys()
     }
 
     /// Schedules an action.
@@ -301,7 +310,7 @@ impl World {
     fn dispatch(&mut self, action: Action) {
         if let Action::Run(node, ..)
         | Action::Timer(node, ..)
-        | Action::CheckPace(node, _)
+        | Action::CheckSlowLeader(node, _)
         | Action::Deliver(_, node, _)
         | Action::RpcOutput(node, _)
         | Action::AdmissionTick(node, _)
@@ -316,10 +325,10 @@ impl World {
         match action {
             Action::Run(node, incarnation, stage) => self.run_stage(node, incarnation, stage),
             Action::Timer(node, incarnation, timer) => self.timer(node, incarnation, timer),
-            Action::CheckPace(node, incarnation) => self.check_pace(node, incarnation),
+            Action::CheckSlowLeader(node, incarnation) => self.check_pace(node, incarnation),
             Action::Deliver(from, to, envelope) => self.deliver(from, to, envelope),
             Action::TransferDone(number) => self.finish_snapshot(number),
-            Action::Disarm => self.disarm_until_quiet(),
+            Action::Disarm => self.disarm_while_clients_run(),
             Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
             Action::Heal(node, incarnation) => self.poll_healer(node, incarnation),
             Action::Scheduled(number, tries) => self.run_scheduled(number, tries),
@@ -327,11 +336,11 @@ impl World {
             Action::ProbeResponse(node, incarnation, response) => {
                 self.handle_probe_response(node, incarnation, response)
             }
-            Action::Cut(node) => self.isolate(node),
+            Action::Isolate(node) => self.isolate(node),
             Action::RpcOutput(node, incarnation) => self.handle_next_output(node, incarnation),
             Action::AdmissionTick(node, incarnation) => self.admission_tick(node, incarnation),
             Action::Relay(node, incarnation, step) => self.relay_step(node, incarnation, *step),
-            Action::Gone(node, incarnation, id) => self.handle_peer_down(node, incarnation, id),
+            Action::PeerDown(node, incarnation, id) => self.handle_peer_down(node, incarnation, id),
             Action::Client(client) => self.step_client(client),
             Action::Timeout(call) => self.handle_timeout(call),
             Action::Watcher(watcher) => self.step_watcher(watcher),
@@ -341,7 +350,7 @@ impl World {
             Action::EndFault(end) => self.end_fault(end),
             Action::Boot(node) => self.boot(node),
             Action::Replace(node) => self.replace(node),
-            Action::Leave(node, incarnation) => {
+            Action::ExitRemovedMember(node, incarnation) => {
                 if self.nodes[node].incarnation == incarnation {
                     self.handle_exit(node, &Exit::Removed);
                 }

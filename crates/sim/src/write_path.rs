@@ -15,8 +15,8 @@ use replica::{Event, Proposal};
 
 use crate::plan::{MS, Plan, SECOND};
 use crate::process::Process;
+use crate::rbac;
 use crate::request_id::{self, CLIENT_REACTOR};
-use crate::users;
 use crate::world::{Action, World};
 
 /// The memory for writes, as a multiple of the base admission window. A fully grown window takes at
@@ -85,14 +85,14 @@ impl Drop for Reservation {
 }
 
 /// The member as its RPC layer sees it.
-struct View<'a> {
+struct MemberView<'a> {
     process: &'a Process,
     plan: &'a Plan,
     memory: &'a Rc<Cell<usize>>,
     apply_time: Duration,
 }
 
-impl Member for View<'_> {
+impl Member for MemberView<'_> {
     type Memory = Reservation;
 
     fn has_leader(&self) -> bool {
@@ -112,7 +112,7 @@ impl Member for View<'_> {
     }
 
     fn memory_max(&self) -> usize {
-        MEMORY_WINDOWS * self.plan.window as usize
+        MEMORY_WINDOWS * self.plan.admission_window as usize
     }
 
     fn reserve(&self, bytes: usize, max: usize) -> Option<Reservation> {
@@ -129,7 +129,7 @@ impl Member for View<'_> {
     }
 
     fn window(&self) -> u64 {
-        self.plan.window
+        self.plan.admission_window
     }
 }
 
@@ -166,13 +166,14 @@ impl World {
     fn with_admission<T>(
         &mut self,
         node: usize,
-        step: impl FnOnce(&mut Admission<Write>, &View<'_>, Duration) -> T,
+        step: impl FnOnce(&mut Admission<Write>, &MemberView<'_>, Duration) -> T,
     ) -> Option<T> {
         let now = self.clock(node);
         let host = &mut self.nodes[node];
         let process = host.process.as_deref()?;
-        let apply_time = Duration::from_nanos(host.applying.spent(self.now));
-        let view = View { process, plan: &self.plan, memory: &host.write_path.memory, apply_time };
+        let apply_time = Duration::from_nanos(host.apply_delay.spent(self.now));
+        let view =
+            MemberView { process, plan: &self.plan, memory: &host.write_path.memory, apply_time };
         Some(step(&mut host.write_path.admission, &view, now))
     }
 
@@ -191,9 +192,13 @@ impl World {
 
     /// Returns an ID for a request that does not come from the ordinary clients.
     pub(crate) fn next_request_id(&mut self, node: usize) -> u64 {
-        self.requests += 1;
+        self.auxiliary_request_count += 1;
         let member_id = self.nodes[node].identity.metadata.node_id;
-        request_id::new(member_id, CLIENT_REACTOR, AUXILIARY_COUNTER_BASE | self.requests)
+        request_id::new(
+            member_id,
+            CLIENT_REACTOR,
+            AUXILIARY_COUNTER_BASE | self.auxiliary_request_count,
+        )
     }
 
     /// Submits such a request to a member, with its quota reservation. Returns whether it was
@@ -206,7 +211,7 @@ impl World {
         reservation: Option<Claim>,
     ) -> bool {
         let Some(process) = &self.nodes[node].process else { return false };
-        let identity = users::identity(process, "root");
+        let identity = rbac::identity(process, "root");
         let write = Write {
             id,
             client: AUXILIARY_CLIENT,
@@ -309,7 +314,7 @@ impl World {
 
     /// Ends the writes that have timed out.
     pub(crate) fn admission_tick(&mut self, node: usize, incarnation: u64) {
-        let Some(wait) = self.suspension_left(node, incarnation) else { return };
+        let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         if wait > 0 {
             return self.after(wait, Action::AdmissionTick(node, incarnation));
         }

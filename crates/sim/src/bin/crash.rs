@@ -129,8 +129,8 @@ fn print(progress: &Progress, elapsed: Duration) -> bool {
     println!("    images  operations  of recoveries  repeated");
     for (name, stats) in &progress.stats {
         let images = stats.passed + stats.failed.len() as u64;
-        let CrashStats { crash_points, recoveries, repeated, .. } = stats;
-        println!("{images:10} {crash_points:11} {recoveries:14} {repeated:9}  {name}");
+        let CrashStats { crash_points, recoveries, duplicates, .. } = stats;
+        println!("{images:10} {crash_points:11} {recoveries:14} {duplicates:9}  {name}");
         all.add(stats.clone());
     }
     for (id, reason) in all.failed.iter().take(PRINTED_MAX) {

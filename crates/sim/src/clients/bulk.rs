@@ -17,7 +17,7 @@ const PROBE_CLIENT: usize = 200;
 pub(super) const WINDOW_MAX: u64 = 32 << 10;
 /// The ticks within which a member with a healthy quorum must serve a client. Lost writes time out
 /// much later.
-const SERVED_TICKS: u64 = 30;
+const SERVICE_TIMEOUT_TICKS: u64 = 30;
 /// The ticks after which that client writes again. Its write may be hidden by a snapshot, or
 /// dropped by a leader with little memory.
 const RETRY_TICKS: u64 = 5;
@@ -26,7 +26,7 @@ const LOST_KEEP_ALIVES: usize = 8;
 
 /// The responses that `PROBE_CLIENT` is still waiting for.
 #[derive(Debug, Default)]
-pub(super) struct Unserved {
+pub(super) struct PendingProbes {
     write: bool,
     keep_alive: bool,
 }
@@ -34,7 +34,7 @@ pub(super) struct Unserved {
 impl World {
     /// Lets one client write many values through a member at once.
     pub(crate) fn burst(&mut self, node: usize) {
-        let window = self.plan.window.min(WINDOW_MAX);
+        let window = self.plan.admission_window.min(WINDOW_MAX);
         let count = *self.rng.pick(&[3, 3, 8, 30]);
         let bytes = window * self.rng.between(1, 3) / count;
         let client = BULK_CLIENT + self.rng.below(3) as usize;
@@ -52,13 +52,13 @@ impl World {
     }
 
     fn put_bulk(&mut self, client: usize, node: usize, bytes: u64, timeout: u64) {
-        let op = Op::PutBulk { value: self.clients.number(), bytes };
+        let op = Op::PutBulk { value: self.clients.next_number(), bytes };
         self.send_extra_request(client, node, &op, timeout);
     }
 
     pub(super) fn send_extra_request(&mut self, client: usize, node: usize, op: &Op, timeout: u64) {
         let member_id = self.nodes[node].identity.metadata.node_id;
-        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.number());
+        let id = request_id::new(member_id, CLIENT_REACTOR, self.clients.next_number());
         let caller = if self.plan.has_users { "root" } else { "" };
         self.trace.log(self.now, || format!("c{client} {caller} asks m{node}: {op:?} ({id:x})"));
         let pending = PendingRequest {
@@ -82,8 +82,8 @@ impl World {
     pub(super) fn record_served(&mut self, pending: &PendingRequest) {
         match pending.op {
             _ if pending.client != PROBE_CLIENT => {}
-            Op::KeepAlive(_) => self.clients.unserved.keep_alive = false,
-            _ => self.clients.unserved.write = false,
+            Op::KeepAlive(_) => self.clients.pending_probes.keep_alive = false,
+            _ => self.clients.pending_probes.write = false,
         }
     }
 
@@ -99,29 +99,29 @@ impl World {
         }
         let node = *self.rng.pick(&voters);
         let tick = self.plan.settings.tick.as_nanos() as u64;
-        let lag = std::mem::replace(&mut self.plan.lag, 1);
+        let lag = std::mem::replace(&mut self.plan.stage_delay_factor, 1);
         let mut links = vec![(node, leader)];
-        let mut time = self.rng.between(tick / 2, 2 * tick);
+        let mut outage_duration = self.rng.between(tick / 2, 2 * tick);
         if node == leader {
             // The leader is cut off for long enough to be replaced.
             let others = (0..self.nodes.len()).filter(|other| *other != node);
             links = others.flat_map(|other| [(node, other), (other, node)]).collect();
-            time = 3 * tick * u64::from(self.plan.settings.election_ticks);
+            outage_duration = 3 * tick * u64::from(self.plan.settings.election_ticks);
         }
         // The admission window grows while no result arrives, so lost writes can block others only
         // if they fill it at its maximum size.
-        let fills_window = node != leader && self.plan.window <= WINDOW_MAX;
+        let fills_window = node != leader && self.plan.admission_window <= WINDOW_MAX;
         if fills_window {
-            time += ADMISSION_TICK;
+            outage_duration += ADMISSION_TICK;
         }
         self.trace.log(self.now, || format!("the connections {links:?} break"));
         for (from, to) in links {
             self.net.set_broken(from, to, true);
-            self.after(time, Action::EndFault(FaultEnd::Break(from, to)));
+            self.after(outage_duration, Action::EndFault(FaultEnd::Break(from, to)));
         }
         if fills_window {
             for _ in 0..MEMORY_WINDOWS {
-                self.put_bulk(BULK_CLIENT, node, self.plan.window / 4, 10 * SECOND);
+                self.put_bulk(BULK_CLIENT, node, self.plan.admission_window / 4, 10 * SECOND);
             }
         } else {
             self.burst(node);
@@ -130,41 +130,48 @@ impl World {
         for op in keep_alive.iter().cycle().take(LOST_KEEP_ALIVES) {
             self.send_extra_request(BULK_CLIENT, node, op, 10 * SECOND);
         }
-        self.run_until(self.now + time);
+        self.run_until(self.now + outage_duration);
         let leadership =
             |world: &Self| world.nodes[node].process.as_ref().map(|process| process.leadership);
-        self.step_until(self.now + 60 * SECOND, "find their leader", |world| {
+        self.run_until_condition(self.now + 60 * SECOND, "find their leader", |world| {
             let leader = world.leader().and_then(|index| world.nodes[index].process.as_ref());
             leader.is_some_and(|process| Some(process.leadership) == leadership(world))
         });
-        let before = leadership(self);
-        let end = self.now + SERVED_TICKS * tick;
-        self.clients.unserved = Unserved { write: true, keep_alive: keep_alive.is_some() };
+        let initial_leadership = leadership(self);
+        let deadline = self.now + SERVICE_TIMEOUT_TICKS * tick;
+        self.clients.pending_probes =
+            PendingProbes { write: true, keep_alive: keep_alive.is_some() };
         if let Some(op) = &keep_alive {
             self.send_extra_request(PROBE_CLIENT, node, op, 10 * SECOND);
         }
-        let is_served =
-            |world: &Self| !world.clients.unserved.write && !world.clients.unserved.keep_alive;
+        let is_served = |world: &Self| {
+            !world.clients.pending_probes.write && !world.clients.pending_probes.keep_alive
+        };
         while self.observer.violations.is_empty() && !is_served(self) {
-            if leadership(self) != before {
+            if leadership(self) != initial_leadership {
                 // The duration of an election is unbounded.
                 break;
             }
-            if self.now >= end {
-                let unserved = &self.clients.unserved;
+            if self.now >= deadline {
+                let pending_probes = &self.clients.pending_probes;
                 let state = self.describe();
-                let what = format!(
-                    "m{node} has a healthy quorum, but does not serve a client: {unserved:?}; {state}"
+                let message = format!(
+                    "m{node} has a healthy quorum, but does not serve a client: {pending_probes:?}; {state}"
                 );
-                self.observer.violation(what);
+                self.observer.violation(message);
                 break;
             }
-            self.put_bulk(PROBE_CLIENT, node, self.plan.window.min(WINDOW_MAX) / 4, 10 * SECOND);
+            self.put_bulk(
+                PROBE_CLIENT,
+                node,
+                self.plan.admission_window.min(WINDOW_MAX) / 4,
+                10 * SECOND,
+            );
             self.run_until(self.now + RETRY_TICKS * tick);
         }
         if is_served(self) {
             self.count_event("served after lost writes");
         }
-        self.plan.lag = lag;
+        self.plan.stage_delay_factor = lag;
     }
 }

@@ -25,21 +25,21 @@ const PUTS: usize = 24;
 /// The TTL of the leases. No burst may take more than seven ticks.
 const TTL_TICKS: u64 = 40;
 /// The ticks within which the members must have a leader, and be quiet.
-const SETTLED_TICKS: u64 = 600;
+const QUIESCENCE_TIMEOUT_TICKS: u64 = 600;
 /// The time allowed for a burst in addition to its RTTs and fsyncs.
-const WORK_TIME: u64 = 300 * MS;
+const PROCESSING_ALLOWANCE: u64 = 300 * MS;
 
 /// The keep-alives in each tick while the last follower is removed.
 const KEEP_ALIVES_PER_TICK: u64 = 64;
 
 /// The latency bound for each kind of burst, given the network and disk delays.
-struct Bounds {
+struct LatencyBounds {
     writes: u64,
     reads: u64,
     lease_queries: u64,
 }
 
-impl Bounds {
+impl LatencyBounds {
     /// A commit takes a round trip to the quorum, and two fsyncs, because one may be running. At a
     /// follower it takes another round trip, to the leader. A burst of writes takes two commits:
     /// the first result shows the delay, and the window then holds the rest. Reads need the round
@@ -48,9 +48,9 @@ impl Bounds {
     /// A leader serves lease requests immediately. A follower needs one RTT, and a second if the
     /// first only revealed that the leader does not support batching.
     ///
-    /// [`WORK_TIME`] is for the stages, and for the pauses between the relay's batches. It also
-    /// covers delays of less than 66 ms, at which the window has not fully grown, and throughput is
-    /// one base window per 8 to 30 ms.
+    /// [`PROCESSING_ALLOWANCE`] is for the stages, and for the pauses between the relay's batches.
+    /// It also covers delays of less than 66 ms, at which the window has not fully grown, and
+    /// throughput is one base window per 8 to 30 ms.
     fn new(latency: Latency, is_leader: bool) -> Self {
         let Latency { round_trip, sync, accepts_batches } = latency;
         let to_leader = if is_leader { 0 } else { round_trip };
@@ -72,7 +72,7 @@ impl World {
         let follower =
             self.members().into_iter().find(|peer| *peer != leader && self.is_voter(*peer));
         for node in [leader].into_iter().chain(follower) {
-            self.check_bursts(node, &Bounds::new(latency, node == leader));
+            self.check_bursts(node, &LatencyBounds::new(latency, node == leader));
             self.await_quiescence();
         }
         if self.observer.violations.is_empty() {
@@ -82,13 +82,13 @@ impl World {
             if follower.is_some() && !latency.accepts_batches {
                 self.count_event("served with high latency, without batching");
             }
-            self.check_last_voter(&Bounds::new(latency, true));
+            self.check_last_voter(&LatencyBounds::new(latency, true));
         }
     }
 
     /// Removes all members but the leader, which must go on serving. During the last removal,
     /// keep-alives of a revoked lease wait for a quorum.
-    fn check_last_voter(&mut self, bounds: &Bounds) {
+    fn check_last_voter(&mut self, bounds: &LatencyBounds) {
         let Some(leader) = self.leader() else { return };
         let Some(&revoked) = self.clients.leases.keys().last() else { return };
         let tick = self.plan.settings.tick.as_nanos() as u64;
@@ -111,8 +111,10 @@ impl World {
                     self.run_until(self.now + tick / KEEP_ALIVES_PER_TICK);
                 }
             }
-            let end = self.now + SETTLED_TICKS * tick;
-            self.step_until(end, "remove a member", |world| !world.members().contains(&node));
+            let end = self.now + QUIESCENCE_TIMEOUT_TICKS * tick;
+            self.run_until_condition(end, "remove a member", |world| {
+                !world.members().contains(&node)
+            });
             self.await_quiescence();
         }
         self.check_bursts(leader, bounds);
@@ -130,8 +132,8 @@ impl World {
         self.net.quality.min_delay = latency.round_trip / 2;
         self.net.quality.max_delay = latency.round_trip / 2;
         self.net.quality.ordered = true;
-        self.plan.lag = 1;
-        self.plan.window = WINDOW_MAX;
+        self.plan.stage_delay_factor = 1;
+        self.plan.admission_window = WINDOW_MAX;
         let settings = &mut self.plan.settings;
         settings.tick = Duration::from_nanos((latency.round_trip + latency.sync).max(100 * MS));
         settings.election_ticks = 10;
@@ -145,8 +147,8 @@ impl World {
     /// Waits until the members are quiet in the term of their leader, and their files have caught
     /// up.
     fn await_quiescence(&mut self) {
-        let end = self.now + SETTLED_TICKS * self.plan.settings.tick.as_nanos() as u64;
-        self.step_until(end, "agree at a distance", |world| {
+        let end = self.now + QUIESCENCE_TIMEOUT_TICKS * self.plan.settings.tick.as_nanos() as u64;
+        self.run_until_condition(end, "agree at a distance", |world| {
             let process = |node: usize| world.nodes[node].process.as_deref();
             let Some(leader) = world.leader().and_then(process) else { return false };
             let last = world.observer.entry(world.observer.committed_index());
@@ -162,9 +164,9 @@ impl World {
     /// Sends each kind of burst to a member. The leases are revoked after their first TTL, which
     /// succeeds only if their keep-alives have counted. A revocation has a short range, as a lock
     /// has.
-    fn check_bursts(&mut self, node: usize, bounds: &Bounds) {
+    fn check_bursts(&mut self, node: usize, bounds: &LatencyBounds) {
         let seconds = (TTL_TICKS * self.plan.settings.tick.as_nanos() as u64).div_ceil(SECOND);
-        let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.number() as i64).collect();
+        let leases: Vec<i64> = (0..LEASES).map(|_| self.clients.next_number() as i64).collect();
         let each = |op: &dyn Fn(i64) -> Op| leases.iter().map(|id| op(*id)).collect::<Vec<_>>();
         let started_at = self.now;
         self.check_served(
@@ -177,7 +179,7 @@ impl World {
         self.run_until(started_at + seconds * SECOND * 5 / 4);
         self.check_served(node, &each(&Op::TimeToLive), bounds.lease_queries);
         self.check_served(node, &each(&Op::Revoke), bounds.writes);
-        let put = |_| Op::PutBulk { value: self.clients.number(), bytes: WINDOW_MAX / 4 };
+        let put = |_| Op::PutBulk { value: self.clients.next_number(), bytes: WINDOW_MAX / 4 };
         let puts: Vec<Op> = (0..PUTS).map(put).collect();
         self.check_served(node, &puts, bounds.writes);
         self.check_served(node, &vec![Op::All; READS], bounds.reads);
@@ -188,7 +190,7 @@ impl World {
         if !self.observer.violations.is_empty() {
             return;
         }
-        let timeout = bound + WORK_TIME;
+        let timeout = bound + PROCESSING_ALLOWANCE;
         let completed = self.clients.completed + ops.len() as u64;
         for (client, op) in (FIRST_CLIENT..).zip(ops) {
             self.send_extra_request(client, node, op, timeout + SECOND);
@@ -196,6 +198,8 @@ impl World {
         let count = ops.len();
         let what =
             format!("serve {count} calls like {:?} at m{node} within {} ms", ops[0], timeout / MS);
-        self.step_until(self.now + timeout, &what, |world| world.clients.completed == completed);
+        self.run_until_condition(self.now + timeout, &what, |world| {
+            world.clients.completed == completed
+        });
     }
 }

@@ -5,7 +5,7 @@ use replica::LeaseAnswer;
 use replica::relay::Request;
 
 use super::request::Op;
-use crate::users;
+use crate::rbac;
 use crate::world::World;
 
 impl World {
@@ -13,7 +13,7 @@ impl World {
     /// to its relay.
     pub(super) fn keep_alive(&mut self, node: usize, request_id: u64, caller: &str, lease: i64) {
         let Some(process) = &mut self.nodes[node].process else { return };
-        let identity = users::identity(process, caller);
+        let identity = rbac::identity(process, caller);
         let applier = &process.applier;
         let leases = applier.leases();
         let permitted =

@@ -12,9 +12,9 @@ use cluster::standby::Need;
 use prost::Message;
 
 use super::{Clients, Lease, key_of};
-use crate::check::linear::Value;
+use crate::check::linearizability::Value;
 use crate::plan::SECOND;
-use crate::users;
+use crate::rbac;
 use crate::world::World;
 
 /// The number of kinds of requests, which is the length of `Plan::request_weights`.
@@ -81,7 +81,7 @@ pub(super) enum Op {
     },
     Compact(i64),
     /// Changes users or roles.
-    Users(users::Change),
+    ChangeRbac(rbac::Change),
 }
 
 impl Op {
@@ -101,22 +101,22 @@ impl Clients {
     fn value(&mut self, number: u64) -> Bytes {
         let mut text = number.to_string().into_bytes();
         let mut max_len = self.value_bytes;
-        if self.rng.chance(self.large_values) {
+        if self.rng.chance(self.large_value_rate) {
             max_len = (100 * max_len.max(200)).min(LARGE_VALUE_MAX);
-            self.large += 1;
+            self.large_value_count += 1;
         }
         let len = text.len() + self.rng.below(max_len + 1) as usize;
         text.resize(len, b'.');
         text.into()
     }
 
-    pub(super) fn draw(&mut self, now: u64) -> Op {
-        let total: u64 = self.weights.iter().sum();
-        let mut at = self.rng.below(total);
-        let kind = self.weights.iter().position(|weight| {
-            let hit = at < *weight;
-            at = at.saturating_sub(*weight);
-            hit
+    pub(super) fn draw_op(&mut self, now: u64) -> Op {
+        let total: u64 = self.request_weights.iter().sum();
+        let mut remaining_weight = self.rng.below(total);
+        let kind = self.request_weights.iter().position(|weight| {
+            let is_selected = remaining_weight < *weight;
+            remaining_weight = remaining_weight.saturating_sub(*weight);
+            is_selected
         });
         let key = self.rng.below(self.keys);
         match kind.unwrap_or(0) {
@@ -128,9 +128,11 @@ impl Clients {
             3 => Op::Delete(key),
             4 => {
                 let (value, bytes) = self.last_read.get(&key).cloned().unwrap_or_default();
-                Op::Swap { key, old: value, old_bytes: bytes, new: self.number() }
+                Op::Swap { key, old: value, old_bytes: bytes, new: self.next_number() }
             }
-            5 => Op::PutTwo { key, other_key: self.rng.below(self.keys), value: self.number() },
+            5 => {
+                Op::PutTwo { key, other_key: self.rng.below(self.keys), value: self.next_number() }
+            }
             6 => Op::All,
             // A few leases that live long are a better test than many short ones.
             kind @ 7..=10 => match self.pick_lease(now) {
@@ -140,24 +142,26 @@ impl Clients {
                 }
                 Some(_) if kind == 7 => self.grant(),
                 Some(id) if kind == 9 && self.rng.chance(300_000) => Op::Revoke(id),
-                Some(id) => Op::PutLeased { lease: id, value: self.number() },
+                Some(id) => Op::PutLeased { lease: id, value: self.next_number() },
             },
             11 if self.rng.chance(200_000) => {
-                let back = if self.rng.chance(300_000) { 0 } else { self.rng.below(20) };
-                Op::Compact((self.min_revision - back as i64).max(1))
+                let revisions_back = if self.rng.chance(300_000) { 0 } else { self.rng.below(20) };
+                Op::Compact((self.min_revision - revisions_back as i64).max(1))
             }
             12 => {
                 let revision = (self.min_revision - self.rng.below(30) as i64).max(1);
                 let revision = if self.rng.chance(300_000) { 0 } else { revision };
-                Op::PutAndRange { key, value: self.number(), revision }
+                Op::PutAndRange { key, value: self.next_number(), revision }
             }
-            13 if self.rng.chance(300_000) => Op::PutWithUnknownLease { key, value: self.number() },
-            _ => Op::Put { key, value: self.number() },
+            13 if self.rng.chance(300_000) => {
+                Op::PutWithUnknownLease { key, value: self.next_number() }
+            }
+            _ => Op::Put { key, value: self.next_number() },
         }
     }
 
     fn grant(&mut self) -> Op {
-        let number = self.number() as i64;
+        let number = self.next_number() as i64;
         let id = if self.rng.chance(300_000) { -number } else { number };
         Op::Grant { lease: id, ttl: self.rng.between(1, 5) as i64 }
     }
@@ -276,7 +280,7 @@ impl World {
                 let request = pb::CompactionRequest { revision: *revision, physical };
                 encoded(OpRef::Compaction(&Message::encode_to_vec(&request)))
             }
-            Op::Users(change) => encoded(users::request(change)),
+            Op::ChangeRbac(change) => encoded(rbac::request(change)),
             Op::Get(_)
             | Op::SerializableGet(_)
             | Op::All

@@ -35,10 +35,10 @@ impl World {
         // An entry with an outdated token is committed, and the observer checks that it changes
         // nothing.
         if is_context_error {
-            self.clients.without_effect.push(id);
+            self.clients.rejected_writes.push(id);
         }
         let next =
-            request_id::new(request_id::member_of(id), CLIENT_REACTOR, self.clients.number());
+            request_id::new(request_id::member_of(id), CLIENT_REACTOR, self.clients.next_number());
         self.count_event("retried write");
         self.trace
             .log(self.now, || format!("c{} retries {id:x} as {next:x}: {error:?}", pending.client));

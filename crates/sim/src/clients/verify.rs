@@ -9,27 +9,29 @@ use bytes::Bytes;
 
 use super::request::{Op, bulk_key};
 use super::{Lease, PendingRequest, key_of, parse};
-use crate::check::linear::NO_RESPONSE;
-use crate::check::linear::{Call, Did, Value};
+use crate::check::linearizability::NO_RESPONSE;
+use crate::check::linearizability::{Call, RegisterOp, Value};
 use crate::world::World;
 
 /// Records what a request without a response may have done.
 pub(super) fn record_unknown(histories: &mut BTreeMap<u64, Vec<Call>>, pending: &PendingRequest) {
-    let mut record = |key: u64, did| {
-        let call = Call { begin: pending.started_at, end: NO_RESPONSE, did };
+    let mut record = |key: u64, register_op| {
+        let call = Call { start: pending.started_at, end: NO_RESPONSE, register_op };
         histories.entry(key).or_default().push(call);
     };
     match &pending.op {
         Op::Put { key, value } | Op::PutAndRange { key, value, .. } => {
-            record(*key, Did::Write(Some(*value)));
+            record(*key, RegisterOp::Write(Some(*value)));
         }
-        Op::Delete(key) => record(*key, Did::Write(None)),
-        Op::DeleteRange { from, to } => (*from..*to).for_each(|key| record(key, Did::Write(None))),
-        Op::Swap { key, old, new, .. } => record(*key, Did::Swap(*old, Some(*new), None)),
+        Op::Delete(key) => record(*key, RegisterOp::Write(None)),
+        Op::DeleteRange { from, to } => {
+            (*from..*to).for_each(|key| record(key, RegisterOp::Write(None)))
+        }
+        Op::Swap { key, old, new, .. } => record(*key, RegisterOp::Swap(*old, Some(*new), None)),
         Op::PutTwo { key: one, other_key: other, value } => {
-            record(*one, Did::Write(Some(*value)));
+            record(*one, RegisterOp::Write(Some(*value)));
             if one != other {
-                record(*other, Did::Write(Some(*value)));
+                record(*other, RegisterOp::Write(Some(*value)));
             }
         }
         _ => {}
@@ -49,13 +51,18 @@ impl World {
             .any(|bytes| parse(bytes) == Some(value))
     }
 
-    pub(super) fn record_op(&mut self, pending: &PendingRequest, key: u64, did: Did) {
-        let call = Call { begin: pending.started_at, end: self.now, did };
+    pub(super) fn record_op(
+        &mut self,
+        pending: &PendingRequest,
+        key: u64,
+        register_op: RegisterOp,
+    ) {
+        let call = Call { start: pending.started_at, end: self.now, register_op };
         self.clients.histories.entry(key).or_default().push(call);
     }
 
-    /// Checks that a response's revision is not older than what was known when the request began. A
-    /// change must have a newer one.
+    /// Checks that a response's revision is not older than what was known when the request started.
+    /// A change must have a newer one.
     pub(super) fn check_revision(
         &mut self,
         pending: &PendingRequest,
@@ -78,7 +85,7 @@ impl World {
             (Op::Put { key, value }, Outcome::Put(PutOutcome { revision, .. })) => {
                 self.check_revision(pending, revision, true);
                 self.check_stored(&key_of(*key), *value, revision);
-                self.record_op(pending, *key, Did::Write(Some(*value)));
+                self.record_op(pending, *key, RegisterOp::Write(Some(*value)));
                 self.clients.last_put_at.insert(pending.node, pending.started_at);
             }
             (Op::PutLeased { value, .. }, Outcome::Put(PutOutcome { revision, .. })) => {
@@ -92,8 +99,9 @@ impl World {
             }
             (Op::Delete(key), Outcome::DeleteRange(DeleteOutcome { revision, deleted, .. })) => {
                 self.check_revision(pending, revision, deleted > 0);
-                let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
-                self.record_op(pending, *key, did);
+                let register_op =
+                    if deleted > 0 { RegisterOp::Write(None) } else { RegisterOp::Read(None) };
+                self.record_op(pending, *key, register_op);
             }
             (Op::DeleteRange { from, to }, Outcome::DeleteRange(outcome)) => {
                 let DeleteOutcome { revision, deleted, prev_kvs } = outcome;
@@ -101,20 +109,21 @@ impl World {
                 let before = revision - i64::from(deleted > 0);
                 self.check_range(&key_of(*from), &key_of(*to), &prev_kvs, before);
                 self.check_range(&key_of(*from), &key_of(*to), &[], revision);
-                let did = if deleted > 0 { Did::Write(None) } else { Did::Read(None) };
-                (*from..*to).for_each(|key| self.record_op(pending, key, did));
+                let register_op =
+                    if deleted > 0 { RegisterOp::Write(None) } else { RegisterOp::Read(None) };
+                (*from..*to).for_each(|key| self.record_op(pending, key, register_op));
             }
             (Op::PutTwo { key: one, other_key: other, value }, Outcome::Txn(outcome)) => {
                 self.check_revision(pending, outcome.revision, true);
                 for key in BTreeSet::from([*one, *other]) {
                     self.check_stored(&key_of(key), *value, outcome.revision);
-                    self.record_op(pending, key, Did::Write(Some(*value)));
+                    self.record_op(pending, key, RegisterOp::Write(Some(*value)));
                 }
             }
             (Op::PutAndRange { key, value, revision }, Outcome::Txn(outcome)) => {
                 self.check_revision(pending, outcome.revision, true);
                 self.check_stored(&key_of(*key), *value, outcome.revision);
-                self.record_op(pending, *key, Did::Write(Some(*value)));
+                self.record_op(pending, *key, RegisterOp::Write(Some(*value)));
                 if let Some(OpOutcome::Range(range)) = outcome.responses.get(1) {
                     let at = if *revision == 0 { outcome.revision } else { *revision };
                     self.check_range(b"k", b"l", &range.kvs, at);
@@ -126,9 +135,9 @@ impl World {
                     Ok(())
                 } else {
                     let Some(OpOutcome::Range(range)) = outcome.responses.first() else { return };
-                    Err(self.record_value_read(*key, range.kvs.first().map(|row| &row[..])))
+                    Err(self.record_value_read(*key, range.kvs.first().map(|record| &record[..])))
                 };
-                self.record_op(pending, *key, Did::Swap(*old, Some(*new), Some(result)));
+                self.record_op(pending, *key, RegisterOp::Swap(*old, Some(*new), Some(result)));
             }
             (Op::Grant { lease: id, .. }, Outcome::LeaseGrant { ttl, .. }) => {
                 let lease = Lease {
@@ -142,7 +151,7 @@ impl World {
             | (Op::Compact(_), Outcome::Compact { revision }) => {
                 self.check_revision(pending, revision, false);
             }
-            (Op::Users(_), Outcome::Auth { .. }) => {}
+            (Op::ChangeRbac(_), Outcome::Auth { .. }) => {}
             (op, outcome) => {
                 self.observer.violation(format!("{op:?} was answered by {outcome:?}"));
             }
@@ -160,10 +169,10 @@ impl World {
     }
 
     /// Records what a client has seen in a key, and returns the value as a number.
-    pub(super) fn record_value_read(&mut self, key: u64, row: Option<&[u8]>) -> Value {
-        let row = row.and_then(|row| KeyValueRef::decode(row).ok());
-        let value = row.and_then(|row| parse(row.value));
-        let bytes = row.map(|row| Bytes::copy_from_slice(row.value)).unwrap_or_default();
+    pub(super) fn record_value_read(&mut self, key: u64, record: Option<&[u8]>) -> Value {
+        let record = record.and_then(|record| KeyValueRef::decode(record).ok());
+        let value = record.and_then(|record| parse(record.value));
+        let bytes = record.map(|record| Bytes::copy_from_slice(record.value)).unwrap_or_default();
         self.clients.last_read.insert(key, (value, bytes));
         value
     }
@@ -174,24 +183,26 @@ impl World {
         &mut self,
         key: &[u8],
         range_end: &[u8],
-        rows: &[Bytes],
+        records: &[Bytes],
         revision: i64,
     ) {
         let mut actual = Vec::new();
-        for row in rows {
-            let Ok(row) = KeyValueRef::decode(row) else {
+        for record in records {
+            let Ok(record) = KeyValueRef::decode(record) else {
                 return self.observer.violation("a row can't be decoded".to_owned());
             };
-            let expected = self.observer.value_at(row.key, revision);
-            if expected.map(|(value, at)| (&value[..], at)) != Some((row.value, row.mod_revision)) {
-                let key = String::from_utf8_lossy(row.key).into_owned();
+            let expected = self.observer.value_at(record.key, revision);
+            if expected.map(|(value, at)| (&value[..], at))
+                != Some((record.value, record.mod_revision))
+            {
+                let key = String::from_utf8_lossy(record.key).into_owned();
                 self.observer.violation(format!(
                     "a read of {key} at revision {revision} found that of {}",
-                    row.mod_revision
+                    record.mod_revision
                 ));
                 return;
             }
-            actual.push(row.key);
+            actual.push(record.key);
         }
         let keys = (0..self.clients.keys).map(key_of);
         let expected = keys

@@ -16,7 +16,7 @@ const APPENDS_MAX: usize = 8;
 
 /// What is known about a workload, against which images are checked.
 #[derive(Debug)]
-pub struct Reference {
+pub struct ExpectedState {
     /// The member whose disk it is.
     pub identity: Identity,
     /// The role of that member.
@@ -46,7 +46,7 @@ fn wal_dir() -> &'static Path {
     Path::new("/data/member/wal")
 }
 
-fn failed(what: &str, err: impl std::fmt::Display) -> String {
+fn error_with_context(what: &str, err: impl std::fmt::Display) -> String {
     format!("{what}: {err}")
 }
 
@@ -57,7 +57,7 @@ impl LeaderLog {
     /// If its log can't be read.
     pub fn of(member: &TestMember) -> Result<Self, String> {
         let replay = wal::open_for_read(&member.disk, wal_dir(), &SnapshotRecord::default());
-        let replay = replay.map_err(|err| failed("the leader's log", err))?;
+        let replay = replay.map_err(|err| error_with_context("the leader's log", err))?;
         let mut entries = replay.entries;
         entries.retain(|entry| entry.index <= replay.hard_state.commit);
         let term = replay.hard_state.term + 1;
@@ -85,9 +85,9 @@ impl LeaderLog {
     }
 }
 
-impl Reference {
+impl ExpectedState {
     /// Starts the member on a crash image, checks it, and lets it make progress. Returns the final
-    /// harness. With `record`, the disk records its state at each operation.
+    /// harness. With `records_disk_ops`, the disk records its state at each operation.
     ///
     /// # Errors
     /// A description of what is wrong.
@@ -96,18 +96,18 @@ impl Reference {
         disk: &MemDisk,
         acked: &Acked,
         seed: u64,
-        record: bool,
+        records_disk_ops: bool,
     ) -> Result<Harness, String> {
-        let known_until = match self.target {
+        let last_known_index = match self.target {
             // A single member may lose what it had not acknowledged, and write other entries
             // instead.
             Target::SingleMember => acked.applied,
             Target::Follower | Target::Learner => u64::MAX,
         };
-        let observer = self.observer.as_of(known_until);
+        let observer = self.observer.as_of(last_known_index);
         let identity = self.identity.clone();
         let settings = self.settings.clone();
-        if record {
+        if records_disk_ops {
             disk.record();
         }
         let mut harness =
@@ -139,10 +139,10 @@ impl Reference {
     fn check_intact(&self, process: &Process) -> Result<(), String> {
         let view = process.applier.backend().reader().snapshot();
         if let Some(corruption) = bolt::check(&view).first() {
-            return Err(failed("the database is damaged", corruption));
+            return Err(error_with_context("the database is damaged", corruption));
         }
         if let Some(page) = bolt::misshapen_pages(&view).unwrap_or_default().first() {
-            return Err(failed("etcd could panic on the database", page));
+            return Err(error_with_context("etcd could panic on the database", page));
         }
         let applied = process.applier.applied_index();
         if applied == 0 {
@@ -169,7 +169,7 @@ impl Reference {
                 break;
             }
             harness.receive(log.append(id, applied.max(process.replica.committed())));
-            harness.round()?;
+            harness.run_round()?;
         }
         Ok(())
     }
@@ -195,7 +195,7 @@ impl Reference {
 
 /// Checks that the WAL still has the term, the vote and the entries that were acknowledged.
 fn check_wal(disk: &MemDisk, acked: &Acked) -> Result<(), String> {
-    let unreadable = |err| failed("its log", err);
+    let unreadable = |err| error_with_context("its log", err);
     let snapshots = wal::valid_snapshots(disk, wal_dir()).map_err(unreadable)?;
     let from = snapshots.last().cloned().unwrap_or_default();
     let replay = wal::open_for_read(disk, wal_dir(), &from).map_err(unreadable)?;
@@ -210,8 +210,8 @@ fn check_wal(disk: &MemDisk, acked: &Acked) -> Result<(), String> {
     if state.term == acked.term && acked.vote != raft::NONE && state.vote != acked.vote {
         return Err(format!("the member has forgotten its vote for {:x}: {state:?}", acked.vote));
     }
-    if last < acked.logged {
-        return Err(format!("it had entry {}, and now ends at {last}", acked.logged));
+    if last < acked.last_acked_index {
+        return Err(format!("it had entry {}, and now ends at {last}", acked.last_acked_index));
     }
     Ok(())
 }

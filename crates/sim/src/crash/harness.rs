@@ -14,12 +14,12 @@ use raft::{ConfChange, ConfChangeType, Message, MessageType, SnapshotStatus};
 use replica::{ConfProposal, Event, Proposal};
 
 use super::workload::{Target, Workload, WorkloadStep};
-use crate::check::users::Users;
+use crate::check::rbac::RbacModel;
 use crate::observer::Observer;
 use crate::process::{Exit, Identity, Output, Process, STAGES, Settings, Stage};
+use crate::rbac;
 use crate::request_id::{self, CLIENT_REACTOR};
 use crate::rng::Rng;
-use crate::users;
 
 /// The index of the member under test, the target.
 pub const TARGET: usize = 0;
@@ -35,7 +35,7 @@ pub struct Acked {
     /// The entries up to this index are committed, and on its disk.
     pub applied: u64,
     /// The Raft log is acknowledged to the leader up to this index.
-    pub logged: u64,
+    pub last_acked_index: u64,
     /// The member's term.
     pub term: u64,
     /// The member that it has voted for in that term; 0 for none.
@@ -89,13 +89,13 @@ pub struct Harness {
     pub is_attached: bool,
     rng: Rng,
     now: Duration,
-    weights: [u64; STAGES.len()],
+    stage_weights: [u64; STAGES.len()],
     in_flight: VecDeque<InFlightMessage>,
-    waiting: BTreeSet<u64>,
-    requests: u64,
-    boots: u64,
+    pending_requests: BTreeSet<u64>,
+    request_counter: u64,
+    boot_counter: u64,
     /// Users and roles after all changes requested so far.
-    users: Users,
+    users: RbacModel,
 }
 
 /// The identities of the members of a workload.
@@ -148,12 +148,12 @@ impl Harness {
             is_attached: workload.target != Target::Learner,
             rng,
             now: Duration::ZERO,
-            weights,
+            stage_weights: weights,
             in_flight: VecDeque::new(),
-            waiting: BTreeSet::new(),
-            requests: 0,
-            boots: 0,
-            users: Users::default(),
+            pending_requests: BTreeSet::new(),
+            request_counter: 0,
+            boot_counter: 0,
+            users: RbacModel::default(),
         }
     }
 
@@ -176,13 +176,13 @@ impl Harness {
             is_attached: true,
             rng: Rng::new(seed),
             now: Duration::from_secs(1000),
-            weights: [1; STAGES.len()],
+            stage_weights: [1; STAGES.len()],
             in_flight: VecDeque::new(),
-            waiting: BTreeSet::new(),
+            pending_requests: BTreeSet::new(),
             // Numbers that earlier processes have not used.
-            requests: (1 + recoveries) << 20,
-            boots: seed | 1 << 40,
-            users: Users::default(),
+            request_counter: (1 + recoveries) << 20,
+            boot_counter: seed | 1 << 40,
+            users: RbacModel::default(),
         }
     }
 
@@ -191,9 +191,9 @@ impl Harness {
     /// # Errors
     /// If it can't start.
     pub fn boot(&mut self, index: usize) -> Result<(), Exit> {
-        self.boots += 1;
+        self.boot_counter += 1;
         let member = &self.members[index];
-        let seed = self.boots << 8;
+        let seed = self.boot_counter << 8;
         let mut process =
             Process::boot(&member.disk, &member.identity, &self.settings, seed, self.now)?;
         let mut out = Vec::new();
@@ -245,16 +245,17 @@ impl Harness {
             })?,
             WorkloadStep::Txns(count) => (0..count).try_for_each(|_| self.txn())?,
             WorkloadStep::Leases(count) => (0..count).try_for_each(|number| self.lease(number))?,
-            WorkloadStep::Users(count) => (0..count).try_for_each(|_| {
-                let change = users::change(&self.users, &mut self.rng);
+            WorkloadStep::ChangeRbac(count) => (0..count).try_for_each(|_| {
+                let change = rbac::change(&self.users, &mut self.rng);
                 // Root may make this change, whatever other requests are pending.
-                let granted = self.users.change(("root", u64::MAX), users::request(&change));
-                granted.map_or(Ok(()), |()| self.submit(users::request(&change)))
+                let granted = self.users.change(("root", u64::MAX), rbac::request(&change));
+                granted.map_or(Ok(()), |()| self.submit(rbac::request(&change)))
             })?,
             WorkloadStep::Compact => {
-                let revision = self.members[self.server()].process.as_ref().map_or(1, |process| {
-                    process.reader.current_revision() - self.rng.below(3) as i64
-                });
+                let revision =
+                    self.members[self.serving_index()].process.as_ref().map_or(1, |process| {
+                        process.reader.current_revision() - self.rng.below(3) as i64
+                    });
                 let physical = self.rng.chance(500_000);
                 let request = pb::CompactionRequest { revision: revision.max(1), physical };
                 self.submit(OpRef::Compaction(&request.encode_to_vec()))?;
@@ -267,7 +268,7 @@ impl Harness {
             }
             WorkloadStep::Wait => self.wait()?,
             WorkloadStep::Pass(milliseconds) => {
-                (0..milliseconds / 20).try_for_each(|_| self.round())?
+                (0..milliseconds / 20).try_for_each(|_| self.run_round())?
             }
             WorkloadStep::Purge => {
                 let process = self.members[TARGET].process.as_mut();
@@ -298,7 +299,7 @@ impl Harness {
             WorkloadStep::Attach => self.is_attached = true,
             WorkloadStep::Elect => {
                 self.wait()?;
-                let server = self.server();
+                let server = self.serving_index();
                 self.members[server].process = None;
                 self.drop_in_flight();
                 self.boot(server)?;
@@ -308,19 +309,19 @@ impl Harness {
     }
 
     /// The index of the member that receives client requests.
-    fn server(&self) -> usize {
+    fn serving_index(&self) -> usize {
         self.members.len() - 1
     }
 
     /// Drops the messages in flight, and the requests that wait for a response.
     fn drop_in_flight(&mut self) {
         self.in_flight.clear();
-        self.waiting.clear();
+        self.pending_requests.clear();
     }
 
     fn end_incarnation(&mut self) {
         let crash_points = self.members[TARGET].disk.recorded();
-        let last = self.acks.iter().copied().reduce(Acked::and).unwrap_or_default();
+        let last = self.acks.iter().copied().reduce(Acked::merge).unwrap_or_default();
         let first = Acked { operations: 0, ..last };
         let acks = std::mem::replace(&mut self.acks, vec![first]);
         self.incarnations.push(Incarnation { crash_points, acks });
@@ -353,7 +354,7 @@ impl Harness {
     }
 
     fn put_request(&mut self, len: u64) -> pb::PutRequest {
-        let mut value = format!("{}.", self.requests).into_bytes();
+        let mut value = format!("{}.", self.request_counter).into_bytes();
         value.resize(value.len() + len as usize, b'v');
         pb::PutRequest { key: self.key(), value: value.into(), ..Default::default() }
     }
@@ -388,8 +389,8 @@ impl Harness {
     /// pending when the next one is proposed.
     fn submit(&mut self, op: OpRef<'_>) -> Result<(), Exit> {
         let id = self.request_id();
-        let process = self.members[self.server()].process.as_deref();
-        let identity = process.map(|process| users::identity(process, "root")).unwrap_or_default();
+        let process = self.members[self.serving_index()].process.as_deref();
+        let identity = process.map(|process| rbac::identity(process, "root")).unwrap_or_default();
         let username = identity.name.as_bytes();
         let auth_revision = identity.revision;
         let request = InternalRequestRef { id, username, auth_revision, op: Some(op) };
@@ -408,17 +409,17 @@ impl Harness {
     }
 
     fn send(&mut self, event: Event) {
-        let server = self.server();
+        let server = self.serving_index();
         if let Some(process) = &mut self.members[server].process {
             process.send(event);
         }
     }
 
     fn request_id(&mut self) -> u64 {
-        self.requests += 1;
-        let server = self.members[self.server()].identity.metadata.node_id;
-        let id = request_id::new(server, CLIENT_REACTOR, self.requests);
-        self.waiting.insert(id);
+        self.request_counter += 1;
+        let server = self.members[self.serving_index()].identity.metadata.node_id;
+        let id = request_id::new(server, CLIENT_REACTOR, self.request_counter);
+        self.pending_requests.insert(id);
         id
     }
 
@@ -431,12 +432,12 @@ impl Harness {
     /// If that takes too many rounds.
     pub fn wait(&mut self) -> Result<(), Exit> {
         for _ in 0..ROUNDS_MAX {
-            self.round()?;
-            if self.waiting.is_empty() && !self.is_behind() {
+            self.run_round()?;
+            if self.pending_requests.is_empty() && !self.is_behind() {
                 return Ok(());
             }
         }
-        panic!("{} requests are never answered", self.waiting.len());
+        panic!("{} requests are never answered", self.pending_requests.len());
     }
 
     /// Whether the target has yet to apply entries that the leader has applied.
@@ -446,14 +447,14 @@ impl Harness {
         let target_applied = applied(&self.members[TARGET]);
         self.is_attached
             && target_applied.is_some()
-            && target_applied < applied(&self.members[self.server()])
+            && target_applied < applied(&self.members[self.serving_index()])
     }
 
     /// Lets all members finish their work, and advances the clock by 20 milliseconds.
     ///
     /// # Errors
     /// If a member exits.
-    pub fn round(&mut self) -> Result<(), Exit> {
+    pub fn run_round(&mut self) -> Result<(), Exit> {
         while self.run_one_step()? {}
         self.now += Duration::from_millis(20);
         for index in 0..self.members.len() {
@@ -481,7 +482,7 @@ impl Harness {
         let mut choices: Vec<(usize, Stage, u64)> = Vec::new();
         for (number, member) in self.members.iter().enumerate() {
             let Some(process) = &member.process else { continue };
-            let ready = STAGES.iter().zip(self.weights);
+            let ready = STAGES.iter().zip(self.stage_weights);
             let ready = ready.filter(|(stage, _)| process.has_work(**stage));
             choices.extend(ready.map(|(stage, weight)| (number, *stage, weight)));
         }
@@ -490,11 +491,11 @@ impl Harness {
             return Ok(true);
         }
         let total: u64 = choices.iter().map(|(.., weight)| weight).sum();
-        let mut at = self.rng.below(total);
+        let mut remaining_weight = self.rng.below(total);
         let chosen = choices.iter().find(|(.., weight)| {
-            let hit = at < *weight;
-            at = at.saturating_sub(*weight);
-            hit
+            let is_selected = remaining_weight < *weight;
+            remaining_weight = remaining_weight.saturating_sub(*weight);
+            is_selected
         });
         let Some((member, stage, _)) = chosen.copied() else { return Ok(false) };
         let batch = *self.rng.pick(&[1, 2, 64]);
@@ -517,12 +518,12 @@ impl Harness {
                         .process
                         .as_ref()
                         .map_or(0, |p| p.applier.applied_index());
-                    if self.waiting.remove(&reply.id) && index == TARGET {
+                    if self.pending_requests.remove(&reply.id) && index == TARGET {
                         self.record_ack(Acked { applied, ..Acked::default() });
                     }
                 }
                 Output::Rejected(id, _) | Output::Lost(id) | Output::InDoubt(id) => {
-                    self.waiting.remove(&id);
+                    self.pending_requests.remove(&id);
                 }
                 Output::ReadReady(_)
                 | Output::CommandResponse(..)
@@ -563,7 +564,7 @@ impl Harness {
         let mut acked = Acked { term, ..Acked::default() };
         match msg_type {
             MessageType::AppResp | MessageType::VoteResp if reject => {}
-            MessageType::AppResp => acked.logged = index,
+            MessageType::AppResp => acked.last_acked_index = index,
             MessageType::VoteResp => acked.vote = to,
             // Raft sends other messages before their term is on disk, so they promise nothing.
             _ => return,
@@ -601,7 +602,7 @@ impl Harness {
 impl Acked {
     /// Combines two acknowledgements into one that covers both.
     #[must_use]
-    pub fn and(self, other: Self) -> Self {
+    pub fn merge(self, other: Self) -> Self {
         let vote = match self.term.cmp(&other.term) {
             std::cmp::Ordering::Less => other.vote,
             std::cmp::Ordering::Equal => self.vote.max(other.vote),
@@ -610,7 +611,7 @@ impl Acked {
         Self {
             operations: self.operations.max(other.operations),
             applied: self.applied.max(other.applied),
-            logged: self.logged.max(other.logged),
+            last_acked_index: self.last_acked_index.max(other.last_acked_index),
             term: self.term.max(other.term),
             vote,
         }

@@ -13,7 +13,7 @@ const RANDOM_VARIANTS: u64 = 8;
 
 /// Which unsynced operations a disk has kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Survivors {
+pub enum SurvivingWrites {
     /// Nothing.
     Nothing,
     /// Everything.
@@ -21,9 +21,9 @@ pub enum Survivors {
     /// Changes to file contents, but no directory operations (create, rename or remove).
     Contents,
     /// Directory operations, but no changes to file contents.
-    Names,
+    DirectoryOps,
     /// Directory operations up to this one, and all changes to file contents.
-    NamesUpTo(u64),
+    DirectoryOpsUpTo(u64),
     /// All operations up to this one.
     UpTo(u64),
     /// This operation alone.
@@ -42,9 +42,9 @@ pub enum Survivors {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sectors {
     /// The first half.
-    RpcOutput,
+    FirstHalf,
     /// The second half.
-    Back,
+    SecondHalf,
     /// The first.
     First,
     /// The last.
@@ -53,7 +53,7 @@ pub enum Sectors {
     Odd,
 }
 
-impl Survivors {
+impl SurvivingWrites {
     /// All variants to examine for a disk with these unsynced operations.
     #[must_use]
     pub fn variants(unsynced: &[Unsynced], seed: u64) -> Vec<Self> {
@@ -61,7 +61,7 @@ impl Survivors {
         if unsynced.is_empty() {
             return variants;
         }
-        variants.extend([Self::All, Self::Contents, Self::Names]);
+        variants.extend([Self::All, Self::Contents, Self::DirectoryOps]);
         let count = unsynced.len();
         let individual = unsynced.iter().enumerate();
         let individual = individual
@@ -75,10 +75,15 @@ impl Survivors {
                 Self::AllBut(operation),
             ]);
             if op.is_name {
-                variants.push(Self::NamesUpTo(operation));
+                variants.push(Self::DirectoryOpsUpTo(operation));
             }
-            let parts =
-                [Sectors::RpcOutput, Sectors::Back, Sectors::First, Sectors::Last, Sectors::Odd];
+            let parts = [
+                Sectors::FirstHalf,
+                Sectors::SecondHalf,
+                Sectors::First,
+                Sectors::Last,
+                Sectors::Odd,
+            ];
             let parts = match op.sectors {
                 1 => &parts[..0],
                 2 => &parts[..2],
@@ -111,7 +116,7 @@ impl Survivors {
             Self::Random(seed) | Self::RandomUnordered(seed) => seed,
             _ => 0,
         });
-        let names_until = match self {
+        let last_directory_op = match self {
             Self::Random(_) => unsynced[rng.below(unsynced.len() as u64) as usize].operation,
             _ => u64::MAX,
         };
@@ -122,8 +127,8 @@ impl Survivors {
             Self::Nothing => false,
             Self::All => true,
             Self::Contents => !find(operation).is_name,
-            Self::Names => find(operation).is_name,
-            Self::NamesUpTo(last) => operation <= last || !find(operation).is_name,
+            Self::DirectoryOps => find(operation).is_name,
+            Self::DirectoryOpsUpTo(last) => operation <= last || !find(operation).is_name,
             Self::UpTo(last) => operation <= last,
             Self::Only(chosen) => operation == chosen,
             Self::AllBut(chosen) => operation != chosen,
@@ -131,7 +136,7 @@ impl Survivors {
                 part.has(sector, find(operation).sectors)
             }
             Self::Torn(chosen, _) => operation < chosen,
-            Self::Random(_) if find(operation).is_name => operation <= names_until,
+            Self::Random(_) if find(operation).is_name => operation <= last_directory_op,
             Self::Random(_) | Self::RandomUnordered(_) => {
                 if last_operation != operation {
                     last_operation = operation;
@@ -150,8 +155,8 @@ impl Survivors {
 impl Sectors {
     fn has(self, sector: u64, count: u64) -> bool {
         match self {
-            Self::RpcOutput => sector < count / 2,
-            Self::Back => sector >= count / 2,
+            Self::FirstHalf => sector < count / 2,
+            Self::SecondHalf => sector >= count / 2,
             Self::First => sector == 0,
             Self::Last => sector + 1 == count,
             Self::Odd => sector % 2 == 1,

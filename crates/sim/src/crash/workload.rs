@@ -20,7 +20,7 @@ pub enum WorkloadStep {
     Leases(u64),
     /// This many changes of users, roles and permissions, beginning with those that authentication
     /// needs.
-    Users(u64),
+    ChangeRbac(u64),
     /// Compacts at one of the latest revisions.
     Compact,
     /// Defragments the database.
@@ -103,7 +103,7 @@ pub const WORKLOADS: &[Workload] = &[
     Workload { segment_bytes: Some(1 << 10), snapshot_count: Some(10), ..single_member("segments", &[
         S::LargePuts(3), S::Puts(8), S::Purge, S::LargePuts(3), S::Wait, S::Purge,
     ]) },
-    single_member("users", &[S::Puts(2), S::Users(8), S::Puts(2), S::Power, S::Users(6), S::Leases(2), S::Puts(2), S::Wait]),
+    single_member("users", &[S::Puts(2), S::ChangeRbac(8), S::Puts(2), S::Power, S::ChangeRbac(6), S::Leases(2), S::Puts(2), S::Wait]),
     single_member("kills", &[S::Puts(5), S::Kill, S::Puts(5), S::Kill, S::Puts(3), S::Wait, S::Kill]),
     single_member("power-failures", &[
         S::Puts(5), S::Power, S::LargePuts(2), S::Power, S::Puts(3), S::Compact, S::Power, S::Puts(2), S::Wait,

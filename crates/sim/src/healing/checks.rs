@@ -7,7 +7,7 @@ use raft::{ConfChangeType, Message, SnapshotStatus};
 use replica::Event;
 use replica::heal::{Loss, Obstacle, Refusal, Verdict};
 
-use super::limits::UNPROVEN;
+use super::limits::ETCD_MEMBER_LIMITATION;
 use super::{corrupt_alarms, has_corrupt_record};
 use crate::plan::SECOND;
 use crate::world::{Action, Node, World};
@@ -16,22 +16,22 @@ use crate::world::{Action, Node, World};
 /// replacements count.
 const HEALING_TIMEOUT: u64 = 120 * SECOND;
 /// How long a tie of hashes lasts before an operator acts.
-const TIE_MAX: u64 = 20 * SECOND;
+const HASH_TIE_TIMEOUT: u64 = 20 * SECOND;
 
 impl World {
     /// Records that the member of a node has lost its WAL, so its ID must never take part in Raft
     /// again.
     pub(super) fn mark_wal_lost(&mut self, node: usize) {
-        self.observer.amnesiacs.insert(self.nodes[node].identity.metadata.node_id);
-        self.nodes[node].healer.has_lost_wal = true;
+        self.observer.members_without_wal.insert(self.nodes[node].identity.metadata.node_id);
+        self.nodes[node].healing.has_lost_wal = true;
     }
 
     /// Checks that a member that requests its own replacement could not have been repaired.
     pub(super) fn check_wal_is_lost(&mut self, node: usize) {
-        let Node { healer, standby, incarnation, .. } = &self.nodes[node];
+        let Node { healing, standby, incarnation, .. } = &self.nodes[node];
         let is_intact = match self.has_scripted_data_loss() {
             true => *incarnation > 0 && standby.loss.is_none() && !self.joins(node),
-            false => healer.is_persisted_by_peers && !healer.has_lost_wal,
+            false => healing.is_persisted_by_peers && !healing.has_lost_wal,
         };
         if is_intact {
             self.observer.violation(format!("m{node} gives up its id, although its log is intact"));
@@ -41,18 +41,18 @@ impl World {
     /// Checks that a member discards its data only for a valid reason.
     pub(super) fn check_data_was_lost(&mut self, node: usize, name: &'static str) {
         self.count_event(name);
-        if !self.nodes[node].healer.has_lost_data {
+        if !self.nodes[node].healing.has_lost_data {
             self.observer.violation(format!("m{node} gives up sound data: {name}"));
         }
     }
 
     pub(super) fn handle_rejection(&mut self, node: usize, rejection: &Refusal) {
         let is_expected = self.must_be_member(node);
-        let healer = &mut self.nodes[node].healer;
-        healer.is_rejected = true;
+        let healing = &mut self.nodes[node].healing;
+        healing.is_rejected = true;
         // An operator starts a new member without knowing whether it was added. With standbys, a
         // switchover removes the initial members.
-        if is_expected && !healer.is_removed && !self.has_scripted_data_loss() {
+        if is_expected && !healing.is_removed && !self.has_scripted_data_loss() {
             self.observer.violation(format!("m{node} is refused: {rejection}"));
         }
         self.kill(node);
@@ -81,24 +81,24 @@ impl World {
         let host = &self.nodes[node];
         let Some((monitor, process)) = host.monitor() else { return };
         let is_confirmed = monitor.verdict() == Some(Verdict::Confirmed);
-        if self.has_mistakes() {
+        if self.has_operator_errors() {
             return self.record_replacement_progress(node, is_confirmed);
         }
         if has_corrupt_record(&process.reader) {
-            if is_confirmed || !host.healer.has_lost_data {
+            if is_confirmed || !host.healing.has_lost_data {
                 self.observer.violation(format!("m{node} has accepted damaged data"));
             }
-        } else if (host.healer.has_lost_data || !host.healer.is_persisted_by_peers)
+        } else if (host.healing.has_lost_data || !host.healing.is_persisted_by_peers)
             && !self.has_scripted_data_loss()
             && is_confirmed
             && host.serves()
             && self.is_member_persisted(process.id, host.standby.is_enabled())
         {
             let event = if host.standby.is_enabled() { "standby healed" } else { "member healed" };
-            let healer = &mut self.nodes[node].healer;
-            healer.is_persisted_by_peers = true;
-            healer.has_lost_wal = false;
-            if std::mem::take(&mut healer.has_lost_data) {
+            let healing = &mut self.nodes[node].healing;
+            healing.is_persisted_by_peers = true;
+            healing.has_lost_wal = false;
+            if std::mem::take(&mut healing.has_lost_data) {
                 self.count_event(event);
             }
         }
@@ -113,7 +113,7 @@ impl World {
             Member::from_json(file.get(Bucket::Members.name(), hex(id).as_bytes()).ok()??).ok()
         };
         let mut healthy =
-            self.nodes[..self.plan.members].iter().filter(|host| !host.healer.has_lost_data);
+            self.nodes[..self.plan.members].iter().filter(|host| !host.healing.has_lost_data);
         healthy.all(|host| {
             stored(host)
                 .is_some_and(|member| member.is_published() && member.is_learner == is_standby)
@@ -125,17 +125,17 @@ impl World {
     pub(crate) fn await_healing(&mut self) {
         self.count_run_with_losses();
         let started_at = self.now;
-        self.step_until(started_at + HEALING_TIMEOUT, "heal", |world| {
+        self.run_until_condition(started_at + HEALING_TIMEOUT, "heal", |world| {
             world.is_healed()
-                || (world.now > started_at + TIE_MAX && world.known_limitation().is_some())
+                || (world.now > started_at + HASH_TIE_TIMEOUT && world.known_limitation().is_some())
         });
-        if let Some(limit) = self.known_limitation()
+        if let Some(limitation) = self.known_limitation()
             && !self.is_healed()
         {
-            self.count_event(limit);
+            self.count_event(limitation);
             self.wipe_corrupted();
         }
-        self.step_until(self.now + HEALING_TIMEOUT, "heal", Self::is_healed);
+        self.run_until_condition(self.now + HEALING_TIMEOUT, "heal", Self::is_healed);
     }
 
     /// Whether a node must end as a member. The addition of any other may have been lost.
@@ -167,17 +167,17 @@ impl World {
     /// Why the members need an operator, if they do. An etcd member reports no history, so it
     /// cannot prove that it has all data of a corrupted member.
     fn known_limitation(&self) -> Option<&'static str> {
-        let is_unproven = |host: &Node| {
+        let lacks_proof = |host: &Node| {
             let keeps_data = match host.monitor() {
                 Some((monitor, _)) => monitor.verdict() == Some(Verdict::Diverged),
                 None => host.blocker() == Some(Obstacle::OtherHistory),
             };
             keeps_data && host.has_silent_corruption()
         };
-        if self.has_etcd() && self.nodes.iter().any(is_unproven) {
-            return Some(UNPROVEN);
+        if self.has_etcd() && self.nodes.iter().any(lacks_proof) {
+            return Some(ETCD_MEMBER_LIMITATION);
         }
-        self.is_tied().then_some(self.tie_limitation())
+        if self.is_tied() { Some(self.tie_limitation()) } else { None }
     }
 
     /// Wipes the corrupted members, as the log message advises.
@@ -234,16 +234,16 @@ impl World {
             }
         }
         // No start that is still scheduled may come before the removal.
-        self.nodes[node].healer.is_removed = true;
-        self.nodes[node].stays_down = true;
+        self.nodes[node].healing.is_removed = true;
+        self.nodes[node].is_restart_disabled = true;
         self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
-        self.step_until(self.now + HEALING_TIMEOUT, "remove", |world| {
+        self.run_until_condition(self.now + HEALING_TIMEOUT, "remove", |world| {
             world.knows_removed(leader, node)
         });
-        self.nodes[node].stays_down = false;
+        self.nodes[node].is_restart_disabled = false;
         self.after(0, Action::Boot(node));
-        let is_rejected = |host: &Node| host.healer.is_rejected;
-        self.step_until(self.now + HEALING_TIMEOUT, "refuse", |world| {
+        let is_rejected = |host: &Node| host.healing.is_rejected;
+        self.run_until_condition(self.now + HEALING_TIMEOUT, "refuse", |world| {
             is_rejected(&world.nodes[node])
         });
         self.count_event("removed member rejected");

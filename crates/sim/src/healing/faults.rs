@@ -25,14 +25,14 @@ pub(crate) fn has_corrupt_record(reader: &mvcc::Reader) -> bool {
     contains_corrupt_record(reader.backend())
 }
 
-fn contains_corrupt_record(rows: &backend::Reader) -> bool {
-    rows.get(Bucket::Key, CORRUPT_REVISION).is_ok_and(|row| row.is_some())
+fn contains_corrupt_record(backend_reader: &backend::Reader) -> bool {
+    backend_reader.get(Bucket::Key, CORRUPT_REVISION).is_ok_and(|record| record.is_some())
 }
 
 impl Node {
     /// Whether its member has silent corruption, while it runs or waits for its startup recovery.
     pub(super) fn has_silent_corruption(&self) -> bool {
-        self.rows().is_some_and(|rows| contains_corrupt_record(&rows))
+        self.rows().is_some_and(|backend_reader| contains_corrupt_record(&backend_reader))
     }
 }
 
@@ -41,10 +41,12 @@ fn add_corrupt_record(disk: &MemDisk, path: &Path) -> Result<(), Box<dyn Error>>
         bolt::Options { map_bytes: 64 << 20, alloc_bytes: 64 << 10, ..Default::default() };
     let mut db = bolt::Db::open(disk.clone(), path, options)?;
     let key = Bytes::from_static(CORRUPT_KEY);
-    let row =
+    let record =
         KeyValue { key, create_revision: 1, mod_revision: 1, version: 1, ..Default::default() };
     let mut tx = db.begin_write()?;
-    tx.bucket(Bucket::Key.name())?.ok_or("no keys")?.put(CORRUPT_REVISION, &row.encode_to_vec())?;
+    tx.bucket(Bucket::Key.name())?
+        .ok_or("no keys")?
+        .put(CORRUPT_REVISION, &record.encode_to_vec())?;
     tx.commit()?;
     Ok(())
 }
@@ -61,8 +63,8 @@ fn with_corrupt_record(database: &[u8]) -> Result<Bytes, Box<dyn Error>> {
     Ok(bytes.into())
 }
 
-/// Overwrites some bytes of a page that is in use. `choice` is a random number.
-fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
+/// Overwrites some bytes of a page that is in use. `random_value` is a random number.
+fn overwrite_page(disk: &MemDisk, random_value: u64) -> Result<(), Box<dyn Error>> {
     let path = Path::new(DATABASE);
     let tx = bolt::open_read_only(disk, path)?;
     let free = bolt::free_pages(&tx)?;
@@ -76,8 +78,8 @@ fn overwrite_page(disk: &MemDisk, choice: u64) -> Result<(), Box<dyn Error>> {
     let used = (2..tx.size() / size).filter(|page| !free.contains(page));
     let used: Vec<u64> = used.filter(has_header).collect();
     drop(tx);
-    let page = used.get(choice as usize % used.len().max(1)).ok_or("no pages")?;
-    let offset = (choice >> 32) % 4 * (size - 64) / 3;
+    let page = used.get(random_value as usize % used.len().max(1)).ok_or("no pages")?;
+    let offset = (random_value >> 32) % 4 * (size - 64) / 3;
     file.write_all_at(&[0xa5; 64], page * size + offset)?;
     Ok(file.sync_all()?)
 }
@@ -95,7 +97,7 @@ impl World {
         if !self.may_lose_data(node) {
             return false;
         }
-        let is_repeated = std::mem::replace(&mut self.nodes[node].healer.has_lost_data, true);
+        let is_repeated = std::mem::replace(&mut self.nodes[node].healing.has_lost_data, true);
         self.kill(node);
         self.repair_disk(node);
         let disk = self.nodes[node].disk.clone();
@@ -115,7 +117,7 @@ impl World {
                 ("wiped WAL", remove_wal(&disk).is_ok())
             }
             3 => {
-                self.nodes[node].healer.has_lost_wal = true;
+                self.nodes[node].healing.has_lost_wal = true;
                 ("flipped bit", self.flip_bit(node))
             }
             4..=6 => ("corrupted page", overwrite_page(&disk, self.rng.draw()).is_ok()),
@@ -141,9 +143,9 @@ impl World {
         let host = &self.nodes[node];
         let initial_members = self.plan.members;
         (node < initial_members || host.standby.is_enabled())
-            && (!host.healer.has_lost_data || self.has_learner_slot_for(node))
+            && (!host.healing.has_lost_data || self.has_learner_slot_for(node))
             && host.process.is_some()
-            && host.healer.is_persisted_by_peers
+            && host.healing.is_persisted_by_peers
             && (0..initial_members).filter(is_at_risk).count() < (initial_members - 1) / 2
     }
 
@@ -166,9 +168,9 @@ impl World {
     fn raise_alarm(&mut self, corrupted: usize) {
         let Some(&other) = self.running().first() else { return };
         if self.rng.chance(500_000) {
-            let [right, wrong] =
+            let [corrupted_id, healthy_id] =
                 [corrupted, other].map(|peer| self.nodes[peer].identity.metadata.node_id);
-            let id = *self.rng.pick(&[right, right, wrong, 0]);
+            let id = *self.rng.pick(&[corrupted_id, corrupted_id, healthy_id, 0]);
             self.propose_corrupt_alarm(other, AlarmAction::Activate, id);
         }
     }
@@ -178,9 +180,9 @@ impl World {
         let host = &self.nodes[to];
         let is_first =
             host.process.as_ref().is_some_and(|process| process.applier.applied_index() == 0);
-        let has_lost_data = host.healer.has_lost_data || self.has_mistakes();
-        let is_due = self.faults_enabled && has_lost_data && is_first && !host.serves();
-        if !is_due || !self.rng.chance(200_000) {
+        let has_lost_data = host.healing.has_lost_data || self.has_operator_errors();
+        let is_eligible = self.faults_enabled && has_lost_data && is_first && !host.serves();
+        if !is_eligible || !self.rng.chance(200_000) {
             return database;
         }
         // No record can be inserted into a database with a corrupted page.

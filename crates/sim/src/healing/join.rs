@@ -7,7 +7,7 @@ use crate::plan::SECOND;
 use crate::world::{Action, World};
 
 /// The time after which a supervisor gives all members another `--join-incarnation`.
-const INCARNATION: u64 = 3 * SECOND;
+const INCARNATION_INTERVAL: u64 = 3 * SECOND;
 /// The maximum number of members that join in a run.
 const JOINERS_MAX: usize = 2;
 
@@ -16,12 +16,15 @@ impl World {
     pub(crate) fn joins(&self, node: usize) -> bool {
         self.plan.features.has(Feature::Join)
             && self.heals(node)
-            && !self.nodes[node].healer.is_removed
+            && !self.nodes[node].healing.is_removed
     }
 
     pub(super) fn join_options(&self, node: usize) -> Option<Join> {
-        self.joins(node).then(|| Join {
-            incarnation: (self.now / INCARNATION).to_string(),
+        if !self.joins(node) {
+            return None;
+        }
+        Some(Join {
+            incarnation: (self.now / INCARNATION_INTERVAL).to_string(),
             is_wanted: true,
             seed: self.now,
             token: None,
@@ -35,7 +38,7 @@ impl World {
             return false;
         }
         self.add_spare_node();
-        self.nodes[node].stays_down = false;
+        self.nodes[node].is_restart_disabled = false;
         self.after(0, Action::Boot(node));
         self.count_event("member joins");
         true

@@ -13,21 +13,34 @@ const UNDETECTABLE: &str = "known limit: no voter could contradict a wrong snaps
 const TIE_WITH_AUTO_FREE: &str = "known limit: with auto-free, a tie of hashes needs an operator";
 const UNDETECTABLE_WITH_AUTO_FREE: &str =
     "known limit: with auto-free, no voter could contradict a wrong snapshot";
-pub(super) const UNPROVEN: &str = "known limit: beside etcd, a wrong hash needs an operator";
+pub(super) const ETCD_MEMBER_LIMITATION: &str =
+    "known limit: beside etcd, a wrong hash needs an operator";
 
 /// With auto-free, the simulated members compact several times between two hash checks. A corrupted
-/// member then cannot compare its data with the last confirmed hash, so these runs have ceilings of
+/// member then cannot compare its data with the last confirmed hash, so these runs have caps of
 /// their own.
 pub(crate) const FREQUENCY_CAPS: [FrequencyCap; 5] = [
-    FrequencyCap { name: TIE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
-    FrequencyCap { name: UNDETECTABLE, among: Some(WITHOUT_AUTO_FREE), per_thousand: 2 },
-    FrequencyCap { name: TIE_WITH_AUTO_FREE, among: Some(WITH_AUTO_FREE), per_thousand: 50 },
+    FrequencyCap { name: TIE, eligible_runs_counter: Some(WITHOUT_AUTO_FREE), per_thousand: 8 },
+    FrequencyCap {
+        name: UNDETECTABLE,
+        eligible_runs_counter: Some(WITHOUT_AUTO_FREE),
+        per_thousand: 2,
+    },
+    FrequencyCap {
+        name: TIE_WITH_AUTO_FREE,
+        eligible_runs_counter: Some(WITH_AUTO_FREE),
+        per_thousand: 50,
+    },
     FrequencyCap {
         name: UNDETECTABLE_WITH_AUTO_FREE,
-        among: Some(WITH_AUTO_FREE),
+        eligible_runs_counter: Some(WITH_AUTO_FREE),
         per_thousand: 10,
     },
-    FrequencyCap { name: UNPROVEN, among: Some(WITH_ETCD_MEMBER), per_thousand: 100 },
+    FrequencyCap {
+        name: ETCD_MEMBER_LIMITATION,
+        eligible_runs_counter: Some(WITH_ETCD_MEMBER),
+        per_thousand: 100,
+    },
 ];
 
 impl World {

@@ -9,23 +9,23 @@ use cluster::{Cluster, Member};
 use replica::Event;
 use replica::heal::{self, Answer, Audit, PeerHash, Testimony, Witness};
 
-use super::{Task, url};
+use super::{HealingTask, url};
 use crate::plan::SECOND;
-use crate::process::guarded;
+use crate::process::catch_panic;
 use crate::request_id;
 use crate::world::{Node, World};
 
 /// How long a round waits for the linearizable reads of the members.
-const ROUND_MAX: u64 = SECOND;
+const QUERY_TIMEOUT: u64 = SECOND;
 /// The bits that mark the ID of a round's reads. The IDs of clients never have them.
-const ROUND_MARK: u64 = request_id::new(0, 2, 0);
+const QUERY_READ_ID_PREFIX: u64 = request_id::new(0, 2, 0);
 
 /// A linearizable read at some members. Startup recovery has one such round. A hash check has one
 /// for the member itself, and then one for the others.
 #[derive(Debug, Default)]
-pub(super) struct Round {
+pub(super) struct QueryRound {
     id: u64,
-    until: u64,
+    deadline: u64,
     expected_responses: usize,
     /// The incarnation and the members of each node whose read has succeeded.
     responses: BTreeMap<usize, (u64, Cluster)>,
@@ -35,9 +35,17 @@ pub(super) struct Round {
     hash_check: Option<Audit>,
 }
 
-impl Round {
-    pub(super) fn is_over(&self, now: u64) -> bool {
-        self.responses.len() == self.expected_responses || self.until <= now
+/// A member that dials a peer URL.
+pub(super) struct Dialer {
+    pub(super) id: u64,
+    /// The ID of the member that it expects at the URL.
+    pub(super) target_id: u64,
+    pub(super) peer_urls: Vec<String>,
+}
+
+impl QueryRound {
+    pub(super) fn is_complete(&self, now: u64) -> bool {
+        self.responses.len() == self.expected_responses || self.deadline <= now
     }
 
     pub(super) fn has_queried_peers(&self) -> bool {
@@ -59,7 +67,7 @@ impl Node {
 
     fn hash_report(&self, revisions: &[i64], is_current: bool) -> Option<Witness> {
         let reader = &self.process.as_ref()?.reader;
-        let hash = |revision: &i64| match guarded(|| Ok(reader.hash_kv(*revision))).ok()? {
+        let hash = |revision: &i64| match catch_panic(|| Ok(reader.hash_kv(*revision))).ok()? {
             Ok((hash, _)) => Some(PeerHash::Known(hash)),
             Err(mvcc::Error::Compacted) => Some(PeerHash::Compacted),
             Err(mvcc::Error::Future) => Some(PeerHash::Future),
@@ -76,57 +84,60 @@ impl World {
         let responds = |other: &usize| {
             let host = &self.nodes[*other];
             let is_linked = self.net.is_open(node, *other) && self.net.is_open(*other, node);
-            is_linked && (host.copy_of.is_none() || *other == node) && host.paused_until <= self.now
+            is_linked
+                && (host.clone_of.is_none() || *other == node)
+                && host.paused_until <= self.now
         };
         (0..self.nodes.len()).filter(responds).collect()
     }
 
-    fn start_round(&mut self, node: usize, targets: &[usize], mut round: Round) {
-        round.id = ROUND_MARK | self.rng.below(1 << 40);
-        round.until = self.now + ROUND_MAX;
+    fn start_query_round(&mut self, node: usize, targets: &[usize], mut query_round: QueryRound) {
+        query_round.id = QUERY_READ_ID_PREFIX | self.rng.below(1 << 40);
+        query_round.deadline = self.now + QUERY_TIMEOUT;
         for other in targets {
             if let Some(process) = &self.nodes[*other].process
                 && process.applier.cluster().members().any(Member::is_published)
             {
-                round.expected_responses += 1;
-                self.send_event(*other, Event::Read { id: round.id });
+                query_round.expected_responses += 1;
+                self.send_event(*other, Event::Read { id: query_round.id });
             }
         }
-        self.nodes[node].healer.round = Some(round);
+        self.nodes[node].healing.query_round = Some(query_round);
     }
 
     /// Records a finished read of `node` if it belongs to a round.
     pub(crate) fn record_round_read(&mut self, node: usize, id: u64) {
-        let waits = |host: &Node| host.healer.round.as_ref().is_some_and(|round| round.id == id);
+        let waits = |host: &Node| {
+            host.healing.query_round.as_ref().is_some_and(|query_round| query_round.id == id)
+        };
         let Some(requester) = self.nodes.iter().position(waits) else { return };
         let Node { process: Some(process), incarnation, .. } = &self.nodes[node] else { return };
         let response = (*incarnation, process.applier.cluster().clone());
-        if let Some(round) = &mut self.nodes[requester].healer.round {
-            round.responses.insert(node, response);
+        if let Some(query_round) = &mut self.nodes[requester].healing.query_round {
+            query_round.responses.insert(node, response);
         }
     }
 
     /// The nodes whose read has succeeded, and whose process still runs.
-    pub(super) fn live_responders(&self, round: &Round) -> Vec<usize> {
-        let current = round
+    pub(super) fn live_responders(&self, query_round: &QueryRound) -> Vec<usize> {
+        let responders = query_round
             .responses
             .iter()
             .filter(|(peer, (incarnation, _))| self.nodes[**peer].incarnation == *incarnation);
-        current.map(|(node, _)| *node).collect()
+        responders.map(|(node, _)| *node).collect()
     }
 
     pub(super) fn start_recovery_round(&mut self, node: usize) {
-        self.start_round(node, &self.reachable(node), Round::default());
+        self.start_query_round(node, &self.reachable(node), QueryRound::default());
     }
 
-    /// The members that dial the URL of a node: the ID of each, the ID that it wants to reach, and
-    /// its own URLs.
-    pub(super) fn dialers_of(&self, node: usize) -> Vec<(u64, u64, Vec<String>)> {
+    /// The members that dial the URL of a node.
+    pub(super) fn dialers_of(&self, node: usize) -> Vec<Dialer> {
         let dialer = |other: usize| {
             let process = self.nodes[other].process.as_ref()?;
             let listed =
                 process.applier.cluster().members().find(|member| member.peer_urls == [url(node)]);
-            Some((process.id, listed?.id, vec![url(other)]))
+            Some(Dialer { id: process.id, target_id: listed?.id, peer_urls: vec![url(other)] })
         };
         self.reachable(node).into_iter().filter_map(dialer).collect()
     }
@@ -136,32 +147,34 @@ impl World {
     pub(super) fn collect_responses(
         &self,
         node: usize,
-        round: &Round,
+        query_round: &QueryRound,
         copy_revision: Option<i64>,
     ) -> heal::Round {
         let mut responses = heal::Round::default();
-        let Some(Task::Recovery { recovery, since }) = &self.nodes[node].healer.task else {
+        let Some(HealingTask::Recovery { recovery, started_at: since }) =
+            &self.nodes[node].healing.task
+        else {
             return responses;
         };
         responses.elapsed = Duration::from_nanos(self.now - since);
         let targets = recovery.urls();
-        let current = self.live_responders(round);
-        let mut reached = self.reachable(node);
-        reached.retain(|other| targets.contains(&url(*other)));
-        for &other in &reached {
-            responses
-                .answers
-                .extend(self.response_of(other, round).map(|response| (url(other), response)));
-            let is_current = current.contains(&other);
-            let compared = copy_revision.or(recovery.revision_to_compare());
-            let hash_report = compared
+        let responders = self.live_responders(query_round);
+        let mut reachable_targets = self.reachable(node);
+        reachable_targets.retain(|other| targets.contains(&url(*other)));
+        for &other in &reachable_targets {
+            responses.answers.extend(
+                self.response_of(other, query_round).map(|response| (url(other), response)),
+            );
+            let is_current = responders.contains(&other);
+            let compared_revision = copy_revision.or(recovery.revision_to_compare());
+            let hash_report = compared_revision
                 .and_then(|revision| self.nodes[other].hash_report(&[revision], is_current));
             responses.witnesses.extend(hash_report.map(|hash_report| (url(other), hash_report)));
             let host = &self.nodes[other];
             if host.knows_of_failover() {
                 responses.superseded_urls.insert(url(other));
             }
-            if let Some(Task::Recovery { recovery, .. }) = &host.healer.task
+            if let Some(HealingTask::Recovery { recovery, .. }) = &host.healing.task
                 && recovery.cluster_id() == 0
                 && !recovery.is_empty_founder()
             {
@@ -169,11 +182,11 @@ impl World {
             }
         }
         if recovery.needs_releases(&responses) {
-            for other in reached {
+            for other in reachable_targets {
                 let host = &self.nodes[other];
                 let process = host.process.as_ref();
                 let is_quorate_running =
-                    (process.is_some() || host.is_recovering()) && !host.runs_etcd;
+                    (process.is_some() || host.is_recovering()) && !host.simulates_etcd;
                 if is_quorate_running {
                     responses.quorate_urls.insert(url(other));
                 }
@@ -187,9 +200,9 @@ impl World {
         responses
     }
 
-    fn response_of(&self, node: usize, round: &Round) -> Option<Answer> {
+    fn response_of(&self, node: usize, query_round: &QueryRound) -> Option<Answer> {
         let host = &self.nodes[node];
-        match (round.responses.get(&node), &host.process, &host.healer.task) {
+        match (query_round.responses.get(&node), &host.process, &host.healing.task) {
             (Some((_, cluster)), ..) => Some(Answer::Current(cluster.clone())),
             (_, Some(process), _) => {
                 let cluster = process.applier.cluster().clone();
@@ -197,45 +210,49 @@ impl World {
                 let is_restored = !has_served && process.reader.current_revision() > 1;
                 Some(if is_restored { Answer::Restored(cluster) } else { Answer::Stale(cluster) })
             }
-            (.., Some(Task::Recovery { recovery, .. })) => {
-                recovery.is_empty_founder().then_some(Answer::Empty)
+            (.., Some(HealingTask::Recovery { recovery, .. })) => {
+                if recovery.is_empty_founder() {
+                    Some(Answer::Empty)
+                } else {
+                    None
+                }
             }
             _ => None,
         }
     }
 
     pub(super) fn start_hash_check(&mut self, node: usize, revisions: Vec<i64>) {
-        self.start_round(node, &[node], Round { revisions, ..Round::default() });
+        self.start_query_round(node, &[node], QueryRound { revisions, ..QueryRound::default() });
     }
 
     /// Records the member's own hashes, and has the others catch up. Without a quorum they could
     /// not.
-    pub(super) fn continue_hash_check(&mut self, node: usize, round: Round) {
-        let is_current = round.responses.contains_key(&node);
+    pub(super) fn continue_hash_check(&mut self, node: usize, query_round: QueryRound) {
+        let is_current = query_round.responses.contains_key(&node);
         let local = self.nodes[node].peer_report().unwrap_or_default();
         let hash_check = Some(Audit { is_current, own: local, ..Audit::default() });
         let mut others = self.reachable(node);
         others.retain(|other| is_current && *other != node);
-        self.start_round(
+        self.start_query_round(
             node,
             &others,
-            Round { revisions: round.revisions, hash_check, ..Round::default() },
+            QueryRound { revisions: query_round.revisions, hash_check, ..QueryRound::default() },
         );
     }
 
     fn check_database(&self, node: usize, revisions: &[i64]) -> Result<Vec<mvcc::KvHash>, String> {
         let process = self.nodes[node].process.as_ref().expect("a monitor ends with its process");
-        let checked = guarded(|| Ok(heal::check_database(&process.reader, revisions)));
+        let checked = catch_panic(|| Ok(heal::check_database(&process.reader, revisions)));
         checked.unwrap_or_else(|panic| Err(format!("{panic:?}")))
     }
 
-    pub(super) fn hash_check(&mut self, node: usize, round: Round) -> io::Result<Audit> {
-        let current = self.live_responders(&round);
-        let mut hash_check = round.hash_check.unwrap_or_default();
-        let mut checked = self.check_database(node, &round.revisions);
+    pub(super) fn hash_check(&mut self, node: usize, query_round: QueryRound) -> io::Result<Audit> {
+        let responders = self.live_responders(&query_round);
+        let mut hash_check = query_round.hash_check.unwrap_or_default();
+        let mut checked = self.check_database(node, &query_round.revisions);
         if checked.is_err() {
             self.repair_running(node)?;
-            checked = self.check_database(node, &round.revisions);
+            checked = self.check_database(node, &query_round.revisions);
         }
         match checked {
             Ok(hashes) => hash_check.hashes = hashes,
@@ -250,8 +267,8 @@ impl World {
                 voters.find(|member| member.peer_urls == [url(other)] && member.id != process.id)
                 && self.cluster_of(other) == self.cluster_of(node)
             {
-                let hash_report =
-                    self.nodes[other].hash_report(&round.revisions, current.contains(&other));
+                let hash_report = self.nodes[other]
+                    .hash_report(&query_round.revisions, responders.contains(&other));
                 hash_check.witnesses.extend(hash_report.map(|hash_report| (voter.id, hash_report)));
             }
         }

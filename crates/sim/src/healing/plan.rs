@@ -13,7 +13,7 @@ impl Plan {
         let others: u64 = self.weights.kinds.iter().sum();
         self.disable_operator_faults();
         self.members = self.members.max(3);
-        self.faults_for += 2 * SECOND;
+        self.fault_phase_duration += 2 * SECOND;
         self.weights.interval = self.weights.interval.min(SECOND);
         self.set_weight(1 + others * rng.between(1, 3) / 2, |fault| fault == Fault::Wipe);
         let adds_learner = |fault| fault == Fault::Members(Change::AddLearner);

@@ -8,16 +8,16 @@ use bytes::Bytes;
 use platform::File;
 use replica::heal::{self, Step};
 
-use super::peer_queries::Round;
-use super::{Task, url};
+use super::peer_queries::QueryRound;
+use super::{HealingTask, url};
 use crate::world::{Node, World};
 
 impl Node {
     /// A reader for the records that it serves to peers.
     pub(super) fn rows(&self) -> Option<backend::Reader> {
-        match &self.healer.task {
-            Some(Task::Recovery { recovery, .. }) => recovery.rows(),
-            _ if self.runs_etcd => None,
+        match &self.healing.task {
+            Some(HealingTask::Recovery { recovery, .. }) => recovery.rows(),
+            _ if self.simulates_etcd => None,
             _ => Some(self.process.as_ref()?.reader.backend().clone()),
         }
     }
@@ -25,17 +25,17 @@ impl Node {
 
 impl World {
     /// The URL and a backend reader of each peer that a node can reach.
-    fn donors(&self, node: usize) -> Vec<(String, backend::Reader)> {
+    fn repair_sources(&self, node: usize) -> Vec<(String, backend::Reader)> {
         let others = self.reachable(node).into_iter().filter(|other| *other != node);
         others.filter_map(|other| Some((url(other), self.nodes[other].rows()?))).collect()
     }
 
     /// Repairs the pages of a member that runs.
     pub(super) fn repair_running(&mut self, node: usize) -> io::Result<()> {
-        let Some(rows) = self.nodes[node].rows() else { return Ok(()) };
-        let mut repairer = Mender::new(bolt::ReadTx::clone(&rows.snapshot()));
-        for (_, donor) in self.donors(node) {
-            let repaired = repairer.mend(|query| Some(donor.rows_for(&query)));
+        let Some(backend_reader) = self.nodes[node].rows() else { return Ok(()) };
+        let mut repairer = Mender::new(bolt::ReadTx::clone(&backend_reader.snapshot()));
+        for (_, source_peer) in self.repair_sources(node) {
+            let repaired = repairer.mend(|query| Some(source_peer.rows_for(&query)));
             self.record_repaired_pages(node, repaired.map_err(io::Error::other)?.len());
         }
         Ok(())
@@ -43,12 +43,16 @@ impl World {
 
     /// Repairs the pages of a member that waits for its startup recovery.
     pub(super) fn repair_during_recovery(&mut self, node: usize) -> io::Result<()> {
-        let donors = self.donors(node);
-        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
+        let source_peers = self.repair_sources(node);
+        let Some(HealingTask::Recovery { recovery, .. }) = &mut self.nodes[node].healing.task
+        else {
             return Ok(());
         };
         let repaired = recovery.mend(|url, query| {
-            donors.iter().find(|(at, _)| at == url).map(|(_, rows)| rows.rows_for(&query))
+            source_peers
+                .iter()
+                .find(|(at, _)| at == url)
+                .map(|(_, backend_reader)| backend_reader.rows_for(&query))
         })?;
         self.record_repaired_pages(node, repaired.len());
         Ok(())
@@ -66,25 +70,28 @@ impl World {
         &mut self,
         node: usize,
         from: &str,
-        round: &Round,
+        query_round: &QueryRound,
     ) -> io::Result<Step> {
-        let donor = self.reachable(node).into_iter().find(|other| url(*other) == from);
-        let file = donor.and_then(|donor| self.nodes[donor].rows()).map(|rows| rows.snapshot());
+        let source_peer = self.reachable(node).into_iter().find(|other| url(*other) == from);
+        let file = source_peer
+            .and_then(|source_peer| self.nodes[source_peer].rows())
+            .map(|backend_reader| backend_reader.snapshot());
         let revision = file.as_deref().and_then(heal::revision_to_compare);
         let database = file.and_then(|file| {
             let mut database = vec![0; file.size() as usize];
             file.image().read_at(0, &mut database).ok().map(|_| Bytes::from(database))
         });
-        if let Some((donor, database)) = donor.zip(database) {
-            self.record_snapshot(donor, node, &database);
+        if let Some((source_peer, database)) = source_peer.zip(database) {
+            self.record_snapshot(source_peer, node, &database);
             let database = self.maybe_corrupt_copy(database);
             let file = self.nodes[node].files().receive_copy(database.len() as u64)?;
             file.write_all_at(&database, 0)?;
             file.sync_all()?;
         }
-        let responses = self.collect_responses(node, round, revision);
+        let responses = self.collect_responses(node, query_round, revision);
         self.maybe_interrupt_copy(node);
-        let Some(Task::Recovery { recovery, .. }) = &mut self.nodes[node].healer.task else {
+        let Some(HealingTask::Recovery { recovery, .. }) = &mut self.nodes[node].healing.task
+        else {
             unreachable!("a clearance has asked for the copy");
         };
         let step = recovery.take_copy(&responses)?;
@@ -98,11 +105,11 @@ impl World {
 
     /// Records the handshake that a member's transport sends before a message.
     pub(crate) fn record_handshake(&mut self, node: usize) {
-        let Node { process, healer, .. } = &mut self.nodes[node];
+        let Node { process, healing, .. } = &mut self.nodes[node];
         if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
-            healer.handshake = history.introduction();
-        } else if healer.task.is_some() {
-            healer.handshake.clear();
+            healing.handshake = history.introduction();
+        } else if healing.task.is_some() {
+            healing.handshake.clear();
         }
     }
 
@@ -110,11 +117,11 @@ impl World {
     pub(crate) fn rejects_history(&mut self, from: usize, to: usize) -> bool {
         let history = self.nodes[to].process.as_ref().and_then(|process| process.history.as_ref());
         let rejects =
-            history.is_some_and(|history| !history.admits(&self.nodes[from].healer.handshake));
+            history.is_some_and(|history| !history.admits(&self.nodes[from].healing.handshake));
         if rejects {
-            self.nodes[to].healer.has_rejected_message = true;
+            self.nodes[to].healing.has_rejected_message = true;
             self.count_event("message from a diverged history");
-            if !self.has_mistakes() {
+            if !self.has_operator_errors() {
                 self.observer
                     .violation(format!("m{to} refuses m{from}, which has the same history"));
             }

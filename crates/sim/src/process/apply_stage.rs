@@ -31,7 +31,8 @@ impl Process {
             self.applier.handle(Input::Disk(disk), now, &mut output);
         }
         self.applier.tick(now, &mut output);
-        self.guard.set_dispensable(self.applier.is_dispensable() || !self.applier.watches_disks());
+        self.disk_guard
+            .set_dispensable(self.applier.is_dispensable() || !self.applier.watches_disks());
         // The server ticks only at the times that the applier names.
         if !is_due && has_tick_output(&output) {
             let id = self.id;
@@ -44,8 +45,9 @@ impl Process {
             // A compaction that blocks entries does not pause between batches.
             return Ok(Duration::from_millis(1));
         }
-        let busy =
-            self.applier.is_busy() || self.applier.is_deleting() || !self.unreported.is_empty();
+        let busy = self.applier.is_busy()
+            || self.applier.is_deleting()
+            || !self.unreported_results.is_empty();
         Ok(Duration::from_millis(if busy { 10 } else { 100 }))
     }
 
@@ -55,7 +57,7 @@ impl Process {
         if wait <= self.settings.batch_interval {
             return;
         }
-        observer.waiting_batches += 1;
+        observer.deferred_commits += 1;
         if wait > backend::SMALL_BATCH_WAIT || !self.settings.small_batches_wait {
             let id = self.id;
             observer.violations.push(format!("{id:x} lets a batch wait for {wait:?} more"));
@@ -104,20 +106,20 @@ impl Process {
         match input {
             Input::Entries(entries) => {
                 // Entries are applied in batches that end where states are compared.
-                let mut rest = entries;
-                while !rest.is_empty() {
-                    let later = rest.split_off(observer.entries_until_check(&rest));
-                    let expected = observer.expected(&self.applier, &rest);
-                    observer.on_entries(&rest, expected.is_none_or(|result| result.is_ok()));
+                let mut batch = entries;
+                while !batch.is_empty() {
+                    let remaining = batch.split_off(observer.entries_until_check(&batch));
+                    let expected = observer.expected(&self.applier, &batch);
+                    observer.on_entries(&batch, expected.is_none_or(|result| result.is_ok()));
                     let mut actual = None;
-                    let input = Input::Entries(rest.clone());
+                    let input = Input::Entries(batch.clone());
                     self.applier.handle_observed(input, now, output, &mut |_, result| {
                         actual = result.map(|result| result.as_ref().map(drop).map_err(|err| *err));
                     });
-                    observer.check_authorisation(self.id, rest.last(), expected, actual);
-                    observer.on_applied(&self.applier, &rest);
+                    observer.check_authorisation(self.id, batch.last(), expected, actual);
+                    observer.on_applied(&self.applier, &batch);
                     self.submit_to_commit(output);
-                    rest = later;
+                    batch = remaining;
                 }
             }
             other => self.applier.handle(other, now, output),
@@ -126,10 +128,10 @@ impl Process {
     }
 
     fn submit_to_commit(&mut self, output: &mut apply::Output) {
-        self.commits.extend(output.commit.take().map(CommitInput::Commit));
-        self.commits.extend(output.install.take().map(CommitInput::Install));
+        self.commit_inputs.extend(output.commit.take().map(CommitInput::Commit));
+        self.commit_inputs.extend(output.install.take().map(CommitInput::Install));
         if std::mem::take(&mut output.defragment) {
-            self.commits.push_back(CommitInput::Defragment);
+            self.commit_inputs.push_back(CommitInput::Defragment);
         }
     }
 
@@ -154,7 +156,7 @@ impl Process {
         }
         output.space_events.iter().for_each(|event| observer.on_space_event(&self.applier, event));
         observer.on_deleting(self.id, &self.applier);
-        self.scans.extend(output.unfinished.drain(..));
+        self.deferred_scans.extend(output.unfinished.drain(..));
         out.extend(output.replies.drain(..).map(Output::Reply));
         out.extend(
             output
@@ -167,12 +169,12 @@ impl Process {
             view.tx.image().read_at(0, &mut database).map_err(disk_error)?;
             out.push(Output::SendSnapshot(message, database.into()));
         }
-        self.unreported.add(&mut output, self.applier.applied_index());
+        self.unreported_results.add(&mut output, self.applier.applied_index());
         let publish = |index| {
-            self.published = index;
+            self.published_index = index;
             self.awaits_applied
         };
-        self.unreported.tell(publish, |event| {
+        self.unreported_results.tell(publish, |event| {
             if self.events.len() >= EVENTS_MAX {
                 return Some(event);
             }

@@ -14,7 +14,7 @@ use replica::lazy::{Untold, Unwritten};
 use replica::{LogWriter, Replica, TimeLimits};
 
 use super::keep_alives::KeepAlives;
-use super::space::{Guard, GuardedDisk};
+use super::space::{DiskGuard, GuardedDisk};
 use super::{Exit, Leadership, Process, disk_error, invariants};
 use crate::request_id::{self, SERVER_REACTOR};
 
@@ -135,7 +135,7 @@ impl Process {
         seed: u64,
         now: Duration,
     ) -> Result<Self, Exit> {
-        let guard = Guard::default();
+        let guard = DiskGuard::default();
         let files = files_on(Layered::new(disk.clone(), guard.clone()));
         let findings = match wal::exists(disk, &files.wal_dir).map_err(disk_error)? {
             true => invariants::in_directory(disk, Path::new("/data/member/snap"), &files.wal_dir),
@@ -182,34 +182,34 @@ impl Process {
             auth: applier.auth().clone(),
             leadership: Leadership::default(),
             findings,
-            checked_rows: invariants::CheckedRows::default(),
+            checked_records: invariants::CheckedRecords::default(),
             replica,
-            unreported: Untold::new(request_id::new(id, SERVER_REACTOR, 0)),
-            published: 0,
+            unreported_results: Untold::new(request_id::new(id, SERVER_REACTOR, 0)),
+            published_index: 0,
             awaits_applied: true,
-            unwritten: Unwritten::default(),
-            scans: VecDeque::new(),
+            unpersisted_entries: Unwritten::default(),
+            deferred_scans: VecDeque::new(),
             applier,
-            is_pace_scheduled: false,
+            is_slow_leader_check_scheduled: false,
             pending_snapshots: None,
             history: None,
             log: LogWriter { log, snapshotter },
             wal_dir,
             disk: disk.clone(),
             committer,
-            guard,
-            waiting_writes: Vec::new(),
-            reports_full: false,
-            slots: DefragSlots::new(id, seed),
-            has_slot: false,
+            disk_guard: guard,
+            blocked_writes: Vec::new(),
+            reports_disk_full: false,
+            defrag_slots: DefragSlots::new(id, seed),
+            has_defrag_slot: false,
             hub,
             settings: settings.clone(),
             keep_alives: KeepAlives::default(),
             events: VecDeque::new(),
-            writes: VecDeque::new(),
+            disk_queue: VecDeque::new(),
             inputs: VecDeque::new(),
             intake: apply::Intake::default(),
-            commits: VecDeque::new(),
+            commit_inputs: VecDeque::new(),
             watch: VecDeque::new(),
         })
     }

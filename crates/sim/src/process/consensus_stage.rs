@@ -31,8 +31,8 @@ impl Process {
     ) -> Result<(), Exit> {
         let mut effects = Vec::new();
         let mut events: VecDeque<_> = self.events.drain(..batch.min(self.events.len())).collect();
-        if self.events.is_empty() && self.published > self.replica.applied() {
-            lazy::add_applied(&mut events, self.published);
+        if self.events.is_empty() && self.published_index > self.replica.applied() {
+            lazy::add_applied(&mut events, self.published_index);
         }
         for event in events {
             self.keep_alives.record(&event, now);
@@ -59,16 +59,17 @@ impl Process {
         match effect {
             Effect::Persist(persist) => {
                 observer.on_persist(self.id, &persist);
-                self.unwritten
-                    .add(persist, |batch| self.writes.push_back(DiskInput::Persist(batch)));
+                self.unpersisted_entries
+                    .add(persist, |batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
             }
             Effect::SaveSnapshot { snapshot, keep_from } => {
-                self.unwritten.flush(|batch| self.writes.push_back(DiskInput::Persist(batch)));
-                self.writes.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
+                self.unpersisted_entries
+                    .flush(|batch| self.disk_queue.push_back(DiskInput::Persist(batch)));
+                self.disk_queue.push_back(DiskInput::SaveSnapshot(snapshot, keep_from));
             }
             Effect::ReadLog { follower, lookup } => {
-                observer.log_reads += 1;
-                self.writes.push_back(DiskInput::ReadLog(follower, lookup));
+                observer.wal_reads += 1;
+                self.disk_queue.push_back(DiskInput::ReadLog(follower, lookup));
             }
             Effect::Apply(entries) => {
                 observer.on_commit(self.id, &entries);
@@ -102,7 +103,7 @@ impl Process {
             }
             Effect::LeaderChanged { term, leader, .. } => {
                 self.leadership = Leadership { term, leader };
-                observer.on_role(self.id, term, leader);
+                observer.on_leader_change(self.id, term, leader);
                 self.inputs.push_back(Input::LeaderChanged { term, leader });
             }
             Effect::Fatal(err) => return Err(Exit::Fatal(err.to_string())),

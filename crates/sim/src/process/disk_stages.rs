@@ -20,8 +20,8 @@ impl Process {
     /// If the disk fails.
     pub fn purge(&mut self) -> Result<(), Exit> {
         wal::purge(&self.disk, &self.wal_dir, self.settings.keep_files).map_err(disk_error)?;
-        let recorded = self.log.log.snapshot_index();
-        self.log.snapshotter.purge(self.settings.keep_files, recorded).map_err(disk_error)?;
+        let snapshot_index = self.log.log.snapshot_index();
+        self.log.snapshotter.purge(self.settings.keep_files, snapshot_index).map_err(disk_error)?;
         Ok(())
     }
 
@@ -74,12 +74,12 @@ impl Process {
     }
 
     pub(super) fn run_disk(&mut self, batch: usize) -> Result<(), Exit> {
-        let is_log_short = self.guard.is_log_short();
+        let is_log_short = self.disk_guard.is_log_short();
         if let Some(is_short) = is_log_short {
             self.log.log.defer_next(is_short).map_err(disk_error)?;
         }
         let mut merged = Persist::default();
-        for input in self.writes.drain(..batch.min(self.writes.len())) {
+        for input in self.disk_queue.drain(..batch.min(self.disk_queue.len())) {
             let barrier = match input {
                 DiskInput::Persist(persist) => match merged.merge(persist) {
                     None => continue,
@@ -115,7 +115,7 @@ impl Process {
 
     pub(super) fn run_commit(&mut self, batch: usize, observer: &mut Observer) -> Result<(), Exit> {
         for _ in 0..batch {
-            let Some(input) = self.commits.pop_front() else { break };
+            let Some(input) = self.commit_inputs.pop_front() else { break };
             let done = match input {
                 CommitInput::Commit(batch) => {
                     Input::Committed(self.committer.commit(batch).map_err(disk_error)?)
@@ -127,7 +127,7 @@ impl Process {
                         Ok(DefragProgress::Finished(done)) => Input::Defragmented(Ok(done)),
                         Err(err) => Input::Defragmented(Err(err.to_string())),
                         Ok(DefragProgress::Copied(_)) => {
-                            self.commits.push_back(CommitInput::Defragment);
+                            self.commit_inputs.push_back(CommitInput::Defragment);
                             continue;
                         }
                     }
@@ -145,9 +145,9 @@ impl Process {
                 }
             };
             if !matches!(done, Input::Committed(_)) {
-                self.checked_rows = invariants::CheckedRows::default();
+                self.checked_records = invariants::CheckedRecords::default();
             }
-            let findings = self.checked_rows.check(&self.committer.view());
+            let findings = self.checked_records.check(&self.committer.view());
             self.report(findings, observer);
             self.inputs.push_back(done);
         }

@@ -13,14 +13,14 @@ use crate::observer::Observer;
 /// The database records that were already checked. Reading all records after each commit would
 /// nearly double the run time.
 #[derive(Debug, Default)]
-pub(super) struct CheckedRows {
+pub(super) struct CheckedRecords {
     /// The last key of bucket `key`. A commit adds records only after it.
     last_revision: Vec<u8>,
     /// A checksum of each other bucket.
     checksums: [u32; Bucket::COUNT],
 }
 
-impl CheckedRows {
+impl CheckedRecords {
     /// Checks the new records. Corrupted pages were injected by the simulator, and the member has
     /// to detect them itself.
     pub(super) fn check(&mut self, file: &bolt::ReadTx) -> Vec<Finding> {
@@ -42,13 +42,14 @@ impl CheckedRows {
     fn of(file: &bolt::ReadTx) -> Result<Self, bolt::Error> {
         let mut all = Self::default();
         for (bucket, checksum) in Bucket::ALL.into_iter().zip(&mut all.checksums) {
-            let Some(mut rows) = file.cursor(bucket.name())? else { continue };
+            let Some(mut records) = file.cursor(bucket.name())? else { continue };
             if bucket == Bucket::Key {
-                all.last_revision = rows.last()?.map(|row| row.key.to_vec()).unwrap_or_default();
+                all.last_revision =
+                    records.last()?.map(|record| record.key.to_vec()).unwrap_or_default();
                 continue;
             }
-            while let Some(row) = rows.next()? {
-                *checksum = crc32c_append(crc32c_append(*checksum, row.key), row.value);
+            while let Some(record) = records.next()? {
+                *checksum = crc32c_append(crc32c_append(*checksum, record.key), record.value);
             }
         }
         Ok(all)
@@ -61,7 +62,7 @@ pub(super) fn in_directory(disk: &MemDisk, snap_dir: &Path, wal_dir: &Path) -> V
     let Ok(file) = bolt::open_read_only(disk, &snap_dir.join("db")) else { return Vec::new() };
     let mut findings = check_directory(&Directory { disk, snap_dir, wal_dir }, &file);
     findings.retain(|finding| !matches!(finding, Finding::Unreadable(_)));
-    findings.extend(CheckedRows::default().check(&file));
+    findings.extend(CheckedRecords::default().check(&file));
     findings
 }
 

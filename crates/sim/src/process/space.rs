@@ -23,19 +23,19 @@ use crate::observer::Observer;
 /// The first overcommitment for a write. It doubles until the write fits.
 const OVERCOMMIT_BYTES: u64 = 4096;
 
-pub(super) type GuardedDisk = Layered<MemDisk, Guard>;
+pub(super) type GuardedDisk = Layered<MemDisk, DiskGuard>;
 
 /// Simulates the server's `DiskGuard`. It is empty until the setting is turned on.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Guard(Arc<Mutex<Option<State>>>);
+pub(super) struct DiskGuard(Arc<Mutex<Option<DiskGuardState>>>);
 
 #[derive(Debug)]
-struct State {
+struct DiskGuardState {
     disk: MemDisk,
     reserve: Reserve<MemDisk>,
-    /// The time and the WAL's snapshot index when the running stage began.
+    /// The time and the WAL's snapshot index when the running stage started.
     now: Duration,
-    recorded: u64,
+    snapshot_index: u64,
     is_log_short: bool,
     /// The file for which the running stage has overcommitted the disk, and its real capacity.
     overcommit: Option<(PathBuf, Option<u64>)>,
@@ -43,7 +43,7 @@ struct State {
 
 /// A write that waits for disk space, with the results that its stage keeps until then.
 #[derive(Debug)]
-pub(super) struct WaitingWrite {
+pub(super) struct BlockedWrite {
     stage: Stage,
     path: PathBuf,
     since: Duration,
@@ -51,8 +51,8 @@ pub(super) struct WaitingWrite {
     inputs: VecDeque<Input>,
 }
 
-impl Guard {
-    fn lock(&self) -> MutexGuard<'_, Option<State>> {
+impl DiskGuard {
+    fn lock(&self) -> MutexGuard<'_, Option<DiskGuardState>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -68,7 +68,7 @@ impl Guard {
     }
 }
 
-impl Layer for Guard {
+impl Layer for DiskGuard {
     fn repeats(&self, path: &Path, call: Call<'_>, error: &io::Error, failures: u32) -> bool {
         let mut state = self.lock();
         let Some(state) = state.as_mut() else { return false };
@@ -76,7 +76,7 @@ impl Layer for Guard {
             return false;
         }
         let action =
-            state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.recorded);
+            state.reserve.handle_full(state.now, path, call, Duration::ZERO, state.snapshot_index);
         if action == Recourse::Wait {
             if state.overcommit.is_none() {
                 state.overcommit = Some((path.to_owned(), state.disk.capacity()));
@@ -88,30 +88,30 @@ impl Layer for Guard {
 }
 
 impl Process {
-    /// Gives the process its settings. With `reports_full` its disk shows no free space, but still
-    /// takes writes.
-    pub fn configure_space(&mut self, settings: &apply::Settings, reports_full: bool) {
+    /// Gives the process its settings. With `reports_disk_full` its disk shows no free space, but
+    /// still takes writes.
+    pub fn configure_space(&mut self, settings: &apply::Settings, reports_disk_full: bool) {
         self.inputs.push_back(Input::Reconfigure(settings.clone()));
-        self.reports_full = reports_full;
+        self.reports_disk_full = reports_disk_full;
         if settings.auto_free_retention.is_some() || self.applier.waits_for_disk() {
-            self.guard_disk();
-        } else if let Some(state) = self.guard.lock().as_mut() {
+            self.enable_disk_guard();
+        } else if let Some(state) = self.disk_guard.lock().as_mut() {
             state.is_log_short = false;
             state.reserve.set_dispensable(true);
         }
     }
 
     /// Lets writes to a full disk wait for disk space.
-    pub(crate) fn guard_disk(&self) {
-        let mut state = self.guard.lock();
+    pub(crate) fn enable_disk_guard(&self) {
+        let mut state = self.disk_guard.lock();
         if state.is_none() {
             let files = files_on(self.disk.clone());
             let timeout = self.settings.timeouts().request();
-            *state = Some(State {
+            *state = Some(DiskGuardState {
                 disk: self.disk.clone(),
                 reserve: Reserve::new(files, self.settings.segment_bytes, timeout),
                 now: Duration::ZERO,
-                recorded: 0,
+                snapshot_index: 0,
                 is_log_short: false,
                 overcommit: None,
             });
@@ -131,17 +131,17 @@ impl Process {
 
     /// Whether a write waits for disk space.
     pub(crate) fn waits_for_space(&self) -> bool {
-        !self.waiting_writes.is_empty()
+        !self.blocked_writes.is_empty()
     }
 
     pub(super) fn is_waiting(&self, stage: Stage) -> bool {
-        self.waiting_writes.iter().any(|write| write.stage == stage)
+        self.blocked_writes.iter().any(|write| write.stage == stage)
     }
 
     /// Whether a snapshot's database is rejected because of its size. Without the setting, the disk
     /// fills up and the process exits.
     pub(crate) fn rejects_database(&self, bytes: usize) -> bool {
-        self.guard.lock().is_some() && !self.has_free_space(bytes as u64)
+        self.disk_guard.lock().is_some() && !self.has_free_space(bytes as u64)
     }
 
     fn has_free_space(&self, bytes: u64) -> bool {
@@ -159,9 +159,9 @@ impl Process {
         if self.is_waiting(stage) {
             return Ok(());
         }
-        if let Some(state) = self.guard.lock().as_mut() {
+        if let Some(state) = self.disk_guard.lock().as_mut() {
             state.now = now;
-            state.recorded = self.log.log.snapshot_index();
+            state.snapshot_index = self.log.log.snapshot_index();
         }
         let earlier_events = self.events.len();
         let earlier_inputs = self.inputs.len();
@@ -169,50 +169,50 @@ impl Process {
             Stage::Disk => self.run_disk(batch),
             _ => self.run_commit(batch, observer),
         };
-        let overcommit = self.guard.lock().as_mut().and_then(|state| state.overcommit.take());
+        let overcommit = self.disk_guard.lock().as_mut().and_then(|state| state.overcommit.take());
         if let Some((path, capacity)) = overcommit {
             self.disk.set_capacity(capacity);
             *observer.space_events.entry("write waits for disk space").or_default() += 1;
             let events = self.events.split_off(earlier_events);
             let inputs = self.inputs.split_off(earlier_inputs);
-            self.waiting_writes.push(WaitingWrite { stage, path, since: now, events, inputs });
+            self.blocked_writes.push(BlockedWrite { stage, path, since: now, events, inputs });
         }
         result
     }
 
     /// Retries the writes that wait for disk space.
     pub(super) fn retry_writes(&mut self, now: Duration) -> Result<(), Exit> {
-        for mut write in std::mem::take(&mut self.waiting_writes) {
+        for mut write in std::mem::take(&mut self.blocked_writes) {
             if self.has_free_space(0) {
                 self.events.append(&mut write.events);
                 self.inputs.append(&mut write.inputs);
                 continue;
             }
             let waited = now - write.since;
-            let recorded = self.log.log.snapshot_index();
-            let action = self.guard.lock().as_mut().map_or(Recourse::Fail, |state| {
-                state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, recorded)
+            let snapshot_index = self.log.log.snapshot_index();
+            let action = self.disk_guard.lock().as_mut().map_or(Recourse::Fail, |state| {
+                state.reserve.handle_full(now, &write.path, Call::SetLen(0), waited, snapshot_index)
             });
             if action == Recourse::Fail {
                 return Err(disk_error(format!("no room for {}", write.path.display())));
             }
-            self.waiting_writes.push(write);
+            self.blocked_writes.push(write);
         }
         Ok(())
     }
 
     /// The state of the disk for a check; `None` without the setting.
     pub(super) fn measure_disk(&self, now: Duration) -> Option<DiskSpace> {
-        let mut state = self.guard.lock();
+        let mut state = self.disk_guard.lock();
         let state = state.as_mut()?;
         // Only this measurement sees the disk as full, so that failovers and repairs are not
         // affected.
-        if self.reports_full {
+        if self.reports_disk_full {
             self.disk.show_capacity(Some(0));
         }
-        let recorded = self.log.log.snapshot_index();
-        let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), recorded);
-        if self.reports_full {
+        let snapshot_index = self.log.log.snapshot_index();
+        let space = state.reserve.measure(now, self.applier.wanted_disk_bytes(), snapshot_index);
+        if self.reports_disk_full {
             self.disk.show_capacity(None);
         }
         state.is_log_short = space.is_log_short();
@@ -226,34 +226,34 @@ impl Process {
 
     /// The report for the other members; `None` if this one does not participate.
     pub(crate) fn slot_report(&mut self, now: Duration) -> Option<SlotReport> {
-        self.update_slots(now);
-        self.slots.report(now)
+        self.update_defrag_slots(now);
+        self.defrag_slots.report(now)
     }
 
-    pub(crate) fn wants_slot(&mut self, now: Duration) -> bool {
-        self.update_slots(now);
-        self.slots.is_waiting()
+    pub(crate) fn wants_defrag_slot(&mut self, now: Duration) -> bool {
+        self.update_defrag_slots(now);
+        self.defrag_slots.is_waiting()
     }
 
-    /// Takes the reports of the other members. Returns whether a slot begins.
-    pub(crate) fn take_slot(
+    /// Takes the reports of the other members. Returns whether a slot starts.
+    pub(crate) fn try_acquire_defrag_slot(
         &mut self,
         now: Duration,
         responses: &BTreeMap<u64, SlotAnswer>,
     ) -> bool {
-        self.has_slot = self.slots.handle_answers(now, responses) == SlotStep::Begin;
-        if self.has_slot {
+        self.has_defrag_slot = self.defrag_slots.handle_answers(now, responses) == SlotStep::Begin;
+        if self.has_defrag_slot {
             self.command(0, Command::DefragmentIfDue);
         }
-        self.has_slot
+        self.has_defrag_slot
     }
 
-    fn update_slots(&mut self, now: Duration) {
+    fn update_defrag_slots(&mut self, now: Duration) {
         let state = self.applier.defrag_state(now);
-        if self.has_slot && self.inputs.is_empty() && state.need != DefragNeed::Running {
-            self.has_slot = false;
-            self.slots.handle_finished();
+        if self.has_defrag_slot && self.inputs.is_empty() && state.need != DefragNeed::Running {
+            self.has_defrag_slot = false;
+            self.defrag_slots.handle_finished();
         }
-        self.slots.update(now, state, self.leadership.leader == self.id);
+        self.defrag_slots.update(now, state, self.leadership.leader == self.id);
     }
 }

@@ -25,14 +25,18 @@ impl World {
     pub(super) fn poll_defrag_slots(&mut self) {
         for node in self.running() {
             let now = self.clock(node);
-            if !self.nodes[node].process.as_mut().is_some_and(|process| process.wants_slot(now)) {
+            if !self.nodes[node]
+                .process
+                .as_mut()
+                .is_some_and(|process| process.wants_defrag_slot(now))
+            {
                 continue;
             }
             let reports = self.fetch_reports(node, DefragSlots::asks);
             if self.nodes[node]
                 .process
                 .as_mut()
-                .is_some_and(|process| process.take_slot(now, &reports))
+                .is_some_and(|process| process.try_acquire_defrag_slot(now, &reports))
             {
                 self.count_event("defragmentation slot");
                 self.schedule(node);

@@ -42,7 +42,7 @@ struct Disk {
     is_exhausted: bool,
 }
 
-struct Run<'a> {
+struct ScenarioRun<'a> {
     world: &'a mut World,
     disks: Vec<Disk>,
     settings: apply::Settings,
@@ -87,7 +87,7 @@ fn run_scenario(
     mut world: World,
     scenario: &Scenario,
     auto_free_retention: Option<Duration>,
-    act: impl FnOnce(&mut Run<'_>),
+    act: impl FnOnce(&mut ScenarioRun<'_>),
 ) -> World {
     let settings = apply::Settings {
         quota: scenario.quota,
@@ -102,7 +102,8 @@ fn run_scenario(
         is_exhausted: false,
     };
     let disks = scenario.volumes.iter().map(disk).collect();
-    let mut run = Run { world: &mut world, disks, settings, attempts: 0, slots_polled_at: 0 };
+    let mut run =
+        ScenarioRun { world: &mut world, disks, settings, attempts: 0, slots_polled_at: 0 };
     let result = catch_unwind(AssertUnwindSafe(|| {
         run.configure();
         run.retry_until("fail to start", |run| run.world.leader().is_some() && run.is_converged());
@@ -119,7 +120,7 @@ fn disk_limit(process: &Process) -> Option<u64> {
     process.applier.defrag_state(Duration::ZERO).disk_limit
 }
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     fn is_passing(&self) -> bool {
         self.world.observer.violations.is_empty()
     }
@@ -157,12 +158,13 @@ impl Run<'_> {
             // A power failure and a repair make a disk forget its size.
             for (host, disk) in self.world.nodes.iter_mut().zip(&self.disks) {
                 let capacity = disk.volume.bytes - disk.used_by_others;
-                let reported = if disk.volume.is_hidden { 1 << 40 } else { capacity };
+                let reported = if disk.volume.hides_capacity { 1 << 40 } else { capacity };
                 host.disk.set_capacity(Some(capacity));
                 host.disk.show_capacity(Some(reported));
                 // Restarts would let the control run serve although it has lost its quorum for a
                 // while.
-                host.stays_down |= is_control && host.incarnation > 0 && host.process.is_none();
+                host.is_restart_disabled |=
+                    is_control && host.incarnation > 0 && host.process.is_none();
             }
             if self.world.now >= self.slots_polled_at + super::STEP {
                 self.slots_polled_at = self.world.now;
@@ -172,22 +174,23 @@ impl Run<'_> {
         }
     }
 
-    /// Reports the violation `what` unless `is_correct`.
-    fn require(&mut self, is_correct: bool, what: &str) {
+    /// Reports the violation `description` unless `is_correct`.
+    fn require(&mut self, is_correct: bool, description: &str) {
         if is_correct || !self.is_passing() {
             return;
         }
         let spaces: Vec<_> = self.processes().map(|process| process.applier.room()).collect();
         let state = self.world.describe();
-        let what = format!("the members {what}: {:?}; {spaces:?}; {state}", self.disks);
-        self.world.observer.violation(what);
+        let description =
+            format!("the members {description}: {:?}; {spaces:?}; {state}", self.disks);
+        self.world.observer.violation(description);
     }
 
-    /// Runs until a condition holds, or else reports the violation `what`.
-    fn retry_until(&mut self, what: &str, condition: impl Fn(&mut Self) -> bool) {
+    /// Runs until a condition holds, or else reports the violation `description`.
+    fn retry_until(&mut self, description: &str, condition: impl Fn(&mut Self) -> bool) {
         let end = self.world.now + RECLAIM_TIMEOUT;
         while self.is_passing() && !condition(self) {
-            self.require(self.world.now < end, what);
+            self.require(self.world.now < end, description);
             self.advance(super::STEP);
         }
     }
@@ -196,7 +199,7 @@ impl Run<'_> {
     /// not count, because that changes the scenario.
     fn serves_to_the_end(&mut self, scenario: &Scenario) -> bool {
         if self.run_operations(&scenario.operations, false) > 0
-            || self.run_operations(&scenario.spare, false) > 0
+            || self.run_operations(&scenario.extra_control_operations, false) > 0
         {
             return false;
         }

@@ -21,7 +21,7 @@ use crate::world::World;
 
 const PREFIXES: [&str; 4] = ["t/a/", "t/b/", "t/c/", "t/"];
 /// The prefixes of the sets of rules that the operator chooses from.
-const LAYOUTS: [&[&str]; 6] =
+const RULE_PREFIX_SETS: [&[&str]; 6] =
     [&[], &["t/*"], &["t/a/", "t/*"], &["t/b/", "t/*"], &["t/a/", "t/b/"], &["t/"]];
 const LIMITS: [&str; 6] = [
     "bytes=3000",
@@ -53,12 +53,12 @@ pub(crate) struct Tenants {
     keys: u64,
     queued_writes: Vec<QueuedWrite>,
     /// The prefixes of all rules that were drawn, by their checksum.
-    layouts: BTreeMap<u32, &'static [&'static str]>,
+    prefixes_by_checksum: BTreeMap<u32, &'static [&'static str]>,
 }
 
 /// The name of the account that a key belongs to.
-fn account_of(layout: &[&str], key: &str) -> Option<String> {
-    let rule = layout.iter().find(|rule| key.starts_with(rule.trim_end_matches('*')))?;
+fn account_of(rule_prefixes: &[&str], key: &str) -> Option<String> {
+    let rule = rule_prefixes.iter().find(|rule| key.starts_with(rule.trim_end_matches('*')))?;
     let child =
         PREFIXES[..3].iter().find(|prefix| rule.ends_with('*') && key.starts_with(**prefix));
     Some((*child.unwrap_or(rule)).to_owned())
@@ -68,9 +68,12 @@ fn account_of(layout: &[&str], key: &str) -> Option<String> {
 fn stored_keys(reader: &Reader) -> Vec<(String, u64)> {
     let mut keys = Vec::new();
     let all = RangeArgs { key: b"t/", range_end: b"t0", ..RangeArgs::default() };
-    let read = reader.range(&all, |row| {
-        let row = KeyValueRef::decode(&row).expect("a row");
-        keys.push((row.key.escape_ascii().to_string(), (row.key.len() + row.value.len()) as u64));
+    let read = reader.range(&all, |record| {
+        let record = KeyValueRef::decode(&record).expect("a row");
+        keys.push((
+            record.key.escape_ascii().to_string(),
+            (record.key.len() + record.value.len()) as u64,
+        ));
     });
     read.expect("the newest revision can be read");
     keys
@@ -127,16 +130,16 @@ impl Tenants {
             keys: *rng.pick(&[2, 4, 30]),
             rng,
             queued_writes: Vec::new(),
-            layouts: BTreeMap::new(),
+            prefixes_by_checksum: BTreeMap::new(),
         }
     }
 
     pub(crate) fn draw_rules(&mut self) -> Rules {
-        let layout = *self.rng.pick(&LAYOUTS);
+        let rule_prefixes = *self.rng.pick(&RULE_PREFIX_SETS);
         let rule = |prefix| format!("{prefix} {}", self.rng.pick(&LIMITS));
         let rules =
-            Rules::parse(&layout.iter().map(rule).collect::<Vec<_>>()).expect("valid rules");
-        self.layouts.insert(rules.checksum(), layout);
+            Rules::parse(&rule_prefixes.iter().map(rule).collect::<Vec<_>>()).expect("valid rules");
+        self.prefixes_by_checksum.insert(rules.checksum(), rule_prefixes);
         rules
     }
 
@@ -188,8 +191,8 @@ impl Tenants {
             txn =
                 pb::TxnRequest { success: branch(Request::RequestTxn(txn)), ..Default::default() };
         }
-        let denied = self.rng.chance(200_000).then_some(other.as_bytes());
-        self.submit(world, node, Request::RequestTxn(txn), None, denied);
+        let forbidden_key = if self.rng.chance(200_000) { Some(other.as_bytes()) } else { None };
+        self.submit(world, node, Request::RequestTxn(txn), None, forbidden_key);
     }
 
     /// Creates several keys at once, or stores one value several times. Together they must get no
@@ -225,15 +228,15 @@ impl Tenants {
     }
 
     /// Runs a member's quota check on a put or a transaction, as its RPC layer does, and verifies
-    /// the result. The user may not write the key `denied`. Returns whether the request is in
-    /// flight.
+    /// the result. The user may not write the key `forbidden_key`. Returns whether the request is
+    /// in flight.
     fn submit(
         &mut self,
         world: &mut World,
         node: usize,
         request: Request,
         queue_slot: Option<Place>,
-        denied: Option<&[u8]>,
+        forbidden_key: Option<&[u8]>,
     ) -> bool {
         let Some(process) = &world.nodes[node].process else { return false };
         let reader = process.reader.clone();
@@ -243,7 +246,7 @@ impl Tenants {
         let is_within_quota =
             puts.iter().all(|put| self.is_admitted(world, node, put.key, put.value));
         let sharing = Sharing { members, request_bytes_max: REQUEST_BYTES_MAX };
-        let check_write = |key: &[u8]| match denied == Some(key) {
+        let check_write = |key: &[u8]| match forbidden_key == Some(key) {
             true => Err(Error::PermissionDenied),
             false => Ok(()),
         };
@@ -258,7 +261,9 @@ impl Tenants {
             (Ok(Verdict::Go(reservation)), Request::RequestTxn(txn)) if is_within_quota => {
                 return send(world, node, OpRef::Txn(&txn.encode_to_vec()), reservation);
             }
-            (Ok(Verdict::Wait(queue_slot)), request) if is_within_quota && denied.is_none() => {
+            (Ok(Verdict::Wait(queue_slot)), request)
+                if is_within_quota && forbidden_key.is_none() =>
+            {
                 self.queued_writes.push(QueuedWrite {
                     node,
                     incarnation: world.nodes[node].incarnation,
@@ -267,7 +272,7 @@ impl Tenants {
                 });
                 world.count_event("write queued for its prefix");
             }
-            (Err(Error::NoSpace), _) if !is_within_quota && denied.is_none() => {
+            (Err(Error::NoSpace), _) if !is_within_quota && forbidden_key.is_none() => {
                 let is_put = puts.len() == 1;
                 world.count_event(if is_put {
                     "put rejected by a quota"
@@ -275,7 +280,7 @@ impl Tenants {
                     "transaction rejected by a quota"
                 });
             }
-            (Err(Error::PermissionDenied), _) if !is_within_quota && denied.is_some() => {
+            (Err(Error::PermissionDenied), _) if !is_within_quota && forbidden_key.is_some() => {
                 world.count_event("quota rejection hidden from another tenant");
             }
             (decision, _) => {
@@ -300,7 +305,7 @@ impl Tenants {
     /// The usage of the account that a key belongs to.
     fn usage_of(&self, reader: &Reader, key: &str) -> Option<Usage> {
         let report = reader.quotas()?;
-        let name = account_of(self.layouts[&report.rules_checksum], key)?;
+        let name = account_of(self.prefixes_by_checksum[&report.rules_checksum], key)?;
         report.usages.into_iter().find(|usage| usage.name() == name)
     }
 
@@ -313,7 +318,7 @@ impl Tenants {
         let usage = self.usage_of(&reader, &key);
         let QuotaState { is_full, is_beyond_margin } =
             usage.as_ref().map(quota_state).unwrap_or_default();
-        let exists = reader.get(key.as_bytes()).is_ok_and(|row| row.is_some());
+        let exists = reader.get(key.as_bytes()).is_ok_and(|record| record.is_some());
         let is_correct = match (is_full, exists) {
             (false, _) => is_admitted,
             (true, false) => !is_admitted,
@@ -348,7 +353,8 @@ impl Tenants {
         }
         let mut expected: BTreeMap<String, (u64, u64)> = BTreeMap::new();
         for (key, size) in stored_keys(reader) {
-            if let Some(name) = account_of(self.layouts[&report.rules_checksum], &key) {
+            if let Some(name) = account_of(self.prefixes_by_checksum[&report.rules_checksum], &key)
+            {
                 let (keys, bytes) = expected.entry(name).or_default();
                 *keys += 1;
                 *bytes += size;

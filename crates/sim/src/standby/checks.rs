@@ -13,7 +13,7 @@ use replica::standby::StandbyFiles;
 
 use super::member::POLL_INTERVAL;
 use super::{AnnouncedEndpoints, Loss, node_at, node_of_member};
-use crate::mistakes::member_at;
+use crate::operator_errors::member_at;
 use crate::process::{Process, Stage};
 use crate::world::World;
 
@@ -58,7 +58,7 @@ impl World {
     /// created by a failover from it.
     fn is_in_abandoned_cluster(&self, node: usize) -> bool {
         let local = self.cluster_of(node);
-        let announced = self.disaster_recovery.announced.as_ref();
+        let announced = self.disaster_recovery.announced_endpoints.as_ref();
         announced.is_some_and(|announced| {
             local != announced.cluster_id && !succeeds(local, announced.cluster_id)
         })
@@ -152,7 +152,7 @@ impl World {
     /// acknowledge writes for one cluster only.
     pub(crate) fn check_write(&mut self, node: usize) {
         let (Some(announced), Some((failover, process))) =
-            (&self.disaster_recovery.announced, self.nodes[node].failover())
+            (&self.disaster_recovery.announced_endpoints, self.nodes[node].failover())
         else {
             return;
         };
@@ -171,7 +171,7 @@ impl World {
     pub(super) fn check_restart_cluster(&mut self, node: usize) {
         let is_announced = self
             .disaster_recovery
-            .announced
+            .announced_endpoints
             .as_ref()
             .is_some_and(|announced| announced.endpoints.contains(&node));
         let is_wrong = is_announced
@@ -201,21 +201,22 @@ impl World {
             Some((self.cluster_of(node), applier.applied_index(), applier.cluster().conf_state()))
         };
         let states: Vec<_> = nodes.iter().filter_map(|node| state(*node)).collect();
-        let agree = states.iter().all(|(cluster_id, index, list)| {
+        let agree = states.iter().all(|(cluster_id, index, member_list)| {
             states.iter().all(|(other_id, other_index, other_list)| {
-                other_id == cluster_id && (other_index != index || other_list == list)
+                other_id == cluster_id && (other_index != index || other_list == member_list)
             })
         });
         self.require(agree, || format!("{when}, although the members differ: {states:x?}"));
     }
 
     /// Checks that a step of a switchover counts only on members that agree, and have all entries
-    /// from before `since`.
-    pub(super) fn check_step(&mut self, step: &Step, view: &View, since: u64) {
+    /// from before `started_at`.
+    pub(super) fn check_switchover_step(&mut self, step: &Step, view: &View, started_at: u64) {
         let current: Vec<usize> =
             view.current.iter().filter_map(|listing| self.node_of_id(listing.id)).collect();
         self.check_member_lists("a move takes a step", &current);
-        let is_caught_up = |member: &Seat| self.has_applied_until(node_of_member(member), since);
+        let is_caught_up =
+            |member: &Seat| self.has_applied_until(node_of_member(member), started_at);
         let leader = view.current.iter().filter(|listing| listing.id == view.leader);
         let voters = leader.flat_map(|listing| &listing.members).filter(|member| match step {
             Step::Promote(promoted) if promoted == *member => true,
@@ -234,7 +235,7 @@ impl World {
 
     /// Checks that a command has reported all data that is lost if the member with this report
     /// accepts the plan.
-    pub(super) fn check_offer(
+    pub(super) fn check_reported_losses(
         &mut self,
         plan: &Plan,
         report: &Report,
@@ -281,7 +282,7 @@ impl World {
 
     /// Checks that a source reaches no member that it leaves behind, and that a follower gives up
     /// newer data only for a cluster that has a majority without it.
-    pub(super) fn check_acceptance(&mut self, node: usize, plan: &Plan) {
+    pub(super) fn check_plan_acceptance(&mut self, node: usize, plan: &Plan) {
         let Some(process) = &self.nodes[node].process else { return };
         if process.id == plan.source {
             let responder = self.reachable(node).into_iter().find(|other| {
@@ -295,7 +296,7 @@ impl World {
         } else if process.reader.current_revision() > plan.kept_revision {
             let moved = self
                 .disaster_recovery
-                .moved
+                .nodes_in_new_cluster
                 .iter()
                 .filter(|(id, _)| *id == plan.cluster_id)
                 .count();
@@ -306,8 +307,8 @@ impl World {
     }
 
     /// Counts a rejection. If it advises abandoning a cluster, that cluster must never have served.
-    pub(super) fn record_rejection(&mut self, who: &str, rejection: &Refusal) {
-        self.trace.log(self.now, || format!("{who} refuses: {rejection}"));
+    pub(super) fn record_rejection(&mut self, actor: &str, rejection: &Refusal) {
+        self.trace.log(self.now, || format!("{actor} refuses: {rejection}"));
         self.count_event(match rejection {
             Refusal::Answers(_) => "rejected: a member responds",
             Refusal::Forgotten(_) => "rejected: a standby is omitted",
@@ -316,8 +317,11 @@ impl World {
             _ if rejection.holds_move_up() => "switchover blocked",
             _ => "rejected for another reason",
         });
-        let has_served =
-            self.disaster_recovery.bootstrapped.last().is_some_and(|plan| self.has_served(plan));
+        let has_served = self
+            .disaster_recovery
+            .bootstrapped_plans
+            .last()
+            .is_some_and(|plan| self.has_served(plan));
         self.require(!has_served || !rejection.abandons_takeover(), || {
             format!("a cluster that has served is to be abandoned: {rejection}")
         });
@@ -342,9 +346,10 @@ impl World {
         if process.id != plan.source {
             return;
         }
-        let has_duplicate = self.disaster_recovery.bootstrapped.iter().any(|rival| {
-            let has_source = plan.members.iter().any(|member| member.id == rival.source);
-            rival.old_cluster_id == plan.old_cluster_id && (has_source || self.has_served(rival))
+        let has_duplicate = self.disaster_recovery.bootstrapped_plans.iter().any(|other_plan| {
+            let has_source = plan.members.iter().any(|member| member.id == other_plan.source);
+            other_plan.old_cluster_id == plan.old_cluster_id
+                && (has_source || self.has_served(other_plan))
         });
         self.require(!has_duplicate, || "two takeovers have founded a cluster each".to_owned());
         self.select_cluster(plan.old_cluster_id);
@@ -362,14 +367,18 @@ impl World {
                 .permanently_removed
                 .insert((plan.cluster_id, node_of_member(member)), member.id);
         }
-        self.disaster_recovery.bootstrapped.push(plan.clone());
+        self.disaster_recovery.bootstrapped_plans.push(plan.clone());
     }
 
     /// Records that a switchover or a failover has told the clients to use these nodes, and selects
     /// their cluster. After a switchover they must be its only voters. After a failover no
     /// watcher of the old cluster may resume there.
-    pub(super) fn announce_endpoints(&mut self, endpoints: &[usize], takeover: Option<&Takeover>) {
-        let plan = takeover.map(Takeover::plan);
+    pub(super) fn announce_endpoints(
+        &mut self,
+        endpoints: &[usize],
+        failover_command: Option<&Takeover>,
+    ) {
+        let plan = failover_command.map(Takeover::plan);
         let cluster_id = plan.map_or(self.cluster_id, |plan| plan.cluster_id);
         self.trace.log(self.now, || {
             format!("the clients are told to use {endpoints:?} of {cluster_id:x}")
@@ -388,14 +397,14 @@ impl World {
         }
         let earlier = self
             .disaster_recovery
-            .announced
+            .announced_endpoints
             .take()
             .filter(|announced| announced.cluster_id == cluster_id);
-        self.disaster_recovery.announced = Some(AnnouncedEndpoints {
+        self.disaster_recovery.announced_endpoints = Some(AnnouncedEndpoints {
             cluster_id,
             endpoints: endpoints.to_vec(),
             at: earlier.map_or(self.now, |announced| announced.at),
-            origin: takeover.map(|failover| failover.origin().clone()),
+            origin: failover_command.map(|failover| failover.origin().clone()),
         });
         self.select_cluster(cluster_id);
     }

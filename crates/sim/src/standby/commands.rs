@@ -9,17 +9,17 @@ use raft::ConfChangeType;
 use replica::Event;
 
 use super::endpoint::Decision;
-use super::member::{READ_TIME, Read};
+use super::member::{LinearizableRead, READ_TIMEOUT};
 use super::{node_at, node_of_member};
 use crate::plan::{MS, SECOND};
 use crate::world::World;
 
 /// The interval between two steps of a command.
-const PAUSE: u64 = 100 * MS;
+const STEP_INTERVAL: u64 = 100 * MS;
 
 /// The flags of a command.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Flags {
+pub(super) struct CommandFlags {
     pub(super) endpoints: Vec<usize>,
     pub(super) without: Vec<String>,
 }
@@ -27,19 +27,19 @@ pub(super) struct Flags {
 /// One run of `standby takeover`. It is taken step by step, so that it can be interrupted,
 /// suspended, and run beside another.
 #[derive(Debug, Default)]
-pub(super) struct Command {
-    flags: Flags,
+pub(super) struct FailoverCommand {
+    flags: CommandFlags,
     takeover: Option<Takeover>,
     /// What the operator has confirmed.
     confirmed_losses: Vec<Loss>,
     /// The node and the ID of the member that gets the plan in the next step.
-    pub(super) chosen: Option<(usize, u64)>,
+    pub(super) next_recipient: Option<(usize, u64)>,
     /// The same for the member that has got it in the last step.
-    offered: Option<(usize, u64)>,
+    last_recipient: Option<(usize, u64)>,
 }
 
-impl Command {
-    pub(super) fn new(flags: &Flags) -> Self {
+impl FailoverCommand {
+    pub(super) fn new(flags: &CommandFlags) -> Self {
         Self { flags: flags.clone(), ..Self::default() }
     }
 }
@@ -55,9 +55,10 @@ impl World {
     }
 
     /// Runs a linearizable read on each of these nodes, and waits for the results.
-    fn read_at(&mut self, nodes: Vec<usize>) -> Vec<Read> {
-        let reads: Vec<Read> = nodes.into_iter().map(|node| self.start_read(node)).collect();
-        self.wait_for(READ_TIME, |world| reads.iter().all(|read| world.has_ended(read)));
+    fn read_at(&mut self, nodes: Vec<usize>) -> Vec<LinearizableRead> {
+        let reads: Vec<LinearizableRead> =
+            nodes.into_iter().map(|node| self.start_read(node)).collect();
+        self.wait_for(READ_TIMEOUT, |world| reads.iter().all(|read| world.has_ended(read)));
         reads
     }
 
@@ -75,7 +76,7 @@ impl World {
                 pending_reports.push(self.start_report(node, listing.members));
             }
         }
-        self.wait_for(READ_TIME, |world| {
+        self.wait_for(READ_TIMEOUT, |world| {
             pending_reports.iter().all(|pending| world.has_ended(&pending.read))
         });
         let reports: Vec<_> =
@@ -97,11 +98,11 @@ impl World {
     }
 
     /// Runs `standby status`.
-    pub(super) fn run_status(&mut self, endpoints: &[usize]) {
+    pub(super) fn run_status_command(&mut self, endpoints: &[usize]) {
         let was_in_progress = self.is_switchover_in_progress(endpoints);
         let mut status = self.query_status(endpoints);
         if status.concerns().iter().any(Concern::may_pass) {
-            self.run_until(self.now + PAUSE);
+            self.run_until(self.now + STEP_INTERVAL);
             status = self.query_status(endpoints);
         }
         let problems = status.concerns();
@@ -117,10 +118,10 @@ impl World {
     }
 
     /// Runs `standby lost` at the primary site, if the last command was a failover.
-    pub(super) fn run_lost(&mut self) {
+    pub(super) fn run_lost_command(&mut self) {
         let Some(plan) = self
             .disaster_recovery
-            .announced
+            .announced_endpoints
             .as_ref()
             .and_then(|announced| announced.origin.clone())
         else {
@@ -133,10 +134,10 @@ impl World {
             .filter(|peer| self.responds_to_operator(*peer))
             .collect();
         let reads = self.read_at(nodes);
-        let peer_report = |read: &Read| {
+        let peer_report = |read: &LinearizableRead| {
             let process = self.nodes[read.node].process.as_ref()?;
             let ids = process.applier.cluster().members().map(|member| member.id);
-            let members = self.has_succeeded(read).then(|| ids.collect());
+            let members = if self.has_succeeded(read) { Some(ids.collect()) } else { None };
             let revision = process.reader.current_revision();
             Some(Witness { name: format!("m{}", read.node), revision, members })
         };
@@ -160,17 +161,21 @@ impl World {
     }
 
     /// Runs `standby move` for at most this many steps. Returns whether it is complete.
-    pub(super) fn run_switchover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+    pub(super) fn run_switchover(
+        &mut self,
+        flags: &CommandFlags,
+        steps: u64,
+    ) -> Result<bool, Refusal> {
         self.trace.log(self.now, || format!("COMMAND move with {flags:?}"));
         self.advance_switchover(flags, steps)
             .inspect_err(|rejection| self.record_rejection("move", rejection))
     }
 
-    fn advance_switchover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
+    fn advance_switchover(&mut self, flags: &CommandFlags, steps: u64) -> Result<bool, Refusal> {
         let mut status = self.query_status(&flags.endpoints);
         let mut plan = Move::new(&status, &flags.without, true)?;
         for _ in 0..steps {
-            let (view, since) = self.view(&plan.participants(&status));
+            let (view, started_at) = self.view(&plan.participants(&status));
             match plan.next_step(&status, &view) {
                 // As in etcd, the last of two voters may forget the removal of the other if its
                 // power fails.
@@ -181,8 +186,8 @@ impl World {
                 }
                 Ok(Some(step)) => {
                     self.trace.log(self.now, || format!("move takes the step {step:x?}"));
-                    self.check_step(&step, &view, since);
-                    self.take_step(&step, &view);
+                    self.check_switchover_step(&step, &view, started_at);
+                    self.execute_switchover_step(&step, &view);
                 }
                 Ok(None) => {
                     self.announce_endpoints(&flags.endpoints, None);
@@ -193,14 +198,14 @@ impl World {
                 }
                 Err(rejection) => return Err(rejection),
             }
-            self.run_until(self.now + PAUSE);
+            self.run_until(self.now + STEP_INTERVAL);
             status = self.query_status(&flags.endpoints);
         }
         self.record("interrupted switchover");
         Ok(false)
     }
 
-    /// Also returns when the reads began. Waiting for a failing member makes the other responses
+    /// Also returns when the reads started. Waiting for a failing member makes the other responses
     /// stale, so those members are queried again.
     fn view(&mut self, members: &[Seat]) -> (View, u64) {
         let is_present = |member: &&Seat| {
@@ -208,7 +213,7 @@ impl World {
         };
         let mut nodes: Vec<usize> = members.iter().filter(is_present).map(node_of_member).collect();
         loop {
-            let since = self.now;
+            let started_at = self.now;
             let reads = self.read_at(nodes);
             let serves = |node| {
                 self.gate(node).is_some_and(|gate| gate.judge(Need::Service) == Passage::Now)
@@ -226,12 +231,12 @@ impl World {
                     .find(|process| process.leadership.leader == process.id)
                     .map_or(raft::NONE, |process| process.id);
                 let current = nodes.iter().filter_map(|node| self.listing(*node)).collect();
-                return (View { current, leader }, since);
+                return (View { current, leader }, started_at);
             }
         }
     }
 
-    fn take_step(&mut self, step: &relocation::Step, view: &View) {
+    fn execute_switchover_step(&mut self, step: &relocation::Step, view: &View) {
         let Some(leader) = self.node_of_id(view.leader) else { return };
         match step {
             relocation::Step::Announce(announcement, ids) => {
@@ -273,8 +278,12 @@ impl World {
     }
 
     /// Runs `standby takeover` for at most this many steps. Returns whether it is complete.
-    pub(super) fn run_failover(&mut self, flags: &Flags, steps: u64) -> Result<bool, Refusal> {
-        let mut command = Command::new(flags);
+    pub(super) fn run_failover(
+        &mut self,
+        flags: &CommandFlags,
+        steps: u64,
+    ) -> Result<bool, Refusal> {
+        let mut command = FailoverCommand::new(flags);
         (0..steps)
             .map(|_| self.step_failover(&mut command))
             .find(|result| *result != Ok(false))
@@ -282,14 +291,14 @@ impl World {
     }
 
     /// Decides what to do next, or gives the plan to the member that the last step has chosen.
-    pub(super) fn step_failover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
-        if let Some(takeover) = &command.takeover {
-            if let Some((node, _)) = command.chosen {
-                self.offer(node, takeover.plan());
-                command.offered = command.chosen.take();
+    pub(super) fn step_failover(&mut self, command: &mut FailoverCommand) -> Result<bool, Refusal> {
+        if let Some(failover_command) = &command.takeover {
+            if let Some((node, _)) = command.next_recipient {
+                self.offer(node, failover_command.plan());
+                command.last_recipient = command.next_recipient.take();
                 return Ok(false);
             }
-            if let Some((node, id)) = command.offered.take() {
+            if let Some((node, id)) = command.last_recipient.take() {
                 self.wait_for(2 * SECOND, |world| {
                     let offer = world.nodes[node]
                         .failover()
@@ -297,7 +306,7 @@ impl World {
                     matches!(offer, None | Some((_, Decision::Recorded)))
                 });
                 if let Some(rejection) = self.nodes[node].standby.rejection.take()
-                    && takeover.ends_with(id, &rejection)
+                    && failover_command.ends_with(id, &rejection)
                 {
                     return Err(rejection);
                 }
@@ -307,18 +316,26 @@ impl World {
             .inspect_err(|rejection| self.record_rejection("takeover", rejection))
     }
 
-    fn advance_failover(&mut self, command: &mut Command) -> Result<bool, Refusal> {
-        let Command { flags, takeover, confirmed_losses, chosen, .. } = command;
+    fn advance_failover(&mut self, command: &mut FailoverCommand) -> Result<bool, Refusal> {
+        let FailoverCommand {
+            flags,
+            takeover: failover_command,
+            confirmed_losses,
+            next_recipient: chosen,
+            ..
+        } = command;
         self.trace.log(self.now, || format!("COMMAND takeover with {flags:?}"));
         let status = self.query_status(&flags.endpoints);
-        if takeover.is_none()
-            && takeover.insert(Takeover::begin(&status, &flags.without, self.now)?).is_founded()
+        if failover_command.is_none()
+            && failover_command
+                .insert(Takeover::begin(&status, &flags.without, self.now)?)
+                .is_founded()
         {
             self.record("resumed failover");
         }
-        let takeover = takeover.as_mut().expect("it has begun");
+        let failover_command = failover_command.as_mut().expect("it has begun");
         loop {
-            let step = takeover.next_step(&status)?;
+            let step = failover_command.next_step(&status)?;
             self.trace.log(self.now, || format!("takeover takes the step {step:x?}"));
             match step {
                 Step::Confirm(losses) => {
@@ -326,16 +343,16 @@ impl World {
                     continue;
                 }
                 Step::Offer(id) => {
-                    self.check_offer(
-                        takeover.plan(),
+                    self.check_reported_losses(
+                        failover_command.plan(),
                         status.report(id).expect("it has answered"),
                         confirmed_losses,
                     );
                     *chosen = self.node_of_id(id).map(|node| (node, id));
                 }
-                Step::Wait => self.run_until(self.now + 3 * PAUSE),
+                Step::Wait => self.run_until(self.now + 3 * STEP_INTERVAL),
                 Step::Done(_) => {
-                    self.announce_endpoints(&flags.endpoints, Some(&*takeover));
+                    self.announce_endpoints(&flags.endpoints, Some(&*failover_command));
                     return Ok(true);
                 }
             }

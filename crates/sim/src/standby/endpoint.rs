@@ -5,7 +5,7 @@ use cluster::standby::takeover::Plan;
 use cluster::standby::{Announcement, Contact, Listing, Report, Seat};
 use replica::standby::StandbyFiles;
 
-use super::member::{FAILOVER_TOKEN, Read};
+use super::member::{FAILOVER_TOKEN, LinearizableRead};
 use super::node_of_member;
 use crate::plan::MS;
 use crate::process::Exit;
@@ -18,7 +18,7 @@ const FAILOVER_OPERATIONS: u64 = 80;
 /// A report that waits for its read.
 #[derive(Debug)]
 pub(super) struct PendingReport {
-    pub(super) read: Read,
+    pub(super) read: LinearizableRead,
     report: Box<Report>,
 }
 
@@ -142,7 +142,7 @@ impl World {
     }
 
     /// Lets a member take the next step with the plan that it was offered.
-    pub(super) fn decide(&mut self, node: usize) {
+    pub(super) fn process_offered_plan(&mut self, node: usize) {
         let offer = self.nodes[node].failover_mut().and_then(|(failover, _)| failover.offer.take());
         let Some((plan, decision)) = offer else { return };
         let next = match decision {
@@ -153,7 +153,7 @@ impl World {
                     self.nodes[node].standby.rejection = Some(rejection);
                     return;
                 }
-                self.check_acceptance(node, &plan);
+                self.check_plan_acceptance(node, &plan);
                 if let Some(process) = &mut self.nodes[node].process {
                     process.command(FAILOVER_TOKEN, apply::Command::View);
                 }

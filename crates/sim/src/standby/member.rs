@@ -20,10 +20,10 @@ use crate::world::{Action, Node, World};
 /// The interval at which a member polls for a failover and measures its lag.
 pub(super) const POLL_INTERVAL: u64 = 100 * MS;
 /// How long a report or a command waits for a linearizable read.
-pub(super) const READ_TIME: u64 = 500 * MS;
+pub(super) const READ_TIMEOUT: u64 = 500 * MS;
 /// The bits that mark the ID of such a read. The lower ones are its start time, on the member's
 /// clock.
-const READ_MARK: u64 = request_id::new(0, 3, 0);
+const STANDBY_READ_ID_PREFIX: u64 = request_id::new(0, 3, 0);
 /// The tokens of the commands that flush the backend: for a failover, and for recording the time.
 pub(super) const FAILOVER_TOKEN: u64 = 1;
 const TIMESTAMP_TOKEN: u64 = 2;
@@ -33,7 +33,7 @@ const TIMESTAMP_TOKEN: u64 = 2;
 pub(crate) struct FailoverState {
     pub(super) detector: Lookout,
     /// The successor cluster that is recorded in its data directory.
-    stored: Option<Successor>,
+    stored_successor: Option<Successor>,
     is_superseded: bool,
     /// Set with `--standby`.
     pub(super) lag: Option<Lag>,
@@ -54,11 +54,11 @@ pub(crate) struct FailoverState {
 
 /// A linearizable read that a member makes for itself or for a command.
 #[derive(Debug)]
-pub(super) struct Read {
+pub(super) struct LinearizableRead {
     pub(super) node: usize,
     pub(super) incarnation: u64,
     started_at: Duration,
-    until: u64,
+    deadline: u64,
 }
 
 impl FailoverState {
@@ -104,7 +104,7 @@ impl World {
         detector.on_announcement(files.announcement(self.cluster_id));
         host.standby.failover = Some(FailoverState {
             detector,
-            stored,
+            stored_successor: stored,
             is_superseded: false,
             lag: host
                 .standby
@@ -124,7 +124,7 @@ impl World {
         self.after(
             MS,
             if is_removed {
-                Action::Leave(node, incarnation)
+                Action::ExitRemovedMember(node, incarnation)
             } else {
                 Action::Standby(node, incarnation)
             },
@@ -132,13 +132,13 @@ impl World {
     }
 
     pub(crate) fn poll_standby(&mut self, node: usize, incarnation: u64) {
-        let Some(wait) = self.suspension_left(node, incarnation) else { return };
+        let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         self.after(if wait > 0 { wait } else { POLL_INTERVAL }, Action::Standby(node, incarnation));
         if wait == 0 {
             self.check_member(node);
             self.detect_failover(node, None);
             self.measure_lag(node);
-            self.decide(node);
+            self.process_offered_plan(node);
             self.dial_peers(node);
         }
     }
@@ -170,7 +170,7 @@ impl World {
         incarnation: u64,
         response: Box<(Question, Option<Sighting>)>,
     ) {
-        match self.suspension_left(node, incarnation) {
+        match self.remaining_suspension(node, incarnation) {
             None => {}
             Some(0) => self.detect_failover(node, Some(*response)),
             Some(wait) => self.after(wait, Action::ProbeResponse(node, incarnation, response)),
@@ -179,7 +179,7 @@ impl World {
 
     /// Passes a response, if any, to failover detection, sends its queries, and acts on the result.
     fn detect_failover(&mut self, node: usize, response: Option<(Question, Option<Sighting>)>) {
-        if self.nodes[node].runs_etcd {
+        if self.nodes[node].simulates_etcd {
             return;
         }
         let now = self.clock(node);
@@ -198,7 +198,7 @@ impl World {
         queries.extend(failover.detector.poll(local, |id| connected.contains(&id), now));
         let is_superseded = failover.detector.is_superseded(local);
         let was_superseded = mem::replace(&mut failover.is_superseded, is_superseded);
-        if failover.detector.successor() != failover.stored.as_ref() {
+        if failover.detector.successor() != failover.stored_successor.as_ref() {
             let successor = failover.detector.successor().cloned();
             self.store_successor(node, successor);
         }
@@ -232,7 +232,7 @@ impl World {
             && let Some(failover) = &mut host.standby.failover
         {
             self.trace.log(self.now, || format!("m{node} stores {successor:x?}"));
-            failover.stored = successor;
+            failover.stored_successor = successor;
         }
     }
 
@@ -266,23 +266,30 @@ impl World {
         }
     }
 
-    /// Begins a read. Without a leader it fails at once.
-    pub(super) fn start_read(&mut self, node: usize) -> Read {
+    /// Starts a read. Without a leader it fails at once.
+    pub(super) fn start_read(&mut self, node: usize) -> LinearizableRead {
         let started_at = self.clock(node);
-        let mut read =
-            Read { node, incarnation: self.nodes[node].incarnation, started_at, until: self.now };
+        let mut read = LinearizableRead {
+            node,
+            incarnation: self.nodes[node].incarnation,
+            started_at,
+            deadline: self.now,
+        };
         if self.nodes[node]
             .failover()
             .is_some_and(|(failover, process)| failover.has_leader_contact(process))
         {
-            read.until += READ_TIME;
-            self.send_event(node, Event::Read { id: READ_MARK | started_at.as_nanos() as u64 });
+            read.deadline += READ_TIMEOUT;
+            self.send_event(
+                node,
+                Event::Read { id: STANDBY_READ_ID_PREFIX | started_at.as_nanos() as u64 },
+            );
         }
         read
     }
 
     /// Whether a read has succeeded, or a later one of the same process.
-    pub(super) fn has_succeeded(&self, read: &Read) -> bool {
+    pub(super) fn has_succeeded(&self, read: &LinearizableRead) -> bool {
         let host = &self.nodes[read.node];
         host.incarnation == read.incarnation
             && host
@@ -290,18 +297,18 @@ impl World {
                 .is_some_and(|(failover, _)| failover.read_at >= Some(read.started_at))
     }
 
-    pub(super) fn has_ended(&self, read: &Read) -> bool {
-        self.now >= read.until || self.has_succeeded(read)
+    pub(super) fn has_ended(&self, read: &LinearizableRead) -> bool {
+        self.now >= read.deadline || self.has_succeeded(read)
     }
 
     /// Records a finished read if it is one of [`World::start_read`]. The time of the first is
     /// recorded on the disk.
     pub(crate) fn record_standby_read(&mut self, node: usize, id: u64) {
         let Some((failover, process)) = self.nodes[node].failover_mut() else { return };
-        if request_id::without_counter(id) != READ_MARK {
+        if request_id::without_counter(id) != STANDBY_READ_ID_PREFIX {
             return;
         }
-        let started_at = Duration::from_nanos(id - READ_MARK);
+        let started_at = Duration::from_nanos(id - STANDBY_READ_ID_PREFIX);
         failover.read_at = failover.read_at.max(Some(started_at));
         if let Some(lag) = &mut failover.lag {
             if !lag.has_been_current() {

@@ -10,9 +10,9 @@ use cluster::{Member, hex, member_id};
 use raft::ConfChangeType;
 
 use super::Loss;
-use super::scenarios::Run;
+use super::scenarios::ScenarioRun;
 use crate::healing::url;
-use crate::mistakes::member_at;
+use crate::operator_errors::member_at;
 use crate::plan::{MS, SECOND};
 use crate::world::{Action, World};
 
@@ -22,7 +22,7 @@ const RETRY_TIMEOUT: u64 = 90 * SECOND;
 /// How long a member that has lost data may take to recover before the operator gives it up.
 const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
 /// The values of `--standby-max-staleness`, in seconds.
-const BOUNDS: [u64; 3] = [1, 2, 60];
+const MAX_STALENESS_SECONDS: [u64; 3] = [1, 2, 60];
 
 impl World {
     /// The node of the leader, and the ID that it lists at the URL of a node.
@@ -64,7 +64,7 @@ impl World {
 
     /// Lets the power of a node fail until [`World::power_on`].
     pub(super) fn power_off(&mut self, node: usize) {
-        if !mem::replace(&mut self.nodes[node].stays_down, true) {
+        if !mem::replace(&mut self.nodes[node].is_restart_disabled, true) {
             self.trace.log(self.now, || format!("m{node} is switched off"));
             self.crash(node);
         }
@@ -72,7 +72,7 @@ impl World {
 
     /// Starts a node with the flags that it has had.
     pub(super) fn power_on(&mut self, node: usize) {
-        self.nodes[node].stays_down = false;
+        self.nodes[node].is_restart_disabled = false;
         let delay = self.rng.between(10 * MS, 100 * MS);
         self.after(delay, Action::Boot(node));
     }
@@ -87,7 +87,7 @@ impl World {
     }
 }
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     /// Retries an attempt until it succeeds.
     pub(super) fn retry_until(&mut self, goal: &str, mut attempt: impl FnMut(&mut Self) -> bool) {
         let end = self.world.now + RETRY_TIMEOUT;
@@ -103,7 +103,7 @@ impl Run<'_> {
     /// Ends the faults, and corrects `--max-learners`.
     pub(super) fn end_faults(&mut self) {
         self.world.trace.log(self.world.now, || "the faults end".to_owned());
-        self.world.heal();
+        self.world.end_all_faults();
         for node in 0..self.world.nodes.len() {
             let standby = &mut self.world.nodes[node].standby;
             if standby.max_learners.take().is_some() {
@@ -133,12 +133,12 @@ impl Run<'_> {
         self.world.wait_for(RECOVERY_TIMEOUT, |world| {
             let mut hosts = world.nodes.iter().enumerate();
             hosts.all(|(node, host)| {
-                host.stays_down || host.standby.loss.is_none() || world.is_healthy(node)
+                host.is_restart_disabled || host.standby.loss.is_none() || world.is_healthy(node)
             })
         });
         for node in 0..self.world.nodes.len() {
             let host = &self.world.nodes[node];
-            if host.stays_down || host.standby.loss.is_some() {
+            if host.is_restart_disabled || host.standby.loss.is_some() {
                 self.retry_until("remove a member", |run| {
                     run.world.is_healthy(node) || run.world.try_removal(node)
                 });
@@ -148,7 +148,7 @@ impl Run<'_> {
             }
         }
         for node in self.flags.endpoints.clone() {
-            if self.world.nodes[node].stays_down {
+            if self.world.nodes[node].is_restart_disabled {
                 self.add_standby(node);
             }
         }
@@ -167,11 +167,12 @@ impl Run<'_> {
         host.deployment.state_is_existing = true;
         host.standby.old_data_dir = Some(former);
         host.standby.loss = None;
-        host.runs_etcd = false;
-        host.standby.max_staleness = Some(Duration::from_secs(*self.rng.pick(&BOUNDS)));
+        host.simulates_etcd = false;
+        host.standby.max_staleness =
+            Some(Duration::from_secs(*self.rng.pick(&MAX_STALENESS_SECONDS)));
         // A command may have barred its URL.
         let adds_itself = world.joins(node)
-            && world.disaster_recovery.announced.is_none()
+            && world.disaster_recovery.announced_endpoints.is_none()
             && world.has_learner_slot_for(node);
         let peer_urls = vec![url(node)];
         let id = member_id(&peer_urls, &world.now.to_string());
@@ -196,10 +197,10 @@ impl Run<'_> {
         self.world.power_on(node);
         self.retry_until("start a standby", |run| {
             let world = &mut *run.world;
-            let is_named = |other: &usize| {
+            let is_listed = |other: &usize| {
                 *other == node || matches!(world.listed(*other), Some((_, Some(_))))
             };
-            let initial_nodes: Vec<usize> = (0..world.nodes.len()).filter(is_named).collect();
+            let initial_nodes: Vec<usize> = (0..world.nodes.len()).filter(is_listed).collect();
             if initial_nodes.len() > 1 {
                 world.nodes[node].deployment.initial_nodes = Some(initial_nodes);
             }
@@ -213,11 +214,11 @@ impl Run<'_> {
         self.retry_until("move", |run| {
             run.reconcile_members();
             let result = run.world.run_switchover(&run.flags, 20);
-            run.apply_advice(result)
+            run.update_flags_from_rejection(result)
         });
     }
 
-    /// Like [`Run::finish_switchover`], and then removes and stops all other members.
+    /// Like [`ScenarioRun::finish_switchover`], and then removes and stops all other members.
     pub(super) fn remove_other_members(&mut self) {
         self.finish_switchover();
         for node in 0..self.world.nodes.len() {
@@ -252,12 +253,16 @@ impl Run<'_> {
                     // The primary site cannot clear its alarms.
                     run.world.disarm();
                     let result = run.world.run_switchover(&run.flags, 20);
-                    return run.apply_advice(result);
+                    return run.update_flags_from_rejection(result);
                 }
                 Err(rejection) if rejection.abandons_takeover() => {
                     run.world.record("abandoned failover");
-                    let source =
-                        run.world.disaster_recovery.bootstrapped.last().map(|plan| plan.source);
+                    let source = run
+                        .world
+                        .disaster_recovery
+                        .bootstrapped_plans
+                        .last()
+                        .map(|plan| plan.source);
                     run.exclude_endpoints(|world, node| {
                         source == Some(world.nodes[node].identity.metadata.node_id)
                     });
@@ -273,7 +278,7 @@ impl Run<'_> {
                     });
                 }
                 Err(Refusal::Superseded(..)) => run.start_last_source(),
-                result => return run.apply_advice(result),
+                result => return run.update_flags_from_rejection(result),
             }
             false
         });
@@ -285,10 +290,10 @@ impl Run<'_> {
         let world = &mut *self.world;
         let source = world
             .disaster_recovery
-            .bootstrapped
+            .bootstrapped_plans
             .last()
             .and_then(|plan| world.node_of_id(plan.source));
-        if let Some(node) = source.filter(|node| world.nodes[*node].stays_down) {
+        if let Some(node) = source.filter(|node| world.nodes[*node].is_restart_disabled) {
             self.flags.without.retain(|name| *name != format!("m{node}"));
             self.flags.endpoints.push(node);
             world.record("abandoned source started");
@@ -298,7 +303,7 @@ impl Run<'_> {
     }
 
     /// Corrects `--without` as a rejection says. Returns whether the command is complete.
-    fn apply_advice(&mut self, result: Result<bool, Refusal>) -> bool {
+    fn update_flags_from_rejection(&mut self, result: Result<bool, Refusal>) -> bool {
         match &result {
             Err(Refusal::Forgotten(name)) => self.flags.without.push(name.clone()),
             Err(Refusal::Unknown(name)) => self.flags.without.retain(|other| other != name),

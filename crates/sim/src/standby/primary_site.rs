@@ -3,13 +3,13 @@
 
 use std::mem;
 
-use super::scenarios::Run;
+use super::scenarios::ScenarioRun;
 use crate::features::Feature;
 use crate::nemesis::Fault;
 use crate::plan::SECOND;
 use crate::space::{QUOTA, RECLAIM_TIMEOUT};
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     /// Whether a standby has a lower `--max-learners`. The end of any faults would correct that
     /// before a command has met it.
     fn has_low_max_learners(&self) -> bool {
@@ -29,7 +29,7 @@ impl Run<'_> {
             self.retry_until("see all members audited", |run| run.world.is_healed());
             let interval = mem::replace(&mut self.world.plan.weights.interval, SECOND);
             self.resume_faults();
-            self.world.run_until(self.world.now + self.world.plan.faults_for);
+            self.world.run_until(self.world.now + self.world.plan.fault_phase_duration);
             self.end_faults();
             self.world.await_healing();
             self.world.plan.weights.interval = interval;
@@ -47,7 +47,7 @@ impl Run<'_> {
         {
             return;
         }
-        let node = self.any_endpoint();
+        let node = self.random_endpoint();
         let Some(defaults) = self.world.nodes[node].space.clone() else { return };
         let small = apply::Settings { quota: Some(QUOTA / 16), ..defaults.clone() };
         self.world.set_space(node, small.clone(), true);
@@ -61,12 +61,16 @@ impl Run<'_> {
 
         let world = &mut *self.world;
         world.set_space(node, small, true);
-        let since = world.now;
-        world.step_until(since + RECLAIM_TIMEOUT, "take writes beside a full standby", |world| {
-            !world.has_space_alarm()
-                && (0..world.plan.members)
-                    .any(|voter| world.clients.last_put_at.get(&voter) > Some(&since))
-        });
+        let started_at = world.now;
+        world.run_until_condition(
+            started_at + RECLAIM_TIMEOUT,
+            "take writes beside a full standby",
+            |world| {
+                !world.has_space_alarm()
+                    && (0..world.plan.members)
+                        .any(|voter| world.clients.last_put_at.get(&voter) > Some(&started_at))
+            },
+        );
         world.record(if is_down {
             "served beside a full standby that is down"
         } else {

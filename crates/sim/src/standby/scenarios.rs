@@ -1,4 +1,4 @@
-//! The disaster recovery scenarios. Each phase begins with faults and operator mistakes, and is
+//! The disaster recovery scenarios. Each phase starts with faults and operator errors, and is
 //! completed without them.
 
 use std::ops::Range;
@@ -7,7 +7,7 @@ use cluster::Member;
 use platform::{MemDisk, Survival};
 
 use super::Loss;
-use super::commands::{Command, Flags};
+use super::commands::{CommandFlags, FailoverCommand};
 use crate::nemesis::FaultEnd;
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
@@ -27,27 +27,27 @@ enum PrimarySite {
 
 const OUTAGES: [PrimarySite; 2] = [PrimarySite::Down, PrimarySite::Cut];
 
-pub(super) struct Run<'a> {
+pub(super) struct ScenarioRun<'a> {
     pub(super) world: &'a mut World,
     /// The generator for the scenario, so that leaving out a fault changes little of it.
     pub(super) rng: Rng,
     /// The right flags for the commands.
-    pub(super) flags: Flags,
+    pub(super) flags: CommandFlags,
 }
 
 impl World {
     /// Runs a plan with standbys, until only the endpoints of the clients are left.
     pub(crate) fn run_disaster_recovery(&mut self) {
         let rng = self.rng.fork();
-        let flags = Flags { endpoints: self.standby_site().collect(), without: Vec::new() };
-        let mut run = Run { world: self, rng, flags };
+        let flags = CommandFlags { endpoints: self.standby_site().collect(), without: Vec::new() };
+        let mut run = ScenarioRun { world: self, rng, flags };
         for part in [
-            Run::set_up,
-            Run::run_healing_phase,
-            Run::fill_standby,
-            Run::leave_primary_site,
-            Run::restart_all_nodes,
-            Run::fail_back,
+            ScenarioRun::set_up,
+            ScenarioRun::run_healing_phase,
+            ScenarioRun::fill_standby,
+            ScenarioRun::leave_primary_site,
+            ScenarioRun::restart_all_nodes,
+            ScenarioRun::fail_back,
         ] {
             if run.world.observer.violations.is_empty() {
                 part(&mut run);
@@ -60,7 +60,7 @@ impl World {
     }
 }
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     fn set_up(&mut self) {
         let world = &mut *self.world;
         world.standby_site().for_each(|_| world.add_spare_node());
@@ -80,7 +80,7 @@ impl Run<'_> {
     }
 
     /// Records the data directories with which the standbys may return.
-    fn take_images(&mut self) {
+    fn snapshot_standby_disks(&mut self) {
         for &node in &self.flags.endpoints {
             let host = &mut self.world.nodes[node];
             let image = host.disk.crashed_with(Survival::All, |_| 0);
@@ -89,7 +89,7 @@ impl Run<'_> {
     }
 
     /// Lets up to this much time pass, and then writes through each member.
-    fn pause(&mut self, max_duration: u64) {
+    fn advance_and_write(&mut self, max_duration: u64) {
         let world = &mut *self.world;
         world.run_until(world.now + self.rng.between(max_duration / 2, max_duration));
         for node in 0..world.nodes.len() {
@@ -100,13 +100,13 @@ impl Run<'_> {
         self.world.run_until(self.world.now + 100 * MS);
     }
 
-    pub(super) fn any_endpoint(&mut self) -> usize {
+    pub(super) fn random_endpoint(&mut self) -> usize {
         *self.rng.pick(&self.flags.endpoints)
     }
 
     /// Restarts a node with its earlier data directory, if it has one and `rolls_back` is set,
     /// or else with an empty one.
-    fn lose_directory(&mut self, node: usize, rolls_back: bool) {
+    fn lose_data_dir(&mut self, node: usize, rolls_back: bool) {
         let world = &mut *self.world;
         let loss = match world.nodes[node].standby.old_data_dir.take() {
             Some((_, disk)) if rolls_back => {
@@ -128,7 +128,7 @@ impl Run<'_> {
         world.nodes[node].standby.loss = Some(loss);
         // Its messages that are still in flight in an earlier cluster were not sent with the
         // history of a later one.
-        world.nodes[node].healer.handshake.clear();
+        world.nodes[node].healing.handshake.clear();
         world.repair_disk(node);
         world.power_on(node);
     }
@@ -141,24 +141,24 @@ impl Run<'_> {
 
     fn leave_primary_site(&mut self) {
         self.resume_faults();
-        self.take_images();
-        self.pause(SECOND);
+        self.snapshot_standby_disks();
+        self.advance_and_write(SECOND);
         let last = self.world.nodes.len() - 1;
-        let has_spare = self.flags.endpoints.len() > 1;
+        let has_other_standby = self.flags.endpoints.len() > 1;
         // A member with a low --max-learners would skip a replacement, too, even once it votes.
         let may_lose = self.world.nodes.iter().all(|node| node.standby.max_learners.is_none());
         match self.rng.below(10) {
-            0 | 1 if has_spare => self.exclude_endpoints(|_, node| node == last),
-            2 | 3 if has_spare && may_lose => {
-                let node = self.any_endpoint();
+            0 | 1 if has_other_standby => self.exclude_endpoints(|_, node| node == last),
+            2 | 3 if has_other_standby && may_lose => {
+                let node = self.random_endpoint();
                 let rolls_back = self.rng.chance(500_000);
-                self.lose_directory(node, rolls_back);
+                self.lose_data_dir(node, rolls_back);
             }
-            4 if may_lose && self.may_wipe_initial_member(0) => self.lose_directory(0, false),
+            4 if may_lose && self.may_wipe_initial_member(0) => self.lose_data_dir(0, false),
             _ => {}
         }
-        self.pause(SECOND);
-        self.world.run_status(&self.flags.endpoints);
+        self.advance_and_write(SECOND);
+        self.world.run_status_command(&self.flags.endpoints);
         let scenario = self.rng.below(20);
         if scenario < 8 {
             self.interrupt_switchovers();
@@ -169,7 +169,7 @@ impl Run<'_> {
         }
         if scenario < 8 {
             self.world.record("failover during a switchover");
-            let node = self.any_endpoint();
+            let node = self.random_endpoint();
             if self.flags.endpoints.len() > 1
                 && self.world.is_voter(node)
                 && self.rng.chance(600_000)
@@ -184,12 +184,12 @@ impl Run<'_> {
     fn interrupt_switchovers(&mut self) {
         for _ in 0..self.rng.between(1, 2) {
             if self.rng.chance(300_000) {
-                let node = self.any_endpoint();
+                let node = self.random_endpoint();
                 self.drop_messages_to(node, SECOND);
-                self.pause(200 * MS);
+                self.advance_and_write(200 * MS);
             }
             let _ = self.world.run_switchover(&self.flags, self.rng.between(2, 7));
-            self.world.run_status(&self.flags.endpoints);
+            self.world.run_status_command(&self.flags.endpoints);
         }
     }
 
@@ -226,12 +226,12 @@ impl Run<'_> {
             let _ = self.world.run_failover(&self.flags, 4);
         }
         if self.rng.chance(500_000) {
-            let node = self.any_endpoint();
+            let node = self.random_endpoint();
             self.drop_messages_to(node, SECOND);
-            self.pause(200 * MS);
+            self.advance_and_write(200 * MS);
         }
         self.set_primary_site(&OUTAGES);
-        self.pause(1500 * MS);
+        self.advance_and_write(1500 * MS);
         if self.flags.endpoints.len() > 1 && self.rng.chance(200_000) {
             self.omit_standby();
         }
@@ -242,11 +242,11 @@ impl Run<'_> {
             let _ = self.world.run_failover(&self.flags, *self.rng.pick(&[2, 2, 2, 5, 8, 16]));
         }
         if self.rng.chance(500_000) {
-            self.pause(SECOND);
+            self.advance_and_write(SECOND);
             self.set_primary_site(&[PrimarySite::Up, PrimarySite::Up, PrimarySite::PeersCut]);
-            self.pause(2500 * MS);
+            self.advance_and_write(2500 * MS);
             if self.rng.chance(500_000) {
-                self.world.run_status(&self.flags.endpoints);
+                self.world.run_status_command(&self.flags.endpoints);
                 let _ = self.world.run_failover(&self.flags, 6);
             }
             self.set_primary_site(&OUTAGES);
@@ -255,7 +255,7 @@ impl Run<'_> {
         if self
             .world
             .disaster_recovery
-            .announced
+            .announced_endpoints
             .as_ref()
             .is_some_and(|announced| announced.origin.is_some())
         {
@@ -263,7 +263,7 @@ impl Run<'_> {
         }
     }
 
-    /// Begins a failover without the last standby, and interrupts it before any member has the
+    /// Starts a failover without the last standby, and interrupts it before any member has the
     /// plan.
     fn omit_standby(&mut self) {
         let mut flags = self.flags.clone();
@@ -278,15 +278,15 @@ impl Run<'_> {
     /// Suspends a command that has chosen its source. The primary site returns for a moment, so
     /// that a second command chooses another.
     fn fail_over_twice(&mut self) {
-        let mut first = Command::new(&self.flags);
+        let mut first = FailoverCommand::new(&self.flags);
         let _ = self.world.step_failover(&mut first);
-        if let Some((source, _)) = first.chosen {
+        if let Some((source, _)) = first.next_recipient {
             self.drop_messages_to(source, 3 * SECOND);
             self.set_primary_site(&[PrimarySite::Up]);
-            self.pause(2500 * MS);
+            self.advance_and_write(2500 * MS);
             self.set_primary_site(&OUTAGES);
         }
-        let mut second = Command::new(&self.flags);
+        let mut second = FailoverCommand::new(&self.flags);
         let _ = self.world.step_failover(&mut second);
         let mut commands = vec![first, second];
         commands.rotate_left(self.rng.below(2) as usize);
@@ -304,31 +304,31 @@ impl Run<'_> {
     fn restart_all_nodes(&mut self) {
         self.resume_faults();
         let victim = self.rng.below(self.world.nodes.len() as u64) as usize;
-        let may_empty = self.may_wipe_initial_member(victim)
+        let may_wipe = self.may_wipe_initial_member(victim)
             || self.world.nodes[victim].deployment.state_is_existing;
-        if may_empty && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
-            self.lose_directory(victim, false);
+        if may_wipe && !self.flags.endpoints.contains(&victim) && self.rng.chance(400_000) {
+            self.lose_data_dir(victim, false);
         }
         self.set_primary_site(&[PrimarySite::Up]);
         self.world.standby_site().for_each(|node| self.world.power_on(node));
-        self.pause(1500 * MS);
+        self.advance_and_write(1500 * MS);
         if self.flags.endpoints.len() > 2 && self.rng.chance(700_000) {
-            let node = self.any_endpoint();
+            let node = self.random_endpoint();
             let rolls_back = self.rng.chance(500_000);
-            self.lose_directory(node, rolls_back);
+            self.lose_data_dir(node, rolls_back);
         }
         let has_failed_over = self
             .world
             .disaster_recovery
-            .announced
+            .announced_endpoints
             .as_ref()
             .is_some_and(|announced| announced.origin.is_some());
         for _ in 0..3 {
-            self.pause(SECOND);
+            self.advance_and_write(SECOND);
             match self.rng.below(3) {
-                0 => self.world.run_lost(),
+                0 => self.world.run_lost_command(),
                 1 if has_failed_over => drop(self.world.run_failover(&self.flags, 3)),
-                _ => self.world.run_status(&self.flags.endpoints),
+                _ => self.world.run_status_command(&self.flags.endpoints),
             }
         }
         if has_failed_over
@@ -350,7 +350,7 @@ impl Run<'_> {
         world.nodes[0].deployment.force_in_config = true;
         world.power_on(0);
         world.run_until(world.now + SECOND);
-        world.run_lost();
+        world.run_lost_command();
         world.power_off(0);
         world.nodes[0].deployment.force_in_config = false;
         world.nodes[0].disk = MemDisk::new();
@@ -362,13 +362,13 @@ impl Run<'_> {
             return;
         }
         self.flags =
-            Flags { endpoints: (0..self.world.plan.members).collect(), without: Vec::new() };
+            CommandFlags { endpoints: (0..self.world.plan.members).collect(), without: Vec::new() };
         self.reconcile_members();
         self.resume_faults();
         if self.rng.chance(400_000) {
-            let node = self.any_endpoint();
-            self.lose_directory(node, true);
-            self.pause(SECOND);
+            let node = self.random_endpoint();
+            self.lose_data_dir(node, true);
+            self.advance_and_write(SECOND);
         }
         self.interrupt_switchovers();
         self.finish_switchover();
@@ -386,50 +386,51 @@ mod tests {
     use crate::trace::Trace;
 
     /// Runs a scenario with the voters 0 to 2 and the standbys 3 to 5, without random faults.
-    fn play(features: &str, scenario: impl FnOnce(&mut Run<'_>)) {
+    fn run_scenario(features: &str, scenario: impl FnOnce(&mut ScenarioRun<'_>)) {
         let mut rng = Rng::new(1);
         let features = Features::parse(features).expect("a list of features");
         let plan = Plan { members: 3, standbys: 3, ..Plan::mixed(&mut rng, features, false) };
         let mut world = World::new(plan, rng.fork(), Trace::default());
-        let flags = Flags { endpoints: world.standby_site().collect(), without: Vec::new() };
-        let mut run = Run { world: &mut world, rng, flags };
+        let flags = CommandFlags { endpoints: world.standby_site().collect(), without: Vec::new() };
+        let mut run = ScenarioRun { world: &mut world, rng, flags };
         run.set_up();
-        run.pause(SECOND);
+        run.advance_and_write(SECOND);
         scenario(&mut run);
         assert!(world.observer.violations.is_empty(), "{:?}", world.observer.violations);
     }
 
     #[test]
     fn an_old_message_is_not_checked_against_the_history_of_a_later_cluster() {
-        play("standbys,self-heal", |run| {
-            run.take_images();
+        run_scenario("standbys,self-heal", |run| {
+            run.snapshot_standby_disks();
             run.set_primary_site(&[PrimarySite::Cut]);
-            run.pause(4 * SECOND);
+            run.advance_and_write(4 * SECOND);
             run.finish_failover();
-            run.pause(SECOND);
+            run.advance_and_write(SECOND);
             let voter = run.world.nodes[0].process.as_ref().expect("the first site runs");
             let history = voter.history.as_ref().expect("it has self-healing");
-            assert!(!history.admits(&run.world.nodes[3].healer.handshake));
+            assert!(!history.admits(&run.world.nodes[3].healing.handshake));
 
-            run.lose_directory(3, true);
+            run.lose_data_dir(3, true);
             assert!(!run.world.rejects_history(3, 0));
         });
     }
 
     #[test]
-    fn the_operator_starts_an_abandoned_source_of_which_the_last_standby_has_only_heard() {
-        play("standbys", |run| {
+    fn the_operator_restarts_an_abandoned_source_known_only_indirectly() {
+        run_scenario("standbys", |run| {
             run.exclude_endpoints(|_, node| node == 5);
             run.set_primary_site(&[PrimarySite::Down]);
-            run.pause(4 * SECOND);
+            run.advance_and_write(4 * SECOND);
             assert_eq!(run.world.run_failover(&run.flags, 2), Ok(false));
             for _ in 0..5_000 {
-                if run.world.disaster_recovery.bootstrapped.is_empty() {
+                if run.world.disaster_recovery.bootstrapped_plans.is_empty() {
                     run.world.run_until(run.world.now + MS);
                 }
             }
             run.world.net.set_severed(3, 4, true);
-            let source = run.world.node_of_id(run.world.disaster_recovery.bootstrapped[0].source);
+            let source =
+                run.world.node_of_id(run.world.disaster_recovery.bootstrapped_plans[0].source);
             let last = if source == Some(3) { 4 } else { 3 };
             run.set_primary_site(&[PrimarySite::Up]);
             run.retry_until("spread the news", |run| run.world.nodes[last].knows_of_failover());

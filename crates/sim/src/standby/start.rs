@@ -6,7 +6,7 @@ use replica::standby::StandbyFiles;
 
 use super::Loss;
 use crate::healing::url;
-use crate::mistakes::member_at;
+use crate::operator_errors::member_at;
 
 use crate::process::{Exit, Process};
 use crate::world::World;
@@ -17,7 +17,7 @@ impl World {
         self.nodes[node].standby.max_learners.unwrap_or(self.plan.settings.max_learners)
     }
 
-    /// Executes a failover that the member has accepted. Every startup begins with this.
+    /// Executes a failover that the member has accepted. Every startup starts with this.
     pub(crate) fn complete_failover(&mut self, node: usize) -> Result<(), Exit> {
         if self.has_standbys() {
             let segment_bytes = self.plan.settings.segment_bytes;
@@ -43,16 +43,18 @@ impl World {
             self.reachable(node).into_iter().filter(|other| initial_nodes.contains(other));
         let first = peers.find_map(|other| self.nodes[other].process.as_ref());
         let urls: Vec<String> = initial_nodes.iter().map(|other| url(*other)).collect();
-        let list =
-            first.map(|process| process.applier.cluster()).filter(|list| list.peer_urls() == urls);
+        let member_list = first
+            .map(|process| process.applier.cluster())
+            .filter(|member_list| member_list.peer_urls() == urls);
         let reject = |reason: &str| Exit::Rejected(reason.to_owned());
-        let list = list.ok_or_else(|| reject("no answer has the members of --initial-cluster"))?;
-        let member = member_at(list, node).filter(|member| !member.is_published());
+        let member_list =
+            member_list.ok_or_else(|| reject("no answer has the members of --initial-cluster"))?;
+        let member = member_at(member_list, node).filter(|member| !member.is_published());
         let node_id = member.ok_or_else(|| reject("already bootstrapped"))?.id;
-        if !accepts_learners(list, self.max_learners(node)) {
+        if !accepts_learners(member_list, self.max_learners(node)) {
             return Err(reject("too many learners"));
         }
-        let ids = wal::Metadata { node_id, cluster_id: list.id() };
+        let ids = wal::Metadata { node_id, cluster_id: member_list.id() };
         self.nodes[node].identity.metadata = ids;
         Ok(())
     }
@@ -66,7 +68,7 @@ impl World {
         let plan = host.standby.takeover.clone();
         let has_truncated_list = host.standby.max_learners.is_some() && plan.is_none();
         if let Some(plan) = plan
-            && self.disaster_recovery.moved.insert((cluster_id, node))
+            && self.disaster_recovery.nodes_in_new_cluster.insert((cluster_id, node))
         {
             self.check_failover(node, process, &plan);
         }

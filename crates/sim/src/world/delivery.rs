@@ -21,7 +21,7 @@ pub(super) struct SnapshotTransfer {
 
 impl World {
     pub(crate) fn node_of(&self, from: usize, id: u64) -> Option<usize> {
-        if self.has_mistakes() {
+        if self.has_operator_errors() {
             return self.address_of(from, id);
         }
         let ids = wal::Metadata { node_id: id, cluster_id: self.cluster_of(from) };
@@ -86,19 +86,19 @@ impl World {
         };
         let number = self.next_transfer_id;
         self.next_transfer_id += 1;
-        self.transfers.insert(number, SnapshotTransfer { from, to, message, database });
+        self.snapshot_transfers.insert(number, SnapshotTransfer { from, to, message, database });
         self.after(time, Action::TransferDone(number));
     }
 
     /// Aborts the snapshot transfers to and from a member, or all transfers.
     pub fn abort_transfers(&mut self, member_node: Option<usize>) {
-        let hit = |transfer: &SnapshotTransfer| {
+        let is_affected = |transfer: &SnapshotTransfer| {
             member_node.is_none_or(|node| transfer.from == node || transfer.to == node)
         };
-        let broken = self.transfers.iter().filter(|(_, transfer)| hit(transfer));
+        let broken = self.snapshot_transfers.iter().filter(|(_, transfer)| is_affected(transfer));
         let broken: Vec<u64> = broken.map(|(number, _)| *number).collect();
         for number in broken {
-            let Some(transfer) = self.transfers.remove(&number) else { continue };
+            let Some(transfer) = self.snapshot_transfers.remove(&number) else { continue };
             self.report_snapshot(transfer.from, transfer.message.to, SnapshotStatus::Failure);
         }
     }
@@ -126,12 +126,12 @@ impl World {
     }
 
     /// Lets most of the other members soon detect that connections to a member are refused.
-    pub(crate) fn report_peer_down(&mut self, gone: usize) {
-        let id = self.nodes[gone].identity.metadata.node_id;
+    pub(crate) fn report_peer_down(&mut self, down_node: usize) {
+        let id = self.nodes[down_node].identity.metadata.node_id;
         for node in self.running() {
-            if node != gone && self.rng.chance(700_000) {
+            if node != down_node && self.rng.chance(700_000) {
                 let delay = self.rng.between(MS, 200 * MS);
-                self.after(delay, Action::Gone(node, self.nodes[node].incarnation, id));
+                self.after(delay, Action::PeerDown(node, self.nodes[node].incarnation, id));
             }
         }
     }
@@ -154,7 +154,7 @@ impl World {
         let wait = if self.net.is_blocked(from, to) {
             None
         } else {
-            self.suspension_left(to, incarnation)
+            self.remaining_suspension(to, incarnation)
         };
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
             return self.after(wait, Action::Deliver(from, to, envelope));
@@ -190,7 +190,7 @@ impl World {
     /// Whether the transport rejects a message, because a new member has replaced its
     /// sender or its receiver.
     fn is_rejected(&self, to: usize, message: &Message) -> bool {
-        if !self.plan.heals() && !self.has_operator() {
+        if !self.plan.heals() && !self.is_operator_managed() {
             return false;
         }
         let receiver = self.nodes[to].process.as_ref();
@@ -210,12 +210,13 @@ impl World {
 
     /// Completes the transfer of a snapshot.
     pub(super) fn finish_snapshot(&mut self, number: u64) {
-        let Some(transfer) = self.transfers.get(&number) else { return };
+        let Some(transfer) = self.snapshot_transfers.get(&number) else { return };
         let wait = self.nodes[transfer.to].paused_until.saturating_sub(self.now);
         if wait > 0 {
             return self.after(wait, Action::TransferDone(number));
         }
-        let Some(SnapshotTransfer { from, to, message, database }) = self.transfers.remove(&number)
+        let Some(SnapshotTransfer { from, to, message, database }) =
+            self.snapshot_transfers.remove(&number)
         else {
             return;
         };
@@ -242,14 +243,14 @@ impl World {
             let metadata = message.snapshot.as_ref().map(|snapshot| &snapshot.metadata);
             format!("m{to} is sent a snapshot by m{from}: {metadata:?}, cut {is_truncated}")
         });
-        self.nodes[to].healer.busy_until = self.now;
+        self.nodes[to].healing.busy_until = self.now;
         self.record_snapshot(from, to, &database);
         let database = self.maybe_corrupt_snapshot(to, database);
         let unique_id = self.rng.draw();
         if is_truncated {
             self.count_event("truncated snapshot");
         }
-        let handshake = self.nodes[from].healer.handshake.clone();
+        let handshake = self.nodes[from].healing.handshake.clone();
         let Some(process) = &mut self.nodes[to].process else { return };
         if let Some(history) = &mut process.history {
             history.expect_snapshot(&handshake);

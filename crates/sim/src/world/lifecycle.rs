@@ -5,20 +5,23 @@ use platform::Survival;
 use replica::boot;
 use replica::heal::Start;
 
-use super::node::Applying;
+use super::node::ApplyDelay;
 use super::{Action, Timer, World};
 use crate::nemesis::{Fault, FaultEnd};
 use crate::plan::{MS, SECOND};
-use crate::process::{Exit, Process, Settings, guarded};
-use crate::relay::Relaying;
+use crate::process::{Exit, Process, Settings, catch_panic};
+use crate::relay::LeaseForwarding;
 use crate::trace;
 use crate::write_path::WritePath;
 
 impl World {
     pub(crate) fn handle_exit(&mut self, node: usize, exit: &Exit) {
         self.trace.log(self.now, || format!("m{node} ends: {exit:?}"));
-        let has_healthy_disk = self.nodes[node].disk.failures() == self.nodes[node].failures_before;
-        if (self.has_mistakes() && has_healthy_disk) || self.is_caused_by_operator(node, exit) {
+        let has_healthy_disk =
+            self.nodes[node].disk.failures() == self.nodes[node].disk_failures_at_start;
+        if (self.has_operator_errors() && has_healthy_disk)
+            || self.is_caused_by_operator(node, exit)
+        {
             return self.supervise(node, exit);
         }
         // A process may exit by itself only after an error of its disk.
@@ -50,8 +53,10 @@ impl World {
                     self.after(crash_delay, Action::EndFault(FaultEnd::Crash(node)));
                 }
             }
-            Exit::Removed if !self.has_mistakes() => self.nodes[node].stays_down = true,
-            _ if self.has_mistakes() => self.after(SECOND, Action::Boot(node)),
+            Exit::Removed if !self.has_operator_errors() => {
+                self.nodes[node].is_restart_disabled = true
+            }
+            _ if self.has_operator_errors() => self.after(SECOND, Action::Boot(node)),
             Exit::Removed => {}
             Exit::Panic(reason) => self.observer.violation(format!("panic: {reason}")),
             Exit::Fatal(reason) | Exit::Rejected(reason) => {
@@ -73,22 +78,22 @@ impl World {
 
     /// Kills a process. What it has written stays in the page cache.
     pub fn kill(&mut self, node: usize) {
-        if self.nodes[node].process.is_some() && !self.has_mistakes() {
+        if self.nodes[node].process.is_some() && !self.has_operator_errors() {
             self.report_peer_down(node);
         }
         let host = &mut self.nodes[node];
         host.process = None;
         host.write_path = WritePath::default();
         host.outputs.clear();
-        host.relaying = Relaying::default();
-        host.applying = Applying::default();
-        host.healer.task = None;
+        host.lease_forwarding = LeaseForwarding::default();
+        host.apply_delay = ApplyDelay::default();
+        host.healing.task = None;
         host.standby.failover = None;
         host.backup = None;
-        host.scheduled = Default::default();
+        host.is_stage_scheduled = Default::default();
         host.incarnation += 1;
         host.paused_until = 0;
-        host.stalled = None;
+        host.stalled_stage = None;
         self.watchers.handle_exit(node);
         self.drop_connections(node);
         self.abort_transfers(Some(node));
@@ -113,7 +118,7 @@ impl World {
 
     pub(super) fn boot(&mut self, node: usize) {
         let host = &mut self.nodes[node];
-        if host.process.is_some() || host.healer.task.is_some() || host.stays_down {
+        if host.process.is_some() || host.healing.task.is_some() || host.is_restart_disabled {
             return;
         }
         if self.now < host.deployment.ready_at {
@@ -122,7 +127,7 @@ impl World {
         if !self.faults_enabled || host.failed_boots > 3 {
             self.repair_disk(node);
         }
-        self.nodes[node].failures_before = self.nodes[node].disk.failures();
+        self.nodes[node].disk_failures_at_start = self.nodes[node].disk.failures();
         if let Err(exit) = self.complete_failover(node) {
             return self.handle_exit(node, &exit);
         }
@@ -158,12 +163,12 @@ impl World {
     /// Starts a process, or schedules another attempt. Returns whether the start failed although
     /// the disk worked.
     pub(crate) fn start_process(&mut self, node: usize, start: &Start) -> bool {
-        let is_forced = match self.has_mistakes() {
+        let is_forced = match self.has_operator_errors() {
             true => self.read_flags(node, start),
             false => self.fetch_ids(node, start).map(|()| false),
         };
         let heals = self.heals(node);
-        let keeps_ids = !self.has_operator();
+        let keeps_ids = !self.is_operator_managed();
         let settings = self.settings_of(node);
         let host = &mut self.nodes[node];
         host.incarnation += 1;
@@ -172,7 +177,9 @@ impl World {
         let now = self.clock(node);
         let host = &mut self.nodes[node];
         let booted = is_forced.clone().and_then(|_| {
-            guarded(|| Process::boot_in(start, &host.disk, &host.identity, &settings, seed, now))
+            catch_panic(|| {
+                Process::boot_in(start, &host.disk, &host.identity, &settings, seed, now)
+            })
         });
         let booted = booted.and_then(|process| {
             if keeps_ids {
@@ -184,7 +191,7 @@ impl World {
             Ok(process)
         });
         let is_corrupted = matches!(booted, Err(Exit::Disk(_) | Exit::Panic(_)))
-            && host.disk.failures() == host.failures_before;
+            && host.disk.failures() == host.disk_failures_at_start;
         self.trace
             .add(self.now, &[trace::BOOT, node as u64, incarnation, u64::from(booted.is_ok())]);
         match booted {
@@ -197,21 +204,21 @@ impl World {
                 // The member is not to blame for corrupted files, or for volumes and flags that an
                 // operator has mixed up.
                 if self.nodes[node].has_flipped_bit
-                    || self.has_mistakes()
+                    || self.has_operator_errors()
                     || self.observer.truncated_member_lists.contains(&process.id)
                 {
                     process.findings.clear();
                 }
                 if let Some(settings) = &self.nodes[node].space {
-                    process.configure_space(settings, self.nodes[node].reports_full);
+                    process.configure_space(settings, self.nodes[node].reports_disk_full);
                 }
                 if process.applier.waits_for_disk() {
-                    process.guard_disk();
+                    process.enable_disk_guard();
                 }
                 let mut out = Vec::new();
                 let result = process.begin(&mut out, &mut self.observer);
                 self.nodes[node].process = Some(Box::new(process));
-                if self.has_mistakes() {
+                if self.has_operator_errors() {
                     self.record_start(node, is_forced == Ok(true));
                 } else if self.has_standbys() {
                     self.init_failover_state(node);

@@ -5,18 +5,18 @@ use std::collections::VecDeque;
 use platform::MemDisk;
 
 use crate::backups::Backup;
-use crate::healing::Healer;
-use crate::mistakes::Deployment;
+use crate::healing::HealingState;
+use crate::operator_errors::Deployment;
 use crate::process::{Identity, Output, Process, STAGES, Stage};
-use crate::relay::Relaying;
+use crate::relay::LeaseForwarding;
 use crate::standby::StandbyState;
 use crate::write_path::WritePath;
 
 /// The time that an apply stage spends on entries. It passes before they take effect.
 #[derive(Debug, Default)]
-pub struct Applying {
+pub struct ApplyDelay {
     /// How much longer the next entry takes.
-    pub extra: u64,
+    pub extra_delay: u64,
     /// The stage does nothing else until this time.
     pub(super) until: u64,
     /// What it has finished by then.
@@ -25,7 +25,7 @@ pub struct Applying {
     pub(super) total: u64,
 }
 
-impl Applying {
+impl ApplyDelay {
     /// The time that the stage has spent on entries until `now`.
     #[must_use]
     pub fn spent(&self, now: u64) -> u64 {
@@ -60,9 +60,9 @@ pub struct Node {
     /// The client writes that the process has accepted.
     pub write_path: WritePath,
     /// The keep-alives that its process relays.
-    pub relaying: Relaying,
+    pub lease_forwarding: LeaseForwarding,
     /// The time that its apply stage spends on entries.
-    pub applying: Applying,
+    pub apply_delay: ApplyDelay,
     /// The incarnation of the process, which changes at each start and exit. Actions for an earlier
     /// incarnation are ignored.
     pub incarnation: u64,
@@ -71,44 +71,44 @@ pub struct Node {
     /// The process runs only a tenth of the time until then.
     pub starved_until: u64,
     /// The stage that is suspended, and until when.
-    pub stalled: Option<(Stage, u64)>,
+    pub stalled_stage: Option<(Stage, u64)>,
     /// Whether the power fails at the next error of its disk.
     pub loses_power_on_disk_error: bool,
     /// Whether the process is killed at the next error of its disk.
     pub is_killed_on_disk_error: bool,
     /// The speed of its clock; a million is exact.
-    pub rate: u64,
+    pub clock_rate_ppm: u64,
     /// When that was last changed, and what the clock said then.
-    pub(super) clock_set: ClockOrigin,
+    pub(super) clock_origin: ClockOrigin,
     /// The factor by which a slow disk delays its stages.
-    pub slow: u64,
+    pub disk_slowdown: u64,
     /// How many inputs the disk stage had when it was scheduled. In the high-latency phase,
     /// later ones wait for the next fsync.
-    pub(super) syncing: usize,
+    pub(super) inputs_in_fsync: usize,
     /// Whether its member was removed or given up, and does not start again.
-    pub stays_down: bool,
+    pub is_restart_disabled: bool,
     /// Whether its disk was corrupted and the member has not started since.
     pub is_corrupted: bool,
     /// Whether a bit has ever flipped on its disk. A `.snap` file stays corrupted after a start.
     pub has_flipped_bit: bool,
     /// Its self-healing, in runs that have it.
-    pub healer: Healer,
-    /// Its flags and volumes, in runs with mistakes.
+    pub healing: HealingState,
+    /// Its flags and volumes, in runs with operator errors.
     pub deployment: Deployment,
     /// Its additional state in runs with standbys.
     pub(crate) standby: StandbyState,
     /// The settings about space with which its process starts.
     pub(crate) space: Option<apply::Settings>,
     /// Whether its disk shows no free space, but still takes writes.
-    pub(crate) reports_full: bool,
+    pub(crate) reports_disk_full: bool,
     /// Whether it simulates an etcd member, and so has none of our features.
-    pub(crate) runs_etcd: bool,
+    pub(crate) simulates_etcd: bool,
     /// The backup that is being saved from its process.
     pub(crate) backup: Option<Backup>,
     /// The node whose name and URL its process has copied. That URL does not lead here.
-    pub copy_of: Option<usize>,
+    pub clone_of: Option<usize>,
     /// Whether each stage is scheduled to run.
-    pub(super) scheduled: [bool; STAGES.len()],
+    pub(super) is_stage_scheduled: [bool; STAGES.len()],
     /// The outputs in flight to its RPC layer.
     pub outputs: VecDeque<Output>,
     /// How many starts have failed in a row.
@@ -116,7 +116,7 @@ pub struct Node {
     /// How many disk operations had failed when the process started. If others have failed since,
     /// they may be why it exits, even much later: a failed defragmentation is reported to the
     /// client, and is fatal only at the next commit.
-    pub(super) failures_before: u64,
+    pub(super) disk_failures_at_start: u64,
 }
 
 impl Node {
@@ -128,33 +128,33 @@ impl Node {
             disk: MemDisk::new(),
             process: None,
             write_path: WritePath::default(),
-            relaying: Relaying::default(),
-            applying: Applying::default(),
+            lease_forwarding: LeaseForwarding::default(),
+            apply_delay: ApplyDelay::default(),
             incarnation: 0,
             paused_until: 0,
             starved_until: 0,
-            stalled: None,
+            stalled_stage: None,
             loses_power_on_disk_error: false,
             is_killed_on_disk_error: false,
-            rate: 1_000_000,
-            clock_set: ClockOrigin::default(),
-            slow: 1,
-            syncing: 0,
-            stays_down: false,
+            clock_rate_ppm: 1_000_000,
+            clock_origin: ClockOrigin::default(),
+            disk_slowdown: 1,
+            inputs_in_fsync: 0,
+            is_restart_disabled: false,
             is_corrupted: false,
             has_flipped_bit: false,
-            healer: Healer::default(),
+            healing: HealingState::default(),
             deployment: Deployment::default(),
             standby: StandbyState::default(),
             space: None,
-            reports_full: false,
-            runs_etcd: false,
+            reports_disk_full: false,
+            simulates_etcd: false,
             backup: None,
-            copy_of: None,
-            scheduled: [false; STAGES.len()],
+            clone_of: None,
+            is_stage_scheduled: [false; STAGES.len()],
             outputs: VecDeque::new(),
             failed_boots: 0,
-            failures_before: 0,
+            disk_failures_at_start: 0,
         }
     }
 }

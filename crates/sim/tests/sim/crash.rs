@@ -12,7 +12,7 @@ fn sampling(sampling: Sampling) -> CrashStats {
 }
 
 #[test]
-fn a_member_comes_back_from_any_power_failure() {
+fn a_member_recovers_from_any_power_failure() {
     let stats = sampling(Sampling { stride: 31, early_ack_ops: 0 });
     assert_eq!(stats.failed, []);
     assert!(stats.passed > 400, "{} images are too few to mean anything", stats.passed);
@@ -31,7 +31,7 @@ fn premature_acknowledgements_are_detected_as_data_loss() {
 }
 
 #[test]
-fn an_image_is_found_again_by_its_name() {
+fn an_image_can_be_replayed_by_its_id() {
     let case = Case { workload: &WORKLOADS[1], seed: 1 };
     let (id, reason) = case.run(Sampling { stride: 97, early_ack_ops: 9 }).failed.swap_remove(0);
     let id: ImageId = id.to_string().parse().expect("its own name");

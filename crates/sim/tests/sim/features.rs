@@ -4,7 +4,7 @@ use sim::features::{Feature, Features};
 use sim::run;
 
 #[test]
-fn each_pair_of_features_meets_in_a_run_that_passes() {
+fn each_pair_of_features_is_covered_by_a_passing_run() {
     let options = run::Options::default();
     let mut reports: Vec<run::Report> = Vec::new();
     for one in Feature::ALL {

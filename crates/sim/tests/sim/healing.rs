@@ -8,7 +8,7 @@ use sim::trace::Trace;
 use sim::world::{Action, World};
 
 #[test]
-fn members_heal_in_the_same_way_each_time() {
+fn self_healing_is_deterministic() {
     let options = crate::options_with("self-heal");
     let reports = [1, 2, 3, 4, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
@@ -20,7 +20,7 @@ fn members_heal_in_the_same_way_each_time() {
 
 /// Three members acknowledge writes. Then one is down, and two start under their old IDs with empty
 /// disks.
-fn naive_return() -> World {
+fn restart_majority_with_empty_disks() -> World {
     let mut rng = Rng::new(1);
     let mut world = World::new(Plan::quiet(&mut rng), rng, Trace::default());
     world.run_until(4 * SECOND);
@@ -35,22 +35,29 @@ fn naive_return() -> World {
 
 #[test]
 fn a_quorum_with_an_amnesiac_member_is_rejected() {
-    let mut world = naive_return();
+    let mut world = restart_majority_with_empty_disks();
     world.run_until(20 * SECOND);
-    let found = world.observer.violations.join("\n");
-    assert!(found.contains("has lost its log, but takes part in a quorum"), "{found}");
+    let violation = world.observer.violations.join("\n");
+    assert!(violation.contains("has lost its log, but takes part in a quorum"), "{violation}");
 }
 
 #[test]
 fn lost_acknowledged_writes_are_rejected() {
-    let mut world = naive_return();
+    let mut world = restart_majority_with_empty_disks();
     // The checks of Raft would end the run before a client could notice.
     for step in 4_000..12_000 {
-        world.observer.amnesiacs.clear();
-        world.observer.violations.retain(|found| found.contains("was known before it began"));
+        world.observer.members_without_wal.clear();
+        world
+            .observer
+            .violations
+            .retain(|violation| violation.contains("was known before it began"));
         world.run_until(step * SECOND / 1_000);
     }
     assert!(
-        world.observer.violations.iter().any(|found| found.contains("was known before it began"))
+        world
+            .observer
+            .violations
+            .iter()
+            .any(|violation| violation.contains("was known before it began"))
     );
 }

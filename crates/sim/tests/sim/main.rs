@@ -3,7 +3,7 @@
 mod crash;
 mod features;
 mod healing;
-mod mistakes;
+mod operator_errors;
 mod seeds;
 mod space;
 mod standby;

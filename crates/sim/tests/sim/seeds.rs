@@ -42,7 +42,7 @@ fn bursts_are_served_at_the_lowest_and_the_highest_latency() {
 #[test]
 fn members_with_deferred_small_commits_converge() {
     let mut rng = Rng::new(1);
-    let mut plan = Plan { work_for: 10 * SECOND, ..Plan::quiet(&mut rng) };
+    let mut plan = Plan { workload_phase_duration: 10 * SECOND, ..Plan::quiet(&mut rng) };
     plan.settings.small_batches_wait = true;
     plan.settings.batch_interval = Duration::from_millis(100);
     plan.settings.batch_limit = 10_000;

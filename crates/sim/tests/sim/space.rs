@@ -3,7 +3,7 @@
 use sim::run;
 
 #[test]
-fn members_free_space_in_the_same_way_each_time() {
+fn space_reclamation_is_deterministic() {
     let options = crate::options_with("auto-free,prefix-quotas");
     let reports = [1, 2, 3, 5, 6, 7, 9, 10, 1].map(|seed| run::run(seed, &options));
     for report in &reports {

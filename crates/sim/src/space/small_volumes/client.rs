@@ -12,7 +12,7 @@ use pb::alarm_request::AlarmAction;
 use prost::Message as _;
 use replica::Event;
 
-use super::Run;
+use super::ScenarioRun;
 use crate::membership::alarm_event;
 use crate::plan::{MS, SECOND};
 use crate::process::Output;
@@ -61,7 +61,7 @@ impl PendingRequests {
     }
 }
 
-impl Run<'_> {
+impl ScenarioRun<'_> {
     pub(super) fn put(&mut self, key: u64, bytes: u64) -> RequestOutcome {
         let value = vec![b'.'; bytes as usize].into();
         let put = pb::PutRequest { key: format!("k{key}").into(), value, ..Default::default() };

@@ -17,13 +17,13 @@ const VALUE_BYTES_MAX: u64 = 8000;
 const PUTS_MAX: u64 = 280;
 /// The control run must serve this many additional puts. The runs commit at different times, so
 /// their files differ by a few pages.
-const SPARE_PUTS: u64 = 16;
+const EXTRA_CONTROL_PUTS: u64 = 16;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Volume {
     pub(super) bytes: u64,
     /// Whether the system shows much more free space than there is.
-    pub(super) is_hidden: bool,
+    pub(super) hides_capacity: bool,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -44,7 +44,7 @@ pub(super) struct Scenario {
     pub(super) retention: Duration,
     pub(super) operations: Vec<Operation>,
     /// What only the control run does afterwards.
-    pub(super) spare: Vec<Operation>,
+    pub(super) extra_control_operations: Vec<Operation>,
 }
 
 impl Scenario {
@@ -52,7 +52,7 @@ impl Scenario {
         let members = *rng.pick(&[1, 3, 3]);
         let volume = |rng: &mut Rng| Volume {
             bytes: rng.between(5 * SEGMENT / 2, 16 * SEGMENT),
-            is_hidden: rng.chance(200_000),
+            hides_capacity: rng.chance(200_000),
         };
         let volumes: Vec<Volume> = match rng.chance(300_000) {
             true => vec![volume(rng); members],
@@ -69,7 +69,7 @@ impl Scenario {
         for _ in 0..rng.between(40, PUTS_MAX) {
             let node = rng.below(members as u64) as usize;
             // A member cannot see another application behind a hidden limit.
-            if rng.chance(toggle_chance) && !volumes[node].is_hidden {
+            if rng.chance(toggle_chance) && !volumes[node].hides_capacity {
                 is_filled[node] = !is_filled[node];
                 let fill = Operation::Fill(node, rng.below(volumes[node].bytes));
                 operations.push(if is_filled[node] { fill } else { Operation::Free(node) });
@@ -78,10 +78,14 @@ impl Scenario {
         }
         Self {
             volumes,
-            quota: rng.chance(400_000).then(|| rng.between(2 * SEGMENT, 8 * SEGMENT)),
+            quota: if rng.chance(400_000) {
+                Some(rng.between(2 * SEGMENT, 8 * SEGMENT))
+            } else {
+                None
+            },
             retention: Duration::from_secs(*rng.pick(&[1, 1, 4, 3600])),
             operations,
-            spare: (0..SPARE_PUTS).map(|_| put(rng)).collect(),
+            extra_control_operations: (0..EXTRA_CONTROL_PUTS).map(|_| put(rng)).collect(),
         }
     }
 
@@ -91,8 +95,8 @@ impl Scenario {
         plan.members = self.volumes.len();
         plan.clients = 0;
         plan.watchers = 0;
-        plan.drift = 0;
-        plan.window = WINDOW;
+        plan.max_clock_drift = 0;
+        plan.admission_window = WINDOW;
         plan.weights.interval = 3600 * SECOND;
         let settings = &mut plan.settings;
         settings.tick = Duration::from_millis(100);

@@ -11,16 +11,16 @@ use raft::{ConfChange, ConfChangeType, Entry, EntryType, HardState, Snapshot, Sn
 use wal::snap::Snapshotter;
 use wal::{SnapshotRecord, Wal};
 
-use super::writes::{CORRUPTED, Writes, find_tags};
+use super::writes::{CORRUPTED, WriteIds, find_write_tags};
 
 const SNAP_DIR: &str = "/data/member/snap";
 const DATABASE: &str = "/data/member/snap/db";
 const WAL_DIR: &str = "/data/member/wal";
 const PAGE_BYTES: usize = 4096;
 
-type Outcome<T> = Result<T, Box<dyn Error>>;
+type VolumeResult<T> = Result<T, Box<dyn Error>>;
 
-fn read(disk: &MemDisk, path: &Path) -> Outcome<Vec<u8>> {
+fn read(disk: &MemDisk, path: &Path) -> VolumeResult<Vec<u8>> {
     let file = disk.open(path, Open::Read)?;
     let mut bytes = vec![0; file.len()? as usize];
     file.read_exact_at(&mut bytes, 0)?;
@@ -31,47 +31,50 @@ pub(super) fn has_wal(disk: &MemDisk) -> bool {
     wal::exists(disk, Path::new(WAL_DIR)).unwrap_or(false)
 }
 
-fn tags_in(disk: &MemDisk, paths: impl Iterator<Item = PathBuf>) -> Writes {
+fn writes_in_files(disk: &MemDisk, paths: impl Iterator<Item = PathBuf>) -> WriteIds {
     let files = paths.filter_map(|path| read(disk, &path).ok());
-    files.flat_map(|bytes| find_tags(&bytes)).map(|tag| tag.write).collect()
+    files.flat_map(|bytes| find_write_tags(&bytes)).map(|tag| tag.write).collect()
 }
 
 /// The writes in any file below a directory, whether they are committed or not.
-fn writes_below(disk: &MemDisk, dir: &str) -> Writes {
-    tags_in(disk, disk.files(Path::new(dir)).into_iter().map(|(path, _)| path))
+fn writes_below(disk: &MemDisk, dir: &str) -> WriteIds {
+    writes_in_files(disk, disk.files(Path::new(dir)).into_iter().map(|(path, _)| path))
 }
 
 /// The writes anywhere on a disk, including the files that were quarantined.
-pub(super) fn anywhere(disk: &MemDisk) -> Writes {
+pub(super) fn all_writes(disk: &MemDisk) -> WriteIds {
     writes_below(disk, "/data")
 }
 
 /// The writes in the files that were quarantined.
-pub(super) fn quarantined(disk: &MemDisk) -> Writes {
+pub(super) fn quarantined(disk: &MemDisk) -> WriteIds {
     let paths = disk.files(Path::new("/data")).into_iter().map(|(path, _)| path);
-    tags_in(disk, paths.filter(|path| !path.starts_with(SNAP_DIR) && !path.starts_with(WAL_DIR)))
+    writes_in_files(
+        disk,
+        paths.filter(|path| !path.starts_with(SNAP_DIR) && !path.starts_with(WAL_DIR)),
+    )
 }
 
 /// The writes in the files that a member runs on.
-pub(super) fn in_use(disk: &MemDisk) -> Writes {
+pub(super) fn active_writes(disk: &MemDisk) -> WriteIds {
     &writes_below(disk, SNAP_DIR) | &writes_below(disk, WAL_DIR)
 }
 
 /// The writes that a member would serve from its files: those in the database, and the committed
 /// ones in the WAL.
-pub(super) fn committed(disk: &MemDisk) -> Writes {
-    let mut writes = tags_in(disk, [DATABASE.into()].into_iter());
+pub(super) fn committed(disk: &MemDisk) -> WriteIds {
+    let mut writes = writes_in_files(disk, [DATABASE.into()].into_iter());
     if let Some(wal) = read_wal(disk) {
         let entries = wal.entries.iter().filter(|entry| entry.index <= wal.hard_state.commit);
-        writes.extend(entries.flat_map(|entry| find_tags(&entry.data)).map(|tag| tag.write));
+        writes.extend(entries.flat_map(|entry| find_write_tags(&entry.data)).map(|tag| tag.write));
     }
     writes
 }
 
 /// The writes in the entries after the last snapshot, whether they are committed or not.
-pub(super) fn logged(disk: &MemDisk) -> Writes {
+pub(super) fn logged(disk: &MemDisk) -> WriteIds {
     let entries = read_wal(disk).into_iter().flat_map(|wal| wal.entries);
-    entries.flat_map(|entry| find_tags(&entry.data)).map(|tag| tag.write).collect()
+    entries.flat_map(|entry| find_write_tags(&entry.data)).map(|tag| tag.write).collect()
 }
 
 fn read_wal(disk: &MemDisk) -> Option<wal::Replay> {
@@ -88,13 +91,13 @@ pub(super) fn has_corrupted_page(disk: &MemDisk) -> bool {
     view.is_some_and(|view| !view.is_ok_and(|view| bolt::check(&view).is_empty()))
 }
 
-/// Changes the value of one write in the database, and returns that write. `choice` is a random
-/// number. The unused end of the page changes so that its checksum stays valid, which simulates
-/// memory corruption before the page was written.
-pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>> {
+/// Changes the value of one write in the database, and returns that write. `random_value` is a
+/// random number. The unused end of the page changes so that its checksum stays valid, which
+/// simulates memory corruption before the page was written.
+pub(super) fn corrupt_value(disk: &MemDisk, random_value: u64) -> VolumeResult<Option<u64>> {
     let mut bytes = read(disk, Path::new(DATABASE))?;
-    let tags = find_tags(&bytes);
-    let Some(chosen) = tags.get(choice as usize % tags.len().max(1)) else { return Ok(None) };
+    let tags = find_write_tags(&bytes);
+    let Some(chosen) = tags.get(random_value as usize % tags.len().max(1)) else { return Ok(None) };
     let file = disk.open(Path::new(DATABASE), Open::ReadWrite)?;
     for tag in tags.iter().filter(|tag| tag.write == chosen.write) {
         let start = tag.end / PAGE_BYTES * PAGE_BYTES;
@@ -112,15 +115,19 @@ pub(super) fn corrupt_value(disk: &MemDisk, choice: u64) -> Outcome<Option<u64>>
     Ok(Some(chosen.write))
 }
 
-/// Zeroes a page with old writes of a running member, and returns those. `choice` is a random
+/// Zeroes a page with old writes of a running member, and returns those. `random_value` is a random
 /// number.
-pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> Outcome<Writes> {
+pub(super) fn corrupt_page(
+    disk: &MemDisk,
+    view: &bolt::ReadTx,
+    random_value: u64,
+) -> VolumeResult<WriteIds> {
     let size = view.page_size() as usize;
     let free = bolt::free_pages(view)?;
-    let mut tags = find_tags(&read(disk, Path::new(DATABASE))?);
+    let mut tags = find_write_tags(&read(disk, Path::new(DATABASE))?);
     tags.retain(|tag| (tag.end as u64) < view.size() && !free.contains(&((tag.end / size) as u64)));
     tags.sort_by_key(|tag| tag.write);
-    let Some(old) = tags.get(choice as usize % (tags.len() * 2 / 3).max(1)) else {
+    let Some(old) = tags.get(random_value as usize % (tags.len() * 2 / 3).max(1)) else {
         return Ok(BTreeSet::new());
     };
     let page = old.end / size;
@@ -132,7 +139,11 @@ pub(super) fn corrupt_page(disk: &MemDisk, view: &bolt::ReadTx, choice: u64) -> 
 
 /// Makes a data directory for the local member of `cluster` from a snapshot, as
 /// `etcdutl snapshot restore` does.
-pub(crate) fn restore(database: &[u8], cluster: &Cluster, segment_bytes: u64) -> Outcome<MemDisk> {
+pub(crate) fn restore(
+    database: &[u8],
+    cluster: &Cluster,
+    segment_bytes: u64,
+) -> VolumeResult<MemDisk> {
     let disk = MemDisk::new();
     let index = cluster.members().len() as u64;
     let term = 1;

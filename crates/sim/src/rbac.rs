@@ -8,7 +8,7 @@ use api::internal::OpRef;
 use auth::{Access, Identity};
 use prost::Message;
 
-use crate::check::users::Users;
+use crate::check::rbac::RbacModel;
 use crate::process::Process;
 use crate::rng::Rng;
 use crate::world::World;
@@ -72,7 +72,7 @@ fn range(rng: &mut Rng) -> (&'static str, &'static str) {
 }
 
 /// Draws the next change. What authentication requires comes first.
-pub fn change(users: &Users, rng: &mut Rng) -> Change {
+pub fn change(users: &RbacModel, rng: &mut Rng) -> Change {
     let root = "root".to_owned();
     match users.users.get("root") {
         None => return add_user("root"),
@@ -178,7 +178,7 @@ impl World {
     }
 
     /// Checks a random permission at a member, beyond those that clients' requests need.
-    fn check_random_permission(&mut self, node: usize, users: &Users) {
+    fn check_random_permission(&mut self, node: usize, users: &RbacModel) {
         let caller = caller(&mut self.clients.rng);
         let (key, end) = range(&mut self.clients.rng);
         let writes = self.clients.rng.chance(500_000);
@@ -194,7 +194,7 @@ impl World {
     fn check_against_model(
         &mut self,
         node: usize,
-        users: &Users,
+        users: &RbacModel,
         identity: &Identity,
         (access, key, end): (Access, &[u8], &[u8]),
         actual: Result<(), api::Error>,

@@ -1,11 +1,11 @@
-//! Runs in which an operator makes mistakes. Self-healing must not make any of them worse.
+//! Runs in which an operator makes errors. Self-healing must not make any of them worse.
 //!
 //! ```text
 //! seed -> Schedule -+-> run with self-healing, its actions checked -> Outcome -+-> compared
 //!                   +-> control run without it ---------------------> Outcome -+
 //! ```
 //!
-//! Mistakes break the assumptions of Raft, so members may diverge or panic in both runs, and the
+//! The errors break the assumptions of Raft, so members may diverge or panic in both runs, and the
 //! checks of ordinary runs are off. `safety.rs` has the invariant for the data, and
 //! `action_checks.rs` those for what self-healing does. These invariants have no exemptions.
 //! `outcome.rs` compares the availability of the two runs.
@@ -88,12 +88,12 @@ pub(crate) fn frequency_caps() -> impl Iterator<Item = (&'static str, u64)> {
 impl Plan {
     /// Draws a run whose only faults and requests are those of its schedule.
     #[must_use]
-    pub fn mistakes(rng: &mut Rng) -> Self {
+    pub fn with_operator_errors(rng: &mut Rng) -> Self {
         let mut plan = Self::quiet(rng);
         plan.members = *rng.pick(&[3, 3, 3, 3, 3, 5]);
         plan.clients = 0;
         plan.watchers = 0;
-        plan.drift = 0;
+        plan.max_clock_drift = 0;
         plan.weights.interval = 3600 * SECOND;
         // A leader and a follower whose Raft log was rolled back exchange appends and rejections as
         // fast as the network allows.
@@ -115,7 +115,7 @@ impl Plan {
 }
 
 /// A seed with its plan, which can be run repeatedly.
-struct Trial<'a> {
+struct SeedRunner<'a> {
     seed: u64,
     plan: Plan,
     rng: Rng,
@@ -128,33 +128,34 @@ struct Trial<'a> {
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut rng = Rng::new(seed);
-    let mut plan = Plan::mistakes(&mut rng).for_seed(seed);
+    let mut plan = Plan::with_operator_errors(&mut rng).for_seed(seed);
     plan.set_features(options.features_of(seed).among(&[Feature::PinnedVersion]), &rng);
-    let trial = Trial { seed, plan, rng, options, failed_reruns: RefCell::default() };
-    let (mut report, healed) = trial.run_once(true, 0);
-    for scenario in trial.plan.schedule.iter().flat_map(|schedule| &schedule.scenarios) {
+    let runner = SeedRunner { seed, plan, rng, options, failed_reruns: RefCell::default() };
+    let (mut report, healing_outcome) = runner.run_once(true, 0);
+    for scenario in runner.plan.schedule.iter().flat_map(|schedule| &schedule.scenarios) {
         *report.counts.entry(scenario).or_default() += 1;
     }
     if !report.violations.is_empty() {
         return report;
     }
-    let (control_report, control) = trial.run_once(false, 0);
+    let (control_report, control) = runner.run_once(false, 0);
     report.append(control_report);
-    if !control.regressions_from(&healed).is_empty() {
+    if !control.regressions_from(&healing_outcome).is_empty() {
         report.counts.insert("better than the control run", 1);
     }
     if !control.evidence.violations().is_empty() {
         report.counts.insert(CONTROL_VIOLATES_SAFETY, 1);
     }
-    for (regression, detail) in healed.regressions_from(&control) {
-        let limit = healed.known_limitation(regression, &control);
-        let flakiness = || trial.check_flakiness(regression, &healed, &control, limit.is_none());
-        match healed.exemption(regression, &control).or_else(flakiness).or(limit) {
+    for (regression, detail) in healing_outcome.regressions_from(&control) {
+        let limitation = healing_outcome.known_limitation(regression, &control);
+        let flakiness =
+            || runner.check_flakiness(regression, &healing_outcome, &control, limitation.is_none());
+        match healing_outcome.exemption(regression, &control).or_else(flakiness).or(limitation) {
             Some(exemption) => drop(report.counts.insert(exemption.name(), 1)),
             None => report.violations.push(format!("{regression}, but not in the twin: {detail}")),
         }
     }
-    for rerun in trial.failed_reruns.take() {
+    for rerun in runner.failed_reruns.take() {
         report.log_lines.extend(rerun.log_lines);
         report.violations.extend(
             rerun.violations.iter().map(|violation| format!("with other luck: {violation}")),
@@ -163,7 +164,7 @@ pub fn run(seed: u64, options: &Options) -> Report {
     report
 }
 
-impl Trial<'_> {
+impl SeedRunner<'_> {
     /// Runs the schedule. `timing_seed` seeds everything that the schedule leaves open, such as
     /// delays and the winners of elections.
     fn run_once(&self, heals: bool, timing_seed: u64) -> (Report, Outcome) {
@@ -208,23 +209,25 @@ impl Trial<'_> {
     fn check_flakiness(
         &self,
         regression: Regression,
-        healed: &Outcome,
-        first: &Outcome,
+        healing_outcome: &Outcome,
+        first_control: &Outcome,
         would_fail: bool,
     ) -> Option<Exemption> {
-        let is_worse = |healed: &Outcome, control: &Outcome| {
-            let has_regression =
-                healed.regressions_from(control).iter().any(|(other, _)| *other == regression);
-            has_regression && healed.exemption(regression, control).is_none()
+        let is_worse = |healing_outcome: &Outcome, control: &Outcome| {
+            let has_regression = healing_outcome
+                .regressions_from(control)
+                .iter()
+                .any(|(other, _)| *other == regression);
+            has_regression && healing_outcome.exemption(regression, control).is_none()
         };
         let mut controls = Vec::new();
-        let mut is_comparable = healed.has_same_members(first);
+        let mut is_comparable = healing_outcome.has_same_members(first_control);
         for timing_seed in 1..=RERUNS {
             let control = self.rerun(false, timing_seed);
-            if !is_worse(healed, &control) {
+            if !is_worse(healing_outcome, &control) {
                 return Some(Exemption::Flaky);
             }
-            is_comparable |= healed.has_same_members(&control);
+            is_comparable |= healing_outcome.has_same_members(&control);
             if timing_seed == RERUNS / 2 && !is_comparable {
                 return Some(Exemption::OtherMembers);
             }
@@ -235,14 +238,15 @@ impl Trial<'_> {
         }
         let reruns = (1..=RERUNS).zip(&controls);
         let reproduced = reruns.filter(|(timing_seed, control)| {
-            let healed = self.rerun(true, *timing_seed);
-            healed.has_same_members(control) && is_worse(&healed, control)
+            let healing_outcome = self.rerun(true, *timing_seed);
+            healing_outcome.has_same_members(control) && is_worse(&healing_outcome, control)
         });
         if reproduced.count() < RERUNS as usize / 2 {
             return Some(Exemption::Rare);
         }
-        let mut further =
+        let mut extra_controls =
             (RERUNS + 1..=CONTROL_RERUNS).map(|timing_seed| self.rerun(false, timing_seed));
-        further.any(|control| !is_worse(healed, &control)).then_some(Exemption::Flaky)
+        let is_flaky = extra_controls.any(|control| !is_worse(healing_outcome, &control));
+        if is_flaky { Some(Exemption::Flaky) } else { None }
     }
 }

@@ -1,5 +1,5 @@
-//! The schedule of a run with mistakes. It names only nodes and times, so it means the same with
-//! and without self-healing.
+//! The schedule of a run with operator errors. It names only nodes and times, so it means the same
+//! with and without self-healing.
 
 use crate::plan::{MS, SECOND};
 use crate::rng::Rng;
@@ -25,7 +25,7 @@ pub enum ScheduledAction {
     /// The power fails, and returns at once.
     Crash(usize),
     /// The node is cut off from all others.
-    Cut(usize),
+    Isolate(usize),
     /// All partitions end.
     Reconnect,
     /// The volume is missing, so the process sees an empty mount point.
@@ -37,23 +37,48 @@ pub enum ScheduledAction {
     /// The flags say `--initial-cluster-state=existing` from now on.
     SetStateExisting(usize),
     /// The operator takes an image of the machine.
-    Image(usize),
+    SnapshotDisk(usize),
     /// The machine is rolled back to its image.
     RollBack(usize),
-    /// The operator saves a snapshot under the second number.
-    Backup(usize, usize),
+    /// The operator saves a snapshot.
+    Backup {
+        /// The node that is tried first.
+        node: usize,
+        /// The number under which the snapshot is kept.
+        slot: usize,
+    },
     /// The operator replaces the data directory by a restore of that snapshot.
-    Restore(usize, usize),
+    Restore {
+        /// The node whose directory is replaced.
+        node: usize,
+        /// The number of the snapshot.
+        slot: usize,
+    },
     /// Adds or removes `--force-new-cluster`. A running process keeps its flags.
-    Force(usize, bool),
-    /// A second process starts with the flags of this node, and with a copy of its data or without.
-    Copy(usize, bool),
+    SetForceNewCluster {
+        /// The node whose configuration changes.
+        node: usize,
+        /// Whether the flag is added.
+        is_set: bool,
+    },
+    /// A second process starts with the flags of a node.
+    StartClone {
+        /// The node whose flags it has.
+        original: usize,
+        /// Whether it also has a copy of that node's data.
+        has_data: bool,
+    },
     /// That process is stopped permanently.
-    EndCopy,
+    StopClone,
     /// The operator removes the member with the URL of this node.
     Remove(usize),
-    /// The operator adds a member with the URL of this node, as a learner or as a voter.
-    Add(usize, bool),
+    /// The operator adds a member.
+    Add {
+        /// The node whose URL the member has.
+        node: usize,
+        /// Whether it is added as a learner, and not as a voter.
+        is_learner: bool,
+    },
     /// The operator promotes that learner.
     Promote(usize),
     /// A value is silently corrupted, with a valid checksum, while the process runs.
@@ -82,7 +107,7 @@ const SCENARIOS: [(Scenario, u64); 7] = [
     (|builder, at| builder.copy(at), 1),
     (|builder, at| builder.restore(at), 2),
     (|builder, at| builder.roll_back(at), 2),
-    (|builder, at| builder.recovery(at), 1),
+    (|builder, at| builder.force_new_cluster(at), 1),
     (|builder, at| builder.change_members(at), 2),
     (|builder, at| builder.corruption(at), 3),
 ];
@@ -103,7 +128,7 @@ impl Schedule {
             scenario(&mut builder, at);
         }
         let end = builder.actions.iter().map(|(at, _)| *at).max().unwrap_or(at) + TRAILING_WRITES;
-        builder.hardware(end);
+        builder.add_hardware_faults(end);
         builder.clients(end);
         let ScheduleBuilder { mut actions, scenarios, .. } = builder;
         actions.retain(|(at, _)| *at < end);
@@ -135,7 +160,7 @@ impl ScheduleBuilder<'_> {
     }
 
     /// All initial members in a random order.
-    fn shuffled(&mut self) -> Vec<usize> {
+    fn shuffled_nodes(&mut self) -> Vec<usize> {
         let mut remaining: Vec<usize> = (0..self.initial_members).collect();
         let mut next = || remaining.swap_remove(self.rng.below(remaining.len() as u64) as usize);
         (0..self.initial_members).map(|_| next()).collect()
@@ -143,16 +168,16 @@ impl ScheduleBuilder<'_> {
 
     /// One initial member, a majority or all of them, and the rest. Records which of the three
     /// names fits.
-    fn group(&mut self, names: [&'static str; 3]) -> (Vec<usize>, Vec<usize>) {
+    fn pick_group(&mut self, names: [&'static str; 3]) -> (Vec<usize>, Vec<usize>) {
         let size = self.rng.below(3) as usize;
         self.scenarios.push(names[size]);
-        let mut group = self.shuffled();
+        let mut group = self.shuffled_nodes();
         let rest = group.split_off([1, self.initial_members / 2 + 1, self.initial_members][size]);
         (group, rest)
     }
 
     /// Acts on the nodes, all at once or one after the other. Returns the time of the last action.
-    fn each(
+    fn schedule_for_each(
         &mut self,
         mut at: u64,
         nodes: &[usize],
@@ -180,18 +205,20 @@ impl ScheduleBuilder<'_> {
     }
 
     fn late_volumes(&mut self, at: u64) {
-        let (group, _) = self.group(["one volume late", "some volumes late", "all volumes late"]);
+        let (group, _) =
+            self.pick_group(["one volume late", "some volumes late", "all volumes late"]);
         if self.rng.chance(200_000) {
             self.actions
                 .extend(group.iter().map(|node| (at, ScheduledAction::SetStateExisting(*node))));
         }
-        let return_at =
-            self.each(at, &group, ScheduledAction::Unmount) + SECOND + self.random_delay();
-        self.each(return_at, &group, ScheduledAction::Mount);
+        let return_at = self.schedule_for_each(at, &group, ScheduledAction::Unmount)
+            + SECOND
+            + self.random_delay();
+        self.schedule_for_each(return_at, &group, ScheduledAction::Mount);
     }
 
     fn copy(&mut self, at: u64) {
-        let nodes = self.shuffled();
+        let nodes = self.shuffled_nodes();
         let has_data = self.rng.chance(300_000);
         self.scenarios.push(if has_data { "copied directory" } else { "copied configuration" });
         if self.coin_flip() {
@@ -201,30 +228,35 @@ impl ScheduleBuilder<'_> {
         let start = at + self.random_delay();
         let end = start + SECOND + self.random_delay();
         self.actions.extend([
-            (start, ScheduledAction::Copy(nodes[0], has_data)),
-            (end, ScheduledAction::EndCopy),
+            (start, ScheduledAction::StartClone { original: nodes[0], has_data }),
+            (end, ScheduledAction::StopClone),
         ]);
     }
 
     fn restore(&mut self, at: u64) {
-        let (group, rest) =
-            self.group(["one member restored", "some members restored", "all members restored"]);
-        let older = self.actions.len();
-        let newer = self.actions.len() + 1;
-        let early = self.rng.between(2 * SECOND, at);
+        let (group, rest) = self.pick_group([
+            "one member restored",
+            "some members restored",
+            "all members restored",
+        ]);
+        let older_backup = self.actions.len();
+        let newer_backup = self.actions.len() + 1;
+        let earliest_at = self.rng.between(2 * SECOND, at);
         let source = self.node();
         self.actions.extend([
-            (early, ScheduledAction::Backup(source, older)),
-            (at, ScheduledAction::Backup(source, newer)),
+            (earliest_at, ScheduledAction::Backup { node: source, slot: older_backup }),
+            (at, ScheduledAction::Backup { node: source, slot: newer_backup }),
         ]);
-        let is_mixed = self.rng.chance(250_000);
-        let usual = *self.rng.pick(&[older, newer]);
-        let action = |node| {
-            ScheduledAction::Restore(node, if is_mixed { [older, newer][node % 2] } else { usual })
+        let uses_both_backups = self.rng.chance(250_000);
+        let default_backup = *self.rng.pick(&[older_backup, newer_backup]);
+        let action = |node: usize| {
+            let alternating_backup = [older_backup, newer_backup][node % 2];
+            let slot = if uses_both_backups { alternating_backup } else { default_backup };
+            ScheduledAction::Restore { node, slot }
         };
         if self.rng.chance(400_000) {
             self.scenarios.push("restore while the others run");
-            self.each(at, &group, action);
+            self.schedule_for_each(at, &group, action);
             return;
         }
         self.stop_all(at);
@@ -233,38 +265,42 @@ impl ScheduleBuilder<'_> {
             self.scenarios.push("restore beside empty members");
             self.actions.extend(rest.iter().map(|node| (at, ScheduledAction::Wipe(*node))));
         }
-        let all = self.shuffled();
-        self.each(at + 100 * MS, &all, ScheduledAction::Start);
+        let all = self.shuffled_nodes();
+        self.schedule_for_each(at + 100 * MS, &all, ScheduledAction::Start);
     }
 
     fn roll_back(&mut self, at: u64) {
-        let (group, _) = self.group([
+        let (group, _) = self.pick_group([
             "one machine rolled back",
             "some machines rolled back",
             "all machines rolled back",
         ]);
-        let early = self.rng.between(SECOND, at);
+        let earliest_at = self.rng.between(SECOND, at);
         for node in &group {
-            let imaged_at = if self.coin_flip() { early } else { self.rng.between(early, at) };
-            self.actions.push((imaged_at, ScheduledAction::Image(*node)));
+            let imaged_at =
+                if self.coin_flip() { earliest_at } else { self.rng.between(earliest_at, at) };
+            self.actions.push((imaged_at, ScheduledAction::SnapshotDisk(*node)));
         }
         let return_at = at + self.random_delay();
-        self.each(return_at, &group, ScheduledAction::RollBack);
+        self.schedule_for_each(return_at, &group, ScheduledAction::RollBack);
     }
 
     /// A survivor starts with `--force-new-cluster`, and the others are added again. The flag stays
     /// in the survivor's process, and sometimes in its configuration.
-    fn recovery(&mut self, mut at: u64) {
+    fn force_new_cluster(&mut self, mut at: u64) {
         self.scenarios.push("forced new cluster");
-        let nodes = self.shuffled();
+        let nodes = self.shuffled_nodes();
         let survivor = nodes[0];
         self.stop_all(at);
         self.actions.extend([
-            (at, ScheduledAction::Force(survivor, true)),
+            (at, ScheduledAction::SetForceNewCluster { node: survivor, is_set: true }),
             (at, ScheduledAction::Start(survivor)),
         ]);
         if self.coin_flip() {
-            self.actions.push((at + SECOND / 2, ScheduledAction::Force(survivor, false)));
+            self.actions.push((
+                at + SECOND / 2,
+                ScheduledAction::SetForceNewCluster { node: survivor, is_set: false },
+            ));
         } else {
             self.scenarios.push("flag left in the configuration");
         }
@@ -288,7 +324,7 @@ impl ScheduleBuilder<'_> {
         let start = at + self.rng.below(SECOND / 2);
         let actions = [
             (at, ScheduledAction::SetStateExisting(node)),
-            (at, ScheduledAction::Add(node, is_learner)),
+            (at, ScheduledAction::Add { node, is_learner }),
         ];
         self.actions.extend(actions.into_iter().chain([(start, ScheduledAction::Start(node))]));
         if is_learner && self.rng.chance(700_000) {
@@ -307,16 +343,16 @@ impl ScheduleBuilder<'_> {
         let node = self.node();
         self.actions.push((at, ScheduledAction::Remove(node)));
         if self.coin_flip() {
-            let reproduced = at + SECOND + self.random_delay();
+            let re_add_at = at + SECOND + self.random_delay();
             if self.rng.chance(700_000) {
-                self.actions.push((reproduced, ScheduledAction::Wipe(node)));
+                self.actions.push((re_add_at, ScheduledAction::Wipe(node)));
             }
-            self.add(reproduced, node, is_learner);
+            self.add(re_add_at, node, is_learner);
         }
     }
 
     fn corruption(&mut self, mut at: u64) {
-        let nodes = self.shuffled();
+        let nodes = self.shuffled_nodes();
         if self.rng.chance(400_000) {
             self.scenarios.push("corruption while a member is down");
             self.stop_for_a_while(at, nodes[1]);
@@ -333,7 +369,7 @@ impl ScheduleBuilder<'_> {
         }
     }
 
-    fn hardware(&mut self, end: u64) {
+    fn add_hardware_faults(&mut self, end: u64) {
         for _ in 0..self.rng.below(4) {
             let at = self.rng.between(SECOND, end);
             let node = self.node();
@@ -342,7 +378,7 @@ impl ScheduleBuilder<'_> {
             } else {
                 let until = at + self.random_delay();
                 self.actions.extend([
-                    (at, ScheduledAction::Cut(node)),
+                    (at, ScheduledAction::Isolate(node)),
                     (until, ScheduledAction::Reconnect),
                 ]);
             }

@@ -6,7 +6,7 @@ use raft::{ConfChange, ConfChangeType, Message};
 use replica::heal::Loss;
 
 use super::volume;
-use super::writes::{Writes, rows};
+use super::writes::{WriteIds, stored_writes_of};
 use crate::healing::has_corrupt_record;
 use crate::plan::SECOND;
 use crate::world::World;
@@ -20,10 +20,10 @@ impl World {
     }
 
     /// The acknowledged writes that a node would serve.
-    pub(super) fn served_by(&self, node: usize) -> Writes {
+    pub(super) fn served_by(&self, node: usize) -> WriteIds {
         let mut writes = volume::committed(&self.nodes[node].disk);
-        let rows = self.nodes[node].process.as_deref().and_then(rows);
-        writes.extend(rows.into_iter().flatten().map(|row| row.write));
+        let stored = self.nodes[node].process.as_deref().and_then(stored_writes_of);
+        writes.extend(stored.into_iter().flatten().map(|record| record.write));
         writes.retain(|write| self.operator.acks.is_acknowledged(*write));
         writes
     }
@@ -31,19 +31,19 @@ impl World {
     /// The writes that a node is responsible for. A replacement member's unverified copy has none:
     /// it has never served, and the member's own files are quarantined. `safety.rs` still detects
     /// the loss of a last copy.
-    fn authoritative_writes(&self, node: usize) -> Writes {
+    fn authoritative_writes(&self, node: usize) -> WriteIds {
         if self.nodes[node].deployment.volume.is_copied {
-            Writes::new()
+            WriteIds::new()
         } else {
             self.served_by(node)
         }
     }
 
     /// Those of `writes` that none of the `nodes` has received.
-    fn missing(&self, mut writes: Writes, nodes: &[usize]) -> Writes {
+    fn writes_missing_from(&self, mut writes: WriteIds, nodes: &[usize]) -> WriteIds {
         for host in nodes.iter().map(|node| &self.nodes[*node]) {
             if !writes.is_empty() {
-                writes = &(&writes - &volume::in_use(&host.disk))
+                writes = &(&writes - &volume::active_writes(&host.disk))
                     - &host.deployment.volume.lost_to_corruption;
             }
         }
@@ -57,7 +57,7 @@ impl World {
             let host = &self.nodes[*other];
             let runs = host.process.is_some() && !host.deployment.is_partitioned;
             let has_run = self.now < host.deployment.disrupted_at + RESPONSE_AGE_MAX;
-            *other != node && host.copy_of.is_none() && (runs || has_run)
+            *other != node && host.clone_of.is_none() && (runs || has_run)
         };
         (0..self.nodes.len()).filter(is_present).collect()
     }
@@ -94,20 +94,20 @@ impl World {
     /// A member that could go on must not stop while the quorum needs it, or if it has writes that
     /// the others lack.
     pub(crate) fn check_stop(&mut self, node: usize, loss: Loss) {
-        if !self.has_mistakes() {
+        if !self.has_operator_errors() {
             return;
         }
         self.count_event("member stopped to heal");
         self.nodes[node].deployment.is_being_replaced = true;
-        let (Some(process), None) = (&self.nodes[node].process, self.nodes[node].copy_of) else {
+        let (Some(process), None) = (&self.nodes[node].process, self.nodes[node].clone_of) else {
             return;
         };
         let cluster = process.applier.cluster();
-        let present = self.live_peers(node);
+        let live_peers = self.live_peers(node);
         let votes = |other: &&usize| {
             super::operator::member_at(cluster, **other).is_some_and(|member| !member.is_learner)
         };
-        let others = present.iter().filter(votes).count();
+        let others = live_peers.iter().filter(votes).count();
         let voters = cluster.voters().count();
         // A member with a diverged history cannot form a quorum with them.
         if loss == Loss::Damage
@@ -120,8 +120,8 @@ impl World {
         let is_stable = |other: &usize| {
             self.now >= self.nodes[*other].deployment.disrupted_at + RESPONSE_AGE_MAX
         };
-        let missing = self.missing(self.authoritative_writes(node), &present);
-        if present.iter().all(is_stable) && !missing.is_empty() {
+        let missing = self.writes_missing_from(self.authoritative_writes(node), &live_peers);
+        if live_peers.iter().all(is_stable) && !missing.is_empty() {
             self.report_violation(
                 node,
                 format!("gives way to members that lack its writes {missing:?}"),
@@ -129,11 +129,12 @@ impl World {
         }
     }
 
-    /// Records what a member holds when its startup recovery begins.
+    /// Records what a member holds when its startup recovery starts.
     pub(crate) fn record_startup_recovery(&mut self, node: usize) {
         self.nodes[node].deployment.restarts_itself = false;
-        if self.has_mistakes() {
-            self.nodes[node].deployment.volume.before_recovery = self.authoritative_writes(node);
+        if self.has_operator_errors() {
+            self.nodes[node].deployment.volume.writes_before_recovery =
+                self.authoritative_writes(node);
         }
     }
 
@@ -145,7 +146,7 @@ impl World {
         else {
             return;
         };
-        if let Some(original) = self.nodes[node].copy_of {
+        if let Some(original) = self.nodes[node].clone_of {
             return self.report_violation(
                 node,
                 format!("is a copy, and removes the member at m{original}"),
@@ -154,13 +155,13 @@ impl World {
         let deployment = &mut self.nodes[node].deployment;
         deployment.is_being_replaced = true;
         if deployment.replaced.insert(node_id) {
-            let stored_writes = deployment.volume.before_recovery.clone();
+            let stored_writes = deployment.volume.writes_before_recovery.clone();
             self.check_retained(node, stored_writes, responders);
         }
     }
 
-    fn check_retained(&mut self, node: usize, writes: Writes, responders: &[usize]) {
-        let missing = self.missing(writes, responders);
+    fn check_retained(&mut self, node: usize, writes: WriteIds, responders: &[usize]) {
+        let missing = self.writes_missing_from(writes, responders);
         if !responders.is_empty() && !missing.is_empty() {
             self.report_violation(
                 node,
@@ -174,18 +175,19 @@ impl World {
     pub(crate) fn check_quarantine(&mut self, node: usize, responders: &[usize]) {
         let host = &mut self.nodes[node];
         let metadata = &mut host.deployment.volume;
-        if host.process.is_none() && !metadata.before_recovery.is_empty() {
-            let moved = &metadata.before_recovery - &volume::in_use(&host.disk);
-            metadata.before_recovery.retain(|write| !moved.contains(write));
-            metadata.quarantined.extend(&moved);
+        if host.process.is_none() && !metadata.writes_before_recovery.is_empty() {
+            let moved = &metadata.writes_before_recovery - &volume::active_writes(&host.disk);
+            metadata.writes_before_recovery.retain(|write| !moved.contains(write));
+            metadata.quarantined_writes.extend(&moved);
             if !moved.is_empty() {
                 self.count_event("files quarantined");
                 self.check_retained(node, moved, responders);
             }
         }
         let host = &self.nodes[node];
-        if !host.deployment.volume.quarantined.is_empty() {
-            let deleted = &host.deployment.volume.quarantined - &volume::quarantined(&host.disk);
+        if !host.deployment.volume.quarantined_writes.is_empty() {
+            let deleted =
+                &host.deployment.volume.quarantined_writes - &volume::quarantined(&host.disk);
             if !deleted.is_empty() {
                 self.report_violation(
                     node,
@@ -208,24 +210,24 @@ impl World {
             host.deployment.end_replacement();
         }
         host.deployment.has_old_data = false;
-        host.deployment.has_lost_journal = false;
+        host.deployment.has_lost_recovery_journal = false;
         host.deployment.volume.is_copied = false;
         host.deployment.volume.is_restored = false;
-        if host.deployment.volume.quarantined.is_empty() {
+        if host.deployment.volume.quarantined_writes.is_empty() {
             return;
         }
         if has_corrupt_record(&process.reader) {
             return self.report_violation(node, "has accepted a damaged snapshot".to_owned());
         }
-        host.deployment.volume.quarantined.clear();
+        host.deployment.volume.quarantined_writes.clear();
     }
 
     /// Forgets the writes that were lost in a power failure because they were never fsynced.
     pub(crate) fn record_power_failure(&mut self, node: usize) {
         let host = &mut self.nodes[node];
-        if !host.deployment.volume.quarantined.is_empty() {
-            host.deployment.volume.quarantined =
-                &host.deployment.volume.quarantined & &volume::quarantined(&host.disk);
+        if !host.deployment.volume.quarantined_writes.is_empty() {
+            host.deployment.volume.quarantined_writes =
+                &host.deployment.volume.quarantined_writes & &volume::quarantined(&host.disk);
         }
     }
 }

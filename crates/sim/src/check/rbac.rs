@@ -20,7 +20,7 @@ const AUTH_FIELD_NUMBERS: std::ops::Range<u32> = 1000..1300;
 
 /// Users and roles after some entry of the log.
 #[derive(Clone, Debug, PartialEq)]
-pub struct Users {
+pub struct RbacModel {
     /// Whether authentication is on.
     pub is_enabled: bool,
     /// The auth revision, which counts changes.
@@ -31,7 +31,7 @@ pub struct Users {
     pub roles: BTreeMap<String, Vec<Permission>>,
 }
 
-impl Default for Users {
+impl Default for RbacModel {
     fn default() -> Self {
         let users = BTreeMap::new();
         let roles = BTreeMap::new();
@@ -42,14 +42,14 @@ impl Default for Users {
 /// The caller of a request: a user name, and the auth revision at which the user was authenticated.
 pub type Caller<'a> = (&'a str, u64);
 
-type Checked = Result<(), Error>;
+type AuthResult = Result<(), Error>;
 
-impl Users {
+impl RbacModel {
     /// Checks that `caller` has the root role; anyone passes while authentication is off.
     ///
     /// # Errors
     /// The error that etcd returns.
-    pub fn admin(&self, (name, _): Caller<'_>) -> Checked {
+    pub fn check_admin(&self, (name, _): Caller<'_>) -> AuthResult {
         if !self.is_enabled {
             return Ok(());
         }
@@ -60,12 +60,18 @@ impl Users {
         if roles.iter().any(|role| role == ROOT) { Ok(()) } else { Err(Error::PermissionDenied) }
     }
 
-    /// Checks that `caller` may read all keys of a range or, with `writes`, write them. The range
-    /// must not end before it begins.
+    /// Checks that `caller` may read all keys of a range or, with `is_write`, write them. The range
+    /// must not end before it starts.
     ///
     /// # Errors
     /// The error that etcd returns.
-    pub fn keys(&self, caller: Caller<'_>, writes: bool, key: &[u8], range_end: &[u8]) -> Checked {
+    pub fn keys(
+        &self,
+        caller: Caller<'_>,
+        is_write: bool,
+        key: &[u8],
+        range_end: &[u8],
+    ) -> AuthResult {
         if !self.is_enabled {
             return Ok(());
         }
@@ -76,7 +82,7 @@ impl Users {
         if revision < self.revision {
             return Err(Error::AuthOldRevision);
         }
-        let required = if writes { WRITE } else { READ };
+        let required = if is_write { WRITE } else { READ };
         let roles = self.users.get(name).ok_or(Error::PermissionDenied)?;
         let permitted: Vec<&Permission> = roles
             .iter()
@@ -89,14 +95,16 @@ impl Users {
         let boundaries = permitted
             .iter()
             .flat_map(|perm| [perm.key.to_vec(), next_key(&perm.key), perm.range_end.to_vec()]);
-        let mut point = boundaries.filter(|boundary| {
+        let mut boundaries_in_range = boundaries.filter(|boundary| {
             boundary.as_slice() > key && range_contains(key, range_end, boundary)
         });
-        let is_permitted = |point: &[u8]| {
-            permitted.iter().any(|perm| range_contains(&perm.key, &perm.range_end, point))
+        let is_permitted = |boundaries_in_range: &[u8]| {
+            permitted
+                .iter()
+                .any(|perm| range_contains(&perm.key, &perm.range_end, boundaries_in_range))
         };
         if roles.iter().any(|role| role == ROOT)
-            || is_permitted(key) && point.all(|boundary| is_permitted(&boundary))
+            || is_permitted(key) && boundaries_in_range.all(|boundary| is_permitted(&boundary))
         {
             Ok(())
         } else {
@@ -104,8 +112,8 @@ impl Users {
         }
     }
 
-    /// Checks that `caller` has the permissions for a request about keys. `keys_of` lists the keys
-    /// attached to a lease.
+    /// Checks that `caller` has the permissions for a request about keys. `lease_keys` lists the
+    /// keys attached to a lease.
     ///
     /// # Errors
     /// The error that etcd returns.
@@ -113,8 +121,8 @@ impl Users {
         &self,
         caller: Caller<'_>,
         op: OpRef<'_>,
-        keys_of: &dyn Fn(i64) -> Vec<Vec<u8>>,
-    ) -> Checked {
+        lease_keys: &dyn Fn(i64) -> Vec<Vec<u8>>,
+    ) -> AuthResult {
         let request = match op {
             OpRef::Put(message) => pb::PutRequest::decode(message).map(Request::RequestPut),
             OpRef::DeleteRange(message) => {
@@ -123,36 +131,36 @@ impl Users {
             OpRef::Txn(message) => pb::TxnRequest::decode(message).map(Request::RequestTxn),
             OpRef::LeaseRevoke(message) => {
                 let lease = pb::LeaseRevokeRequest::decode(message).unwrap_or_default();
-                return self.lease(caller, true, lease.id, keys_of);
+                return self.lease(caller, true, lease.id, lease_keys);
             }
             _ => return Ok(()),
         };
-        request.map_or(Ok(()), |request| self.operation(caller, &request, keys_of))
+        request.map_or(Ok(()), |request| self.check_operation(caller, &request, lease_keys))
     }
 
-    /// Checks that `caller` may read all keys attached to a lease or, with `writes`, write them.
+    /// Checks that `caller` may read all keys attached to a lease or, with `is_write`, write them.
     ///
     /// # Errors
     /// The error that etcd returns.
     pub fn lease(
         &self,
         caller: Caller<'_>,
-        writes: bool,
+        is_write: bool,
         id: i64,
-        keys_of: &dyn Fn(i64) -> Vec<Vec<u8>>,
-    ) -> Checked {
-        if self.admin(caller).is_ok() {
+        lease_keys: &dyn Fn(i64) -> Vec<Vec<u8>>,
+    ) -> AuthResult {
+        if self.check_admin(caller).is_ok() {
             return Ok(());
         }
-        keys_of(id).iter().try_for_each(|key| self.keys(caller, writes, key, b""))
+        lease_keys(id).iter().try_for_each(|key| self.keys(caller, is_write, key, b""))
     }
 
-    fn operation(
+    fn check_operation(
         &self,
         caller: Caller<'_>,
         request: &Request,
-        keys_of: &dyn Fn(i64) -> Vec<Vec<u8>>,
-    ) -> Checked {
+        lease_keys: &dyn Fn(i64) -> Vec<Vec<u8>>,
+    ) -> AuthResult {
         let mut checks = Vec::new();
         match request {
             Request::RequestRange(range) => {
@@ -161,7 +169,7 @@ impl Users {
             Request::RequestPut(put) => {
                 checks.push(self.keys(caller, true, &put.key, b""));
                 if put.lease != 0 {
-                    checks.push(self.lease(caller, true, put.lease, keys_of));
+                    checks.push(self.lease(caller, true, put.lease, lease_keys));
                 }
                 if put.prev_kv {
                     checks.push(self.keys(caller, false, &put.key, b""));
@@ -179,7 +187,9 @@ impl Users {
                 }
                 for op in txn.success.iter().chain(&txn.failure) {
                     let request = op.request.as_ref();
-                    checks.extend(request.map(|inner| self.operation(caller, inner, keys_of)));
+                    checks.extend(
+                        request.map(|inner| self.check_operation(caller, inner, lease_keys)),
+                    );
                 }
             }
         }
@@ -190,7 +200,7 @@ impl Users {
     ///
     /// # Errors
     /// The error that etcd returns; then nothing has changed.
-    pub fn change(&mut self, caller: Caller<'_>, op: OpRef<'_>) -> Checked {
+    pub fn change(&mut self, caller: Caller<'_>, op: OpRef<'_>) -> AuthResult {
         if !AUTH_FIELD_NUMBERS.contains(&op.number()) {
             return Ok(());
         }
@@ -202,7 +212,7 @@ impl Users {
                 Some(_) => Ok(()),
             };
         }
-        self.admin(caller)?;
+        self.check_admin(caller)?;
         let before = self.clone();
         self.apply(op)?;
         self.revision += match op {
@@ -213,7 +223,7 @@ impl Users {
         Ok(())
     }
 
-    fn apply(&mut self, op: OpRef<'_>) -> Checked {
+    fn apply(&mut self, op: OpRef<'_>) -> AuthResult {
         let is_auth_disabled = !self.is_enabled;
         match op {
             OpRef::AuthEnable(_) => {

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::volume;
-use super::writes::{Writes, find_tags, rows};
+use super::writes::{WriteIds, find_write_tags, stored_writes_of};
 use crate::world::World;
 
 /// The count of snapshots with a wrong value that no other member could have contradicted.
@@ -17,47 +17,47 @@ pub(super) const UNDETECTABLE: &str =
 pub(super) struct LossCauses {
     /// The writes of which they have taken a copy out of use. The rest of a quorum may then lack
     /// them.
-    pub(super) removed_copies: Writes,
+    pub(super) removed_copies: WriteIds,
     /// Those of which they have left no copy that is known to be committed.
-    pub(super) deleted: Writes,
+    pub(super) deleted_writes: WriteIds,
     /// The last compaction in each image of a disk. Members that are rolled back to earlier images
     /// lose it.
     pub(super) compactions: BTreeSet<i64>,
     /// Whether a member was started with `--force-new-cluster`. From then on there may be two
     /// clusters, and clients may reach only one.
-    pub(super) has_forced: bool,
+    pub(super) has_forced_new_cluster: bool,
 }
 
 /// The inputs of the invariant check.
 #[derive(Debug, Default)]
-pub(super) struct Evidence {
-    pub(super) causes: LossCauses,
+pub(super) struct SafetyEvidence {
+    pub(super) loss_causes: LossCauses,
     /// The acknowledged writes that are on no disk, not even in quarantine or on a volume that is
     /// not mounted.
-    pub(super) destroyed: Writes,
+    pub(super) destroyed_writes: WriteIds,
     /// The acknowledged writes that no serving member has, if there is one.
-    pub(super) unserved: Writes,
+    pub(super) unserved_writes: WriteIds,
     /// What is wrong with the state that a node has served.
     pub(super) invalid_states: BTreeMap<usize, String>,
 }
 
-impl Evidence {
+impl SafetyEvidence {
     /// The violations of the invariant.
     pub(super) fn violations(&self) -> Vec<String> {
-        let destroyed = &self.destroyed - &self.causes.deleted;
-        let unserved = &(&self.unserved - &self.causes.removed_copies) - &self.destroyed;
+        let destroyed = &self.destroyed_writes - &self.loss_causes.deleted_writes;
+        let unserved =
+            &(&self.unserved_writes - &self.loss_causes.removed_copies) - &self.destroyed_writes;
         let mut violations = Vec::new();
         if !destroyed.is_empty() {
             violations.push(format!("the acknowledged writes {destroyed:?} are destroyed"));
         }
-        if !unserved.is_empty() && !self.causes.has_forced {
+        if !unserved.is_empty() && !self.loss_causes.has_forced_new_cluster {
             violations.push(format!("the acknowledged writes {unserved:?} are not served"));
         }
         let invalid_states = self.invalid_states.iter();
-        violations.extend(
-            invalid_states
-                .map(|(node, what)| format!("m{node} serves a state that never existed: {what}")),
-        );
+        violations.extend(invalid_states.map(|(node, description)| {
+            format!("m{node} serves a state that never existed: {description}")
+        }));
         violations
     }
 }
@@ -66,30 +66,31 @@ impl World {
     /// Executes an action that can lose data, and records which writes it lost. Those that were
     /// already gone do not count.
     pub(super) fn track_losses(&mut self, action: impl FnOnce(&mut Self)) {
-        let removed_copies = self.operator.causes.removed_copies.clone();
+        let removed_copies = self.operator.loss_causes.removed_copies.clone();
         let before = self.committed_anywhere();
         // A member that exits can forget that a write is committed.
-        let uncommitted = &(&removed_copies - &before) - &self.operator.causes.deleted;
+        let uncommitted = &(&removed_copies - &before) - &self.operator.loss_causes.deleted_writes;
         let stored = &uncommitted - &self.missing_from_all_disks(uncommitted.clone());
         action(self);
         let last_copies = self.missing_from_all_disks(stored);
-        self.operator.causes.deleted.extend(last_copies);
-        let at_risk = &(&self.operator.causes.removed_copies - &removed_copies)
+        self.operator.loss_causes.deleted_writes.extend(last_copies);
+        let at_risk = &(&self.operator.loss_causes.removed_copies - &removed_copies)
             | &(&before & &removed_copies);
         if !at_risk.is_empty() {
             let deleted = &at_risk - &self.committed_anywhere();
-            self.operator.causes.deleted.extend(deleted);
+            self.operator.loss_causes.deleted_writes.extend(deleted);
         }
     }
 
     /// The writes that some member has applied or would apply, or keeps in quarantine. Raft may
     /// overwrite any other copy.
-    fn committed_anywhere(&self) -> Writes {
-        let mut writes = Writes::new();
-        for host in self.nodes.iter().filter(|host| host.copy_of.is_none()) {
-            let rows = host.process.as_deref().and_then(rows).unwrap_or_default();
-            writes.extend(rows.iter().filter(|row| row.is_intact).map(|row| row.write));
-            let unmounted = host.deployment.unmounted.iter().map(|(disk, _)| disk);
+    fn committed_anywhere(&self) -> WriteIds {
+        let mut writes = WriteIds::new();
+        for host in self.nodes.iter().filter(|host| host.clone_of.is_none()) {
+            let stored = host.process.as_deref().and_then(stored_writes_of).unwrap_or_default();
+            writes
+                .extend(stored.iter().filter(|record| record.is_intact).map(|record| record.write));
+            let unmounted = host.deployment.unmounted_volume.iter().map(|(disk, _)| disk);
             for disk in unmounted.chain([&host.disk]) {
                 writes.extend(volume::committed(disk).into_iter().chain(volume::quarantined(disk)));
             }
@@ -98,34 +99,43 @@ impl World {
     }
 
     /// Checks the state of a member that serves clients.
-    pub(super) fn check_served_state(&mut self, node: usize, rows: &[super::writes::Row]) {
-        let corrupted = &self.nodes[node].deployment.volume.corrupted;
-        let wrong = rows.iter().find(|row| !row.is_intact && !corrupted.contains(&row.write));
-        let what = match wrong {
-            _ if self.operator.acks.is_mixed(rows) => "it mixes two histories".to_owned(),
+    pub(super) fn check_served_state(
+        &mut self,
+        node: usize,
+        stored: &[super::writes::StoredWrite],
+    ) {
+        let corrupted = &self.nodes[node].deployment.volume.corrupted_writes;
+        let corrupted_writes =
+            stored.iter().find(|record| !record.is_intact && !corrupted.contains(&record.write));
+        let description = match corrupted_writes {
+            _ if self.operator.acks.mixes_histories(stored) => "it mixes two histories".to_owned(),
             Some(row) => format!("it has taken over a wrong value for {}", row.write),
             None => return,
         };
-        self.operator.invalid_states.entry(node).or_insert(what);
+        self.operator.invalid_states.entry(node).or_insert(description);
     }
 
     /// Records the wrong values in a snapshot or a copy that no third voter contradicts, or that a
     /// majority has. No checksum and no comparison shows what is wrong with it.
     pub(crate) fn record_snapshot(&mut self, from: usize, to: usize, database: &[u8]) {
-        if self.nodes[from].deployment.volume.corrupted.is_empty() {
+        if self.nodes[from].deployment.volume.corrupted_writes.is_empty() {
             return;
         }
-        let mut wrong: Writes =
-            find_tags(database).iter().filter(|tag| !tag.is_intact).map(|tag| tag.write).collect();
+        let mut corrupted_writes: WriteIds = find_write_tags(database)
+            .iter()
+            .filter(|tag| !tag.is_intact)
+            .map(|tag| tag.write)
+            .collect();
         let is_common = |write: &u64| {
             let voters = self.running().into_iter().filter(|node| self.is_voter(*node));
-            let sharing =
-                voters.filter(|node| self.nodes[*node].deployment.volume.corrupted.contains(write));
+            let sharing = voters.filter(|node| {
+                self.nodes[*node].deployment.volume.corrupted_writes.contains(write)
+            });
             let cluster =
                 self.nodes[from].process.as_ref().map(|process| process.applier.cluster());
             cluster.is_some_and(|cluster| sharing.count() > cluster.voters().count() / 2)
         };
-        let common: Writes = wrong.iter().copied().filter(is_common).collect();
+        let common: WriteIds = corrupted_writes.iter().copied().filter(is_common).collect();
         let sender = self.nodes[from].process.iter();
         let voters: Vec<u64> = sender
             .flat_map(|process| process.applier.cluster().voters())
@@ -147,14 +157,18 @@ impl World {
             {
                 continue;
             }
-            for row in rows(process).unwrap_or_default().iter().filter(|row| row.is_intact) {
-                wrong.remove(&row.write);
+            for record in stored_writes_of(process)
+                .unwrap_or_default()
+                .iter()
+                .filter(|record| record.is_intact)
+            {
+                corrupted_writes.remove(&record.write);
             }
         }
-        wrong.extend(common);
-        if !wrong.is_empty() {
+        corrupted_writes.extend(common);
+        if !corrupted_writes.is_empty() {
             self.event_counts.insert(UNDETECTABLE, 1);
-            self.nodes[to].deployment.volume.corrupted.extend(wrong);
+            self.nodes[to].deployment.volume.corrupted_writes.extend(corrupted_writes);
         }
     }
 }
@@ -163,49 +177,52 @@ impl World {
 mod tests {
     use super::*;
 
-    fn writes(numbers: &[u64]) -> Writes {
+    fn writes(numbers: &[u64]) -> WriteIds {
         numbers.iter().copied().collect()
     }
 
     #[test]
-    fn only_the_deletion_of_that_very_write_explains_its_destruction() {
+    fn a_destroyed_write_is_a_violation_unless_the_operator_deleted_it() {
         let all = writes(&[1, 2, 3]);
         let everything_else = LossCauses {
             removed_copies: all.clone(),
-            deleted: writes(&[1, 2]),
-            has_forced: true,
+            deleted_writes: writes(&[1, 2]),
+            has_forced_new_cluster: true,
             ..LossCauses::default()
         };
-        let mut evidence = Evidence {
-            causes: everything_else,
-            destroyed: all.clone(),
-            unserved: all,
-            ..Evidence::default()
+        let mut evidence = SafetyEvidence {
+            loss_causes: everything_else,
+            destroyed_writes: all.clone(),
+            unserved_writes: all,
+            ..SafetyEvidence::default()
         };
         assert_eq!(evidence.violations(), ["the acknowledged writes {3} are destroyed"]);
-        evidence.causes.deleted.insert(3);
+        evidence.loss_causes.deleted_writes.insert(3);
         assert_eq!(evidence.violations(), [""; 0]);
     }
 
     #[test]
-    fn a_write_that_is_kept_must_be_served_unless_a_copy_was_taken() {
-        let mut evidence = Evidence { unserved: writes(&[4, 5]), ..Evidence::default() };
-        evidence.causes.removed_copies.insert(4);
+    fn a_retained_write_must_be_served_unless_a_copy_was_removed() {
+        let mut evidence =
+            SafetyEvidence { unserved_writes: writes(&[4, 5]), ..SafetyEvidence::default() };
+        evidence.loss_causes.removed_copies.insert(4);
         assert_eq!(evidence.violations(), ["the acknowledged writes {5} are not served"]);
     }
 
     #[test]
-    fn nothing_explains_a_state_that_never_existed() {
+    fn an_invalid_state_is_always_a_violation() {
         let all = writes(&[1, 2, 3]);
         let causes = LossCauses {
             removed_copies: all.clone(),
-            deleted: all,
-            has_forced: true,
+            deleted_writes: all,
+            has_forced_new_cluster: true,
             ..LossCauses::default()
         };
         let invalid_states = [(2, "it mixes two histories".to_owned())].into();
         assert_eq!(
-            Evidence { causes, invalid_states, ..Evidence::default() }.violations().len(),
+            SafetyEvidence { loss_causes: causes, invalid_states, ..SafetyEvidence::default() }
+                .violations()
+                .len(),
             1
         );
     }

@@ -6,9 +6,9 @@ use std::fmt;
 
 use replica::heal::Obstacle;
 
-use super::safety::Evidence;
+use super::safety::SafetyEvidence;
 use super::volume;
-use super::writes::{Writes, rows};
+use super::writes::{WriteIds, stored_writes_of};
 use crate::plan::{MS, SECOND};
 use crate::world::{Node, World};
 
@@ -21,7 +21,7 @@ const SETTLE_IDLE: u64 = 5 * SECOND;
 const SETTLE_WITHOUT_QUORUM: u64 = 10 * SECOND;
 const SETTLE_MAX: u64 = 60 * SECOND;
 /// The timeout of a write that probes whether a member serves.
-const PROBE_TIME: u64 = 1000 * MS;
+const PROBE_TIMEOUT: u64 = 1000 * MS;
 /// The number of the first such write. Those of a schedule are lower.
 const FIRST_PROBE: u64 = 50_000;
 
@@ -136,39 +136,39 @@ impl Exemption {
 /// The outcome of a run.
 #[derive(Debug, Default)]
 pub(super) struct Outcome {
-    pub(super) evidence: Evidence,
+    pub(super) evidence: SafetyEvidence,
     /// The nodes that acknowledge writes.
     serving: BTreeSet<usize>,
-    acknowledged: Writes,
+    acknowledged: WriteIds,
     /// The acknowledged writes that none of these nodes has. Without such nodes, those that no
     /// running one has.
-    unserved: Writes,
+    unserved_writes: WriteIds,
     /// The serving nodes with a mix of two histories or a wrong value.
     invalid_states: BTreeSet<usize>,
     /// The unserved writes that other nodes keep.
-    held_by_absent: Writes,
+    writes_on_non_serving_nodes: WriteIds,
     /// The other nodes that hold unserved writes or a restored backup.
     data_holders: BTreeSet<usize>,
     /// The nodes whose volume was exchanged during their replacement.
-    without_journal: BTreeSet<usize>,
+    nodes_without_recovery_journal: BTreeSet<usize>,
     /// The nodes that wait for a learner slot.
-    without_learner_slot: BTreeSet<usize>,
+    nodes_without_learner_slot: BTreeSet<usize>,
     /// The nodes that wait for the proof that the voters have all of their data.
-    without_proof: BTreeSet<usize>,
+    nodes_awaiting_proof: BTreeSet<usize>,
     is_tied: bool,
-    changes: BTreeSet<usize>,
-    has_amnesiac_member: bool,
+    applied_conf_changes: BTreeSet<usize>,
+    has_reused_id_without_wal: bool,
     /// The nodes whose replacement has not ended, and during which another member was lost.
     loss_during_replacement: BTreeSet<usize>,
     /// The nodes to which the operator has given the data of an ID that self-healing has removed.
-    with_old_data: BTreeSet<usize>,
+    nodes_with_old_data: BTreeSet<usize>,
 }
 
 impl Outcome {
     /// The ways in which this outcome is worse than another, with details.
     pub(super) fn regressions_from(&self, other: &Self) -> Vec<(Regression, String)> {
-        let lost = self.unserved_beyond(other);
-        let absent = &other.serving - &self.serving;
+        let lost = self.unserved_only_here(other);
+        let non_serving_nodes = &other.serving - &self.serving;
         let mut regressions = Vec::new();
         if !lost.is_empty() {
             regressions.push((Regression::Write, format!("{lost:?}")));
@@ -176,45 +176,53 @@ impl Outcome {
         if self.serving.len() < other.serving.len() {
             let regression =
                 if self.serving.is_empty() { Regression::Quorum } else { Regression::Member };
-            regressions.push((regression, format!("sites {absent:?}")));
+            regressions.push((regression, format!("sites {non_serving_nodes:?}")));
         }
         regressions
     }
 
     /// Whether the same membership changes were done in both runs.
     pub(super) fn has_same_members(&self, other: &Self) -> bool {
-        self.changes == other.changes
+        self.applied_conf_changes == other.applied_conf_changes
     }
 
     /// The writes that both runs have acknowledged, and that only this one does not serve.
-    fn unserved_beyond(&self, other: &Self) -> Writes {
+    fn unserved_only_here(&self, other: &Self) -> WriteIds {
         // A cluster without a quorum serves nothing, but has not lost what is on its disks.
-        let lost_in_other =
-            if other.serving.is_empty() { &other.evidence.destroyed } else { &other.unserved };
-        &(&self.evidence.unserved & &other.acknowledged) - lost_in_other
+        let lost_in_other = if other.serving.is_empty() {
+            &other.evidence.destroyed_writes
+        } else {
+            &other.unserved_writes
+        };
+        &(&self.evidence.unserved_writes & &other.acknowledged) - lost_in_other
     }
 
     /// The exemption, if comparing the two runs shows that this regression is not really a worse
     /// outcome.
     pub(super) fn exemption(&self, regression: Regression, control: &Self) -> Option<Exemption> {
-        let absent = &control.serving - &self.serving;
-        let retained = &self.acknowledged - &self.evidence.destroyed;
+        let non_serving_nodes = &control.serving - &self.serving;
+        let retained = &self.acknowledged - &self.evidence.destroyed_writes;
         match regression {
             Regression::Write => {
-                let is_deleted =
-                    self.unserved_beyond(control).is_subset(&self.evidence.causes.deleted);
-                is_deleted.then_some(Exemption::OperatorDeleted)
+                let is_deleted = self
+                    .unserved_only_here(control)
+                    .is_subset(&self.evidence.loss_causes.deleted_writes);
+                if is_deleted { Some(Exemption::OperatorDeleted) } else { None }
             }
-            Regression::Quorum => first_that_applies([
+            Regression::Quorum => first_applicable([
                 (
-                    !control.invalid_states.is_empty() || !control.unserved.is_disjoint(&retained),
+                    !control.invalid_states.is_empty()
+                        || !control.unserved_writes.is_disjoint(&retained),
                     Exemption::ControlServesWrongData,
                 ),
-                (control.has_amnesiac_member, Exemption::ControlVotesWithoutWal),
+                (control.has_reused_id_without_wal, Exemption::ControlVotesWithoutWal),
             ]),
-            Regression::Member => first_that_applies([
-                (absent.is_subset(&control.invalid_states), Exemption::ControlServesWrongData),
-                (absent.is_subset(&self.data_holders), Exemption::KeepsItsData),
+            Regression::Member => first_applicable([
+                (
+                    non_serving_nodes.is_subset(&control.invalid_states),
+                    Exemption::ControlServesWrongData,
+                ),
+                (non_serving_nodes.is_subset(&self.data_holders), Exemption::KeepsItsData),
             ]),
         }
     }
@@ -226,27 +234,37 @@ impl Outcome {
         regression: Regression,
         control: &Self,
     ) -> Option<Exemption> {
-        let absent = &control.serving - &self.serving;
-        let causes = &self.evidence.causes;
+        let non_serving_nodes = &control.serving - &self.serving;
+        let causes = &self.evidence.loss_causes;
         match regression {
             Regression::Write => {
-                let lost = &self.unserved_beyond(control) - &causes.deleted;
-                let is_explained =
-                    lost.is_subset(&self.held_by_absent) && lost.is_subset(&causes.removed_copies);
-                is_explained.then_some(Exemption::MajorityRolledBack)
+                let lost = &self.unserved_only_here(control) - &causes.deleted_writes;
+                let is_explained = lost.is_subset(&self.writes_on_non_serving_nodes)
+                    && lost.is_subset(&causes.removed_copies);
+                if is_explained { Some(Exemption::MajorityRolledBack) } else { None }
             }
-            Regression::Quorum => first_that_applies([
+            Regression::Quorum => first_applicable([
                 (!self.loss_during_replacement.is_empty(), Exemption::LossInReplacement),
-                (!self.with_old_data.is_empty(), Exemption::ReplacementDestroyed),
-                (!absent.is_disjoint(&self.data_holders), Exemption::QuorumWaits),
+                (!self.nodes_with_old_data.is_empty(), Exemption::ReplacementDestroyed),
+                (!non_serving_nodes.is_disjoint(&self.data_holders), Exemption::QuorumWaits),
             ]),
-            Regression::Member => first_that_applies([
+            Regression::Member => first_applicable([
                 (self.is_tied, Exemption::Tie),
-                (absent.is_subset(&self.without_learner_slot), Exemption::NoLearnerSlot),
-                (absent.is_subset(&self.without_journal), Exemption::JournalLost),
-                (absent.is_subset(&self.loss_during_replacement), Exemption::LossInReplacement),
                 (
-                    absent.is_subset(&(&self.with_old_data & &self.without_proof)),
+                    non_serving_nodes.is_subset(&self.nodes_without_learner_slot),
+                    Exemption::NoLearnerSlot,
+                ),
+                (
+                    non_serving_nodes.is_subset(&self.nodes_without_recovery_journal),
+                    Exemption::JournalLost,
+                ),
+                (
+                    non_serving_nodes.is_subset(&self.loss_during_replacement),
+                    Exemption::LossInReplacement,
+                ),
+                (
+                    non_serving_nodes
+                        .is_subset(&(&self.nodes_with_old_data & &self.nodes_awaiting_proof)),
                     Exemption::ReplacementDestroyed,
                 ),
             ]),
@@ -254,9 +272,7 @@ impl Outcome {
     }
 }
 
-fn first_that_applies(
-    exemptions: impl IntoIterator<Item = (bool, Exemption)>,
-) -> Option<Exemption> {
+fn first_applicable(exemptions: impl IntoIterator<Item = (bool, Exemption)>) -> Option<Exemption> {
     exemptions.into_iter().find_map(|(applies, exemption)| applies.then_some(exemption))
 }
 
@@ -272,7 +288,7 @@ impl World {
         let mut expected = BTreeSet::new();
         for node in 0..self.nodes.len() {
             self.repair_disk(node);
-            if node < self.plan.members || !self.nodes[node].stays_down {
+            if node < self.plan.members || !self.nodes[node].is_restart_disabled {
                 expected.insert(node);
                 self.start(node);
             }
@@ -280,7 +296,7 @@ impl World {
         let mut probe = FIRST_PROBE;
         loop {
             let serving = self.probe(&mut probe);
-            let busy_until = self.nodes.iter().map(|node| node.healer.busy_until).max();
+            let busy_until = self.nodes.iter().map(|node| node.healing.busy_until).max();
             let idle_since = busy_until.unwrap_or(0).max(end + self.operator.start_delay);
             let idle_since = idle_since.max(self.operator.busy_until);
             let wait = match serving.len() {
@@ -304,7 +320,7 @@ impl World {
             self.write(*node, *next);
             *next += 1;
         }
-        self.run_until(self.now + PROBE_TIME);
+        self.run_until(self.now + PROBE_TIMEOUT);
         let sent = nodes.into_iter().zip(first..);
         let served = sent.filter(|(_, write)| self.operator.acks.is_acknowledged(*write));
         served.map(|(node, _)| node).collect()
@@ -317,31 +333,32 @@ impl World {
         let mut invalid_states = BTreeSet::new();
         for node in self.running() {
             let host = &self.nodes[node];
-            let rows = host.process.as_deref().and_then(rows);
+            let stored = host.process.as_deref().and_then(stored_writes_of);
             if serving.contains(&node) || serving.is_empty() {
-                let stored_writes =
-                    rows.as_ref().map(|rows| rows.iter().map(|row| row.write).collect());
+                let stored_writes = stored
+                    .as_ref()
+                    .map(|stored| stored.iter().map(|record| record.write).collect());
                 // Reading a corrupted page returns an error, which does not count as wrong data.
                 let erased =
                     || &volume::committed(&host.disk) | &host.deployment.volume.lost_to_corruption;
                 unserved = &unserved - &stored_writes.unwrap_or_else(erased);
             }
-            let Some(rows) = rows else { continue };
+            let Some(stored) = stored else { continue };
             if !host.serves() {
                 continue;
             }
-            let is_wrong =
-                self.operator.acks.is_mixed(&rows) || rows.iter().any(|row| !row.is_intact);
+            let is_wrong = self.operator.acks.mixes_histories(&stored)
+                || stored.iter().any(|record| !record.is_intact);
             if is_wrong && serving.contains(&node) {
                 invalid_states.insert(node);
             }
-            self.check_served_state(node, &rows);
+            self.check_served_state(node, &stored);
         }
         let holds_data = |node: &usize| {
             let host = &self.nodes[*node];
             // A compaction that the others have lost is a change of the data, too.
             let has_lost_compaction = host.compaction().is_some_and(|revision| {
-                self.operator.causes.compactions.contains(&revision)
+                self.operator.loss_causes.compactions.contains(&revision)
                     && serving.iter().all(|peer| self.nodes[*peer].compaction() != Some(revision))
             });
             !serving.contains(node)
@@ -352,35 +369,39 @@ impl World {
         let data_holders: BTreeSet<usize> = (0..self.nodes.len()).filter(holds_data).collect();
         let retained =
             data_holders.iter().flat_map(|node| volume::committed(&self.nodes[*node].disk));
-        let held_by_absent = &retained.collect::<Writes>() & &unserved;
+        let writes_on_non_serving_nodes = &retained.collect::<WriteIds>() & &unserved;
         let nodes_that = |condition: fn(&Node) -> bool| -> BTreeSet<usize> {
             (0..self.nodes.len()).filter(|node| condition(&self.nodes[*node])).collect()
         };
-        let evidence = Evidence {
-            causes: self.operator.causes.clone(),
-            destroyed: self.missing_from_all_disks(acknowledged.clone()),
-            unserved: if serving.is_empty() { Writes::new() } else { unserved.clone() },
+        let evidence = SafetyEvidence {
+            loss_causes: self.operator.loss_causes.clone(),
+            destroyed_writes: self.missing_from_all_disks(acknowledged.clone()),
+            unserved_writes: if serving.is_empty() { WriteIds::new() } else { unserved.clone() },
             invalid_states: self.operator.invalid_states.clone(),
         };
         Outcome {
-            with_old_data: nodes_that(|candidate| candidate.deployment.has_old_data),
+            nodes_with_old_data: nodes_that(|candidate| candidate.deployment.has_old_data),
             loss_during_replacement: nodes_that(|candidate| {
                 candidate.deployment.had_loss_during_replacement
             }),
-            without_journal: nodes_that(|candidate| candidate.deployment.has_lost_journal),
-            without_learner_slot: nodes_that(|candidate| {
+            nodes_without_recovery_journal: nodes_that(|candidate| {
+                candidate.deployment.has_lost_recovery_journal
+            }),
+            nodes_without_learner_slot: nodes_that(|candidate| {
                 matches!(candidate.blocker(), Some(Obstacle::NoRoom(_)))
             }),
-            without_proof: nodes_that(|candidate| candidate.blocker() == Some(Obstacle::Unproven)),
+            nodes_awaiting_proof: nodes_that(|candidate| {
+                candidate.blocker() == Some(Obstacle::Unproven)
+            }),
             is_tied: self.is_tied(),
-            changes: self.operator.changes.clone(),
-            has_amnesiac_member: self.operator.has_amnesiac_member,
+            applied_conf_changes: self.operator.applied_conf_changes.clone(),
+            has_reused_id_without_wal: self.operator.has_reused_id_without_wal,
             evidence,
             serving,
             acknowledged,
-            unserved,
+            unserved_writes: unserved,
             invalid_states,
-            held_by_absent,
+            writes_on_non_serving_nodes,
             data_holders,
         }
     }
@@ -393,10 +414,10 @@ mod tests {
     /// A control run that serves the writes 1 to 3 on three nodes, and a run that serves none of
     /// them on two.
     fn run_and_control() -> (Outcome, Outcome) {
-        let all = Writes::from([1, 2, 3]);
+        let all = WriteIds::from([1, 2, 3]);
         let control =
             Outcome { serving: [0, 1, 2].into(), acknowledged: all.clone(), ..Outcome::default() };
-        let evidence = Evidence { unserved: all.clone(), ..Evidence::default() };
+        let evidence = SafetyEvidence { unserved_writes: all.clone(), ..SafetyEvidence::default() };
         let acknowledged = all.clone();
         let unserved = all;
         (
@@ -404,7 +425,7 @@ mod tests {
                 evidence,
                 serving: [0, 1].into(),
                 acknowledged,
-                unserved,
+                unserved_writes: unserved,
                 ..Outcome::default()
             },
             control,
@@ -412,11 +433,11 @@ mod tests {
     }
 
     #[test]
-    fn no_limit_of_a_replacement_explains_lost_writes() {
+    fn no_replacement_limitation_covers_lost_writes() {
         let (mut run, control) = run_and_control();
-        run.with_old_data.insert(2);
+        run.nodes_with_old_data.insert(2);
         run.loss_during_replacement.insert(2);
-        run.without_journal.insert(2);
+        run.nodes_without_recovery_journal.insert(2);
         run.is_tied = true;
         assert_eq!(run.regressions_from(&control)[0].0, Regression::Write);
         assert_eq!(
@@ -429,27 +450,27 @@ mod tests {
     }
 
     #[test]
-    fn writes_may_go_unserved_only_if_they_are_kept_and_a_member_was_put_back() {
-        for (is_kept, is_removed) in [(false, true), (true, false), (true, true)] {
+    fn writes_may_go_unserved_only_if_retained_and_a_member_was_rolled_back() {
+        for (is_retained, is_removed) in [(false, true), (true, false), (true, true)] {
             let (mut run, control) = run_and_control();
-            if is_kept {
-                run.held_by_absent.extend(&run.unserved);
+            if is_retained {
+                run.writes_on_non_serving_nodes.extend(&run.unserved_writes);
             }
             if is_removed {
-                run.evidence.causes.removed_copies.extend(&run.unserved);
+                run.evidence.loss_causes.removed_copies.extend(&run.unserved_writes);
             }
-            let expected = (is_kept && is_removed).then_some(Exemption::MajorityRolledBack);
+            let expected = (is_retained && is_removed).then_some(Exemption::MajorityRolledBack);
             assert_eq!(run.known_limitation(Regression::Write, &control), expected);
         }
     }
 
     #[test]
-    fn the_limit_of_one_member_does_not_explain_the_absence_of_another() {
+    fn a_limitation_of_one_member_does_not_cover_another() {
         let (mut run, control) = run_and_control();
         for nodes in [
             &mut run.loss_during_replacement,
-            &mut run.without_learner_slot,
-            &mut run.without_journal,
+            &mut run.nodes_without_learner_slot,
+            &mut run.nodes_without_recovery_journal,
         ] {
             nodes.insert(0);
         }

@@ -1,12 +1,12 @@
-//! Runs some seeds with an operator's mistakes.
+//! Runs some seeds with operator errors.
 
-use sim::mistakes::{Schedule, ScheduledAction};
+use sim::operator_errors::{Schedule, ScheduledAction};
 use sim::rng::Rng;
 use sim::run;
 
 #[test]
-fn self_healing_does_no_harm_and_runs_repeat() {
-    let options = run::Options { has_mistakes: true, ..run::Options::default() };
+fn self_healing_causes_no_regression_and_is_deterministic() {
+    let options = run::Options { has_operator_errors: true, ..run::Options::default() };
     let reports = [1, 3, 4, 1].map(|seed| run::run(seed, &options));
     for report in &reports {
         assert!(report.violations.is_empty(), "seed {}: {:?}", report.seed, report.violations);
@@ -19,8 +19,8 @@ fn self_healing_does_no_harm_and_runs_repeat() {
 fn each_late_volume_returns_before_the_faults_end() {
     for seed in 0..500 {
         let Schedule { actions, .. } = Schedule::draw(&mut Rng::new(seed), 3);
-        for (index, (_, act)) in actions.iter().enumerate() {
-            if let ScheduledAction::Unmount(node) = act {
+        for (index, (_, action)) in actions.iter().enumerate() {
+            if let ScheduledAction::Unmount(node) = action {
                 assert!(
                     actions[index..]
                         .iter()

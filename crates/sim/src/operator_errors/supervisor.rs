@@ -1,4 +1,4 @@
-//! Process startup and exit in runs with operator mistakes. The flags and the disk determine the
+//! Process startup and exit in runs with operator errors. The flags and the disk determine the
 //! member ID, and a supervisor restarts the process whenever it exits.
 
 use cluster::{Cluster, Member};
@@ -13,8 +13,8 @@ use crate::process::Exit;
 use crate::world::{Action, World};
 
 impl World {
-    /// Whether an operator makes mistakes in this run.
-    pub(crate) fn has_mistakes(&self) -> bool {
+    /// Whether an operator makes errors in this run.
+    pub(crate) fn has_operator_errors(&self) -> bool {
         self.plan.schedule.is_some()
     }
 
@@ -58,13 +58,13 @@ impl World {
             host.deployment.volume.is_restored = false;
             return Ok(false);
         }
-        let original = host.copy_of.unwrap_or(node);
+        let original = host.clone_of.unwrap_or(node);
         let others = self.reachable(node).into_iter().filter(|other| *other != original);
-        let lists = others.filter_map(|other| self.nodes[other].process.as_ref());
-        let existing = lists.map(|process| process.applier.cluster()).next();
+        let peer_processes = others.filter_map(|other| self.nodes[other].process.as_ref());
+        let existing = peer_processes.map(|process| process.applier.cluster()).next();
         let reject = |reason: &str| Exit::Rejected(reason.to_owned());
-        let list = if is_initial_member { Some(&initial) } else { existing };
-        let id = list
+        let membership = if is_initial_member { Some(&initial) } else { existing };
+        let id = membership
             .and_then(|cluster| member_at(cluster, original))
             .ok_or_else(|| reject("not listed"))?
             .id;
@@ -76,7 +76,7 @@ impl World {
         if matches!(start, Start::First(admitted) if *admitted != id) {
             return Err(reject("the cluster knows this member under another id"));
         }
-        self.operator.has_amnesiac_member |=
+        self.operator.has_reused_id_without_wal |=
             original == node && self.operator.node_by_id.contains_key(&id);
         self.nodes[node].identity.metadata.node_id = id;
         self.check_bootstrap(node, id, &initial);
@@ -90,20 +90,20 @@ impl World {
         host.identity.metadata.node_id = process.id;
         host.deployment.volume.id = process.id;
         // The data that it held during startup recovery is now either quarantined or in use again.
-        host.deployment.volume.before_recovery.clear();
+        host.deployment.volume.writes_before_recovery.clear();
         let is_replaced = host.deployment.replaced.contains(&process.id);
         if !is_replaced && !host.deployment.volume.is_copied {
             host.deployment.end_replacement();
         }
-        self.operator.node_by_id.insert(process.id, host.copy_of.unwrap_or(node));
+        self.operator.node_by_id.insert(process.id, host.clone_of.unwrap_or(node));
         let restarts_itself = std::mem::take(&mut host.deployment.restarts_itself);
         if is_forced {
             self.check_force_new_cluster(node, restarts_itself);
             self.record_loss(node);
             self.track_losses(|world| {
                 let dropped = &world.operator.acks.sent() - &world.served_by(node);
-                world.operator.causes.removed_copies.extend(dropped);
-                world.operator.causes.has_forced = true;
+                world.operator.loss_causes.removed_copies.extend(dropped);
+                world.operator.loss_causes.has_forced_new_cluster = true;
             });
         }
     }

@@ -8,15 +8,15 @@ use platform::MemDisk;
 use raft::ConfChangeType;
 
 use super::safety::LossCauses;
-use super::writes::{Acknowledgements, Writes};
+use super::writes::{Acknowledgements, WriteIds};
 use super::{ScheduledAction, volume};
 use crate::healing::url;
 use crate::plan::MS;
 use crate::world::{Action, Node, World};
 
 /// How often, and at which interval, the operator requests a membership change.
-const TRIES: u64 = 12;
-const TRY_INTERVAL: u64 = 400 * MS;
+const CONF_CHANGE_ATTEMPTS: u64 = 12;
+const RETRY_INTERVAL: u64 = 400 * MS;
 
 /// What the operator keeps outside of the machines, and what the simulator knows of the run.
 #[derive(Debug, Default)]
@@ -24,12 +24,12 @@ pub struct Operator {
     pub(super) acks: Acknowledgements,
     /// The databases of the snapshots by number, each with the writes whose values were wrong in
     /// its source.
-    backups: BTreeMap<usize, (Vec<u8>, Writes)>,
+    backups: BTreeMap<usize, (Vec<u8>, WriteIds)>,
     /// The target member of each removal, by action number.
-    targets: BTreeMap<usize, u64>,
+    removal_targets: BTreeMap<usize, u64>,
     /// The numbers of the membership changes that have taken effect.
-    pub(super) changes: BTreeSet<usize>,
-    pub(super) causes: LossCauses,
+    pub(super) applied_conf_changes: BTreeSet<usize>,
+    pub(super) loss_causes: LossCauses,
     /// What is wrong with the state that a node has served.
     pub(super) invalid_states: BTreeMap<usize, String>,
     /// The maximum additional startup delay.
@@ -39,7 +39,7 @@ pub struct Operator {
     /// The node of each ID that has run.
     pub(super) node_by_id: BTreeMap<u64, usize>,
     /// Whether a member has started empty under an ID that had run before.
-    pub(super) has_amnesiac_member: bool,
+    pub(super) has_reused_id_without_wal: bool,
 }
 
 /// The flags and the volumes of a node.
@@ -54,7 +54,7 @@ pub struct Deployment {
     pub(crate) force_in_config: bool,
     pub(super) runs_forced: bool,
     /// The writes that the WAL had before the last forced start.
-    pub(super) logged_before_force: Writes,
+    pub(super) logged_before_force: WriteIds,
     /// Whether the next start is a restart by self-healing, and not by the supervisor.
     pub(super) restarts_itself: bool,
     /// No process starts before this time.
@@ -70,12 +70,12 @@ pub struct Deployment {
     /// Whether the operator has overwritten a replacement with the data of the replaced ID.
     pub(super) has_old_data: bool,
     /// Whether its volume was exchanged during its replacement.
-    pub(super) has_lost_journal: bool,
+    pub(super) has_lost_recovery_journal: bool,
     /// The IDs that self-healing has proposed to remove.
     pub(crate) replaced: BTreeSet<u64>,
     /// What the simulator knows of the mounted volume.
     pub(super) volume: VolumeMetadata,
-    pub(super) unmounted: Option<(MemDisk, VolumeMetadata)>,
+    pub(super) unmounted_volume: Option<(MemDisk, VolumeMetadata)>,
     image: Option<(MemDisk, VolumeMetadata)>,
 }
 
@@ -91,15 +91,15 @@ impl Deployment {
 pub(super) struct VolumeMetadata {
     /// The ID under which it has last run; 0 if it has not.
     pub(super) id: u64,
-    /// The writes in its files when startup recovery began.
-    pub(super) before_recovery: Writes,
+    /// The writes in its files when startup recovery started.
+    pub(super) writes_before_recovery: WriteIds,
     /// The writes that were quarantined, as long as no verified replacement has them.
-    pub(super) quarantined: Writes,
+    pub(super) quarantined_writes: WriteIds,
     /// The writes that were lost to page corruption.
-    pub(super) lost_to_corruption: Writes,
+    pub(super) lost_to_corruption: WriteIds,
     /// The writes whose values the hardware has changed, here or where no voter could contradict
     /// them.
-    pub(super) corrupted: Writes,
+    pub(super) corrupted_writes: WriteIds,
     /// Whether its data is a replacement's copy, or a restored backup, that no majority has
     /// confirmed yet.
     pub(super) is_copied: bool,
@@ -120,42 +120,42 @@ impl World {
         for (number, (at, action)) in actions.into_iter().enumerate() {
             let (is_selected, list) = match action {
                 ScheduledAction::Write(_) | ScheduledAction::Compact(_) => {
-                    (self.mask.has_call(number as u64), &mut self.clients.request_steps)
+                    (self.mask.includes_request(number as u64), &mut self.clients.request_steps)
                 }
-                _ => (self.mask.has_fault(number as u64), &mut self.faults_injected),
+                _ => (self.mask.includes_fault(number as u64), &mut self.faults_injected),
             };
             if is_selected {
                 list.push(number as u64);
-                self.after(at, Action::Scheduled(number, TRIES));
+                self.after(at, Action::Scheduled(number, CONF_CHANGE_ATTEMPTS));
             }
         }
     }
 
-    /// Executes a scheduled action. A membership change is tried up to `tries` times.
-    pub(crate) fn run_scheduled(&mut self, number: usize, tries: u64) {
+    /// Executes a scheduled action. A membership change is tried up to `attempts_left` times.
+    pub(crate) fn run_scheduled(&mut self, number: usize, attempts_left: u64) {
         let Some((_, action)) =
             self.plan.schedule.as_ref().map(|schedule| schedule.actions[number])
         else {
             return;
         };
-        if tries == TRIES && !matches!(action, ScheduledAction::Write(_)) {
+        if attempts_left == CONF_CHANGE_ATTEMPTS && !matches!(action, ScheduledAction::Write(_)) {
             self.trace.log(self.now, || format!("ACT {number}: {action:?}"));
         }
         match action {
             ScheduledAction::Write(_)
             | ScheduledAction::Compact(_)
-            | ScheduledAction::Cut(_)
+            | ScheduledAction::Isolate(_)
             | ScheduledAction::Reconnect
             | ScheduledAction::Start(_) => {
-                self.execute_scheduled(number, action, tries);
+                self.execute_scheduled(number, action, attempts_left);
             }
-            _ => self.track_losses(|world| world.execute_scheduled(number, action, tries)),
+            _ => self.track_losses(|world| world.execute_scheduled(number, action, attempts_left)),
         }
     }
 
-    fn execute_scheduled(&mut self, number: usize, action: ScheduledAction, tries: u64) {
+    fn execute_scheduled(&mut self, number: usize, action: ScheduledAction, attempts_left: u64) {
         // The same action must hit the same write in all runs of a seed.
-        let choice = || member_id(&[], &number.to_string());
+        let random_value = || member_id(&[], &number.to_string());
         match action {
             ScheduledAction::Write(preferred) => {
                 self.endpoint(preferred)
@@ -174,53 +174,61 @@ impl World {
                 self.crash(node);
                 self.restart(node);
             }
-            ScheduledAction::Cut(node) => self.cut_off(node),
+            ScheduledAction::Isolate(node) => self.isolate_node(node),
             ScheduledAction::Reconnect => self.reconnect(),
-            ScheduledAction::Unmount(node) if self.nodes[node].deployment.unmounted.is_none() => {
+            ScheduledAction::Unmount(node)
+                if self.nodes[node].deployment.unmounted_volume.is_none() =>
+            {
                 let volume = self.swap_volume(node, Default::default());
-                self.nodes[node].deployment.unmounted = Some(volume);
+                self.nodes[node].deployment.unmounted_volume = Some(volume);
             }
             ScheduledAction::Unmount(_) => {}
             ScheduledAction::Mount(node) => {
-                let volume = self.nodes[node].deployment.unmounted.take();
+                let volume = self.nodes[node].deployment.unmounted_volume.take();
                 self.replace_volume(node, volume);
             }
             ScheduledAction::Wipe(node) => self.replace_volume(node, Some(Default::default())),
             ScheduledAction::SetStateExisting(node) => {
                 self.nodes[node].deployment.state_is_existing = true
             }
-            ScheduledAction::Image(node) => {
-                self.operator.causes.compactions.extend(self.nodes[node].compaction());
+            ScheduledAction::SnapshotDisk(node) => {
+                self.operator.loss_causes.compactions.extend(self.nodes[node].compaction());
                 self.nodes[node].deployment.image = Some(self.copy_volume(node));
             }
             ScheduledAction::RollBack(node) => {
                 let volume = self.nodes[node].deployment.image.take();
                 self.replace_volume(node, volume);
             }
-            ScheduledAction::Backup(preferred, slot) => self.back_up(preferred, slot),
-            ScheduledAction::Restore(node, slot) => self.restore(node, slot),
-            ScheduledAction::Force(node, is_set) => {
+            ScheduledAction::Backup { node: preferred, slot } => self.back_up(preferred, slot),
+            ScheduledAction::Restore { node, slot } => self.restore(node, slot),
+            ScheduledAction::SetForceNewCluster { node, is_set } => {
                 self.nodes[node].deployment.force_in_config = is_set
             }
-            ScheduledAction::Copy(original, has_data) => self.start_copy(original, has_data),
-            ScheduledAction::EndCopy => self.stop(self.nodes.len() - 1),
-            ScheduledAction::Remove(_) | ScheduledAction::Add(..) | ScheduledAction::Promote(_) => {
-                if self.try_change(number, action, tries) == Some(true) {
-                    self.operator.changes.insert(number);
-                } else if tries > 0 {
-                    self.operator.busy_until = self.now + TRY_INTERVAL;
-                    self.after(TRY_INTERVAL, Action::Scheduled(number, tries - 1));
+            ScheduledAction::StartClone { original, has_data } => {
+                self.start_clone(original, has_data)
+            }
+            ScheduledAction::StopClone => self.stop(self.nodes.len() - 1),
+            ScheduledAction::Remove(_)
+            | ScheduledAction::Add { .. }
+            | ScheduledAction::Promote(_) => {
+                if self.try_change(number, action, attempts_left) == Some(true) {
+                    self.operator.applied_conf_changes.insert(number);
+                } else if attempts_left > 0 {
+                    self.operator.busy_until = self.now + RETRY_INTERVAL;
+                    self.after(RETRY_INTERVAL, Action::Scheduled(number, attempts_left - 1));
                 }
             }
             ScheduledAction::CorruptValue(node) => {
-                if let Ok(Some(write)) = volume::corrupt_value(&self.nodes[node].disk, choice()) {
+                if let Ok(Some(write)) =
+                    volume::corrupt_value(&self.nodes[node].disk, random_value())
+                {
                     self.count_event("corrupted value");
-                    self.nodes[node].deployment.volume.corrupted.insert(write);
-                    self.operator.causes.removed_copies.insert(write);
+                    self.nodes[node].deployment.volume.corrupted_writes.insert(write);
+                    self.operator.loss_causes.removed_copies.insert(write);
                     self.record_loss(node);
                 }
             }
-            ScheduledAction::CorruptPage(node) => self.corrupt_page(node, choice()),
+            ScheduledAction::CorruptPage(node) => self.corrupt_page(node, random_value()),
         }
     }
 
@@ -229,11 +237,11 @@ impl World {
         let host = &mut self.nodes[node];
         host.deployment.disrupted_at = self.now;
         host.deployment.restarts_itself = false;
-        host.stays_down = true;
+        host.is_restart_disabled = true;
     }
 
     pub(super) fn start(&mut self, node: usize) {
-        self.nodes[node].stays_down = false;
+        self.nodes[node].is_restart_disabled = false;
         self.boot_soon(node);
     }
 
@@ -253,7 +261,7 @@ impl World {
         self.after(delay, Action::Boot(node));
     }
 
-    fn cut_off(&mut self, node: usize) {
+    fn isolate_node(&mut self, node: usize) {
         self.count_event("partition");
         for other in (0..self.nodes.len()).filter(|other| *other != node) {
             self.net.block(node, other);
@@ -283,12 +291,12 @@ impl World {
         self.repair_disk(node);
         self.restart(node);
         let Node { disk, deployment, .. } = &mut self.nodes[node];
-        deployment.has_lost_journal |= deployment.is_being_replaced;
+        deployment.has_lost_recovery_journal |= deployment.is_being_replaced;
         deployment.has_old_data = deployment.replaced.contains(&new_metadata.id);
         self.operator
-            .causes
+            .loss_causes
             .removed_copies
-            .extend(&volume::anywhere(disk) - &volume::committed(&new_disk));
+            .extend(&volume::all_writes(disk) - &volume::committed(&new_disk));
         (std::mem::replace(disk, new_disk), std::mem::replace(&mut deployment.volume, new_metadata))
     }
 
@@ -302,12 +310,12 @@ impl World {
 
     /// Those of `writes` that no member has, not even in quarantine or on a volume that is not
     /// mounted.
-    pub(super) fn missing_from_all_disks(&self, mut writes: Writes) -> Writes {
-        for host in self.nodes.iter().filter(|host| host.copy_of.is_none()) {
-            let unmounted = host.deployment.unmounted.iter().map(|(disk, _)| disk);
+    pub(super) fn missing_from_all_disks(&self, mut writes: WriteIds) -> WriteIds {
+        for host in self.nodes.iter().filter(|host| host.clone_of.is_none()) {
+            let unmounted = host.deployment.unmounted_volume.iter().map(|(disk, _)| disk);
             for disk in unmounted.chain([&host.disk]) {
                 if !writes.is_empty() {
-                    writes = &writes - &volume::anywhere(disk);
+                    writes = &writes - &volume::all_writes(disk);
                 }
             }
         }
@@ -327,7 +335,9 @@ impl World {
         let view = process.reader.backend().snapshot();
         let mut database = vec![0; view.size() as usize];
         if view.image().read_at(0, &mut database).is_ok() {
-            self.operator.backups.insert(slot, (database, deployment.volume.corrupted.clone()));
+            self.operator
+                .backups
+                .insert(slot, (database, deployment.volume.corrupted_writes.clone()));
         }
     }
 
@@ -340,30 +350,30 @@ impl World {
         let disk = disk.expect("a snapshot can be restored");
         let metadata = VolumeMetadata {
             is_restored: true,
-            corrupted: corrupted.clone(),
+            corrupted_writes: corrupted.clone(),
             ..Default::default()
         };
         self.replace_volume(node, Some((disk, metadata)));
     }
 
-    fn start_copy(&mut self, original: usize, has_data: bool) {
+    fn start_clone(&mut self, original: usize, has_data: bool) {
         let node = self.nodes.len() - 1;
         let volume = if has_data { self.copy_volume(original) } else { Default::default() };
         self.swap_volume(node, volume);
         self.nodes[node].identity = self.nodes[original].identity.clone();
         self.nodes[node].deployment.state_is_existing =
             self.nodes[original].deployment.state_is_existing;
-        self.nodes[node].copy_of = Some(original);
+        self.nodes[node].clone_of = Some(original);
         self.start(node);
     }
 
-    fn corrupt_page(&mut self, node: usize, choice: u64) {
+    fn corrupt_page(&mut self, node: usize, random_value: u64) {
         let Node { process: Some(process), disk, deployment, .. } = &mut self.nodes[node] else {
             return;
         };
-        let erased = volume::corrupt_page(disk, &process.reader.backend().snapshot(), choice);
+        let erased = volume::corrupt_page(disk, &process.reader.backend().snapshot(), random_value);
         if let Some(erased) = erased.ok().filter(|erased| !erased.is_empty()) {
-            self.operator.causes.removed_copies.extend(&erased);
+            self.operator.loss_causes.removed_copies.extend(&erased);
             deployment.volume.lost_to_corruption.extend(erased);
             self.count_event("corrupted page");
             self.record_loss(node);
@@ -371,14 +381,19 @@ impl World {
     }
 
     /// Asks the leader for a change, as `etcdctl` would. Returns whether it has taken effect.
-    fn try_change(&mut self, number: usize, action: ScheduledAction, tries: u64) -> Option<bool> {
+    fn try_change(
+        &mut self,
+        number: usize,
+        action: ScheduledAction,
+        attempts_left: u64,
+    ) -> Option<bool> {
         let leader = self.leader()?;
         let cluster = self.nodes[leader].process.as_ref()?.applier.cluster();
         let (change_type, id, context) = match action {
             ScheduledAction::Remove(node) => {
                 let listed = member_at(cluster, node).map(|member| member.id);
-                let id = self.operator.targets.get(&number).copied().or(listed)?;
-                self.operator.targets.insert(number, id);
+                let id = self.operator.removal_targets.get(&number).copied().or(listed)?;
+                self.operator.removal_targets.insert(number, id);
                 if cluster.is_removed(id) {
                     self.count_event("removal done");
                     return Some(true);
@@ -386,7 +401,7 @@ impl World {
                 self.record_loss(node);
                 (ConfChangeType::RemoveNode, id, Bytes::new())
             }
-            ScheduledAction::Add(node, is_learner) => {
+            ScheduledAction::Add { node, is_learner } => {
                 let peer_urls = vec![url(node)];
                 let id = member_id(&peer_urls, &number.to_string());
                 if cluster.member(id).is_some() || cluster.is_removed(id) {
@@ -414,7 +429,7 @@ impl World {
             _ => return None,
         };
         // The last attempts only check whether the change has taken effect.
-        if tries > 2 {
+        if attempts_left > 2 {
             self.propose_change(leader, change_type, id, context);
         }
         Some(false)

@@ -1,6 +1,6 @@
-//! The clients of a run with mistakes. Each write has a key of its own and a tag in its value, so
-//! the simulator can determine which writes any store or file holds, whatever history it comes
-//! from.
+//! The clients of a run with operator errors. Each write has a key of its own and a tag in its
+//! value, so the simulator can determine which writes any store or file holds, whatever history it
+//! comes from.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,14 +13,14 @@ use mvcc::RangeArgs;
 use prost::Message;
 use replica::{Event, Proposal};
 
-use crate::process::{Process, guarded};
+use crate::process::{Process, catch_panic};
 use crate::request_id::{self, CLIENT_REACTOR};
 use crate::world::World;
 
 /// The numbers of some writes.
-pub(super) type Writes = BTreeSet<u64>;
+pub(super) type WriteIds = BTreeSet<u64>;
 
-/// The suffixes of a tag, which begins with the number of its write.
+/// The suffixes of a tag, which starts with the number of its write.
 pub(super) const INTACT: &[u8] = b"~good";
 pub(super) const CORRUPTED: &[u8] = b"~evil";
 const DIGITS: usize = 5;
@@ -29,19 +29,19 @@ const VALUE_BYTES: usize = 300;
 
 /// A tag that was found.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Tag {
+pub(super) struct WriteTag {
     pub(super) write: u64,
     /// The offset after it.
     pub(super) end: usize,
     pub(super) is_intact: bool,
 }
 
-pub(super) fn find_tags(bytes: &[u8]) -> Vec<Tag> {
+pub(super) fn find_write_tags(bytes: &[u8]) -> Vec<WriteTag> {
     let tag_at = |at: usize| {
         let end = at + INTACT.len();
         let suffix = bytes.get(at..end).filter(|suffix| [INTACT, CORRUPTED].contains(suffix))?;
         let write = str::from_utf8(&bytes[at.checked_sub(DIGITS)?..at]).ok()?.parse().ok()?;
-        Some(Tag { write, end, is_intact: suffix == INTACT })
+        Some(WriteTag { write, end, is_intact: suffix == INTACT })
     };
     // Most of a file has no tag, and `contains` skips that quickly.
     const BLOCK: usize = 128;
@@ -55,49 +55,62 @@ pub(super) fn find_tags(bytes: &[u8]) -> Vec<Tag> {
 
 /// A write in a store.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Row {
+pub(super) struct StoredWrite {
     pub(super) write: u64,
     pub(super) revision: i64,
     pub(super) is_intact: bool,
 }
 
 /// The writes in a store, by revision; `None` if they can't be read.
-pub(super) fn rows(process: &Process) -> Option<Vec<Row>> {
+pub(super) fn stored_writes_of(process: &Process) -> Option<Vec<StoredWrite>> {
     let args = RangeArgs { key: b"w", range_end: b"x", ..RangeArgs::default() };
-    let mut rows = Vec::new();
+    let mut stored = Vec::new();
     if super::volume::has_corrupted_page(&process.disk) {
         return None;
     }
-    let read = guarded(|| {
-        Ok(process.reader.range(&args, |row| {
-            let Ok(row) = KeyValueRef::decode(&row) else { return };
-            let Some(&Tag { write, is_intact, .. }) = find_tags(row.value).first() else {
+    let read = catch_panic(|| {
+        Ok(process.reader.range(&args, |record| {
+            let Ok(record) = KeyValueRef::decode(&record) else { return };
+            let Some(&WriteTag { write, is_intact, .. }) = find_write_tags(record.value).first()
+            else {
                 return;
             };
-            rows.push(Row { write, revision: row.mod_revision, is_intact });
+            stored.push(StoredWrite { write, revision: record.mod_revision, is_intact });
         }))
     });
     read.ok()?.ok()?;
-    rows.sort_by_key(|row| row.revision);
-    Some(rows)
+    stored.sort_by_key(|record| record.revision);
+    Some(stored)
 }
 
 /// The writes that clients have sent, and their acknowledgements.
 #[derive(Debug, Default)]
 pub(super) struct Acknowledgements {
-    /// The node that each write was sent to, and its incarnation.
-    sent: BTreeMap<u64, (usize, u64)>,
-    /// The revision of each acknowledged write, and the write before it if the member could read
-    /// that.
-    acknowledged: BTreeMap<u64, (i64, Option<u64>)>,
+    sent: BTreeMap<u64, Recipient>,
+    acknowledged: BTreeMap<u64, AckedPosition>,
+}
+
+/// The process that a write was sent to.
+#[derive(Debug, PartialEq, Eq)]
+struct Recipient {
+    node: usize,
+    incarnation: u64,
+}
+
+/// The position in the history at which a write was acknowledged.
+#[derive(Debug)]
+struct AckedPosition {
+    revision: i64,
+    /// The write before it, if the member could read that.
+    predecessor: Option<u64>,
 }
 
 impl Acknowledgements {
-    pub(super) fn acknowledged(&self) -> Writes {
+    pub(super) fn acknowledged(&self) -> WriteIds {
         self.acknowledged.keys().copied().collect()
     }
 
-    pub(super) fn sent(&self) -> Writes {
+    pub(super) fn sent(&self) -> WriteIds {
         self.sent.keys().copied().collect()
     }
 
@@ -107,13 +120,15 @@ impl Acknowledgements {
 
     /// Whether a store has an acknowledged write at a different position than was reported to its
     /// client, so that it mixes two histories.
-    pub(super) fn is_mixed(&self, rows: &[Row]) -> bool {
-        rows.iter().enumerate().any(|(index, row)| {
-            let Some((revision, predecessor)) = self.acknowledged.get(&row.write) else {
+    pub(super) fn mixes_histories(&self, stored: &[StoredWrite]) -> bool {
+        stored.iter().enumerate().any(|(index, record)| {
+            let Some(AckedPosition { revision, predecessor }) =
+                self.acknowledged.get(&record.write)
+            else {
                 return false;
             };
-            let actual = index.checked_sub(1).map(|index| rows[index].write);
-            *revision != row.revision || (predecessor.is_some() && *predecessor != actual)
+            let actual = index.checked_sub(1).map(|index| stored[index].write);
+            *revision != record.revision || (predecessor.is_some() && *predecessor != actual)
         })
     }
 }
@@ -122,7 +137,7 @@ impl World {
     /// The first node from `preferred` on that clients reach.
     pub(super) fn endpoint(&self, preferred: usize) -> Option<usize> {
         let mut nodes = (preferred..self.nodes.len()).chain(0..preferred);
-        nodes.find(|node| self.nodes[*node].serves() && self.nodes[*node].copy_of.is_none())
+        nodes.find(|node| self.nodes[*node].serves() && self.nodes[*node].clone_of.is_none())
     }
 
     pub(super) fn write(&mut self, node: usize, write: u64) {
@@ -131,7 +146,8 @@ impl World {
         value.resize(VALUE_BYTES, b'.');
         let key = format!("w{write:0DIGITS$}").into();
         let put = PutRequest { key, value: value.into(), ..PutRequest::default() };
-        self.operator.acks.sent.insert(write, (node, self.nodes[node].incarnation));
+        let recipient = Recipient { node, incarnation: self.nodes[node].incarnation };
+        self.operator.acks.sent.insert(write, recipient);
         self.request(node, write, OpRef::Put(&Message::encode_to_vec(&put)));
     }
 
@@ -157,13 +173,16 @@ impl World {
         let (Ok(Outcome::Put(put)), Some(process)) = (&reply.result, &host.process) else {
             return;
         };
-        if acks.sent.get(&write) != Some(&(node, host.incarnation)) {
+        if acks.sent.get(&write) != Some(&Recipient { node, incarnation: host.incarnation }) {
             return;
         }
-        let rows = rows(process).unwrap_or_default();
-        let before = rows.iter().rfind(|row| row.revision < put.revision).map(|row| row.write);
-        acks.acknowledged.entry(write).or_insert((put.revision, before));
-        self.check_served_state(node, &rows);
+        let stored = stored_writes_of(process).unwrap_or_default();
+        let predecessor =
+            stored.iter().rfind(|record| record.revision < put.revision).map(|record| record.write);
+        acks.acknowledged
+            .entry(write)
+            .or_insert(AckedPosition { revision: put.revision, predecessor });
+        self.check_served_state(node, &stored);
         self.clients.completed += 1;
         let revision = put.revision;
         self.trace.log(self.now, || format!("m{node} acknowledges {write} at revision {revision}"));
