@@ -135,7 +135,7 @@ impl Observer {
             }
             ReadOutcome::OnWorker { store_time, is_success } => {
                 self.durations.record_range(is_success, store_time);
-                self.durations.record_request(RequestType::Range, is_success, store_time);
+                self.durations.record_request(RequestType::Range, is_success, latency);
             }
             ReadOutcome::Rejected => {
                 self.durations.record_request(RequestType::Range, false, latency)

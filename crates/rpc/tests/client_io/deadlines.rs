@@ -153,6 +153,30 @@ async fn a_stream_ends_at_its_deadline() {
     }
 }
 
+/// As in etcd, a request's duration includes its time in queues, and a range's duration does not.
+#[tokio::test]
+async fn the_request_duration_of_a_range_includes_its_wait() {
+    /// More than there are workers, so that some large ranges must wait for others.
+    const AT_ONCE: usize = 16;
+    for request in [get(), get_all()] {
+        let (member, client) = Member::start_with_client().await;
+        fill(&client).await;
+        let mut calls = tokio::task::JoinSet::new();
+        for _ in 0..AT_ONCE {
+            let client = client.clone();
+            let request = pb::RangeRequest { serializable: false, ..request.clone() };
+            calls.spawn(async move { client.call(RANGE, &request).await.code });
+        }
+        assert_eq!(calls.join_all().await, [0; AT_ONCE]);
+        let in_store = sum(&member, "etcd_server_range_duration_seconds_sum");
+        let total = sum(
+            &member,
+            "etcd_server_request_duration_seconds_sum{success=\"true\",type=\"Range\"}",
+        );
+        assert!(total > in_store, "{total} s in total, {in_store} s in the store");
+    }
+}
+
 /// Large ranges are read on a few other threads, so sooner or later one of them misses its
 /// deadline.
 #[tokio::test]
