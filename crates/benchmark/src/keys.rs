@@ -30,7 +30,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn as_gos_put_varint() {
+    fn keys_match_go_put_varint() {
         assert_eq!(key(0, 4), [0, 0, 0, 0]);
         assert_eq!(key(1, 2), [2, 0]);
         assert_eq!(key(64, 4), [0x80, 1, 0, 0]);

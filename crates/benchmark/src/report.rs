@@ -343,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_that_of_etcds_tool() {
+    fn text_report_matches_etcd_benchmark() {
         let text = report().text(Precision::Short);
         let expected = "
 Summary:
@@ -367,7 +367,7 @@ Response time histogram:
     }
 
     #[test]
-    fn gos_shortest_numbers() {
+    fn full_precision_matches_go_formatting() {
         for (number, text) in [(0.5, "0.5"), (0.0, "0"), (0.000_05, "5e-05"), (1234.5, "1234.5")] {
             assert_eq!(Precision::Full.format_number(number), text);
         }
@@ -392,10 +392,10 @@ Response time histogram:
         recorder.add(Duration::from_millis(10));
         recorder.add(Duration::from_millis(3010));
         let text = Stopwatch::start().stop(recorder).text(Precision::Short);
-        let (_, per_second_stats) = text.split_once("AVG-THROUGHPUT\n").expect("samples");
+        let (_, csv) = text.split_once("AVG-THROUGHPUT\n").expect("samples");
         // The last second may or may not have ended in the meantime.
-        assert!((4..=5).contains(&per_second_stats.lines().count()), "{per_second_stats}");
-        assert!(per_second_stats.contains(",3.01s,3.01s,3.01s,1\n"), "{per_second_stats}");
-        assert!(per_second_stats.contains(",0s,0s,0s,0\n"), "{per_second_stats}");
+        assert!((4..=5).contains(&csv.lines().count()), "{csv}");
+        assert!(csv.contains(",3.01s,3.01s,3.01s,1\n"), "{csv}");
+        assert!(csv.contains(",0s,0s,0s,0\n"), "{csv}");
     }
 }

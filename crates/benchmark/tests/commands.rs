@@ -17,11 +17,11 @@ impl Bench {
         let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("benchmark-{name}"));
         let _ = fs::remove_dir_all(&dir);
         fs::create_dir_all(&dir).expect("a folder");
-        let any = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
+        let ephemeral_urls = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
         let config = Config {
             data_dir: dir.join("data"),
-            listen_client_urls: any(),
-            listen_peer_urls: any(),
+            listen_client_urls: ephemeral_urls(),
+            listen_peer_urls: ephemeral_urls(),
             ..Config::default()
         };
         let member = Some(Member::start(&config).expect("a member"));
@@ -77,7 +77,7 @@ fn requests(line: &str) -> (String, u64) {
 }
 
 #[test]
-fn every_command_makes_as_many_requests_as_it_is_told() {
+fn every_command_sends_the_configured_number_of_requests() {
     let bench = Bench::new("commands");
     for (line, expected) in [
         ("put --total 200 --clients 8 --conns 3 --key-space-size 50", &[("put", 200)][..]),
@@ -114,7 +114,7 @@ fn every_command_makes_as_many_requests_as_it_is_told() {
 }
 
 #[test]
-fn the_report_is_a_text() {
+fn text_report_has_all_sections() {
     let bench = Bench::new("report");
     let text = bench.success("put --total 100 --check-hashkv --sample");
     for part in [
@@ -168,7 +168,7 @@ fn invalid_commands_report_an_error() {
 }
 
 #[test]
-fn the_version_is_etcds_and_ours() {
+fn version_flag_prints_etcd_and_quorate_versions() {
     let output = Command::new(env!("CARGO_BIN_EXE_benchmark")).arg("--version").output();
     let version = env!("CARGO_PKG_VERSION");
     let expected = format!("benchmark version: 3.7.5\nquorate version: {version}\n");

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn the_last_value_counts() {
+    fn the_last_value_wins() {
         let line = ["-size=1", "-size=2"].map(str::to_owned);
         let parsed = parse(&line, |_| Some(TestFlag::Size)).expect("two flags");
         assert_eq!(parsed.value("size"), Some("2"));

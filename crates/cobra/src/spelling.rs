@@ -55,7 +55,7 @@ mod tests {
     use super::closest;
 
     #[test]
-    fn longer_names_may_have_more_mistakes() {
+    fn longer_names_allow_a_larger_edit_distance() {
         let names = ["name", "cors", "data-dir", "wal-dir", "listen-client-urls"];
         for (typed, expected) in [
             ("nmae", Some("name")),

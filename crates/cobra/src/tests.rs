@@ -76,7 +76,7 @@ fn output_of(line: &str) -> String {
 }
 
 #[test]
-fn flags_stand_anywhere_and_names_may_be_short() {
+fn flags_may_be_anywhere_and_commands_may_be_abbreviated() {
     for (line, expected) in [
         ("get a", "get [a]"),
         ("g a --limit 3", "get limit=3 [a]"),
@@ -101,7 +101,7 @@ fn flags_stand_anywhere_and_names_may_be_short() {
 }
 
 #[test]
-fn errors_are_cobras() {
+fn errors_match_cobra() {
     let usage = "|Usage:|  tool put <key> [flags]||Flags:|  -h, --help   help for put||";
     for (line, expected) in [
         ("nope", "1 !Error: unknown command \"nope\" for \"tool\"|Run 'tool --help' for usage.|"),

@@ -162,18 +162,18 @@ mod tests {
 
     #[test]
     fn an_alarm_is_traced_to_the_database_or_the_disk() {
-        let tight = "etcd_server_auto_free_disk_available_bytes 5\netcd_server_auto_free_disk_needed_bytes 9\n";
-        let flag = |value| format!("{tight}etcd_server_auto_free_disk_full {value}\n");
-        for (db_size, page, is_database, is_disk) in [
+        let low_space = "etcd_server_auto_free_disk_available_bytes 5\netcd_server_auto_free_disk_needed_bytes 9\n";
+        let flag = |value| format!("{low_space}etcd_server_auto_free_disk_full {value}\n");
+        for (db_size, metrics_text, is_database, is_disk) in [
             (100, String::new(), true, false),
             (100, flag(0), true, false),
             (100, flag(1), true, true),
             (10, flag(1), false, true),
-            (10, tight.to_owned(), false, true),
+            (10, low_space.to_owned(), false, true),
             (10, flag(0), false, false),
         ] {
             let status = StatusResponse { db_size, db_size_quota: 100, ..Default::default() };
-            let text = alarm_cause("m2", Some(&status), Some(&Readings::parse(&page)));
+            let text = alarm_cause("m2", Some(&status), Some(&Readings::parse(&metrics_text)));
             assert_eq!(text.contains("the database of m2 has reached"), is_database, "{text}");
             assert_eq!(text.contains("the disk of m2 is full"), is_disk, "{text}");
         }

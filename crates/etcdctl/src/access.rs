@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_say_who_the_user_is_and_whether_there_is_tls() {
+    fn flags_determine_credentials_and_tls() {
         for (flags, expected) in [
             ("", "nobody"),
             ("--user=ann:a:b", "ann a:b"),
@@ -253,10 +253,13 @@ mod tests {
 
     #[test]
     fn the_destination_of_a_mirror_has_flags_of_its_own() {
-        let own = "make-mirror b:1 --cacert=x --auth-jwt-token=t";
-        assert_eq!(access(own, Target::Destination), "nobody");
+        let primary_flags = "make-mirror b:1 --cacert=x --auth-jwt-token=t";
+        assert_eq!(access(primary_flags, Target::Destination), "nobody");
         assert_eq!(
-            access(&format!("{own} --dest-user=ann:x --dest-cert=y"), Target::Destination),
+            access(
+                &format!("{primary_flags} --dest-user=ann:x --dest-cert=y"),
+                Target::Destination
+            ),
             "ann x, TLS"
         );
     }

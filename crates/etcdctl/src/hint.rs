@@ -224,16 +224,17 @@ mod tests {
     use testkit::PATIENCE;
     use tls::{Acceptor, Options};
 
-    fn plain(endpoint: &str) -> [Peer; 1] {
+    fn plaintext_peer(endpoint: &str) -> [Peer; 1] {
         [Peer { endpoint: endpoint.to_owned(), uses_tls: false }]
     }
 
     /// The connection error for an untrusted server certificate.
     #[tokio::main(flavor = "current_thread")]
-    async fn untrusted() -> ConnectError {
+    async fn untrusted_certificate_error() -> ConnectError {
         let scratch = testkit::Scratch::new("hint");
-        let own = Options::self_signed(&scratch.join("tls"), &["127.0.0.1:1"], 1).expect("files");
-        let acceptor = Acceptor::new(&own, &["h2"]).expect("good files");
+        let server_options =
+            Options::self_signed(&scratch.join("tls"), &["127.0.0.1:1"], 1).expect("files");
+        let acceptor = Acceptor::new(&server_options, &["h2"]).expect("good files");
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let endpoint = format!("https://{}", listener.local_addr().expect("an address"));
         tokio::spawn(async move {
@@ -265,8 +266,10 @@ mod tests {
     fn errors_say_what_to_do() {
         let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[], PATIENCE);
         assert!(full.iter().any(|hint| hint.contains("etcdctl doctor")), "{full:?}");
-        assert!(hints("key not found", "", None, &plain("127.0.0.1:1"), PATIENCE).is_empty());
-        let cause = untrusted();
+        assert!(
+            hints("key not found", "", None, &plaintext_peer("127.0.0.1:1"), PATIENCE).is_empty()
+        );
+        let cause = untrusted_certificate_error();
         let reason = cause.to_string();
         let unknown_host = hints("context deadline exceeded", &reason, Some(&cause), &[], PATIENCE);
         assert!(
@@ -283,12 +286,13 @@ mod tests {
                 }
             }
         });
-        let peers = plain(&format!("http://{address}"));
+        let peers = plaintext_peer(&format!("http://{address}"));
         let result = hints("context deadline exceeded", "", None, &peers, PATIENCE);
         assert_eq!(result, [format!("{address} {}", ProbeResult::Tls.hint(false))]);
         let closed = testkit::Port::reserve();
         let address = closed.address();
-        let result = hints("context deadline exceeded", "", None, &plain(&address), PATIENCE);
+        let result =
+            hints("context deadline exceeded", "", None, &plaintext_peer(&address), PATIENCE);
         assert_eq!(result.len(), 1);
         assert!(result[0].starts_with(&format!("nothing listens at {address}")), "{result:?}");
     }

@@ -205,9 +205,9 @@ mod tests {
     #[test]
     fn conditions_have_four_parts() {
         let show = |line: &str| match condition(line.as_bytes()) {
-            Ok(found) => {
+            Ok(parsed) => {
                 let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-                [found.target, found.key, found.operator, found.value]
+                [parsed.target, parsed.key, parsed.operator, parsed.value]
                     .map(|part| text(&part))
                     .join("|")
             }

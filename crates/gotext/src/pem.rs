@@ -111,12 +111,12 @@ mod tests {
 
     const A: &str = "-----BEGIN A-----\nb25l\n-----END A-----\n";
 
-    fn found(text: &str) -> String {
-        let shown = |block: Block| {
+    fn describe_blocks(text: &str) -> String {
+        let describe = |block: Block| {
             let mark = if block.has_headers { "+" } else { "" };
             format!("{}{mark}={};", block.label, String::from_utf8_lossy(&block.bytes))
         };
-        blocks(text.as_bytes()).map(shown).collect()
+        blocks(text.as_bytes()).map(describe).collect()
     }
 
     #[test]
@@ -130,10 +130,10 @@ mod tests {
             format!("\u{feff}{A}"),
             format!("subject=one\n{A}text"),
         ] {
-            assert_eq!(found(&text), "A=one;", "{text:?}");
+            assert_eq!(describe_blocks(&text), "A=one;", "{text:?}");
         }
-        assert_eq!(found("-----BEGIN A-----\n-----END A-----"), "A=;");
-        assert_eq!(found(&A.replace("b25l", "Name: value\n\nb25l")), "A+=one;");
+        assert_eq!(describe_blocks("-----BEGIN A-----\n-----END A-----"), "A=;");
+        assert_eq!(describe_blocks(&A.replace("b25l", "Name: value\n\nb25l")), "A+=one;");
     }
 
     #[test]
@@ -149,20 +149,20 @@ mod tests {
             A.replace("b25l", "b2!l"),
             A.replace("b25l", "Name: value"),
         ] {
-            assert_eq!(found(&format!("{A}{text}{A}{text}")), "A=one;A=one;", "{text:?}");
+            assert_eq!(describe_blocks(&format!("{A}{text}{A}{text}")), "A=one;A=one;", "{text:?}");
         }
     }
 
     #[test]
     fn an_end_line_that_looks_like_a_header_ends_the_search() {
-        assert_eq!(found(&format!("{A}-----BEGIN B-----\n-----END B:\n{A}")), "A=one;");
+        assert_eq!(describe_blocks(&format!("{A}-----BEGIN B-----\n-----END B:\n{A}")), "A=one;");
     }
 
     /// With quadratic time, this test would take hours.
     #[test]
     fn many_unmatched_lines_are_read_once() {
         for line in ["-----BEGIN A-----\n", "-----END A-----\n", "-----BEGIN A-----\nx: y\n"] {
-            assert_eq!(found(&format!("{}{A}", line.repeat(50_000))), "A=one;");
+            assert_eq!(describe_blocks(&format!("{}{A}", line.repeat(50_000))), "A=one;");
         }
     }
 }

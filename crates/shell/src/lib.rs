@@ -75,7 +75,7 @@ mod tests {
 
     #[test]
     fn only_whole_placeholders_in_commands_are_filled() {
-        let known = Placeholders::default()
+        let placeholders = Placeholders::default()
             .with("DIR", path("-a URL".as_ref()))
             .with("URL", word("it's"))
             .with("[--wal=WAL]", "");
@@ -85,7 +85,7 @@ mod tests {
             ("`a NEW-DIR DIRS /b/DIR`", "`a NEW-DIR DIRS /b/DIR`"),
             ("a`b is DIR. `ls DIR`", "a`b is DIR. `ls './-a URL'`"),
         ] {
-            assert_eq!(known.fill(advice), expected);
+            assert_eq!(placeholders.fill(advice), expected);
         }
     }
 }

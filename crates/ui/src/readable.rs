@@ -148,7 +148,7 @@ mod tests {
     use super::{CONTENT_BYTES_MAX, Kind, render};
 
     #[test]
-    fn kinds_are_told_apart() {
+    fn kinds_are_detected() {
         for (value, kind) in [
             (&b""[..], Kind::Text),
             (b"12", Kind::Text),
@@ -179,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn large_and_deep_values_are_cut() {
+    fn large_and_deep_values_are_truncated() {
         let deep = "[".repeat(500_000) + &"]".repeat(500_000);
         let string = format!("[\"{}\"]", "€".repeat(500_000));
         let yaml = "- €€€\n".repeat(100_000);

@@ -4,7 +4,7 @@ use urls::Url;
 
 /// Inputs, each with etcd's result: the URL and its address, or the error.
 #[rustfmt::skip]
-const READ: &[(&str, &str)] = &[
+const PARSE_CASES: &[(&str, &str)] = &[
     ("http://127.0.0.1:2379", "http://127.0.0.1:2379 -> 127.0.0.1:2379"),
     ("https://etcd-0.example.com:2380", "https://etcd-0.example.com:2380 -> etcd-0.example.com:2380"),
     ("HTTP://Example.COM:2379", "http://Example.COM:2379 -> Example.COM:2379"),
@@ -141,13 +141,13 @@ fn read(text: &str) -> String {
 
 #[test]
 fn urls_are_read_as_etcd_reads_them() {
-    for (text, expected) in READ {
+    for (text, expected) in PARSE_CASES {
         assert_eq!(read(text), *expected, "{text}");
     }
 }
 
 #[test]
-fn what_was_written_is_read_as_the_same_url() {
+fn urls_round_trip() {
     for text in [
         "http://u:p@ss@[fe80::1%25a%20b]:1?x#a b",
         "http://é:1",
@@ -197,7 +197,7 @@ fn only_addresses_and_localhost_are_bound() {
 }
 
 #[test]
-fn only_a_host_is_advertised() {
+fn an_advertised_url_needs_a_host() {
     let check = |text| Url::parse(text).expect("a URL").check_host();
     assert_eq!(check("http://example.com:1"), Ok(()));
     assert_eq!(check("unix://a"), Ok(()));
@@ -205,7 +205,7 @@ fn only_a_host_is_advertised() {
 }
 
 #[test]
-fn an_address_takes_the_place_of_a_name() {
+fn with_address_replaces_the_host_and_port() {
     let url = |text| Url::parse(text).expect("a URL");
     let other = url("http://u:p@name:1?q#f").with_address("[fe80::1%eth0]:1");
     assert_eq!(other, url("http://u:p@[fe80::1%25eth0]:1?q#f"));

@@ -12,7 +12,7 @@ use crate::text::{DAY, HOUR};
 
 const NOW: i64 = 2_000_000_000;
 const MIB: i64 = 1 << 20;
-const SYNCS: &str = "etcd_disk_wal_fsync_duration_seconds";
+const WAL_FSYNC_METRIC: &str = "etcd_disk_wal_fsync_duration_seconds";
 
 /// A histogram in which `slow` of `all` observations are between the two bounds.
 fn histogram(name: &str, label: &str, [low, high]: [f64; 2], slow: u64, all: u64) -> String {
@@ -33,7 +33,7 @@ fn parse_metrics(lines: &str) -> Result<Readings, Failure> {
          process_start_time_seconds {}\netcd_server_leader_changes_seen_total 1\netcd_debugging_mvcc_keys_total 10\n\
          etcd_debugging_mvcc_compact_revision 1\netcd_cluster_version{{cluster_version=\"3.7\"}} 1\n{}{}{}",
         NOW - 30 * DAY,
-        histogram(SYNCS, "", [0.128, 1.024], 0, 100),
+        histogram(WAL_FSYNC_METRIC, "", [0.128, 1.024], 0, 100),
         histogram("etcd_disk_backend_commit_duration_seconds", "", [0.256, 1.024], 0, 100),
         round_trips.collect::<String>(),
     )))
@@ -100,7 +100,7 @@ fn member(state: &mut ClusterState, id: usize) -> &mut Member {
 }
 
 /// A cluster state in which the observation of the third member is changed.
-fn changed(change: impl FnOnce(&mut Observation)) -> ClusterState {
+fn with_third_member(change: impl FnOnce(&mut Observation)) -> ClusterState {
     let mut state = healthy();
     change(member(&mut state, 3).observation.as_mut().expect("observed"));
     state
@@ -114,7 +114,7 @@ fn findings_of(state: &ClusterState) -> Vec<(&'static str, Severity)> {
     report(state).findings.iter().map(|finding| (finding.check, finding.severity)).collect()
 }
 
-fn failed(state: &ClusterState) -> Vec<&'static str> {
+fn failed_checks(state: &ClusterState) -> Vec<&'static str> {
     let not_checked = report(state).not_checked;
     let mut checks: Vec<_> =
         not_checked.iter().filter(|check| !check.skipped).map(|check| check.check).collect();
@@ -126,7 +126,7 @@ fn failed(state: &ClusterState) -> Vec<&'static str> {
 fn a_healthy_cluster_passes_all_checks_that_apply() {
     let names = Check::ALL.map(Check::name);
     assert_eq!(report(&healthy()).passed, names[..15]);
-    assert!(findings_of(&healthy()).is_empty() && failed(&healthy()).is_empty());
+    assert!(findings_of(&healthy()).is_empty() && failed_checks(&healthy()).is_empty());
     let options = Options { skip: [Check::Quota].into(), ..Options::default() };
     let skipping = run_checks(&healthy(), &options, NOW);
     assert!(!skipping.passed.contains(&"quota"));
@@ -164,7 +164,9 @@ fn prefix_quotas_and_low_disk_space_are_checked_and_settings_compared() {
     ] {
         let expected: Vec<_> = expected.iter().map(|severity| ("quota", *severity)).collect();
         assert_eq!(
-            findings_of(&changed(|observation| observation.last.metrics = parse_metrics(&lines))),
+            findings_of(&with_third_member(
+                |observation| observation.last.metrics = parse_metrics(&lines)
+            )),
             expected,
             "{lines}"
         );
@@ -174,14 +176,14 @@ fn prefix_quotas_and_low_disk_space_are_checked_and_settings_compared() {
 #[test]
 fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
     for (alarmed, compacts) in [(1, false), (3, true)] {
-        let mut state = changed(|observation| {
+        let mut state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics("etcd_server_auto_free_retention_seconds 300");
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
         (1..=2).for_each(|id| member(&mut state, id).observation = Err(Failure::new("refused")));
-        let findings_of =
+        let alarm_finding =
             report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
-        assert_eq!(findings_of.expect("an alarm").remedy.contains("compaction"), compacts);
+        assert_eq!(alarm_finding.expect("an alarm").remedy.contains("compaction"), compacts);
     }
 }
 
@@ -189,8 +191,9 @@ fn no_history_is_dropped_for_the_alarm_of_a_member_that_is_down() {
 fn no_history_is_dropped_for_the_alarm_of_a_former_member() {
     for (alarmed, compacts) in [(&[9][..], false), (&[9, 3], true), (&[0], true)] {
         let errors = alarmed.iter().map(|id| format!("memberID:{id} alarm:NOSPACE"));
-        let state =
-            changed(|observation| observation.last.status.errors = errors.clone().collect());
+        let state = with_third_member(|observation| {
+            observation.last.status.errors = errors.clone().collect()
+        });
         let remedy = report(&state).findings.remove(0).remedy;
         assert_eq!(remedy.contains("compaction"), compacts, "{remedy}");
         assert!(remedy.contains("alarm disarm"), "{remedy}");
@@ -205,16 +208,16 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
         (3, 150, 10 * MIB, false),
         (1, 10, 10 * MIB, false),
     ] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics(&format!(
                 "etcd_server_auto_free_disk_needed_bytes 100\netcd_server_auto_free_disk_available_bytes {free}"
             ));
             observation.last.status.db_size = db_size;
             observation.last.status.errors = vec![format!("memberID:{alarmed} alarm:NOSPACE")];
         });
-        let findings_of =
+        let alarm_finding =
             report(&state).findings.into_iter().find(|finding| finding.check == "alarms");
-        let remedy = findings_of.expect("an alarm").remedy;
+        let remedy = alarm_finding.expect("an alarm").remedy;
         let first = remedy.lines().next().expect("a line");
         assert_eq!(first.contains("The disk of m3"), is_disk, "{remedy}");
         assert_eq!(remedy.contains("--quota-backend-bytes"), !is_disk, "{remedy}");
@@ -224,7 +227,7 @@ fn the_advice_for_an_alarm_begins_with_the_disk_that_has_caused_it() {
 #[test]
 fn a_full_disk_is_not_disarmed_and_costs_history_only_if_that_can_help() {
     for (db_size, compacts) in [(MIB, false), (100 * MIB, true)] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics(
                 "etcd_server_auto_free_disk_full 1\netcd_server_auto_free_disk_available_bytes 5000000",
             );
@@ -240,7 +243,7 @@ fn a_full_disk_is_not_disarmed_and_costs_history_only_if_that_can_help() {
 }
 
 #[test]
-fn the_quota_of_a_standby_concerns_only_that_standby() {
+fn the_quota_of_a_standby_applies_only_to_that_standby() {
     let earlier = "etcd_server_standby_lag_seconds 0";
     let current = format!("{earlier}\netcd_server_standby_out_of_space{{cause=\"quota\"}} 0");
     for (lines, quota, expected, advice) in [
@@ -248,7 +251,7 @@ fn the_quota_of_a_standby_concerns_only_that_standby() {
         (&*current, 2048 * MIB, &[Warning], "m3:2379 etcdctl defrag"),
         (earlier, MIB, &[Critical, Warning], "compaction"),
     ] {
-        let mut state = changed(|observation| {
+        let mut state = with_third_member(|observation| {
             observation.last.metrics = parse_metrics(lines);
             observation.last.status.db_size = 4 * quota;
             observation.last.status.db_size_quota = quota;
@@ -263,26 +266,27 @@ fn the_quota_of_a_standby_concerns_only_that_standby() {
 }
 
 #[test]
-fn no_check_passes_without_the_facts_that_it_needs() {
+fn no_check_passes_without_its_input_data() {
     let mut state = healthy();
     member(&mut state, 2).observation = Err(Failure::new("refused"));
     assert_eq!(findings_of(&state), [("reachability", Warning)]);
-    assert_eq!(failed(&state), Check::ALL.map(Check::name));
+    assert_eq!(failed_checks(&state), Check::ALL.map(Check::name));
 
-    let state = changed(|observation| observation.last.metrics = Err(Failure::new("404")));
+    let state =
+        with_third_member(|observation| observation.last.metrics = Err(Failure::new("404")));
     let expected = "versions quota forecast compaction disk network elections descriptors";
-    assert_eq!(failed(&state).join(" "), expected);
+    assert_eq!(failed_checks(&state).join(" "), expected);
 }
 
 #[test]
 fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
-    for (seconds, revisions, own, severity, text) in [
+    for (seconds, revisions, standby_revision, severity, text) in [
         ("0.4", "0", 50, Info, "0 revisions and up to 1"),
         ("86400", "+Inf", 8, Warning, "42 revisions and up to"),
         ("+Inf", "+Inf", 50, Warning, "an unknown number of revisions and an unknown time"),
     ] {
-        let mut state = changed(|observation| {
-            observation.last.status.header.as_mut().expect("a header").revision = own;
+        let mut state = with_third_member(|observation| {
+            observation.last.status.header.as_mut().expect("a header").revision = standby_revision;
             observation.last.metrics = parse_metrics(&format!(
                 "etcd_server_standby_lag_seconds {seconds}\netcd_server_standby_lag_revisions {revisions}\n\
                  etcd_server_standby_max_staleness_seconds 5"
@@ -298,9 +302,9 @@ fn a_standby_shows_its_lag_and_is_not_to_be_promoted() {
 }
 
 #[test]
-fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
+fn a_failover_reported_by_a_member_or_an_endpoint_is_critical() {
     let with_successor = |value: u8| {
-        changed(|observation| {
+        with_third_member(|observation| {
             observation.last.metrics =
                 parse_metrics(&format!("etcd_server_standby_successor_known {value}"))
         })
@@ -314,13 +318,14 @@ fn a_takeover_that_a_member_or_an_endpoint_knows_of_is_critical() {
 
 /// A cluster state in which the third member is a learner with this release.
 fn with_release(release: &str) -> ClusterState {
-    let mut state = changed(|observation| release.clone_into(&mut observation.last.status.version));
+    let mut state =
+        with_third_member(|observation| release.clone_into(&mut observation.last.status.version));
     member(&mut state, 3).entry.is_learner = true;
     state
 }
 
 /// The severities of the findings about the release of the third member.
-fn about_release(state: &ClusterState, options: &Options) -> Vec<Severity> {
+fn release_severities(state: &ClusterState, options: &Options) -> Vec<Severity> {
     let mut findings = run_checks(state, options, NOW).findings;
     findings.retain(|finding| finding.check == "versions" && finding.evidence.starts_with("m3:"));
     findings.iter().map(|finding| finding.severity).collect()
@@ -329,7 +334,7 @@ fn about_release(state: &ClusterState, options: &Options) -> Vec<Severity> {
 #[test]
 fn release_safety_depends_on_authentication_unless_unsafe_releases_are_allowed() {
     let allowing = Options { allow_unsafe_release: true, ..Options::default() };
-    for (release, without_users, with_users) in [
+    for (release, without_auth, with_auth) in [
         ("3.7.1", None, None),
         ("3.7.0", Some(Info), Some(Info)),
         ("3.6.8", Some(Info), Some(Critical)),
@@ -340,16 +345,22 @@ fn release_safety_depends_on_authentication_unless_unsafe_releases_are_allowed()
         ("", Some(Critical), Some(Critical)),
         ("new", Some(Critical), Some(Critical)),
     ] {
-        for (users, expected) in [(None, without_users), (Some(Condition::Users), with_users)] {
-            let state = ClusterState { auth_condition: Ok(users), ..with_release(release) };
-            let findings_of = about_release(&state, &Options::default());
-            assert_eq!(findings_of, Vec::from_iter(expected), "{release} {users:?}");
-            assert_eq!(about_release(&state, &allowing), Vec::from_iter(expected.map(|_| Info)));
+        for (auth_condition, expected) in
+            [(None, without_auth), (Some(Condition::Users), with_auth)]
+        {
+            let state =
+                ClusterState { auth_condition: Ok(auth_condition), ..with_release(release) };
+            let severities = release_severities(&state, &Options::default());
+            assert_eq!(severities, Vec::from_iter(expected), "{release} {auth_condition:?}");
+            assert_eq!(
+                release_severities(&state, &allowing),
+                Vec::from_iter(expected.map(|_| Info))
+            );
         }
     }
     let unreachable =
         ClusterState { auth_condition: Err("no answer".to_owned()), ..with_release("3.6.8") };
-    assert!(failed(&unreachable).contains(&"versions"));
+    assert!(failed_checks(&unreachable).contains(&"versions"));
 }
 
 #[test]
@@ -361,7 +372,7 @@ fn conditions_observed_by_a_quorate_member_make_a_release_unsafe() {
             "etcd_server_go_version{{server_go_version=\"rustc\"}} 1\n\
              etcd_server_unsafe_peers_by_condition{{condition=\"nested-transactions\"}} {count}"
         ));
-        assert_eq!(about_release(&state, &Options::default()), [expected]);
+        assert_eq!(release_severities(&state, &Options::default()), [expected]);
     }
 }
 
@@ -378,7 +389,7 @@ fn only_a_majority_of_all_voters_names_the_member_to_replace() {
         assert!(!report(&state).findings[0].remedy.contains("member remove"));
     }
     state.hashes = hashes([(5, 50), (6, 51), (5, 50)]);
-    assert_eq!((findings_of(&state), failed(&state)), (vec![], vec!["hashes"]));
+    assert_eq!((findings_of(&state), failed_checks(&state)), (vec![], vec!["hashes"]));
 }
 
 #[test]
@@ -387,7 +398,7 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
         observation.last.metrics = parse_metrics("etcd_server_scrub_damaged_pages 2");
         observation.last.status.errors.push("a read has met damage".to_owned());
     };
-    let mut state = changed(corrupt);
+    let mut state = with_third_member(corrupt);
     assert_eq!(findings_of(&state), [("alarms", Critical)]);
     let remedy = &report(&state).findings[0].remedy;
     assert!(
@@ -400,7 +411,7 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
         report(&state).findings.iter().all(|finding| finding.remedy.contains("Remove no member"))
     );
 
-    let state = changed(|observation| {
+    let state = with_third_member(|observation| {
         observation.last.metrics = parse_metrics("etcd_server_scrub_db_sealed 0")
     });
     assert_eq!(findings_of(&state), [("alarms", Warning)]);
@@ -410,7 +421,7 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
 fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot() {
     let mut without_leader = healthy();
     without_leader.endpoints[0].lacks_leader = true;
-    let mut alone = changed(|observation| observation.last.status.leader = 0);
+    let mut alone = with_third_member(|observation| observation.last.status.leader = 0);
     for id in [1, 2] {
         member(&mut alone, id).observation = Err(Failure::new("refused"));
     }
@@ -426,7 +437,8 @@ fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot(
 
 #[test]
 fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
-    let mut state = changed(|observation| "3.7.1".clone_into(&mut observation.last.status.version));
+    let mut state =
+        with_third_member(|observation| "3.7.1".clone_into(&mut observation.last.status.version));
     state.hashes = hashes([(5, 50), (6, 50), (5, 50)]);
     let remedy = &report(&state).findings[0].remedy;
     assert!(remedy.contains("=http://m2:2379 etcdctl snapshot save 2.db\n"), "{remedy}");
@@ -436,8 +448,8 @@ fn among_different_releases_no_member_is_to_be_removed_for_its_data() {
 #[test]
 fn revisions_must_be_equal_only_when_idle() {
     let lose = |sample: &mut Sample| sample.status.header.as_mut().expect("a header").revision -= 1;
-    assert_eq!(findings_of(&changed(|observation| lose(&mut observation.first))), []);
-    let state = changed(|observation| {
+    assert_eq!(findings_of(&with_third_member(|observation| lose(&mut observation.first))), []);
+    let state = with_third_member(|observation| {
         [&mut observation.first, &mut observation.last].into_iter().for_each(lose)
     });
     assert_eq!(findings_of(&state), [("hashes", Critical)]);
@@ -448,8 +460,8 @@ fn a_list_that_differs_only_once_is_a_change_in_progress() {
     let drop_one = |sample: &mut Sample| {
         sample.member_list.as_mut().and_then(|list| list.as_mut().ok()).expect("a list").pop();
     };
-    assert_eq!(findings_of(&changed(|observation| drop_one(&mut observation.last))), []);
-    let state = changed(|observation| {
+    assert_eq!(findings_of(&with_third_member(|observation| drop_one(&mut observation.last))), []);
+    let state = with_third_member(|observation| {
         [&mut observation.first, &mut observation.last].into_iter().for_each(drop_one)
     });
     assert_eq!(findings_of(&state), [("members", Critical); 2]);
@@ -466,9 +478,10 @@ fn the_count_of_full_prefixes_says_when_the_metrics_omit_some() {
             r#"enforced{prefix="/a/"} 1"#,
         ];
         let lines = lines.map(|line| format!("etcd_server_prefix_quota_{line}\n")).concat();
-        let findings =
-            report(&changed(|observation| observation.last.metrics = parse_metrics(&lines)))
-                .findings;
+        let findings = report(&with_third_member(|observation| {
+            observation.last.metrics = parse_metrics(&lines)
+        }))
+        .findings;
         assert!(findings.iter().any(|finding| finding.summary.ends_with(end)), "{findings:?}");
     }
 }
@@ -483,7 +496,7 @@ fn space_checks_use_the_quota_and_the_free_space() {
         (110, 10, vec![("fragmentation", Warning)]),
         (400, 200, vec![]),
     ] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             for status in [&mut observation.first.status, &mut observation.last.status] {
                 status.db_size = size * MIB;
                 status.db_size_in_use = in_use * MIB;
@@ -495,17 +508,17 @@ fn space_checks_use_the_quota_and_the_free_space() {
 
 #[test]
 fn growth_between_compactions_counts_only_if_the_quota_is_near() {
-    for (growth, compacted, is_found) in
+    for (growth, compacted, is_reported) in
         [(MIB - 1, 0, false), (MIB, 0, true), (MIB, 9, false), (7 * MIB, 9, true)]
     {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.first.status.db_size_in_use -= growth;
             observation.last.metrics =
                 parse_metrics(&format!("etcd_debugging_mvcc_compact_revision {compacted}"));
         });
         assert_eq!(
             findings_of(&state) == [("forecast", Warning)],
-            is_found,
+            is_reported,
             "{growth} {compacted}"
         );
     }
@@ -525,7 +538,7 @@ fn a_long_history_is_reported_if_nothing_compacts_it() {
         (format!("{count} 0"), Some(Warning)),
         (format!("{count} 3"), None),
     ] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.last.status.header.as_mut().expect("a header").revision = 20_000;
             observation.last.metrics = parse_metrics(&lines);
         });
@@ -538,9 +551,10 @@ fn a_long_history_is_reported_if_nothing_compacts_it() {
 }
 
 #[test]
-fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
-    let syncs = |slow, all| parse_metrics(&histogram(SYNCS, "", [0.128, 1.024], slow, all));
-    for (first, last, is_found) in [
+fn a_disk_is_slow_by_its_fraction_of_slow_fsyncs() {
+    let syncs =
+        |slow, all| parse_metrics(&histogram(WAL_FSYNC_METRIC, "", [0.128, 1.024], slow, all));
+    for (first, last, is_reported) in [
         ((4, 10), (4, 10), false),
         ((10, 1000), (10, 1000), false),
         ((11, 1000), (11, 1000), true),
@@ -548,18 +562,18 @@ fn a_disk_is_slow_by_the_share_of_its_slow_syncs() {
         // The member has restarted.
         ((50, 99_000), (0, 10), false),
     ] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.first.metrics = syncs(first.0, first.1);
             observation.last.metrics = syncs(last.0, last.1);
         });
-        assert_eq!(findings_of(&state) == [("disk", Warning)], is_found, "{first:?} {last:?}");
+        assert_eq!(findings_of(&state) == [("disk", Warning)], is_reported, "{first:?} {last:?}");
     }
 }
 
 #[test]
 fn dropped_log_lines_are_a_warning_only_while_they_grow() {
     for (before, severity) in [(7, Info), (6, Warning)] {
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.first.metrics =
                 parse_metrics(&format!("etcd_log_dropped_lines_total {before}\n"));
             observation.last.metrics = parse_metrics("etcd_log_dropped_lines_total 7\n");
@@ -570,7 +584,7 @@ fn dropped_log_lines_are_a_warning_only_while_they_grow() {
 
 #[test]
 fn the_remedy_for_nospace_has_no_global_flag_no_old_revision_and_covers_learners() {
-    let mut state = changed(|observation| {
+    let mut state = with_third_member(|observation| {
         observation.last.status.errors = vec!["memberID:3 alarm:NOSPACE".to_owned()]
     });
     member(&mut state, 2).entry.is_learner = true;
@@ -582,7 +596,7 @@ fn the_remedy_for_nospace_has_no_global_flag_no_old_revision_and_covers_learners
 
 #[test]
 fn short_lived_certificates_get_less_notice() {
-    for (age, left, expected) in [
+    for (age, remaining, expected) in [
         (300 * DAY, 31 * DAY, None),
         (300 * DAY, 29 * DAY, Some(Warning)),
         (300 * DAY, 6 * DAY, Some(Critical)),
@@ -591,7 +605,7 @@ fn short_lived_certificates_get_less_notice() {
         (16 * HOUR, 8 * HOUR, None),
         (19 * HOUR, 5 * HOUR, Some(Warning)),
     ] {
-        let validity = x509::Validity { not_before: NOW - age, not_after: NOW + left };
+        let validity = x509::Validity { not_before: NOW - age, not_after: NOW + remaining };
         let chain = Ok(vec![Certificate { common_name: "m".to_owned(), validity }]);
         let tls_listeners =
             vec![TlsListener { url: "https://m1:2379".to_owned(), is_peer_listener: false, chain }];
@@ -599,7 +613,7 @@ fn short_lived_certificates_get_less_notice() {
         assert_eq!(
             findings_of(&ClusterState { tls_listeners, ..healthy() }),
             expected,
-            "{age} {left}"
+            "{age} {remaining}"
         );
     }
 }
@@ -608,7 +622,7 @@ fn short_lived_certificates_get_less_notice() {
 fn a_ca_that_a_member_reports_is_checked_too() {
     let name = "etcd_tls_certificate_expiration_timestamp_seconds";
     let line = format!("{name}{{common_name=\"ca\",file=\"/ca.crt\",kind=\"authority\"}} {NOW}");
-    let state = changed(|observation| observation.last.metrics = parse_metrics(&line));
+    let state = with_third_member(|observation| observation.last.metrics = parse_metrics(&line));
     assert_eq!(findings_of(&state), [("certificates", Warning)]);
     assert!(report(&state).findings[0].evidence.ends_with("m3 has it in /ca.crt"));
 }
@@ -644,7 +658,7 @@ fn a_comment_is_harmless_in_a_shell_that_has_no_comments() {
 }
 
 #[test]
-fn a_shadow_and_keys_of_the_old_api_are_named() {
+fn a_shadow_and_v2_keys_are_reported() {
     let mut state = healthy();
     let entry = Entry {
         id: 9,
@@ -670,7 +684,7 @@ fn extreme_numbers_do_not_overflow() {
         let names = "process_open_fds process_max_fds process_start_time_seconds etcd_server_leader_changes_seen_total \
             etcd_debugging_mvcc_keys_total etcd_debugging_mvcc_compact_revision etcd_server_quota_backend_bytes";
         let lines: Vec<_> = names.split(' ').map(|name| format!("{name} {number}")).collect();
-        let state = changed(|observation| {
+        let state = with_third_member(|observation| {
             observation.last.status.db_size = number;
             observation.last.status.db_size_in_use = !number;
             observation.last.status.header.as_mut().expect("a header").revision = number;

@@ -325,7 +325,7 @@ mod tests {
     use std::time::Instant;
 
     #[test]
-    fn keys_differ_and_are_as_long_as_said() {
+    fn keys_are_unique_and_have_the_requested_length() {
         let keys: Vec<_> = (0..1000).map(|number| key(b"p/", 256, number)).collect();
         assert!(keys.iter().all(|key| key.len() == 258 && key.starts_with(b"p/")));
         let mut sorted = keys.clone();

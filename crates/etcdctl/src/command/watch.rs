@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_stand_before_the_command() {
+    fn keys_precede_the_exec_command() {
         let key = |key: &str, range_end: &str| Environment {
             key: key.into(),
             range_end: range_end.into(),

@@ -39,7 +39,7 @@ fn new_commands_are_listed_completed_and_suggested() {
 }
 
 #[test]
-fn an_unknown_subcommand_is_named_with_what_was_meant() {
+fn an_unknown_subcommand_gets_a_suggestion() {
     // etcd's commands keep their exit codes, and ours fail.
     for (line, code, expected) in [
         (
@@ -72,7 +72,7 @@ fn the_doctor_reports_after_failed_authentication_with_any_number_of_endpoints()
 }
 
 #[test]
-fn monitoring_does_not_take_a_wrong_command_line_of_the_doctor_for_a_finding() {
+fn doctor_usage_errors_exit_with_the_unknown_code() {
     for line in [
         "doctor --nonsense",
         "doctor --observe=soon",

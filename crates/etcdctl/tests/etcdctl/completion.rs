@@ -56,14 +56,14 @@ fn check(shell: &str, line: &str, candidates: &[String], expected: &[&str]) {
 }
 
 #[test]
-fn bash_offers_what_fits() {
+fn bash_offers_matching_candidates() {
     let registered = "source <(etcdctl completion bash); complete -p etcdctl";
-    let Some(how) = run("bash", &["--norc", "-c", registered]) else { return };
-    let args: Vec<&str> = how.split_whitespace().collect();
+    let Some(registration) = run("bash", &["--norc", "-c", registered]) else { return };
+    let args: Vec<&str> = registration.split_whitespace().collect();
     let ["complete", options @ .., "-F", function, "etcdctl"] = args.as_slice() else {
-        panic!("not registered: {how}");
+        panic!("not registered: {registration}");
     };
-    assert!(options.is_empty(), "{how}");
+    assert!(options.is_empty(), "{registration}");
     for (line, expected) in LINES {
         // Calls the function in the same way as readline.
         let script = format!(
@@ -75,9 +75,9 @@ fn bash_offers_what_fits() {
             {function} etcdctl \"${{COMP_WORDS[COMP_CWORD]}}\" \"${{COMP_WORDS[COMP_CWORD-1]}}\"
             printf '%s\\n' \"${{COMPREPLY[@]}}\""
         );
-        let found = run("bash", &["--norc", "-c", &script]).expect("it was there a moment ago");
+        let printed = run("bash", &["--norc", "-c", &script]).expect("it was there a moment ago");
         let candidates: Vec<String> =
-            found.lines().filter(|word| !word.is_empty()).map(str::to_owned).collect();
+            printed.lines().filter(|word| !word.is_empty()).map(str::to_owned).collect();
         check("bash", line, &candidates, expected);
     }
     // Bash splits words at `=`, and replaces only the part after it.
@@ -86,16 +86,16 @@ fn bash_offers_what_fits() {
         COMP_WORDS=(etcdctl get --order = D); COMP_CWORD=4; {function} etcdctl D =
         echo \"${{COMPREPLY[@]}}\""
     );
-    let found = run("bash", &["--norc", "-c", &split]).expect("it was there a moment ago");
-    assert_eq!(found.trim(), "DESCEND");
+    let printed = run("bash", &["--norc", "-c", &split]).expect("it was there a moment ago");
+    assert_eq!(printed.trim(), "DESCEND");
 }
 
 #[test]
-fn fish_offers_what_fits() {
+fn fish_offers_matching_candidates() {
     for (line, expected) in LINES {
         let script = format!("etcdctl completion fish | source; complete -C '{line}'");
-        let Some(found) = run("fish", &["--no-config", "-c", &script]) else { return };
-        let args = found.lines().filter_map(|line| line.split('\t').next());
+        let Some(printed) = run("fish", &["--no-config", "-c", &script]) else { return };
+        let args = printed.lines().filter_map(|line| line.split('\t').next());
         check("fish", line, &args.map(str::to_owned).collect::<Vec<_>>(), expected);
     }
 }
@@ -112,17 +112,19 @@ fn zsh_completes_what_is_typed() {
         zpty -r shell out '*PowerShell completion for etcdctl*'
         print -r -- $out
         zpty -d shell";
-    let Some(found) = run("timeout", &["60", "sh", "-c", "command -v zsh || true"]) else { return };
-    if found.is_empty() {
+    let Some(printed) = run("timeout", &["60", "sh", "-c", "command -v zsh || true"]) else {
+        return;
+    };
+    if printed.is_empty() {
         skipped("zsh: it is not installed");
         return;
     }
-    let found = run("timeout", &["60", "zsh", "-f", "-c", script]).expect("it was there");
-    assert!(found.contains("etcdctl completion powershell"), "{found}");
+    let printed = run("timeout", &["60", "zsh", "-f", "-c", script]).expect("it was there");
+    assert!(printed.contains("etcdctl completion powershell"), "{printed}");
 }
 
 #[test]
-fn powershell_offers_what_fits() {
+fn powershell_offers_matching_candidates() {
     for (line, expected) in LINES {
         let script = format!(
             "etcdctl completion powershell | Out-String | Invoke-Expression
@@ -130,13 +132,13 @@ fn powershell_offers_what_fits() {
             line.len()
         );
         let arguments = ["-NoProfile", "-NonInteractive", "-Command", &script];
-        let Some(found) = run("pwsh", &arguments) else { return };
+        let Some(printed) = run("pwsh", &arguments) else { return };
         // If there are no candidates, PowerShell offers files.
         if !expected.is_empty() {
             check(
                 "PowerShell",
                 line,
-                &found.lines().map(str::to_owned).collect::<Vec<_>>(),
+                &printed.lines().map(str::to_owned).collect::<Vec<_>>(),
                 expected,
             );
         }

@@ -15,7 +15,8 @@ fn unresponsive_port() -> (TcpListener, String) {
 
 #[test]
 fn srv_records_replace_the_endpoints() {
-    let [(listener, found), (_listener, given)] = [unresponsive_port(), unresponsive_port()];
+    let [(listener, discovered_url), (_listener, configured_url)] =
+        [unresponsive_port(), unresponsive_port()];
     let port = listener.local_addr().expect("an address").port();
     let dns = serve([("_etcd-client-b._tcp.a.test", record("127.0.0.1", port))]).expect("a server");
     let errors = |flags: &[&str]| {
@@ -23,7 +24,7 @@ fn srv_records_replace_the_endpoints() {
             .env_clear()
             .env(srv::SERVERS_VARIABLE, &dns)
             .args(["endpoint", "health", "--command-timeout=10ms", "-d", "a.test"])
-            .args(["--dial-timeout=1m", "--endpoints", &given])
+            .args(["--dial-timeout=1m", "--endpoints", &configured_url])
             .args(flags)
             .output()
             .expect("etcdctl runs");
@@ -31,29 +32,35 @@ fn srv_records_replace_the_endpoints() {
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     let text = errors(&["--discovery-srv-name=b"]);
-    assert!(text.contains(&format!("{found} is unhealthy")), "{text}");
+    assert!(text.contains(&format!("{discovered_url} is unhealthy")), "{text}");
 
     let text = errors(&["--discovery-srv-name=b", "--insecure-discovery=false"]);
-    assert!(text.contains(&format!("ignoring discovered insecure endpoint {found:?}")), "{text}");
-    assert!(text.contains(&format!("{given} is unhealthy")), "{text}");
+    assert!(
+        text.contains(&format!("ignoring discovered insecure endpoint {discovered_url:?}")),
+        "{text}"
+    );
+    assert!(text.contains(&format!("{configured_url} is unhealthy")), "{text}");
 
-    let [secure, plain] = ["-ssl", ""]
+    let [secure, insecure] = ["-ssl", ""]
         .map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test on {dns}: no such host"));
-    assert_eq!(errors(&[]), format!("Error: dns lookup errors: {secure} and {plain}\n"));
+    assert_eq!(errors(&[]), format!("Error: dns lookup errors: {secure} and {insecure}\n"));
 }
 
 #[test]
 fn an_unresponsive_name_server_does_not_outlast_the_timeouts() {
-    let silent = UdpSocket::bind("127.0.0.1:0").expect("a port");
+    let unresponsive_server = UdpSocket::bind("127.0.0.1:0").expect("a port");
     let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
         .env_clear()
-        .env(srv::SERVERS_VARIABLE, silent.local_addr().expect("an address").to_string())
+        .env(
+            srv::SERVERS_VARIABLE,
+            unresponsive_server.local_addr().expect("an address").to_string(),
+        )
         .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"])
         .output()
         .expect("etcdctl runs");
     // After the resolver's own timeout, the error would name the server.
-    let [secure, plain] =
+    let [secure, insecure] =
         ["-ssl", ""].map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test: i/o timeout"));
-    let expected = format!("Error: dns lookup errors: {secure} and {plain}\n");
+    let expected = format!("Error: dns lookup errors: {secure} and {insecure}\n");
     assert_eq!(String::from_utf8_lossy(&output.stderr), expected);
 }

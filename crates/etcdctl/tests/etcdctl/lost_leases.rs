@@ -17,14 +17,14 @@ const STARTED: &str = r#"echo "started ${ETCD_LOCK_KEY#*/} $$ $PPID" >&2"#;
 const IDLE: &str = "while :; do sleep 0.1; done";
 
 /// etcdctl with a job that has started.
-struct Holder {
+struct LockHolder {
     etcdctl: Process,
     lease: String,
     job: u32,
-    parent_of_job: u32,
+    supervisor_pid: u32,
 }
 
-impl Holder {
+impl LockHolder {
     /// Tries again if a short lease expires before the job has started, as it may on a busy
     /// machine.
     fn start(endpoint: &str, arguments: &[&str], job: &str) -> Self {
@@ -37,8 +37,8 @@ impl Holder {
             let args: Vec<&str> = line.expect("no hang")?.split(' ').collect();
             let lease = args[1].to_owned();
             let job = args[2].parse().expect("a PID");
-            let parent_of_job = args[3].parse().expect("a PID");
-            Some(Self { etcdctl, lease, job, parent_of_job })
+            let supervisor_pid = args[3].parse().expect("a PID");
+            Some(Self { etcdctl, lease, job, supervisor_pid })
         })
     }
 
@@ -67,9 +67,12 @@ fn sigterm_ignoring_job() -> String {
 fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
     let cluster = Cluster::start("lost-lock", 1, &embedded::config());
     let endpoint = cluster.endpoint(0);
-    let handles_sigterm =
-        Holder::start(&endpoint, &["a"], &format!("trap 'echo asked >&2' TERM; {STARTED}; {IDLE}"));
-    let ignores_sigterm = Holder::start(&endpoint, &["b"], &sigterm_ignoring_job());
+    let handles_sigterm = LockHolder::start(
+        &endpoint,
+        &["a"],
+        &format!("trap 'echo asked >&2' TERM; {STARTED}; {IDLE}"),
+    );
+    let ignores_sigterm = LockHolder::start(&endpoint, &["b"], &sigterm_ignoring_job());
     for holder in [&handles_sigterm, &ignores_sigterm] {
         assert_eq!(at(&[&endpoint], &format!("lease revoke {}", holder.lease)).code, 0);
     }
@@ -80,7 +83,8 @@ fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
 #[test]
 fn a_job_ends_when_the_cluster_is_gone() {
     let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
-    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
+    let holder =
+        LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
     cluster.stop(0);
     holder.expect_expiry();
 }
@@ -88,7 +92,8 @@ fn a_job_ends_when_the_cluster_is_gone() {
 #[test]
 fn a_job_ends_while_etcdctl_is_stopped() {
     let cluster = Cluster::start("lock-stopped", 1, &embedded::config());
-    let holder = Holder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
+    let holder =
+        LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
     testkit::eventually("the job ends", || signal_id(holder.job, Signal::CONT).err());
     holder.etcdctl.signal(Signal::CONT).expect("a signal");
@@ -98,8 +103,9 @@ fn a_job_ends_while_etcdctl_is_stopped() {
 #[test]
 fn no_process_of_a_job_is_left_whichever_process_is_killed() {
     let cluster = Cluster::start("lock-killed", 1, &embedded::config());
-    let start =
-        |name| Holder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job());
+    let start = |name| {
+        LockHolder::start(&cluster.endpoint(0), &[name, "--ttl=600"], &sigterm_ignoring_job())
+    };
     let [killed, whole_group, crashed] = ["a", "b", "c"].map(start);
     killed.etcdctl.signal(Signal::KILL).expect("a signal");
     signal_id(crashed.job, Signal::KILL).expect("a signal");
@@ -107,12 +113,12 @@ fn no_process_of_a_job_is_left_whichever_process_is_killed() {
     let pid = |id: u32| Pid::from_raw(id.cast_signed()).expect("a PID");
     let group = pid(whole_group.etcdctl.pid());
     testkit::eventually("the supervisor leaves the group", || {
-        (rustix::process::getpgid(Some(pid(whole_group.parent_of_job))) != Ok(group)).then_some(())
+        (rustix::process::getpgid(Some(pid(whole_group.supervisor_pid))) != Ok(group)).then_some(())
     });
     kill_process_group(group, Signal::KILL).expect("a signal");
     if platform::is_linux() {
         let unsupervised = start("d");
-        signal_id(unsupervised.parent_of_job, Signal::KILL).expect("a signal");
+        signal_id(unsupervised.supervisor_pid, Signal::KILL).expect("a signal");
         assert_eq!(unsupervised.finish().code(), 1);
     }
     killed.finish();
@@ -126,7 +132,7 @@ fn a_job_that_exits_keeps_its_exit_code_and_its_daemon() {
     // The daemon prints a line once the supervisor has exited.
     let daemon = "(while kill -0 $PPID 2>/dev/null; do sleep 0.1; done; echo alive)";
     let job = format!("{STARTED}; {daemon} & exit 7");
-    let end = Holder::start(&cluster.endpoint(0), &["a", "--ttl=600"], &job).finish();
+    let end = LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=600"], &job).finish();
     assert_eq!(end.code(), 7);
     assert_eq!(end.stdout, "alive\n");
 }
@@ -136,7 +142,7 @@ fn keep_running_lets_a_job_outlive_its_lease() {
     let cluster = Cluster::start("lock-kept", 1, &embedded::config());
     let endpoint = cluster.endpoint(0);
     let job = format!("trap 'exit 0' USR1; {STARTED}; {IDLE}");
-    let holder = Holder::start(&endpoint, &["a", "--ttl=2", "--keep-running"], &job);
+    let holder = LockHolder::start(&endpoint, &["a", "--ttl=2", "--keep-running"], &job);
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
     assert_eq!(at(&[&endpoint], "lock a --ttl=600 true").code, 0);
     holder.etcdctl.signal(Signal::CONT).expect("a signal");

@@ -83,8 +83,8 @@ impl Run {
     /// Checks that the output contains [`HOSTILE`] only in escaped form.
     pub(crate) fn assert_harmless(&self) {
         let output = format!("{}{}", self.stdout, self.stderr);
-        let is_ours = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
-        assert!(output.chars().all(is_ours) && output.contains("\\u202e"), "{output:?}");
+        let is_expected = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
+        assert!(output.chars().all(is_expected) && output.contains("\\u202e"), "{output:?}");
     }
 }
 

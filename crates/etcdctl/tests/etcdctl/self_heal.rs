@@ -6,7 +6,7 @@ use crate::mock::{HOSTILE, Mock, at, down, etcdctl};
 
 const TIME: &str = "2020-12-31T11:35:00Z";
 
-fn without_audit(mode: &str) -> Value {
+fn without_hash_check(mode: &str) -> Value {
     json!({
         "member_id": "b2", "mode": mode, "alarm": null, "last_audit": null, "audits": {"confirmed": 0},
         "replacements": 0, "last_replacement": null,
@@ -22,9 +22,9 @@ fn replaced(reason: &str, alarm: Option<&str>) -> Value {
 }
 
 #[test]
-fn each_format_shows_the_last_audit_and_the_replacements() {
-    let mut page = replaced("its log is gone", None);
-    let member = Mock::new(200, &page);
+fn each_format_shows_the_last_hash_check_and_the_replacements() {
+    let mut body = replaced("its log is gone", None);
+    let member = Mock::new(200, &body);
     let a = &member.endpoint;
     let run = at(&[a], "endpoint self-heal");
     let expected = format!(
@@ -39,14 +39,14 @@ fn each_format_shows_the_last_audit_and_the_replacements() {
     let cells: Vec<&str> = row.split('│').map(str::trim).collect();
     assert_eq!(cells, ["", a, "b2", "on", TIME, "42", "confirmed", "1", "a1", "false", ""]);
 
-    page["endpoint"] = json!(a);
+    body["endpoint"] = json!(a);
     // An earlier release reports no repairs.
-    page["repairs"] = json!({ "pages": 0, "databases": 0 });
+    body["repairs"] = json!({ "pages": 0, "databases": 0 });
     let json = at(&[a], "endpoint self-heal -w json").stdout;
-    assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), json!([page]));
+    assert_eq!(serde_json::from_str::<Value>(&json).expect("JSON"), json!([body]));
 
-    page["repairs"] = json!({ "pages": 2, "databases": 1 });
-    let repaired = Mock::new(200, &page);
+    body["repairs"] = json!({ "pages": 2, "databases": 1 });
+    let repaired = Mock::new(200, &body);
     let line = at(&[&repaired.endpoint], "endpoint self-heal").stdout;
     assert!(line.contains(", mended pages: 2, copied databases: 1, "), "{line}");
 }
@@ -65,8 +65,8 @@ fn an_alarm_is_shown_in_full_and_fails_the_command() {
 }
 
 #[test]
-fn members_without_audits_say_why_and_do_not_hide_the_others() {
-    let [off, new] = ["off", "dry-run"].map(|mode| Mock::new(200, without_audit(mode)));
+fn members_without_hash_checks_report_the_reason_and_do_not_hide_the_others() {
+    let [off, new] = ["off", "dry-run"].map(|mode| Mock::new(200, without_hash_check(mode)));
     let run = at(&[&off.endpoint, &new.endpoint], "endpoint self-heal");
     assert_eq!(run.code, 0);
     assert!(run.stdout.contains("b2, self-heal off (see --self-heal "), "{run:?}");
@@ -87,9 +87,9 @@ fn members_without_audits_say_why_and_do_not_hide_the_others() {
 
 #[test]
 fn a_member_cannot_control_the_terminal() {
-    let mut page = replaced(HOSTILE, Some(HOSTILE));
-    page["mode"] = json!(HOSTILE);
-    let member = Mock::new(200, page);
+    let mut body = replaced(HOSTILE, Some(HOSTILE));
+    body["mode"] = json!(HOSTILE);
+    let member = Mock::new(200, body);
     for format in ["simple", "table", "json"] {
         at(&[&member.endpoint], &format!("endpoint self-heal -w {format}")).assert_harmless();
     }

@@ -44,14 +44,14 @@ fn a_terminal_gets_the_same_lines_as_a_pipe() {
         format!("{down} defrag"),
     ] {
         let started_at = Instant::now();
-        let mut shown = output(TERMINAL, &line);
+        let mut terminal_lines = output(TERMINAL, &line);
         // On a busy machine, a command may be slow enough for a line of progress.
         if started_at.elapsed() >= Duration::from_secs(2) {
-            shown.retain(|line| !line.contains('\r'));
+            terminal_lines.retain(|line| !line.contains('\r'));
         }
-        assert!(!shown.is_empty(), "{line}");
-        assert_eq!(shown, output(&["sh", "-c"], &line), "{line}");
+        assert!(!terminal_lines.is_empty(), "{line}");
+        assert_eq!(terminal_lines, output(&["sh", "-c"], &line), "{line}");
     }
-    let shown = output(TERMINAL, &format!("{up} --debug get a --rev 1"));
-    assert!(shown.iter().any(|line| line.contains("Hint: ")), "{shown:?}");
+    let terminal_lines = output(TERMINAL, &format!("{up} --debug get a --rev 1"));
+    assert!(terminal_lines.iter().any(|line| line.contains("Hint: ")), "{terminal_lines:?}");
 }

@@ -8,7 +8,7 @@ use crate::mock::{HOSTILE, Mock, at, down};
 fn member(id: &str, name: &str) -> Mock {
     let entry = json!({"name": name, "requests": 10, "bytes": 3400, "seconds": 0.5});
     let ranks = json!({"by_requests": [entry], "by_bytes": [entry], "by_time": [entry]});
-    let page = json!({
+    let body = json!({
         "member_id": id, "window_seconds": 60.0, "total": entry,
         "keys": ranks, "prefixes": ranks, "clients": ranks,
         "slowest": [{
@@ -18,7 +18,7 @@ fn member(id: &str, name: &str) -> Mock {
         "watchers": [{"prefix": name, "watchers": 3}],
         "leases": [{"prefix": name, "leases": 2, "keys": 9}],
     });
-    Mock::new(200, page)
+    Mock::new(200, body)
 }
 
 #[test]
@@ -79,8 +79,8 @@ fn hostile_names_and_errors_are_escaped_in_every_format() {
         }
     }
     let run = at(&[&one.endpoint], "top --once --screen keys -w json");
-    let page: Value = serde_json::from_str(&run.stdout).expect("JSON");
-    assert_eq!(page["keys"][0]["name"], HOSTILE);
+    let body: Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert_eq!(body["keys"][0]["name"], HOSTILE);
 }
 
 #[test]
@@ -88,9 +88,9 @@ fn the_overview_reads_metrics_even_if_authentication_fails() {
     let member = Mock::new(200, "etcd_server_proposals_pending 7\n");
     let run =
         at(&[&member.endpoint], "top --once --interval 1ms -w json --user a:b --dial-timeout 10ms");
-    let page: Value = serde_json::from_str(&run.stdout).expect("JSON");
-    assert!(page[0]["error"].is_string(), "{run:?}");
-    assert_eq!(page[0]["proposals_pending"], 7, "{run:?}");
+    let body: Value = serde_json::from_str(&run.stdout).expect("JSON");
+    assert!(body[0]["error"].is_string(), "{run:?}");
+    assert_eq!(body[0]["proposals_pending"], 7, "{run:?}");
     assert!(member.requests().iter().all(|request| request == "GET /metrics"));
 }
 

@@ -10,8 +10,8 @@ fn stdout(argument: &str) -> String {
 
 #[test]
 fn the_flag_adds_our_version_to_the_lines_that_scripts_read() {
-    let etcds = "etcdctl version: 3.7.5\nAPI version: 3.7\n";
-    assert_eq!(stdout("version"), etcds);
-    let own = env!("CARGO_PKG_VERSION");
-    assert_eq!(stdout("--version"), format!("{etcds}quorate version: {own}\n"));
+    let etcd_lines = "etcdctl version: 3.7.5\nAPI version: 3.7\n";
+    assert_eq!(stdout("version"), etcd_lines);
+    let quorate_version = env!("CARGO_PKG_VERSION");
+    assert_eq!(stdout("--version"), format!("{etcd_lines}quorate version: {quorate_version}\n"));
 }

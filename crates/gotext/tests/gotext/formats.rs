@@ -83,8 +83,8 @@ fn durations() {
         (".s", "time: invalid duration \".s\""),
         ("9999999h", "time: invalid duration \"9999999h\""),
     ] {
-        let shown = parse_duration(text).map_or_else(|reason| reason, duration);
-        assert_eq!(shown, expected, "{text}");
+        let formatted = parse_duration(text).map_or_else(|reason| reason, duration);
+        assert_eq!(formatted, expected, "{text}");
     }
 }
 
@@ -132,7 +132,7 @@ fn json_strings() {
 }
 
 #[test]
-fn base64_errors_have_gos_offsets() {
+fn base64_error_offsets_match_go() {
     let cases: [(&str, Result<(), usize>); 21] = [
         ("", Ok(())),
         ("AQ==", Ok(())),
@@ -185,7 +185,7 @@ fn sizes_are_human_readable() {
 
 proptest! {
     #[test]
-    fn what_is_written_is_read(bytes: Vec<u8>, text: String, nanos: i64) {
+    fn encodings_round_trip(bytes: Vec<u8>, text: String, nanos: i64) {
         let mut encoded = String::new();
         base64::encode(&bytes, &mut encoded);
         let mut decoded = Vec::new();

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_edit_the_line_or_give_up() {
+    fn keys_edit_the_line_or_cancel() {
         let typed = |keys: &[console::Key]| read_keys(keys.iter().cloned().map(Ok));
         let keys = [
             Char('x'),

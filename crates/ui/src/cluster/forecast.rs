@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn there_is_no_date_without_growth_a_quota_or_enough_samples() {
+    fn there_is_no_time_to_quota_without_growth_a_quota_or_enough_samples() {
         let date = |growth: SizeHistory, quota| {
             growth.forecast(quota).map(|forecast| forecast.seconds_to_quota)
         };

@@ -155,7 +155,7 @@ mod tests {
 
     use super::{Point, Readings, counter_rates};
 
-    fn page(reads: u32, puts: u32, sync_seconds: u32) -> Readings {
+    fn scraped_metrics(reads: u32, puts: u32, sync_seconds: u32) -> Readings {
         Readings::parse(&format!(
             "etcd_mvcc_range_total {reads}\netcd_mvcc_put_total {puts}\n\
              etcd_server_request_duration_seconds_count{{type=\"Range\"}} {reads}\n\
@@ -168,8 +168,12 @@ mod tests {
 
     #[test]
     fn reads_add_up_writes_count_once_and_a_restart_is_left_out() {
-        let before = page(100, 100, 10);
-        let members = [page(110, 108, 11), page(106, 108, 13), page(900, 1, 0)];
+        let before = scraped_metrics(100, 100, 10);
+        let members = [
+            scraped_metrics(110, 108, 11),
+            scraped_metrics(106, 108, 13),
+            scraped_metrics(900, 1, 0),
+        ];
         let rates = members
             .iter()
             .filter_map(|readings| counter_rates(&before, readings, Duration::from_secs(2)));
@@ -186,7 +190,11 @@ mod tests {
 
     #[test]
     fn an_idle_member_has_no_latency() {
-        let rates = counter_rates(&page(1, 1, 1), &page(1, 1, 1), Duration::from_secs(1));
+        let rates = counter_rates(
+            &scraped_metrics(1, 1, 1),
+            &scraped_metrics(1, 1, 1),
+            Duration::from_secs(1),
+        );
         let point = Point::new(0, rates.as_slice());
         assert_eq!(
             (point.puts, point.request_seconds, point.sync_seconds),

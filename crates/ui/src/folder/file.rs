@@ -131,7 +131,7 @@ mod tests {
     const TEXT: &str = "{\"keys\":[\r\n{\"key\":\"b\",\"value\":\"ü😀\"},\r\n{\"key_base64\":\"AP8=\",\"value\":\"\"}]}\r\n";
 
     #[test]
-    fn files_are_read_as_people_save_them() {
+    fn files_may_be_utf8_or_utf16() {
         for text in [TEXT.to_owned(), format!("\u{feff}{TEXT}")] {
             let little = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
             let big = text.encode_utf16().flat_map(u16::to_be_bytes).collect();

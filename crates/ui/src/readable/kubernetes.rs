@@ -327,12 +327,12 @@ status:
 
     #[test]
     fn corrupted_objects_do_not_panic() {
-        let whole = config_map();
+        let intact = config_map();
         let mut random = fastrand::Rng::with_seed(1);
         for _ in 0..20_000 {
-            let mut value = whole.clone();
+            let mut value = intact.clone();
             for _ in 0..3 {
-                value[random.usize(MAGIC.len()..whole.len())] = random.u8(..);
+                value[random.usize(MAGIC.len()..intact.len())] = random.u8(..);
             }
             let _ = render(&value);
         }

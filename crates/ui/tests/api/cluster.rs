@@ -6,35 +6,37 @@ use client::auth::{KeyRange, PermissionType};
 use client::{Client, Config};
 use serde_json::json;
 
-use crate::support::{Page, b64, connect, each, eventually, fill, open_page, options, run};
+use crate::support::{
+    UiServer, b64, connect, eventually, field_of_each, fill, options, run, start_ui,
+};
 
 #[test]
-fn the_page_survives_a_member_and_reports_a_lost_majority() {
+fn the_ui_survives_a_member_failure_and_reports_quorum_loss() {
     run(3, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         let short_timeout =
-            Page::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
+            UiServer::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
                 .await;
         fill(&client, "a/", 3).await;
         let responding = async |count: usize| {
-            let overview = page.call("cluster", json!({})).await;
+            let overview = ui_server.call("cluster", json!({})).await;
             let members = overview["members"].as_array().expect("members");
             let up = members.iter().filter(|member| member["error"].is_null()).count();
             (members.len() == 3 && up == count && overview["error"].is_null()).then_some(overview)
         };
         let overview = eventually(async || responding(3).await).await;
         assert_eq!(overview["database"]["quota"], 2_u64 << 30);
-        let busy = page.call("busy", json!({})).await;
+        let busy = ui_server.call("busy", json!({})).await;
         assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
 
         cluster.stop_async(2).await;
         eventually(async || responding(2).await).await;
-        let mut events = page.open("events", json!({})).await;
+        let mut events = ui_server.open("events", json!({})).await;
         events.find(|line| line["unreachable"] == 1).await;
         let list = json!({ "prefix": b64("a/") });
         for _ in 0..6 {
             assert_eq!(
-                each(&page.call("list", list.clone()).await["entries"], "version"),
+                field_of_each(&ui_server.call("list", list.clone()).await["entries"], "version"),
                 json!([1, 1, 1])
             );
         }
@@ -42,7 +44,7 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
         cluster.stop_async(1).await;
         assert_eq!(short_timeout.call("list", list).await["error"]["code"], "unavailable");
         eventually(async || {
-            page.call("cluster", json!({})).await["error"].is_string().then_some(())
+            ui_server.call("cluster", json!({})).await["error"].is_string().then_some(())
         })
         .await;
     });
@@ -51,21 +53,27 @@ fn the_page_survives_a_member_and_reports_a_lost_majority() {
 #[test]
 fn leases_are_paged() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         for id in [-1, 10, 11] {
             client.lease_grant(600).id(id).await.expect("a lease");
         }
         client.put("held", "").lease(-1).await.expect("a put");
-        let first = page.call("leases", json!({ "limit": 2 })).await;
-        assert_eq!(json!([first["total"], each(&first["leases"], "id")]), json!([3, ["a", "b"]]));
-        let second = page.call("leases", json!({ "cursor": first["cursor"] })).await;
+        let first = ui_server.call("leases", json!({ "limit": 2 })).await;
         assert_eq!(
-            json!([second["cursor"], each(&second["leases"], "granted_ttl")]),
+            json!([first["total"], field_of_each(&first["leases"], "id")]),
+            json!([3, ["a", "b"]])
+        );
+        let second = ui_server.call("leases", json!({ "cursor": first["cursor"] })).await;
+        assert_eq!(
+            json!([second["cursor"], field_of_each(&second["leases"], "granted_ttl")]),
             json!([null, [600]])
         );
-        let lease = page.call("lease", json!({ "id": second["leases"][0]["id"] })).await;
-        assert_eq!(each(&lease["keys"], "text"), json!(["held"]));
-        assert_eq!(page.call("lease", json!({ "id": "c" })).await["error"]["code"], "not_found");
+        let lease = ui_server.call("lease", json!({ "id": second["leases"][0]["id"] })).await;
+        assert_eq!(field_of_each(&lease["keys"], "text"), json!(["held"]));
+        assert_eq!(
+            ui_server.call("lease", json!({ "id": "c" })).await["error"]["code"],
+            "not_found"
+        );
     });
 }
 
@@ -94,68 +102,75 @@ fn a_restricted_user_sees_what_the_roles_allow() {
             let config = Config::new(cluster.endpoints()).user(user, "password");
             let client = Client::connect(config).await.expect("a client");
             (
-                Page::start(&client, ui::Options { user: Some(user.to_owned()), ..options() })
+                UiServer::start(&client, ui::Options { user: Some(user.to_owned()), ..options() })
                     .await,
                 client,
             )
         };
-        let (page, _) = credentials(USER).await;
-        let (root_page, root) = credentials("root").await;
+        let (ui_server, _) = credentials(USER).await;
+        let (root_ui, root) = credentials("root").await;
 
         for (prefix, names, restricted) in [
             ("", json!(["/"]), true),
             ("/", json!(["app/", "one"]), true),
             ("/app/", json!(["a", "b/"]), false),
         ] {
-            let listing = page.call("list", json!({ "prefix": b64(prefix) })).await;
+            let listing = ui_server.call("list", json!({ "prefix": b64(prefix) })).await;
             assert_eq!(
-                json!([each(&listing["entries"], "name"), listing["restricted"]]),
+                json!([field_of_each(&listing["entries"], "name"), listing["restricted"]]),
                 json!([names, restricted])
             );
         }
         for key in ["/app/a", "/secret/a"] {
             root.put(key, "text").await.expect("a put");
         }
-        let found =
-            page.call("search", json!({ "prefix": "", "value_parts": [b64("text")] })).await;
-        assert_eq!(each(&found["entries"], "text"), json!(["/app/a"]));
-        let usage = page.call("usage", json!({ "prefix": "" })).await;
+        let search_result =
+            ui_server.call("search", json!({ "prefix": "", "value_parts": [b64("text")] })).await;
+        assert_eq!(field_of_each(&search_result["entries"], "text"), json!(["/app/a"]));
+        let usage = ui_server.call("usage", json!({ "prefix": "" })).await;
         assert_eq!(json!([usage["restricted"], usage["total"]["keys"]]), json!([true, 3]));
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
         for route in ["list", "export", "count", "usage"] {
             assert_eq!(
-                page.call(route, json!({ "prefix": b64("/secret/") })).await["error"]["code"],
+                ui_server.call(route, json!({ "prefix": b64("/secret/") })).await["error"]["code"],
                 "denied"
             );
         }
-        let mut events = page.open("events", json!({})).await;
+        let mut events = ui_server.open("events", json!({})).await;
         assert_eq!(events.next().await.expect("a line")["type"], "status");
         root.put("/secret/b", "").await.expect("a put");
         root.put("/one", "").await.expect("a put");
         assert_eq!(
-            each(&events.find(|line| line["type"] == "changes").await["changes"], "text"),
+            field_of_each(&events.find(|line| line["type"] == "changes").await["changes"], "text"),
             json!(["/one"])
         );
 
-        let outcome = page.apply(&page.preview("delete", "/app/", "").await, "stop").await;
+        let outcome =
+            ui_server.apply(&ui_server.preview("delete", "/app/", "").await, "stop").await;
         assert_eq!(
             json!([outcome["state"], outcome["done"], outcome["uncertain"]]),
             json!(["failed", 0, 0])
         );
 
-        let own = page.call("auth", json!({})).await;
-        assert_eq!(json!([own["restricted"], each(&own["users"], "name")]), json!([true, [USER]]));
+        let restricted_view = ui_server.call("auth", json!({})).await;
         assert_eq!(
-            each(&own["roles"][0]["permissions"], "scope"),
+            json!([
+                restricted_view["restricted"],
+                field_of_each(&restricted_view["users"], "name")
+            ]),
+            json!([true, [USER]])
+        );
+        assert_eq!(
+            field_of_each(&restricted_view["roles"][0]["permissions"], "scope"),
             json!(["prefix", "key", "prefix"])
         );
-        let all = root_page.call("auth", json!({})).await;
+        let all = root_ui.call("auth", json!({})).await;
         assert_eq!(
-            json!([all["enabled"], each(&all["users"], "name")]),
+            json!([all["enabled"], field_of_each(&all["users"], "name")]),
             json!([true, [USER, "root"]])
         );
 
-        let anonymous = Page::start(&client, options()).await;
+        let anonymous = UiServer::start(&client, options()).await;
         assert_eq!(
             anonymous.call("list", json!({ "prefix": "" })).await["error"]["code"],
             "denied"

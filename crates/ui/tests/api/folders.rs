@@ -2,12 +2,12 @@
 
 use serde_json::json;
 
-use crate::support::{contents, each, fill, open_page, revision, run};
+use crate::support::{contents, field_of_each, fill, revision, run, start_ui};
 
 #[test]
 fn folders_keep_their_bytes_and_leases() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         let lease = client.lease_grant(600).await.expect("a lease").id;
         fill(&client, "a/", 300).await;
         client.put(b"a/\xff\0", b"\xfe").lease(lease).await.expect("a put");
@@ -19,18 +19,18 @@ fn folders_keep_their_bytes_and_leases() {
         for (operation, source, target) in
             [("copy", "a/", "b/"), ("rename", "b/", "c/"), ("delete", "a/", "")]
         {
-            let preview = page.preview(operation, source, target).await;
+            let preview = ui_server.preview(operation, source, target).await;
             assert_eq!(
                 json!([preview["keys"], preview["sample"][49]["text"]]),
                 json!([305, format!("{source}00049")])
             );
-            let outcome = page.apply(&preview, "stop").await;
+            let outcome = ui_server.apply(&preview, "stop").await;
             assert_eq!(
                 json!([outcome["state"], outcome["done"]]),
                 json!(["done", 305]),
                 "{outcome}"
             );
-            assert_eq!(page.apply(&preview, "stop").await["error"]["code"], "not_found");
+            assert_eq!(ui_server.apply(&preview, "stop").await["error"]["code"], "not_found");
         }
         assert!(contents(&client, "c/").await == original);
         assert_eq!(contents(&client, "").await.len(), 306);
@@ -40,7 +40,7 @@ fn folders_keep_their_bytes_and_leases() {
 #[test]
 fn overlapping_folders_are_rejected() {
     run(1, async |cluster| {
-        let (page, _) = open_page(cluster).await;
+        let (ui_server, _) = start_ui(cluster).await;
         for (operation, source, target) in [
             ("copy", "a/", "a/"),
             ("rename", "a/", "a/b/"),
@@ -48,7 +48,10 @@ fn overlapping_folders_are_rejected() {
             ("copy", "a/", ""),
             ("delete", "", ""),
         ] {
-            assert_eq!(page.preview(operation, source, target).await["error"]["code"], "invalid");
+            assert_eq!(
+                ui_server.preview(operation, source, target).await["error"]["code"],
+                "invalid"
+            );
         }
     });
 }
@@ -56,7 +59,7 @@ fn overlapping_folders_are_rejected() {
 #[test]
 fn a_change_after_the_preview_stops_everything() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "a/", 300).await;
         for (operation, key) in [
             ("rename", "a/00299"),
@@ -66,19 +69,19 @@ fn a_change_after_the_preview_stops_everything() {
             ("delete", "a/00299"),
             ("delete", "a/newer"),
         ] {
-            let preview = page.preview(operation, "a/", "b/").await;
+            let preview = ui_server.preview(operation, "a/", "b/").await;
             client.put(key, "changed").await.expect("a put");
             let before = revision(&client).await;
-            let outcome = page.apply(&preview, "overwrite").await;
+            let outcome = ui_server.apply(&preview, "overwrite").await;
             assert_eq!(
-                json!([outcome["state"], each(&outcome["changed"], "text")]),
+                json!([outcome["state"], field_of_each(&outcome["changed"], "text")]),
                 json!(["conflict", [key]])
             );
             assert_eq!(revision(&client).await, before);
         }
-        let preview = page.preview("rename", "a/", "c/").await;
+        let preview = ui_server.preview("rename", "a/", "c/").await;
         client.delete("a/00200").await.expect("a deletion");
-        assert_eq!(page.apply(&preview, "stop").await["state"], "conflict");
+        assert_eq!(ui_server.apply(&preview, "stop").await["state"], "conflict");
         assert_eq!(contents(&client, "c/").await, []);
     });
 }
@@ -86,21 +89,24 @@ fn a_change_after_the_preview_stops_everything() {
 #[test]
 fn existing_keys_are_overwritten_only_on_request() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "a/", 3).await;
         client.put("b/00000", "0").await.expect("a put");
         client.put("b/00001", "other").await.expect("a put");
-        let preview = page.preview("rename", "a/", "b/").await;
-        assert_eq!(each(&preview["sample"], "action"), json!(["same", "conflict", "create"]));
-        assert_eq!(page.apply(&preview, "stop").await["state"], "conflict");
+        let preview = ui_server.preview("rename", "a/", "b/").await;
+        assert_eq!(
+            field_of_each(&preview["sample"], "action"),
+            json!(["same", "conflict", "create"])
+        );
+        assert_eq!(ui_server.apply(&preview, "stop").await["state"], "conflict");
         assert_eq!(contents(&client, "a/").await.len(), 3);
 
-        let outcome = page.apply(&page.preview("rename", "a/", "b/").await, "skip").await;
+        let outcome = ui_server.apply(&ui_server.preview("rename", "a/", "b/").await, "skip").await;
         assert_eq!(outcome["message"], "Renamed 2 keys. Skipped 1 key with a conflict.");
         assert_eq!(contents(&client, "a/").await, [("00001".into(), "1".into(), 0)]);
         assert_eq!(contents(&client, "b/").await[1].1, "other");
 
-        page.apply(&page.preview("rename", "a/", "b/").await, "overwrite").await;
+        ui_server.apply(&ui_server.preview("rename", "a/", "b/").await, "overwrite").await;
         assert_eq!(contents(&client, "b/").await[1].1, "1");
     });
 }
@@ -110,15 +116,15 @@ fn existing_keys_are_overwritten_only_on_request() {
 #[test]
 fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         for (round, key) in ["a/02999", "a/02998x", "b/02999"].into_iter().enumerate() {
             let source = format!("{round}a/");
             let target = format!("{round}b/");
             let key = format!("{round}{key}");
             fill(&client, &source, 3000).await;
-            let preview = page.preview("rename", &source, &target).await;
+            let preview = ui_server.preview("rename", &source, &target).await;
             let mut watcher = client.watch(format!("{target}00000")).await.expect("a watch");
-            let stream = page.open("apply", json!({ "plan": preview["plan"] })).await;
+            let stream = ui_server.open("apply", json!({ "plan": preview["plan"] })).await;
             watcher.next().await.expect("an event").expect("the first transaction");
             client.put(key.clone(), "mine").await.expect("a put");
             let outcome = stream.last().await;
@@ -126,7 +132,7 @@ fn a_write_during_a_rename_is_never_lost() {
             let moved =
                 contents(&client, &target).await.iter().filter(|pair| pair.1 != "mine").count();
             if outcome["state"] != "done" {
-                assert_eq!(each(&outcome["changed"], "text"), json!([key]));
+                assert_eq!(field_of_each(&outcome["changed"], "text"), json!([key]));
                 assert_eq!(outcome["done"], moved);
             }
         }
@@ -134,15 +140,15 @@ fn a_write_during_a_rename_is_never_lost() {
 }
 
 #[test]
-fn a_cancelled_rename_says_how_far_it_came() {
+fn a_cancelled_rename_reports_its_progress() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "a/", 5000).await;
-        let plan = json!({ "plan": page.preview("rename", "a/", "b/").await["plan"] });
+        let plan = json!({ "plan": ui_server.preview("rename", "a/", "b/").await["plan"] });
         let mut watcher = client.watch("b/00000").await.expect("a watch");
-        let stream = page.open("apply", plan.clone()).await;
+        let stream = ui_server.open("apply", plan.clone()).await;
         watcher.next().await.expect("an event").expect("the first transaction");
-        page.call("cancel", plan).await;
+        ui_server.call("cancel", plan).await;
         let outcome = stream.last().await;
         let moved = contents(&client, "b/").await.len();
         assert_eq!(contents(&client, "a/").await.len(), 5000 - moved);

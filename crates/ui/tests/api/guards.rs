@@ -4,31 +4,31 @@
 use hyper::Method;
 use serde_json::json;
 
-use crate::support::{Page, b64, connect, fill, open_page, options, revision, run};
+use crate::support::{UiServer, b64, connect, fill, options, revision, run, start_ui};
 
 #[test]
 fn requests_need_the_token_and_the_own_host_and_origin() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
-        let other = Page::start(&client, options()).await;
-        assert_eq!(page.token.len(), 32);
+        let (ui_server, client) = start_ui(cluster).await;
+        let other = UiServer::start(&client, options()).await;
+        assert_eq!(ui_server.token.len(), 32);
         for (name, value, status) in [
             ("authorization", None, 401),
             ("authorization", Some("Bearer ".to_owned()), 401),
             ("authorization", Some(format!("Bearer {}", other.token)), 401),
-            ("authorization", Some(format!("Bearer {}", &page.token[..31])), 401),
+            ("authorization", Some(format!("Bearer {}", &ui_server.token[..31])), 401),
             ("host", None, 403),
-            ("host", Some(page.host.replace("127.0.0.1", "example.test")), 403),
+            ("host", Some(ui_server.host.replace("127.0.0.1", "example.test")), 403),
             ("origin", Some("null".to_owned()), 403),
             ("origin", Some(format!("http://{}", other.host)), 403),
             ("origin", None, 200),
         ] {
-            let mut request = page.request("session", "");
+            let mut request = ui_server.request("session", "");
             request.headers_mut().remove(name);
             if let Some(value) = &value {
                 request.headers_mut().insert(name, value.parse().expect("a value"));
             }
-            assert_eq!(page.send(request).await.status(), status, "{name}: {value:?}");
+            assert_eq!(ui_server.send(request).await.status(), status, "{name}: {value:?}");
         }
     });
 }
@@ -36,13 +36,13 @@ fn requests_need_the_token_and_the_own_host_and_origin() {
 #[test]
 fn files_need_no_token_and_carry_the_policy() {
     run(1, async |cluster| {
-        let (page, _) = open_page(cluster).await;
+        let (ui_server, _) = start_ui(cluster).await;
         for (path, status) in [("/", 200), ("/../Cargo.toml", 404), ("/api/session", 401)] {
-            let mut request = page.request("", "");
+            let mut request = ui_server.request("", "");
             *request.method_mut() = Method::GET;
             *request.uri_mut() = path.parse().expect("a path");
             request.headers_mut().remove("authorization");
-            let response = page.send(request).await;
+            let response = ui_server.send(request).await;
             assert_eq!(response.status(), status, "{path}");
             let policy = response.headers()["content-security-policy"].to_str().expect("text");
             assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"));
@@ -55,9 +55,9 @@ fn files_need_no_token_and_carry_the_policy() {
 fn nothing_is_written_without_the_write_flag() {
     run(1, async |cluster| {
         let client = connect(cluster).await;
-        let page = Page::start(&client, ui::Options { write: false, ..options() }).await;
+        let ui_server = UiServer::start(&client, ui::Options { write: false, ..options() }).await;
         fill(&client, "a/", 1).await;
-        let preview = page.preview("delete", "a/", "").await;
+        let preview = ui_server.preview("delete", "a/", "").await;
         assert_eq!(preview["keys"], 1);
         let request = json!({
             "key": b64("a/00000"), "value": "", "revision": 2, "mod_revision": 2, "plan": preview["plan"],
@@ -66,7 +66,7 @@ fn nothing_is_written_without_the_write_flag() {
             ["put", "delete", "restore", "apply", "revoke", "compact", "defragment", "disarm"]
         {
             assert_eq!(
-                page.call(route, request.clone()).await["error"]["code"],
+                ui_server.call(route, request.clone()).await["error"]["code"],
                 "read_only",
                 "{route}"
             );
@@ -78,7 +78,7 @@ fn nothing_is_written_without_the_write_flag() {
 #[test]
 fn bad_and_excessive_requests_are_rejected() {
     run(1, async |cluster| {
-        let (page, _) = open_page(cluster).await;
+        let (ui_server, _) = start_ui(cluster).await;
         for (route, body, code) in [
             ("nothing", json!({}), "not_found"),
             ("list", json!({ "prefix": "!" }), "invalid"),
@@ -98,13 +98,13 @@ fn bad_and_excessive_requests_are_rejected() {
             ("lease", json!({ "id": "zz" }), "invalid"),
             ("apply", json!({ "plan": "1" }), "not_found"),
         ] {
-            let error = &page.call(route, body).await["error"];
+            let error = &ui_server.call(route, body).await["error"];
             assert_eq!(error["code"], code, "{route}: {error}");
         }
         let mut streams = Vec::new();
         for _ in 0..32 {
-            streams.push(page.open("events", json!({})).await);
+            streams.push(ui_server.open("events", json!({})).await);
         }
-        assert_eq!(page.call("events", json!({})).await["error"]["code"], "busy");
+        assert_eq!(ui_server.call("events", json!({})).await["error"]["code"], "busy");
     });
 }

@@ -3,20 +3,20 @@
 use bytes::Bytes;
 use serde_json::{Value, json};
 
-use crate::support::{Lines, Page, b64, contents, each, fill, open_page, run};
+use crate::support::{Lines, UiServer, b64, contents, field_of_each, fill, run, start_ui};
 
-async fn preview(page: &Page, file: impl Into<Bytes>, target: Option<&str>) -> Value {
-    let mut request = page.request("preview-import", file);
+async fn preview(ui_server: &UiServer, file: impl Into<Bytes>, target: Option<&str>) -> Value {
+    let mut request = ui_server.request("preview-import", file);
     if let Some(target) = target {
         request.headers_mut().insert("x-target", b64(target).parse().expect("a value"));
     }
-    Lines::of(page.send(request).await).last().await
+    Lines::of(ui_server.send(request).await).last().await
 }
 
 #[test]
 fn an_export_round_trips_binary_keys_and_values() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "a/", 200).await;
         for (key, value) in [
             (&b"a/"[..], &b""[..]),
@@ -26,16 +26,16 @@ fn an_export_round_trips_binary_keys_and_values() {
             client.put(key, value).await.expect("a put");
         }
         let original = contents(&client, "a/").await;
-        let seen = page.preview("export", "a/", "").await;
+        let previewed_plan = ui_server.preview("export", "a/", "").await;
         client.delete("a/").prefix().await.expect("a deletion");
-        let file = page
-            .bytes("export", json!({ "prefix": b64("a/"), "revision": seen["revision"] }))
+        let file = ui_server
+            .bytes("export", json!({ "prefix": b64("a/"), "revision": previewed_plan["revision"] }))
             .await;
         let windows =
             format!("\u{feff}{}", str::from_utf8(&file).expect("UTF-8").replace('\n', "\r\n"));
         let windows: Bytes = windows.encode_utf16().flat_map(u16::to_le_bytes).collect();
         for (file, target) in [(file, None), (windows, Some("b/"))] {
-            let outcome = page.apply(&preview(&page, file, target).await, "stop").await;
+            let outcome = ui_server.apply(&preview(&ui_server, file, target).await, "stop").await;
             assert_eq!(outcome["message"], "Imported 203 keys.");
             assert_eq!(contents(&client, target.unwrap_or("a/")).await, original);
         }
@@ -45,9 +45,9 @@ fn an_export_round_trips_binary_keys_and_values() {
 #[test]
 fn a_write_after_the_export_is_a_conflict() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "a/", 4).await;
-        let file = page.bytes("export", json!({ "prefix": b64("a/") })).await;
+        let file = ui_server.bytes("export", json!({ "prefix": b64("a/") })).await;
         let file =
             str::from_utf8(&file).expect("UTF-8").replace(r#""value":"1""#, r#""value":"edited""#);
         client.put("a/00002", "theirs").await.expect("a put");
@@ -55,21 +55,27 @@ fn a_write_after_the_export_is_a_conflict() {
         let values =
             async || Vec::from_iter(contents(&client, "a/").await.into_iter().map(|pair| pair.1));
 
-        let seen = preview(&page, file.clone(), None).await;
+        let previewed_plan = preview(&ui_server, file.clone(), None).await;
         assert_eq!(
-            each(&seen["sample"], "action"),
+            field_of_each(&previewed_plan["sample"], "action"),
             json!(["same", "update", "conflict", "create"])
         );
-        assert_eq!(each(&seen["conflicts"], "text"), json!(["a/00002"]));
-        assert_eq!(page.call("apply", json!({ "plan": seen["plan"] })).await["state"], "conflict");
+        assert_eq!(field_of_each(&previewed_plan["conflicts"], "text"), json!(["a/00002"]));
+        assert_eq!(
+            ui_server.call("apply", json!({ "plan": previewed_plan["plan"] })).await["state"],
+            "conflict"
+        );
         assert_eq!(values().await, ["0", "1", "theirs"]);
 
-        let seen = preview(&page, file.clone(), None).await;
+        let previewed_plan = preview(&ui_server, file.clone(), None).await;
         client.put("a/00002", "theirs again").await.expect("a put");
-        assert_eq!(page.apply(&seen, "overwrite").await["state"], "conflict");
+        assert_eq!(ui_server.apply(&previewed_plan, "overwrite").await["state"], "conflict");
         assert_eq!(values().await, ["0", "1", "theirs again"]);
 
-        assert_eq!(page.apply(&preview(&page, file, None).await, "skip").await["skipped"], 1);
+        assert_eq!(
+            ui_server.apply(&preview(&ui_server, file, None).await, "skip").await["skipped"],
+            1
+        );
         assert_eq!(values().await, ["0", "edited", "theirs again", "3"]);
     });
 }

@@ -2,52 +2,58 @@
 
 use serde_json::{Value, json};
 
-use crate::support::{Page, b64, each, fill, open_page, run};
+use crate::support::{UiServer, b64, field_of_each, fill, run, start_ui};
 
 #[test]
-fn a_large_value_is_cut_and_downloaded_whole() {
+fn a_large_value_is_truncated_but_downloaded_in_full() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         let key = b"<script>\xff\n";
         let value = Vec::from_iter((0..=255).cycle().take(1 << 20));
         client.put(key, value.clone()).await.expect("a put");
-        let shown = page.call("value", json!({ "key": b64(key) })).await;
+        let value_response = ui_server.call("value", json!({ "key": b64(key) })).await;
         assert_eq!(
-            json!([shown["text"], shown["kind"], shown["cut"], shown["size"], shown["source"]]),
+            json!([
+                value_response["text"],
+                value_response["kind"],
+                value_response["cut"],
+                value_response["size"],
+                value_response["source"]
+            ]),
             json!([r"<script>\xff\n", "binary", true, 1 << 20, null])
         );
-        assert_eq!(page.bytes("download", json!({ "key": b64(key) })).await, value);
+        assert_eq!(ui_server.bytes("download", json!({ "key": b64(key) })).await, value);
     });
 }
 
 #[test]
 fn writes_check_the_revision_and_keep_the_lease() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         let lease = client.lease_grant(600).await.expect("a lease").id;
         client.put("a", "first").lease(lease).await.expect("a put");
-        let at = |seen| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": seen });
-        assert_eq!(page.call("put", at(0)).await["error"]["code"], "conflict");
-        assert_eq!(page.call("put", at(2)).await["revision"], 3);
+        let at = |expected_revision| json!({ "key": b64("a"), "value": b64("second"), "revision": 2, "mod_revision": expected_revision });
+        assert_eq!(ui_server.call("put", at(0)).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.call("put", at(2)).await["revision"], 3);
         for route in ["put", "delete", "restore"] {
-            assert_eq!(page.call(route, at(2)).await["error"]["code"], "conflict", "{route}");
+            assert_eq!(ui_server.call(route, at(2)).await["error"]["code"], "conflict", "{route}");
         }
-        assert_eq!(page.call("restore", at(3)).await["revision"], 4);
-        let shown = page.call("value", json!({ "key": b64("a") })).await;
+        assert_eq!(ui_server.call("restore", at(3)).await["revision"], 4);
+        let value_response = ui_server.call("value", json!({ "key": b64("a") })).await;
         assert_eq!(
-            json!([shown["source"], shown["lease"]]),
+            json!([value_response["source"], value_response["lease"]]),
             json!(["first", format!("{lease:x}")])
         );
-        assert_eq!(page.call("delete", at(4)).await["revision"], 5);
-        assert_eq!(page.call("put", at(4)).await["error"]["code"], "conflict");
-        assert_eq!(page.call("restore", at(0)).await["revision"], 6);
+        assert_eq!(ui_server.call("delete", at(4)).await["revision"], 5);
+        assert_eq!(ui_server.call("put", at(4)).await["error"]["code"], "conflict");
+        assert_eq!(ui_server.call("restore", at(0)).await["revision"], 6);
     });
 }
 
 #[test]
 fn history_goes_back_to_the_creation_or_the_compaction() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         for _ in 0..20 {
             client.put("a", "").await.expect("a put");
             client.put("other", "").await.expect("a put");
@@ -60,10 +66,13 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
             let mut request = json!({ "key": b64("a"), "limit": 3 });
             let mut versions = Vec::new();
             loop {
-                let history = page.call("history", request.clone()).await;
+                let history = ui_server.call("history", request.clone()).await;
                 assert_eq!(history["deleted"], json!(versions.is_empty().then_some(42)));
                 versions.extend(
-                    each(&history["versions"], "version").as_array().expect("a list").clone(),
+                    field_of_each(&history["versions"], "version")
+                        .as_array()
+                        .expect("a list")
+                        .clone(),
                 );
                 if history["next"].is_null() {
                     return json!([versions, history["end"]]);
@@ -74,8 +83,11 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
         assert_eq!(all().await, json!([Vec::from_iter((1..=20).rev()), "created"]));
         client.compact(36, false).await.expect("a compaction");
         assert_eq!(all().await, json!([[20, 19, 18], "compacted"]));
-        assert_eq!(page.call("history", json!({ "key": b64("never") })).await["end"], "unknown");
-        let old = page.call("value", json!({ "key": b64("a"), "revision": 2 })).await;
+        assert_eq!(
+            ui_server.call("history", json!({ "key": b64("never") })).await["end"],
+            "unknown"
+        );
+        let old = ui_server.call("value", json!({ "key": b64("a"), "revision": 2 })).await;
         assert_eq!(old["error"]["code"], "compacted");
     });
 }
@@ -83,88 +95,91 @@ fn history_goes_back_to_the_creation_or_the_compaction() {
 #[test]
 fn events_follow_a_listing_without_a_gap() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
-        let listing = page.call("list", json!({ "prefix": b64("a/") })).await;
+        let (ui_server, client) = start_ui(cluster).await;
+        let listing = ui_server.call("list", json!({ "prefix": b64("a/") })).await;
         client.put("b", "").await.expect("a put");
         client.put("a/1", "").await.expect("a put");
         let request = json!({ "prefix": b64("a/"), "revision": listing["revision"] });
-        let mut events = page.open("events", request.clone()).await;
+        let mut events = ui_server.open("events", request.clone()).await;
         assert_eq!(events.next().await.expect("a line")["type"], "status");
         let line = events.find(|line| line["type"] == "changes").await;
-        assert_eq!(each(&line["changes"], "text"), json!(["a/1"]));
+        assert_eq!(field_of_each(&line["changes"], "text"), json!(["a/1"]));
         client.delete("a/1").await.expect("a deletion");
         let line = events.find(|line| line["type"] == "changes").await;
         assert_eq!(
-            json!([each(&line["changes"], "deleted"), line["revision"]]),
+            json!([field_of_each(&line["changes"], "deleted"), line["revision"]]),
             json!([[true], 4])
         );
 
         client.compact(4, false).await.expect("a compaction");
-        assert_eq!(page.call("events", request).await["error"]["code"], "compacted");
+        assert_eq!(ui_server.call("events", request).await["error"]["code"], "compacted");
     });
 }
 
 #[test]
 fn the_search_finds_parts_of_names_in_order() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "/many/", 300).await;
         for key in ["/a/API.json", "/a/json.api", "/z/api.json", "api"] {
             client.put(key, "").await.expect("a put");
         }
         let find = async |prefix: &str, parts: &[&str]| {
             let parts = Vec::from_iter(parts.iter().map(b64));
-            search(&page, json!({ "prefix": b64(prefix), "parts": parts })).await
+            search(&ui_server, json!({ "prefix": b64(prefix), "parts": parts })).await
         };
         assert_eq!(find("", &["api", "", "json"]).await, ["/a/API.json", "/z/api.json"]);
         assert_eq!(find("/a/", &["api"]).await, ["/a/API.json", "/a/json.api"]);
         assert_eq!(find("", &["00299"]).await, ["/many/00299"]);
         assert!(find("/a/", &["/a/"]).await.is_empty());
         let long = json!({ "prefix": "", "parts": [b64([b'a'; 2000])] });
-        assert_eq!(page.call("search", long).await["error"]["code"], "too_large");
+        assert_eq!(ui_server.call("search", long).await["error"]["code"], "too_large");
     });
 }
 
 #[test]
 fn a_secret_is_sent_only_on_request() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         client.put("config", "password=hunter2").await.expect("a put");
         client.put("config", "moved to the vault").await.expect("a put");
         let mut request = json!({ "key": b64("config"), "revision": 2 });
-        let hidden = page.call("value", request.clone()).await;
+        let hidden = ui_server.call("value", request.clone()).await;
         assert!(
             hidden["hidden"].is_string() && !hidden.to_string().contains("hunter2"),
             "{hidden}"
         );
         request["reveal"] = true.into();
-        let shown = page.call("value", request).await;
-        assert_eq!(json!([shown["hidden"], shown["source"]]), json!([null, "password=hunter2"]));
+        let value_response = ui_server.call("value", request).await;
+        assert_eq!(
+            json!([value_response["hidden"], value_response["source"]]),
+            json!([null, "password=hunter2"])
+        );
     });
 }
 
 #[test]
 fn a_time_to_live_makes_a_lease_only_if_the_key_is_written() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         let put = |ttl| json!({ "key": b64("a"), "value": "", "mod_revision": 0, "ttl": ttl });
-        assert_eq!(page.call("put", put(0)).await["error"]["code"], "invalid");
-        assert_eq!(page.call("put", put(600)).await["revision"], 2);
-        assert_eq!(page.call("put", put(900)).await["error"]["code"], "conflict");
-        let leases = page.call("leases", json!({})).await;
-        assert_eq!(each(&leases["leases"], "granted_ttl"), json!([600]));
+        assert_eq!(ui_server.call("put", put(0)).await["error"]["code"], "invalid");
+        assert_eq!(ui_server.call("put", put(600)).await["revision"], 2);
+        assert_eq!(ui_server.call("put", put(900)).await["error"]["code"], "conflict");
+        let leases = ui_server.call("leases", json!({})).await;
+        assert_eq!(field_of_each(&leases["leases"], "granted_ttl"), json!([600]));
 
         let lease = json!({ "id": leases["leases"][0]["id"] });
-        assert_eq!(page.call("revoke", lease.clone()).await, json!({}));
+        assert_eq!(ui_server.call("revoke", lease.clone()).await, json!({}));
         assert!(client.get("a").await.expect("a range").kvs.is_empty());
-        assert_eq!(page.call("revoke", lease).await["error"]["code"], "not_found");
+        assert_eq!(ui_server.call("revoke", lease).await["error"]["code"], "not_found");
     });
 }
 
 #[test]
 fn the_search_finds_parts_of_values_and_returns_only_names() {
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "/many/", 300).await;
         let large = [&[b'a'; 1 << 20][..], b"b"].concat();
         for (key, value) in [
@@ -180,7 +195,7 @@ fn the_search_finds_parts_of_values_and_returns_only_names() {
             let parts = Vec::from_iter(parts.iter().map(b64));
             let request =
                 json!({ "prefix": b64(prefix), "parts": [b64(name)], "value_parts": parts });
-            search(&page, request).await
+            search(&ui_server, request).await
         };
         assert_eq!(find("", "", &[b"Nginx"]).await, ["/a/binary", "/a/password", "/z/text"]);
         assert_eq!(find("", "", &[b"nginx", b"1"]).await, ["/a/binary"]);
@@ -191,22 +206,24 @@ fn the_search_finds_parts_of_values_and_returns_only_names() {
         assert!(find("", "", &[b"nginx", b"x"]).await.is_empty());
 
         let secret = json!({ "prefix": b64("/a/password"), "value_parts": [b64("nginx")] });
-        let response = page.call("search", secret).await.to_string();
+        let response = ui_server.call("search", secret).await.to_string();
         assert!(response.contains("/a/password") && !response.contains("opensesame"), "{response}");
         let long = json!({ "prefix": "", "value_parts": [b64([b'a'; 2000])] });
-        assert_eq!(page.call("search", long).await["error"]["code"], "too_large");
+        assert_eq!(ui_server.call("search", long).await["error"]["code"], "too_large");
     });
 }
 
 /// The keys of all pages of a search, of one key each.
-async fn search(page: &Page, mut request: Value) -> Vec<Value> {
+async fn search(ui_server: &UiServer, mut request: Value) -> Vec<Value> {
     request["limit"] = json!(1);
-    let mut found = Vec::new();
+    let mut matches = Vec::new();
     loop {
-        let response = page.call("search", request.clone()).await;
-        found.extend(each(&response["entries"], "text").as_array().expect("a list").clone());
+        let response = ui_server.call("search", request.clone()).await;
+        matches.extend(
+            field_of_each(&response["entries"], "text").as_array().expect("a list").clone(),
+        );
         if response["cursor"].is_null() {
-            return found;
+            return matches;
         }
         request["cursor"] = response["cursor"].clone();
     }

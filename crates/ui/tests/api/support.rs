@@ -19,9 +19,9 @@ pub(crate) async fn connect(cluster: &Cluster) -> Client {
 }
 
 /// A web UI with writes enabled, and a client of the same cluster.
-pub(crate) async fn open_page(cluster: &Cluster) -> (Page, Client) {
+pub(crate) async fn start_ui(cluster: &Cluster) -> (UiServer, Client) {
     let client = connect(cluster).await;
-    (Page::start(&client, options()).await, client)
+    (UiServer::start(&client, options()).await, client)
 }
 
 pub(crate) fn options() -> ui::Options {
@@ -46,7 +46,7 @@ pub(crate) fn b64(bytes: impl AsRef<[u8]>) -> String {
 }
 
 /// One field of each element of an array.
-pub(crate) fn each(array: &Value, field: &str) -> Value {
+pub(crate) fn field_of_each(array: &Value, field: &str) -> Value {
     array.as_array().expect("an array").iter().map(|element| element[field].clone()).collect()
 }
 
@@ -71,12 +71,12 @@ pub(crate) async fn revision(client: &Client) -> i64 {
 }
 
 /// A running web UI server.
-pub(crate) struct Page {
+pub(crate) struct UiServer {
     pub(crate) host: String,
     pub(crate) token: String,
 }
 
-impl Page {
+impl UiServer {
     pub(crate) async fn start(client: &Client, options: ui::Options) -> Self {
         let server = ui::Server::bind(client.clone(), options).await.expect("a port");
         let link = server.link();

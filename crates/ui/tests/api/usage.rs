@@ -3,40 +3,41 @@
 use serde_json::json;
 use testkit::PATIENCE;
 
-use crate::support::{b64, connect, each, eventually, fill, open_page, revision, run};
+use crate::support::{b64, connect, eventually, field_of_each, fill, revision, run, start_ui};
 
 #[test]
 fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
     const MIB: u64 = 1 << 20;
     run(1, async |cluster| {
-        let (page, client) = open_page(cluster).await;
+        let (ui_server, client) = start_ui(cluster).await;
         fill(&client, "/small/", 10).await;
         for _ in 0..24 {
             client.put("/big", vec![0; 100_000]).await.expect("a put");
         }
-        let usage = page.call("usage", json!({ "prefix": b64("/"), "depth": 1 })).await;
+        let usage = ui_server.call("usage", json!({ "prefix": b64("/"), "depth": 1 })).await;
         assert_eq!(usage["total"], json!({ "keys": 11, "bytes": 100_134, "writes": 34 }));
-        assert_eq!(each(&usage["by_bytes"], "bytes"), json!([100_004, 130]));
-        assert_eq!(each(&usage["by_keys"], "text"), json!(["/small/", "/big"]));
-        assert_eq!(each(&usage["by_writes"], "writes"), json!([24, 10]));
+        assert_eq!(field_of_each(&usage["by_bytes"], "bytes"), json!([100_004, 130]));
+        assert_eq!(field_of_each(&usage["by_keys"], "text"), json!(["/small/", "/big"]));
+        assert_eq!(field_of_each(&usage["by_writes"], "writes"), json!([24, 10]));
         assert!(usage["file"]["history_and_overhead"].is_null(), "{usage}");
 
         // The database file lags behind the writes.
         let file_where = async |part: &str, predicate: fn(u64) -> bool| {
             eventually(async || {
-                let usage = page.call("usage", json!({ "prefix": "" })).await;
+                let usage = ui_server.call("usage", json!({ "prefix": "" })).await;
                 usage["file"][part].as_u64().filter(|bytes| predicate(*bytes))
             })
             .await
         };
         file_where("history_and_overhead", |bytes| bytes > 2 * MIB).await;
         let compaction = json!({ "revision": revision(&client).await });
-        assert_eq!(page.call("compact", compaction.clone()).await, json!({}));
-        assert_eq!(page.call("compact", compaction).await["error"]["code"], "compacted");
-        let member = json!({ "member": page.call("cluster", json!({})).await["members"][0]["id"] });
-        assert_eq!(page.call("defragment", member).await, json!({}));
+        assert_eq!(ui_server.call("compact", compaction.clone()).await, json!({}));
+        assert_eq!(ui_server.call("compact", compaction).await["error"]["code"], "compacted");
+        let member =
+            json!({ "member": ui_server.call("cluster", json!({})).await["members"][0]["id"] });
+        assert_eq!(ui_server.call("defragment", member).await, json!({}));
         file_where("size", |bytes| bytes < MIB).await;
-        let unknown = page.call("defragment", json!({ "member": "1" })).await;
+        let unknown = ui_server.call("defragment", json!({ "member": "1" })).await;
         assert_eq!(unknown["error"]["code"], "not_found");
     });
 }

@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_and_its_passwords_are_read_as_people_save_them() {
+    fn the_file_and_its_passwords_may_be_utf8_or_utf16() {
         let scratch = testkit::Scratch::new("auth-apply");
         let encodings: [fn(&str) -> Vec<u8>; 3] = [
             |text| text.into(),
@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_are_named() {
+    fn invalid_files_report_the_reason() {
         for (text, reason) in [
             (r#"{"users": {"a": {"password": "x"}}}"#, "unknown field `password`"),
             (r#"{"users": {"a": {"passwordFile": "x"}}}"#, "cannot read no-such-folder"),

@@ -190,7 +190,7 @@ mod tests {
     use super::explain_missing_result;
 
     #[test]
-    fn the_exit_code_tells_an_old_server_from_an_unreadable_source() {
+    fn the_exit_code_distinguishes_an_old_server_from_an_unreadable_source() {
         let too_old = "no verdict; use the server of this release";
         assert_eq!(explain_missing_result(Some(1), b"failed to verify flags\n"), too_old);
         assert_eq!(explain_missing_result(None, b""), too_old);

@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_list_of_pods_that_all_stay_spares_the_members() {
+    fn the_cluster_is_skipped_only_if_all_listed_pods_stay() {
         let stay = |pods: &[&str]| {
             none_removed(&pods.iter().map(|pod| (*pod).to_owned()).collect::<Vec<_>>(), 3)
         };
@@ -178,8 +178,8 @@ mod tests {
         let unstarted =
             Member { peer_urls: vec!["https://a-b-10.a-b.svc:2380".to_owned()], ..named("") };
         assert_eq!(ordinals(&[named("a-b-0"), unstarted]), Ok(vec![0, 10]));
-        for stranger in ["b-1", "a-0", "a-01", "a-+1", "a1", ""] {
-            assert!(ordinals(&[named("a-0"), named(stranger)]).is_err(), "{stranger}");
+        for foreign_name in ["b-1", "a-0", "a-01", "a-+1", "a1", ""] {
+            assert!(ordinals(&[named("a-0"), named(foreign_name)]).is_err(), "{foreign_name}");
         }
     }
 }

@@ -25,21 +25,21 @@ fn typed(keys: &[u8]) -> (std::io::Result<String>, String) {
         assert!(modes.contains(LocalModes::ECHO | LocalModes::ICANON | LocalModes::ISIG));
         line
     });
-    let mut seen = Vec::new();
+    let mut terminal_output = Vec::new();
     let mut buffer = [0; 100];
     // The prompt appears before echo is switched off, so wait for both.
-    while !seen.ends_with(b": ") || has_echo(&master) {
-        if !seen.ends_with(b": ") {
+    while !terminal_output.ends_with(b": ") || has_echo(&master) {
+        if !terminal_output.ends_with(b": ") {
             let count = master.read(&mut buffer).expect("the prompt");
-            seen.extend(&buffer[..count]);
+            terminal_output.extend(&buffer[..count]);
         }
         std::thread::yield_now();
     }
     master.write_all(keys).expect("keys");
     let line = prompt_thread.join().expect("an answer");
     let count = master.read(&mut buffer).expect("the end of the line");
-    seen.extend(&buffer[..count]);
-    (line, String::from_utf8(seen).expect("text"))
+    terminal_output.extend(&buffer[..count]);
+    (line, String::from_utf8(terminal_output).expect("text"))
 }
 
 fn has_echo(master: &File) -> bool {
@@ -47,9 +47,12 @@ fn has_echo(master: &File) -> bool {
 }
 
 #[test]
-fn what_is_typed_is_not_shown() {
-    let (line, seen) = typed("wrong\x15sée\x7f\x7fecret \n".as_bytes());
-    assert_eq!((line.expect("a line").as_str(), seen.as_str()), ("secret", "Password: \r\n"));
+fn input_is_not_echoed() {
+    let (line, terminal_output) = typed("wrong\x15sée\x7f\x7fecret \n".as_bytes());
+    assert_eq!(
+        (line.expect("a line").as_str(), terminal_output.as_str()),
+        ("secret", "Password: \r\n")
+    );
     let (line, _) = typed(b"half\x03");
     assert_eq!(line.expect_err("given up").kind(), ErrorKind::Interrupted);
 }

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn only_a_difference_that_lasts_is_one() {
+    async fn only_persistent_differences_are_reported() {
         assert_eq!(outcome(&[["xy", "x"], ["xy", "xy"]], true).await, Some(Vec::new()));
         let lasting = ["only on a: y", "only on b: z"].map(String::from).to_vec();
         assert_eq!(outcome(&[["xy", "xz"]; 2], true).await, Some(lasting));

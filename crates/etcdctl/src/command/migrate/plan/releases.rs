@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_patch_release_is_unknown_and_does_not_stop_the_move() {
+    fn a_newer_patch_release_is_unknown_and_does_not_block_the_migration() {
         let check = evaluate(["3.6.999", "3.6.14", "q3.7.999"], Goal::Migrate, &[], false);
         assert!(check.problems.is_empty(), "{check:?}");
         assert!(matches!(&check.unknown[..], [line] if line.starts_with("a: ")), "{check:?}");

@@ -80,22 +80,22 @@ one               -    -      500µs  990µs           -    -
 2                 -    -          -      -           -    -
 -                 -    -          -      -           -    -
 ";
-    let found = text(&view(), Duration::from_secs(2), PIPE);
-    assert_eq!(found, expected, "{found}");
+    let printed = text(&view(), Duration::from_secs(2), PIPE);
+    assert_eq!(printed, expected, "{printed}");
 }
 
 #[test]
 fn sizes_and_slow_watchers_fit_into_80_columns() {
     let mut view = view();
     view.current[0].endpoint = "https://10.20.30.40:2379".to_owned();
-    let found = text(&view, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
-    assert!(found.lines().all(|line| line.len() <= 79), "{found}");
-    assert!(found.contains("IN USE  QUOTA") && found.contains("WATCHERS  SLOW"), "{found}");
+    let printed = text(&view, Duration::from_secs(2), Canvas { columns: Some(79), ..PIPE });
+    assert!(printed.lines().all(|line| line.len() <= 79), "{printed}");
+    assert!(printed.contains("IN USE  QUOTA") && printed.contains("WATCHERS  SLOW"), "{printed}");
 }
 
 #[test]
 fn json_output_has_an_object_per_member() {
-    let found = json(&view());
+    let printed = json(&view());
     for part in [
         "[{\"endpoint\":\"a:1\",\"name\":\"one\",\"member_id\":1,",
         "\"role\":\"leader\"",
@@ -105,7 +105,7 @@ fn json_output_has_an_object_per_member() {
         "\"errors\":[\"memberID:2 alarm:NOSPACE\"]",
         "{\"endpoint\":\"c:1\",\"error\":\"context deadline exceeded\",",
     ] {
-        assert!(found.contains(part), "{part} is not in {found}");
+        assert!(printed.contains(part), "{part} is not in {printed}");
     }
 }
 
@@ -118,9 +118,9 @@ fn the_overview_passes_on_no_control_characters() {
     view.current[1].status = Ok(StatusResponse { version, errors, ..status(2, 90) });
     view.current[2].status = Err(HOSTILE.to_owned());
     view.current[2].endpoint = HOSTILE.to_owned();
-    let found = text(&view, Duration::from_secs(2), PIPE);
-    assert_harmless(&found);
-    assert_eq!(found.lines().count(), 18, "no line is added: {found}");
+    let printed = text(&view, Duration::from_secs(2), PIPE);
+    assert_harmless(&printed);
+    assert_eq!(printed.lines().count(), 18, "no line is added: {printed}");
 }
 
 #[test]
