@@ -92,12 +92,12 @@ mod tests {
 
     #[test]
     fn only_hashes_of_the_same_revisions_contradict_each_other() {
-        let own = Hash { value: 7, compact_revision: -1, revision: 9 };
-        let other = Hash { value: 8, ..own };
-        assert!(own.contradicts(other));
-        assert!(own.is_comparable(own) && !own.contradicts(own));
+        let local = Hash { value: 7, compact_revision: -1, revision: 9 };
+        let other = Hash { value: 8, ..local };
+        assert!(local.contradicts(other));
+        assert!(local.is_comparable(local) && !local.contradicts(local));
         for other in [Hash { compact_revision: 0, ..other }, Hash { revision: 10, ..other }] {
-            assert!(!own.is_comparable(other) && !own.contradicts(other), "{other:?}");
+            assert!(!local.is_comparable(other) && !local.contradicts(other), "{other:?}");
         }
     }
 

@@ -207,7 +207,9 @@ impl Difference {
     }
 
     fn fixed_in_patch(&self, release: Version) -> Option<u64> {
-        let index = NEWEST_KNOWN.iter().position(|known| known.cluster() == release.cluster())?;
+        let index = NEWEST_KNOWN
+            .iter()
+            .position(|known_release| known_release.cluster() == release.cluster())?;
         Some(self.fixed_in_patches[index])
     }
 
@@ -261,13 +263,14 @@ impl Verdict {
     /// Checks a release for a cluster that is known to meet the conditions `met_conditions`.
     #[must_use]
     pub fn of(release: Version, met_conditions: &[Condition]) -> Self {
-        if NEWEST_KNOWN.iter().all(|known| known.cluster() < release.cluster()) {
+        if NEWEST_KNOWN.iter().all(|known_release| known_release.cluster() < release.cluster()) {
             return Self::NewerMinor;
         }
-        let is_superseded =
-            |known: &Version| known.cluster() == release.cluster() && *known < release;
-        if let Some(known) = NEWEST_KNOWN.into_iter().find(is_superseded) {
-            return Self::NewerPatch(known);
+        let is_superseded = |known_release: &Version| {
+            known_release.cluster() == release.cluster() && *known_release < release
+        };
+        if let Some(known_release) = NEWEST_KNOWN.into_iter().find(is_superseded) {
+            return Self::NewerPatch(known_release);
         }
         let Some(old) = UnsafeRelease::of(release) else { return Self::Safe };
         let rules: Vec<_> = old
@@ -376,10 +379,10 @@ mod tests {
             for (newest, floor) in NEWEST_KNOWN.into_iter().zip(floors) {
                 for patch in 0..=newest.patch {
                     let release = Version { patch, ..newest };
-                    let verdict = Verdict::of(release, met_conditions);
-                    let is_accepted = matches!(verdict, Verdict::Safe | Verdict::SafeWithout(_));
+                    let assessment = Verdict::of(release, met_conditions);
+                    let is_accepted = matches!(assessment, Verdict::Safe | Verdict::SafeWithout(_));
                     assert_eq!(is_accepted, patch >= floor, "{release} {met_conditions:?}");
-                    assert_eq!(verdict == Verdict::Safe, release >= oldest_safe(release));
+                    assert_eq!(assessment == Verdict::Safe, release >= oldest_safe(release));
                 }
             }
         }
@@ -397,8 +400,8 @@ mod tests {
         let rejection = Verdict::Unsafe { rules: vec![&PUT_UNCHECKED], causes: vec![Users] };
         assert_eq!(Verdict::of(v(6, 8), &[Users]), rejection);
         for release in [v(4, 23), v(5, 16)] {
-            let verdict = Verdict::of(release, &[Users]);
-            assert!(matches!(verdict, Verdict::Unsafe { causes, .. } if causes.is_empty()));
+            let assessment = Verdict::of(release, &[Users]);
+            assert!(matches!(assessment, Verdict::Unsafe { causes, .. } if causes.is_empty()));
         }
         let releases = [v(5, 17), v(5, 18), v(6, 10), v(6, 11), v(7, 0)];
         let depends = releases.map(|release| Verdict::depends_on(release, Users));

@@ -39,7 +39,7 @@ impl Member {
     }
 }
 
-struct World {
+struct Simulation {
     seed: u64,
     rng: Rng,
     members: Vec<Member>,
@@ -47,7 +47,7 @@ struct World {
     step: usize,
 }
 
-impl World {
+impl Simulation {
     fn new(seed: u64) -> Self {
         let mut rng = Rng::with_seed(seed);
         let members: Vec<_> = (0..rng.usize(2..=5)).map(|id| Member::new(id, 0)).collect();
@@ -93,10 +93,10 @@ impl World {
         if member.responses.is_empty() && !member.slots.is_waiting() {
             return false;
         }
-        let is_open =
+        let is_unpolled =
             |other: &usize| *other != id && !member.responses.contains_key(&(*other as u64));
-        let open: Vec<usize> = (0..self.members.len()).filter(is_open).collect();
-        match self.rng.choice(open) {
+        let unpolled: Vec<usize> = (0..self.members.len()).filter(is_unpolled).collect();
+        match self.rng.choice(unpolled) {
             Some(other) => self.read(id, other),
             None => return self.decide(id),
         }
@@ -105,12 +105,12 @@ impl World {
 
     fn read(&mut self, id: usize, other: usize) {
         let requested = &self.members[other];
-        let through_text = |report: SlotReport| {
+        let round_trip = |report: SlotReport| {
             let parsed = SlotReport::parse(&report.to_string(), other as u64);
             assert_eq!(parsed.as_ref(), Some(&report));
             SlotAnswer::Report(report)
         };
-        let report = || requested.slots.report(self.now()).map_or(SlotAnswer::Absent, through_text);
+        let report = || requested.slots.report(self.now()).map_or(SlotAnswer::Absent, round_trip);
         let response = requested.fault.clone().unwrap_or_else(report);
         let member = &mut self.members[id];
         if member.responses.is_empty() {
@@ -132,7 +132,7 @@ impl World {
     }
 
     /// Changes a need or the leader, or restarts a member.
-    fn disturb(&mut self) {
+    fn inject_random_change(&mut self) {
         use DefragNeed::{Compacting, Due, Nothing, Off};
         let id = self.any();
         match self.rng.u8(..100) {
@@ -172,12 +172,12 @@ fn member(id: u64, need: DefragNeed, compact_revision: i64, is_leader: bool) -> 
 
 /// The second at which `slots` begins, if it polls member 1 once a second.
 fn starts_at(mut slots: DefragSlots, response: impl Fn(Duration) -> SlotAnswer) -> Duration {
-    let begins = |now: &Duration| {
+    let starts = |now: &Duration| {
         let responses = BTreeMap::from([(1, response(*now))]);
         slots.handle_answers(*now, &responses) == SlotStep::Confirm
             && slots.handle_answers(*now, &responses) == SlotStep::Begin
     };
-    (0..3600).map(Duration::from_secs).find(begins).expect("a slot within an hour")
+    (0..3600).map(Duration::from_secs).find(starts).expect("a slot within an hour")
 }
 
 fn response_of(slots: &DefragSlots, now: Duration) -> SlotAnswer {
@@ -187,50 +187,50 @@ fn response_of(slots: &DefragSlots, now: Duration) -> SlotAnswer {
 #[test]
 fn two_members_never_run_at_once_and_none_starves_afterwards() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        while world.step < STEPS {
+        let mut sim = Simulation::new(seed);
+        while sim.step < STEPS {
             // Bursts let one member run far ahead while the others are between two responses.
-            let id = world.any();
-            for _ in 0..world.rng.usize(1..12) {
-                world.disturb();
-                world.advance(id);
+            let id = sim.any();
+            for _ in 0..sim.rng.usize(1..12) {
+                sim.inject_random_change();
+                sim.advance(id);
             }
         }
-        world.run_greedily();
+        sim.run_greedily();
     }
 }
 
 #[test]
 fn the_leader_passes_only_followers_that_have_had_a_slot_while_it_waited() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        while world.step < STEPS {
-            let id = world.any();
-            let wanting = world.any();
-            if world.rng.u64(..=seed % 40) == 0 {
-                world.set_need(wanting, DefragNeed::Due);
+        let mut sim = Simulation::new(seed);
+        while sim.step < STEPS {
+            let id = sim.any();
+            let wanting = sim.any();
+            if sim.rng.u64(..=seed % 40) == 0 {
+                sim.set_need(wanting, DefragNeed::Due);
             }
-            if !world.advance(id) || id != world.leader {
+            if !sim.advance(id) || id != sim.leader {
                 continue;
             }
-            let leader = &world.members[id];
-            for follower in world.members.iter().filter(|member| member.slots.is_waiting()) {
+            let leader = &sim.members[id];
+            for follower in sim.members.iter().filter(|member| member.slots.is_waiting()) {
                 let is_late = follower.requested_at >= leader.polled_at;
                 let had_slot =
                     follower.started_at.last().is_some_and(|at| *at > leader.requested_at);
                 assert!(is_late || had_slot, "the leader is not last with the seed {seed}");
             }
         }
-        assert!(world.members.iter().any(|member| !member.started_at.is_empty()));
+        assert!(sim.members.iter().any(|member| !member.started_at.is_empty()));
     }
 }
 
 #[test]
 fn members_that_want_one_slot_after_another_get_equal_shares() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        (0..5).for_each(|_| world.run_greedily());
-        let counts = world.members.iter().map(|member| member.started_at.len());
+        let mut sim = Simulation::new(seed);
+        (0..5).for_each(|_| sim.run_greedily());
+        let counts = sim.members.iter().map(|member| member.started_at.len());
         let min = counts.clone().min().expect("some");
         let max = counts.max().expect("some");
         assert!(max <= 2 * min + 1, "{min} and {max} slots with the seed {seed}");
@@ -240,16 +240,16 @@ fn members_that_want_one_slot_after_another_get_equal_shares() {
 #[test]
 fn members_that_crash_or_hang_at_any_stage_do_not_block_the_others() {
     for seed in 0..SEEDS {
-        let mut world = World::new(seed);
-        for _ in 0..world.rng.usize(..300) {
-            let id = world.any();
-            world.set_need(id, DefragNeed::Due);
-            world.advance(id);
+        let mut sim = Simulation::new(seed);
+        for _ in 0..sim.rng.usize(..300) {
+            let id = sim.any();
+            sim.set_need(id, DefragNeed::Due);
+            sim.advance(id);
         }
         for fault in [SlotAnswer::Absent, SlotAnswer::Silent] {
-            let id = world.any();
-            world.members[id].fault = Some(fault);
-            world.run_greedily();
+            let id = sim.any();
+            sim.members[id].fault = Some(fault);
+            sim.run_greedily();
         }
     }
 }

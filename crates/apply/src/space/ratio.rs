@@ -52,7 +52,7 @@ mod tests {
             assert_eq!(parse(text), Ok(0), "{text}");
         }
         for text in ["1", "50", "100%", "-0.1", "NaN", "inf", "0,5", "%"] {
-            assert!(parse(text).is_err_and(|why| why.contains("like 0.5 or 50%")), "{text}");
+            assert!(parse(text).is_err_and(|reason| reason.contains("like 0.5 or 50%")), "{text}");
         }
     }
 }

@@ -85,7 +85,7 @@ fn first_compaction(change: impl Fn(&mut PolicyInput)) -> Option<(u64, i64)> {
 #[test]
 fn history_is_compacted_only_for_lack_of_space_and_after_the_retention() {
     assert_eq!(first_compaction(|_| ()), None);
-    assert_eq!(first_compaction(|it| it.usage.size = 8 * GIB), None, "free pages suffice");
+    assert_eq!(first_compaction(|input| input.usage.size = 8 * GIB), None, "free pages suffice");
     let causes: [fn(&mut PolicyInput); 3] = [
         |input| input.usage.quota = Some(GIB * 3 / 2),
         |input| input.usage.disk = Some(disk(2 * GIB)),
@@ -162,10 +162,10 @@ fn a_full_disk_has_the_alarm_exactly_while_the_others_are_no_quorum_with_space()
     ];
     for others in 1..=4_u32 {
         for number in 0..kinds.len().pow(others) {
-            let kind = |place| kinds[number / kinds.len().pow(place) % kinds.len()].clone();
-            let (responses, has_room): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
-            let with_room = has_room.into_iter().filter(|has_space| *has_space).count();
-            let is_safe = 2 * with_room > responses.len() + 1;
+            let kind = |digit| kinds[number / kinds.len().pow(digit) % kinds.len()].clone();
+            let (responses, have_space): (Vec<_>, Vec<bool>) = (0..others).map(kind).unzip();
+            let with_space = have_space.into_iter().filter(|has_space| *has_space).count();
+            let is_safe = 2 * with_space > responses.len() + 1;
             let (mut policy, mut input) = voter(0, &responses, 2);
             assert_eq!(write(&mut policy, 1, &mut input).alarm.is_none(), is_safe, "{responses:?}");
             assert_eq!(policy.is_dispensable(), is_safe, "{responses:?}");
@@ -200,7 +200,7 @@ fn only_a_voter_with_more_space_should_lead_instead() {
 }
 
 #[test]
-fn other_files_stop_a_lone_young_log_early_but_a_small_volume_does_not() {
+fn other_files_stop_a_sole_voter_with_a_new_wal_early_but_a_small_volume_does_not() {
     for (free_before, others, stops) in [(GIB, 0, true), (GIB, 1, false), (120 * MIB, 0, false)] {
         let (mut policy, mut input) = member();
         input.other_voters = (2..2 + others).collect();
@@ -236,14 +236,14 @@ fn a_copy_raises_no_alarm_however_the_files_have_changed_since_the_first_of_a_se
     {
         for first_log in [SEGMENT, 2 * SEGMENT] {
             let (mut policy, mut input) = member();
-            let room = |size, copy, log_bytes| {
+            let usage = |size, copy, log_bytes| {
                 let disk = DiskSpace { log_bytes, ..disk(VOLUME - size - copy - log_bytes) };
                 Room { size, in_use: size, disk: Some(disk), ..Room::default() }
             };
-            input.usage = room(first_size, 0, first_log);
+            input.usage = usage(first_size, 0, first_log);
             policy.check(at(0), &input);
             input.is_defragmenting = true;
-            input.usage = room(last_size, last_size, SEGMENT);
+            input.usage = usage(last_size, last_size, SEGMENT);
             let alarm = write(&mut policy, 1, &mut input).alarm;
             assert_eq!(alarm, None, "{first_size} {last_size} {first_log}");
         }
@@ -261,7 +261,7 @@ fn other_files_do_not_pass_for_a_replaced_file_that_is_gone() {
 }
 
 #[test]
-fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
+fn a_wal_disk_with_free_space_does_not_limit_the_database() {
     let limit = |log_free| {
         let (mut policy, mut input) = member();
         input.usage.disk = Some(DiskSpace { log_free, ..disk(9 * GIB) });
@@ -274,27 +274,27 @@ fn a_roomy_disk_of_the_log_does_not_limit_the_database() {
 
 #[test]
 fn no_copy_starts_on_a_tight_disk_while_a_reader_would_keep_the_old_file() {
-    for (free, is_file_pinned, begins) in [(2, false, true), (2, true, false), (9, true, true)] {
+    for (free, is_file_pinned, starts) in [(2, false, true), (2, true, false), (9, true, true)] {
         let (mut policy, mut input) = member();
         input.usage = Room { quota: Some(GIB), disk: Some(disk(free * GIB)), ..input.usage };
         input.is_file_pinned = is_file_pinned;
         policy.check(at(0), &input);
-        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free} {is_file_pinned}");
+        assert_eq!(is_defrag_due(&policy, 0, &input), starts, "{free} {is_file_pinned}");
     }
 }
 
 #[test]
-fn neither_setting_starts_a_copy_that_leaves_the_log_no_space() {
+fn neither_setting_starts_a_copy_that_leaves_the_wal_no_space() {
     let copy = backend::defrag_space(GIB / 4);
     // The free space, whether the copy begins, and whether the WAL frees space for it.
-    for (free, begins, is_planned) in
+    for (free, starts, is_planned) in
         [(copy + SEGMENT, true, true), (copy, false, true), (copy - SEGMENT, false, false)]
     {
         let (mut policy, mut input) = member();
         policy.configure("0.5".parse().expect("a ratio"), Some(at(80)));
         input.usage = Room { in_use: GIB / 4, disk: Some(disk(free)), ..input.usage };
         policy.check(at(0), &input);
-        assert_eq!(is_defrag_due(&policy, 0, &input), begins, "{free}");
+        assert_eq!(is_defrag_due(&policy, 0, &input), starts, "{free}");
         assert_eq!(policy.copy_bytes() > 0, is_planned, "{free}");
     }
 }
@@ -308,15 +308,15 @@ fn the_ratio_makes_a_defragmentation_due_unless_one_has_just_ended() {
     assert!(policy.is_defrag_due(now, 100 * MIB, 50 * MIB));
     assert!(!policy.is_defrag_due(now, 100 * MIB, 51 * MIB));
     assert!(!policy.is_defrag_due(now, 15 * MIB, 0));
-    for (size, pause) in [(Some(MIB), DEFRAG_COOLDOWN), (None, DEFRAG_FAILURE_COOLDOWN)] {
+    for (size, cooldown) in [(Some(MIB), DEFRAG_COOLDOWN), (None, DEFRAG_FAILURE_COOLDOWN)] {
         policy.handle_defragmented(now, size);
-        assert!(!policy.is_defrag_due(pause, 100 * MIB, 0));
-        assert!(policy.is_defrag_due(now + pause, 100 * MIB, 0));
+        assert!(!policy.is_defrag_due(cooldown, 100 * MIB, 0));
+        assert!(policy.is_defrag_due(now + cooldown, 100 * MIB, 0));
     }
 }
 
 #[test]
-fn a_file_of_current_keys_is_defragmented_again_only_after_rows_are_removed() {
+fn a_file_of_current_keys_is_defragmented_again_only_after_records_are_removed() {
     let (mut policy, mut input) = member();
     input.usage.quota = Some(GIB);
     input.has_any_alarm = true;

@@ -17,22 +17,22 @@ use raft::{ConfState, Entry, Snapshot, SnapshotMetadata};
 
 use crate::member::LOCAL;
 
-const TURN: Duration = Duration::from_millis(1);
+const ITERATION: Duration = Duration::from_millis(1);
 const SLOW_COMMIT: Duration = Duration::from_millis(200);
 const SNAPSHOT_BYTES: usize = 1 << 20;
 const KEYS: usize = 10;
 
 /// The writes between two compactions.
 #[derive(Clone, Copy, Debug)]
-struct Round {
+struct Workload {
     puts: usize,
     value_bytes: usize,
 }
 
-const LARGE: Round = Round { puts: 50, value_bytes: 20_000 };
-const SMALL: Round = Round { puts: 1500, value_bytes: 100 };
+const LARGE: Workload = Workload { puts: 50, value_bytes: 20_000 };
+const SMALL: Workload = Workload { puts: 1500, value_bytes: 100 };
 
-impl Round {
+impl Workload {
     /// The requests of the round with this number.
     fn requests(self, number: usize) -> Vec<Bytes> {
         let mut requests: Vec<_> =
@@ -116,7 +116,7 @@ impl Follower {
             committer,
             publication: out.proposals.pop().expect("a publication"),
             out,
-            commit_time: TURN,
+            commit_time: ITERATION,
             writing: None,
             written_at: now,
             now,
@@ -160,8 +160,8 @@ impl Follower {
         }
     }
 
-    fn turn(&mut self) {
-        self.now += TURN;
+    fn run_iteration(&mut self) {
+        self.now += ITERATION;
         assert!(self.now < Duration::from_secs(600), "the member is stuck");
         if let Some(batch) = self.writing.take_if(|_| self.now >= self.written_at) {
             let done = self.committer.commit(batch).expect("a disk in memory");
@@ -180,7 +180,7 @@ impl Follower {
             || self.applier.is_committing()
             || self.applier.backend().pending() > 0
         {
-            self.turn();
+            self.run_iteration();
         }
         assert_eq!(self.applier.applied_index(), self.last_index);
     }
@@ -193,23 +193,23 @@ impl Follower {
 }
 
 /// A quota of which the other members use nine tenths.
-fn tight_quota(round: Round) -> u64 {
-    round.usual_size() * 10 / 9 + round.value_bytes as u64
+fn tight_quota(workload: Workload) -> u64 {
+    workload.usual_size() * 10 / 9 + workload.value_bytes as u64
 }
 
 #[test]
 fn a_member_near_its_quota_stays_below_it() {
-    for round in [LARGE, SMALL] {
-        let quota = tight_quota(round);
-        for commit_time in [TURN, SLOW_COMMIT, 20 * SLOW_COMMIT] {
+    for workload in [LARGE, SMALL] {
+        let quota = tight_quota(workload);
+        for commit_time in [ITERATION, SLOW_COMMIT, 20 * SLOW_COMMIT] {
             for is_serving in [false, true] {
                 let mut member = Follower { commit_time, ..Follower::new(Some(quota)) };
                 if is_serving {
                     member.publish();
                 }
-                member.receive(round.repeat(6));
+                member.receive(workload.repeat(6));
                 member.finish();
-                let case = format!("{round:?}, {commit_time:?}, serving: {is_serving}");
+                let case = format!("{workload:?}, {commit_time:?}, serving: {is_serving}");
                 assert!(member.size() < quota, "{} of {quota} bytes: {case}", member.size());
                 assert!(member.out.proposals.is_empty(), "{case}");
                 assert!(!member.applier.is_making_room(), "{case}");
@@ -228,7 +228,7 @@ fn without_a_quota_the_database_does_not_grow_with_the_absence() {
 }
 
 #[test]
-fn a_start_keeps_few_rows_in_memory() {
+fn a_start_keeps_few_records_in_memory() {
     let mut member = Follower { commit_time: SLOW_COMMIT, ..Follower::new(None) };
     member.finish();
     member.receive((0..500).map(|key| put(key, 20_000)).collect());
@@ -242,7 +242,7 @@ fn a_start_waits_for_a_long_read_that_holds_up_the_compaction() {
     let mut member = Follower::new(Some(quota));
     let read = member.applier.reader().pin();
     member.receive(LARGE.repeat(6));
-    (0..1000).for_each(|_| member.turn());
+    (0..1000).for_each(|_| member.run_iteration());
     drop(read);
     member.finish();
     assert!(member.size() < quota, "{} of {quota} bytes", member.size());
@@ -287,8 +287,8 @@ fn a_serving_member_goes_on_beside_a_long_read_and_a_stalled_disk() {
         let _read = is_read.then(|| member.applier.reader().pin());
         member.receive(LARGE.repeat(2));
         assert!(!member.intake.is_empty());
-        let turns = if is_read { 101 } else { 500 };
-        (0..turns).for_each(|_| member.turn());
+        let iterations = if is_read { 101 } else { 500 };
+        (0..iterations).for_each(|_| member.run_iteration());
         assert!(member.intake.is_empty(), "{is_read}");
     }
 }
@@ -312,7 +312,7 @@ fn modest_writes_do_not_wait_for_a_compaction() {
     while member.applier.is_busy() {
         member.receive(vec![put(0, 100)]);
         assert!(member.intake.is_empty());
-        member.turn();
+        member.run_iteration();
     }
 }
 
@@ -334,7 +334,7 @@ fn a_member_that_has_missed_a_defragmentation_repeats_it_instead_of_raising_the_
             assert!(member.applier.is_making_room());
             member.receive(vec![put(0, 1)]);
             member.now += Duration::from_secs(30);
-            member.turn();
+            member.run_iteration();
             assert!(!member.applier.is_making_room(), "a long copy does not keep it from serving");
             member.finish();
             member.defragment();

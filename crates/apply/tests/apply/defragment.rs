@@ -23,7 +23,7 @@ struct Driver {
     work: Vec<Work>,
     answers: Vec<u64>,
     /// The number of records in bucket `key` after each defragmentation.
-    rewritten: Vec<usize>,
+    record_counts: Vec<usize>,
     index: u64,
     now: Duration,
 }
@@ -47,7 +47,7 @@ impl Driver {
             committer,
             work: Vec::new(),
             answers: Vec::new(),
-            rewritten: Vec::new(),
+            record_counts: Vec::new(),
             index: 0,
             now: Duration::ZERO,
         };
@@ -94,11 +94,11 @@ impl Driver {
                 self.handle(Input::Defragmented(Ok(done)));
                 let file = self.applier.backend().reader().snapshot();
                 let mut cursor = file.cursor(Bucket::Key.name()).expect("rows").expect("a bucket");
-                let mut rows = 0;
+                let mut records = 0;
                 while cursor.next().expect("a row").is_some() {
-                    rows += 1;
+                    records += 1;
                 }
-                self.rewritten.push(rows);
+                self.record_counts.push(records);
             }
         }
     }
@@ -141,13 +141,13 @@ impl Driver {
 }
 
 #[test]
-fn a_compaction_that_was_acknowledged_has_removed_its_rows() {
+fn a_compaction_that_was_acknowledged_has_removed_its_records() {
     let mut member = Driver::new();
     member.put(500);
     member.compact(501);
     member.defragment(1);
     member.settle();
-    assert_eq!((&member.rewritten[..], &member.answers[..]), (&[1][..], &[1][..]));
+    assert_eq!((&member.record_counts[..], &member.answers[..]), (&[1][..], &[1][..]));
 }
 
 /// The pause between two steps is 10 s here, so 50 steps with pauses would take minutes.
@@ -157,13 +157,13 @@ fn a_compaction_does_not_pause_while_a_defragmentation_waits() {
     member.put(500);
     member.settle();
     member.compact(501);
-    let begin = member.now;
+    let started_at = member.now;
     member.defragment(1);
     while member.answers.is_empty() {
         member.tick();
         member.work();
     }
-    assert!(member.now - begin < Duration::from_secs(1), "{:?}", member.now - begin);
+    assert!(member.now - started_at < Duration::from_secs(1), "{:?}", member.now - started_at);
 }
 
 #[test]
@@ -178,7 +178,7 @@ fn deletions_in_the_open_batch_are_included_though_another_batch_is_on_its_way()
     member.compact(6);
     member.defragment(1);
     member.settle();
-    assert_eq!(member.rewritten, [1]);
+    assert_eq!(member.record_counts, [1]);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_defragmentation_requested_during_another_includes_later_deletions() {
     member.compact(11);
     member.defragment(2);
     member.settle();
-    assert_eq!((&member.rewritten[..], &member.answers[..]), (&[10, 1][..], &[1, 2][..]));
+    assert_eq!((&member.record_counts[..], &member.answers[..]), (&[10, 1][..], &[1, 2][..]));
 }
 
 /// The test keeps adding writes and compactions.
@@ -222,5 +222,5 @@ fn a_compaction_does_not_outrun_a_slow_disk() {
     assert!(member.applier.backend().pending() <= 10_010);
     assert_eq!(member.applier.next_tick(), None);
     (0..3).for_each(|_| member.settle());
-    assert_eq!(member.rewritten, [1]);
+    assert_eq!(member.record_counts, [1]);
 }

@@ -112,8 +112,8 @@ impl Driver {
     }
 
     fn stored_index(&self) -> u64 {
-        let row = self.file().get(Bucket::Meta, backend::CONSISTENT_INDEX_KEY).expect("a file");
-        row.map_or(0, |row| u64::from_be_bytes(row[..].try_into().expect("a number")))
+        let record = self.file().get(Bucket::Meta, backend::CONSISTENT_INDEX_KEY).expect("a file");
+        record.map_or(0, |record| u64::from_be_bytes(record[..].try_into().expect("a number")))
     }
 
     /// Begins to watch all keys from the oldest revision that no compaction has touched, and
@@ -140,10 +140,11 @@ impl Driver {
     }
 
     fn range(&self, args: &RangeArgs<'_>) -> String {
-        let mut rows = Vec::new();
-        let result = self.applier.reader().range(args, |row| rows.push(row.to_owned()));
-        let chunk = self.applier.reader().range_chunk(args, |row| rows.push(row.to_owned()));
-        format!("{result:?} {chunk:?} {rows:?}")
+        let mut records = Vec::new();
+        let result = self.applier.reader().range(args, |record| records.push(record.to_owned()));
+        let chunk =
+            self.applier.reader().range_chunk(args, |record| records.push(record.to_owned()));
+        format!("{result:?} {chunk:?} {records:?}")
     }
 
     /// What others can read in the lessor.
@@ -159,8 +160,8 @@ impl Driver {
 /// The hash of the keys, the revision, and the records of the leases.
 fn state(store: &mvcc::Reader) -> String {
     let mut leases = Vec::new();
-    let scanned = store.backend().scan(Bucket::Lease, b"", b"", 0, |_, row| {
-        leases.push(row.to_vec());
+    let scanned = store.backend().scan(Bucket::Lease, b"", b"", 0, |_, record| {
+        leases.push(record.to_vec());
         ControlFlow::Continue(())
     });
     format!("{:?} {scanned:?} {leases:?}", store.hash_kv(0))
@@ -171,7 +172,7 @@ fn key(number: usize) -> Bytes {
 }
 
 /// A key and the end of a range: none, an open one, or any key.
-fn some_range(rng: &mut Rng) -> (Bytes, Bytes) {
+fn random_range(rng: &mut Rng) -> (Bytes, Bytes) {
     let first = rng.usize(..KEYS);
     let end = match rng.u8(..8) {
         0..=2 => Bytes::new(),
@@ -181,7 +182,7 @@ fn some_range(rng: &mut Rng) -> (Bytes, Bytes) {
     (key(first), end)
 }
 
-fn some_put(rng: &mut Rng) -> pb::PutRequest {
+fn random_put(rng: &mut Rng) -> pb::PutRequest {
     pb::PutRequest {
         key: key(rng.usize(..KEYS)),
         value: rng.u32(..).to_string().into(),
@@ -192,23 +193,23 @@ fn some_put(rng: &mut Rng) -> pb::PutRequest {
     }
 }
 
-fn some_delete(rng: &mut Rng) -> pb::DeleteRangeRequest {
-    let (key, range_end) = some_range(rng);
+fn random_delete(rng: &mut Rng) -> pb::DeleteRangeRequest {
+    let (key, range_end) = random_range(rng);
     pb::DeleteRangeRequest { key, range_end, prev_kv: rng.bool() }
 }
 
-fn some_txn(rng: &mut Rng) -> pb::TxnRequest {
-    let (key, range_end) = some_range(rng);
+fn random_txn(rng: &mut Rng) -> pb::TxnRequest {
+    let (key, range_end) = random_range(rng);
     let result = rng.i32(0..4);
     let target = rng.i32(0..5);
     let compare = vec![pb::Compare { key, range_end, result, target, target_union: None }];
     let mut branch = || {
         let ops = (0..rng.usize(1..3)).map(|_| match rng.u8(..12) {
-            0..=3 => Request::RequestPut(some_put(rng)),
-            4..=6 => Request::RequestDeleteRange(some_delete(rng)),
-            7 => Request::RequestTxn(some_txn(rng)),
+            0..=3 => Request::RequestPut(random_put(rng)),
+            4..=6 => Request::RequestDeleteRange(random_delete(rng)),
+            7 => Request::RequestTxn(random_txn(rng)),
             _ => {
-                let (key, range_end) = some_range(rng);
+                let (key, range_end) = random_range(rng);
                 let limit = rng.i64(0..3);
                 Request::RequestRange(pb::RangeRequest {
                     key,
@@ -224,12 +225,12 @@ fn some_txn(rng: &mut Rng) -> pb::TxnRequest {
 }
 
 /// The number of a request's field in an entry, and its message.
-fn some_request(rng: &mut Rng, revision: i64) -> (u32, Vec<u8>) {
+fn random_request(rng: &mut Rng, revision: i64) -> (u32, Vec<u8>) {
     let id = rng.i64(1..=LEASES);
     let number = |op: OpRef<'_>| op.number();
     match rng.u8(..100) {
-        0..=7 => (number(OpRef::DeleteRange(&[])), some_delete(rng).encode_to_vec()),
-        8..=21 => (number(OpRef::Txn(&[])), some_txn(rng).encode_to_vec()),
+        0..=7 => (number(OpRef::DeleteRange(&[])), random_delete(rng).encode_to_vec()),
+        8..=21 => (number(OpRef::Txn(&[])), random_txn(rng).encode_to_vec()),
         22..=25 => (number(OpRef::LeaseRevoke(&[])), pb::LeaseRevokeRequest { id }.encode_to_vec()),
         26..=37 => {
             (number(OpRef::LeaseGrant(&[])), pb::LeaseGrantRequest { id, ttl: 9 }.encode_to_vec())
@@ -239,19 +240,19 @@ fn some_request(rng: &mut Rng, revision: i64) -> (u32, Vec<u8>) {
                 pb::CompactionRequest { revision: revision - rng.i64(0..9), physical: false };
             (number(OpRef::Compaction(&[])), request.encode_to_vec())
         }
-        _ => (number(OpRef::Put(&[])), some_put(rng).encode_to_vec()),
+        _ => (number(OpRef::Put(&[])), random_put(rng).encode_to_vec()),
     }
 }
 
-fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
-    let local = stepping.applier.reader();
-    let remote = plain.applier.reader();
+fn compare_reads(rng: &mut Rng, incremental: &Driver, immediate: &Driver) {
+    let local = incremental.applier.reader();
+    let remote = immediate.applier.reader();
     let current = remote.current_revision();
     assert_eq!((local.current_revision(), local.keys()), (current, remote.keys()));
-    let deletion = stepping.applier.withheld_events().map_or(current, |(revision, _)| revision);
+    let deletion = incremental.applier.withheld_events().map_or(current, |(revision, _)| revision);
     let revisions = [0, deletion - 1, deletion, rng.i64(deletion..=current), rng.i64(1..=current)];
     for revision in revisions {
-        let (key, range_end) = some_range(rng);
+        let (key, range_end) = random_range(rng);
         let targets = [SortTarget::Key, SortTarget::Key, SortTarget::Mod, SortTarget::Value];
         let args = RangeArgs {
             key: &key,
@@ -264,8 +265,8 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
             count_only: rng.u8(..4) == 0,
             ..RangeArgs::default()
         };
-        assert_eq!(stepping.range(&args), plain.range(&args), "{args:?}");
-        assert_eq!(stepping.leases(&key), plain.leases(&key));
+        assert_eq!(incremental.range(&args), immediate.range(&args), "{args:?}");
+        assert_eq!(incremental.leases(&key), immediate.leases(&key));
     }
     let revision = revisions[rng.usize(..revisions.len())];
     // A member that has finished a compaction returns that compaction's hash, and only one of the
@@ -279,72 +280,75 @@ fn compare_reads(rng: &mut Rng, stepping: &Driver, plain: &Driver) {
 /// left it in progress.
 fn run(seed: u64) -> usize {
     let rng = &mut Rng::with_seed(seed);
-    let mut stepping = Driver::new(rng.usize(1..4));
-    let mut plain = Driver::new(0);
-    let mut states = vec![state(&plain.applier.reader())];
+    let mut incremental = Driver::new(rng.usize(1..4));
+    let mut immediate = Driver::new(0);
+    let mut states = vec![state(&immediate.applier.reader())];
     let mut watched_from = None;
-    let mut passed = 0;
+    let mut overtaking_entries = 0;
     for _ in 0..120 {
-        let (number, message) = some_request(rng, plain.applier.reader().current_revision());
+        let (number, message) = random_request(rng, immediate.applier.reader().current_revision());
         let under_way =
             |member: &Driver| member.applier.withheld_events().map(|withheld| withheld.0);
-        let before = under_way(&stepping);
-        stepping.apply(number, &message);
-        plain.apply(number, &message);
-        passed += usize::from(before.is_some() && before == under_way(&stepping));
-        states.push(state(&plain.applier.reader()));
+        let before = under_way(&incremental);
+        incremental.apply(number, &message);
+        immediate.apply(number, &message);
+        overtaking_entries += usize::from(before.is_some() && before == under_way(&incremental));
+        states.push(state(&immediate.applier.reader()));
         loop {
-            if before.is_some() || stepping.applier.is_deleting() {
-                compare_reads(rng, &stepping, &plain);
+            if before.is_some() || incremental.applier.is_deleting() {
+                compare_reads(rng, &incremental, &immediate);
             }
             match rng.u8(..16) {
-                0..=2 => stepping.tick(),
-                3 | 4 if stepping.commit() => {
+                0..=2 => incremental.tick(),
+                3 | 4 if incremental.commit() => {
                     assert_eq!(
-                        state(&stepping.restored()),
-                        states[stepping.stored_index() as usize]
+                        state(&incremental.restored()),
+                        states[incremental.stored_index() as usize]
                     );
                 }
-                5 => stepping.handle(Input::Command { token: 0, command: Command::View }),
-                6 if watched_from.is_none() && stepping.applier.is_deleting() => {
-                    watched_from = Some(stepping.watch());
+                5 => incremental.handle(Input::Command { token: 0, command: Command::View }),
+                6 if watched_from.is_none() && incremental.applier.is_deleting() => {
+                    watched_from = Some(incremental.watch());
                 }
                 _ => break,
             }
         }
     }
-    stepping.handle(Input::Stop);
-    assert_eq!(stepping.replies, plain.replies);
-    assert_eq!(stepping.events, plain.events);
-    assert_eq!(stepping.applier.stats().deletes, plain.applier.stats().deletes);
-    assert_eq!(stepping.leases(b""), plain.leases(b""));
+    incremental.handle(Input::Stop);
+    assert_eq!(incremental.replies, immediate.replies);
+    assert_eq!(incremental.events, immediate.events);
+    assert_eq!(incremental.applier.stats().deletes, immediate.applier.stats().deletes);
+    assert_eq!(incremental.leases(b""), immediate.leases(b""));
     if let Some(from) = watched_from {
-        let heard = stepping.responses.iter().flat_map(|response| match &response.kind {
+        let received = incremental.responses.iter().flat_map(|response| match &response.kind {
             Kind::Events { events, .. } => &events[..],
             _ => &[],
         });
-        let batches = plain.events.iter().filter(|batch| batch.revision >= from);
+        let batches = immediate.events.iter().filter(|batch| batch.revision >= from);
         let changes = batches.flat_map(|batch| batch.events.iter());
         let change = |event: &Event| (event.kind, event.kv.clone());
-        assert_eq!(heard.map(change).collect::<Vec<_>>(), changes.map(change).collect::<Vec<_>>());
+        assert_eq!(
+            received.map(change).collect::<Vec<_>>(),
+            changes.map(change).collect::<Vec<_>>()
+        );
     }
-    while stepping.commit() {}
-    stepping.frozen = stepping.applier.close();
-    stepping.commit();
-    assert_eq!(Some(&state(&stepping.restored())), states.last());
-    passed
+    while incremental.commit() {}
+    incremental.frozen = incremental.applier.close();
+    incremental.commit();
+    assert_eq!(Some(&state(&incremental.restored())), states.last());
+    overtaking_entries
 }
 
 #[test]
 #[expect(clippy::print_stdout, reason = "a failure shows the output, which names its seed")]
-fn nobody_can_tell_that_a_member_deletes_in_steps() {
-    let passed: usize = (0..50)
+fn an_incremental_deletion_is_indistinguishable_from_an_immediate_one() {
+    let overtaking_entries: usize = (0..50)
         .map(|seed| {
             println!("seed {seed}");
             run(seed)
         })
         .sum();
-    assert!(passed > 250, "only {passed} entries have passed a deletion");
+    assert!(overtaking_entries > 250, "only {overtaking_entries} entries have passed a deletion");
 }
 
 /// A member with this many keys, which all have lease 1.
@@ -377,29 +381,29 @@ fn large_requests() -> [(u32, Vec<u8>); 3] {
 }
 
 #[test]
-fn a_step_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_served_in_between() {
+fn a_step_writes_no_more_records_for_ten_times_the_keys_and_puts_are_served_in_between() {
     const STEP_KEYS: usize = 300;
     for (number, message) in large_requests() {
         for keys in [1000, 10_000] {
             let mut member = filled(keys, STEP_KEYS);
             // The first batch is never written, so all records stay in the open one.
-            let rows = |member: &Driver| member.applier.backend().pending();
-            let mut before = rows(&member);
+            let records = |member: &Driver| member.applier.backend().pending();
+            let mut before = records(&member);
             member.apply(number, &message);
             let id = LOCAL | member.applier.applied_index();
             assert_eq!(member.applier.reader().keys(), 0);
-            assert!(rows(&member) - before <= 1, "the entry removes only the row of a lease");
-            let mut turns = 0;
+            assert!(records(&member) - before <= 1, "the entry removes only the row of a lease");
+            let mut iterations = 0;
             while !member.replies.contains_key(&id) {
                 assert_eq!(member.applier.next_tick(), Some(Duration::ZERO));
                 put(&mut member, "other".into(), 0);
                 assert!(member.replies.contains_key(&(LOCAL | member.applier.applied_index())));
                 member.tick();
-                let written = rows(&member) - std::mem::replace(&mut before, rows(&member));
+                let written = records(&member) - std::mem::replace(&mut before, records(&member));
                 assert!(written <= STEP_KEYS + STEP_KEYS / 10, "{written} rows of {keys}");
-                turns += 1;
+                iterations += 1;
             }
-            assert!(turns <= keys.div_ceil(STEP_KEYS), "{turns} turns for {keys} keys");
+            assert!(iterations <= keys.div_ceil(STEP_KEYS), "{iterations} turns for {keys} keys");
         }
     }
 }
@@ -407,18 +411,18 @@ fn a_step_writes_no_more_rows_for_ten_times_the_keys_and_puts_are_served_in_betw
 #[test]
 fn tombstones_count_as_unwritten_when_the_file_can_take_them_and_their_client_is_charged() {
     let [(number, message), ..] = large_requests();
-    let mut stepping = filled(10, 4);
-    let mut plain = filled(10, 0);
+    let mut incremental = filled(10, 4);
+    let mut immediate = filled(10, 0);
     let unwritten = |member: &Driver| member.applier.backend().unwritten_bytes();
-    let before = unwritten(&stepping);
-    stepping.apply(number, &message);
-    plain.apply(number, &message);
+    let before = unwritten(&incremental);
+    incremental.apply(number, &message);
+    immediate.apply(number, &message);
     let mut out = Output::default();
-    while stepping.applier.is_deleting() {
-        assert_eq!(unwritten(&stepping), before);
-        stepping.applier.tick(Duration::ZERO, &mut out);
+    while incremental.applier.is_deleting() {
+        assert_eq!(unwritten(&incremental), before);
+        incremental.applier.tick(Duration::ZERO, &mut out);
     }
-    assert_eq!(unwritten(&stepping), unwritten(&plain));
+    assert_eq!(unwritten(&incremental), unwritten(&immediate));
     assert!(out.replies[0].took > Duration::ZERO);
 }
 

@@ -27,9 +27,9 @@ const OTHER: u64 = 2 << 48;
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Outcome {
     Applied,
-    Refused(api::Error),
+    Rejected(api::Error),
     /// The entry changes nothing on this member and gets no response.
-    Passed,
+    Ignored,
     /// The entry cannot be decoded.
     Skipped,
 }
@@ -44,12 +44,12 @@ impl Member {
         }
         match out.replies.into_iter().next() {
             Some(apply::Reply { result: Ok(_), .. }) => Outcome::Applied,
-            Some(apply::Reply { result: Err(err), .. }) => Outcome::Refused(err),
-            None => Outcome::Passed,
+            Some(apply::Reply { result: Err(err), .. }) => Outcome::Rejected(err),
+            None => Outcome::Ignored,
         }
     }
 
-    fn row(&self, bucket: Bucket, key: &str) -> Option<Bytes> {
+    fn record(&self, bucket: Bucket, key: &str) -> Option<Bytes> {
         self.applier.backend().get(bucket, key.as_bytes()).expect("a disk in memory")
     }
 
@@ -66,7 +66,7 @@ fn op<'a>(number: u32, message: &'a [u8]) -> OpRef<'a> {
 
 /// One message of each kind, with the result it must have after the preceding ones.
 fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
-    use Outcome::{Applied, Passed, Refused};
+    use Outcome::{Applied, Ignored, Rejected};
     let name = |name: &str| name.to_owned();
     let put = pb::PutRequest { key: "k".into(), value: "v".into(), ..Default::default() };
     let perm = Permission { perm_type: 2, key: "a".into(), range_end: "b".into() };
@@ -86,7 +86,7 @@ fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
         membershippb::ClusterMemberAttrSetRequest { member_id: 9, ..Default::default() };
     let downgrade = membershippb::DowngradeInfoSetRequest { enabled: true, ver: name("3.6.0") };
     vec![
-        (3, pb::RangeRequest::default().encode_to_vec(), Passed),
+        (3, pb::RangeRequest::default().encode_to_vec(), Ignored),
         (4, put.encode_to_vec(), Applied),
         (
             5,
@@ -99,14 +99,14 @@ fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
         (11, pb::LeaseCheckpointRequest::default().encode_to_vec(), Applied),
         (9, pb::LeaseRevokeRequest { id: 5 }.encode_to_vec(), Applied),
         (10, pb::AlarmRequest { action: 77, ..Default::default() }.encode_to_vec(), Applied),
-        (1000, Vec::new(), Refused(api::Error::RootUserNotExist)),
+        (1000, Vec::new(), Rejected(api::Error::RootUserNotExist)),
         (1011, Vec::new(), Applied),
-        (1012, Vec::new(), Refused(api::Error::AuthNotEnabled)),
+        (1012, Vec::new(), Rejected(api::Error::AuthNotEnabled)),
         (1013, Vec::new(), Applied),
         (1100, user.encode_to_vec(), Applied),
         (1102, pb::AuthUserGetRequest { name: name("u") }.encode_to_vec(), Applied),
         (1103, password.encode_to_vec(), Applied),
-        (1104, grant.encode_to_vec(), Refused(api::Error::RoleNotFound)),
+        (1104, grant.encode_to_vec(), Rejected(api::Error::RoleNotFound)),
         (1200, pb::AuthRoleAddRequest { name: name("r") }.encode_to_vec(), Applied),
         (1104, grant.encode_to_vec(), Applied),
         (1105, revoke.encode_to_vec(), Applied),
@@ -135,7 +135,7 @@ fn table() -> Vec<(u32, Vec<u8>, Outcome)> {
 
 #[test]
 fn every_kind_of_request_has_the_expected_outcome() {
-    use Outcome::{Passed, Skipped};
+    use Outcome::{Ignored, Skipped};
     let mut member = Member::new();
     let table = table();
     for (number, message, outcome) in &table {
@@ -143,7 +143,7 @@ fn every_kind_of_request_has_the_expected_outcome() {
         // A truncated number. Requests whose result does not depend on the message do not even
         // decode it.
         let bad = member.apply(op(*number, &[0x08, 0xff]));
-        let is_read = *outcome != Passed && ![1011, 1013, 1106, 1107, 9900].contains(number);
+        let is_read = *outcome != Ignored && ![1011, 1013, 1106, 1107, 9900].contains(number);
         assert_eq!(bad, if is_read { Skipped } else { *outcome }, "request {number}");
     }
     let all: BTreeSet<u32> = (0..10_000).filter(|at| OpRef::new(*at, &[]).is_some()).collect();
@@ -266,7 +266,7 @@ fn add_root(member: &mut Member) {
     };
     assert_eq!(member.apply(OpRef::AuthUserAdd(&root.encode_to_vec())), Outcome::Applied);
     let enable = member.apply(OpRef::AuthEnable(&[]));
-    assert_eq!(enable, Outcome::Refused(api::Error::RootRoleNotExist));
+    assert_eq!(enable, Outcome::Rejected(api::Error::RootRoleNotExist));
     let grant = pb::AuthUserGrantRoleRequest { user: "root".to_owned(), role: "root".to_owned() };
     assert_eq!(member.apply(OpRef::AuthUserGrantRole(&grant.encode_to_vec())), Outcome::Applied);
 }
@@ -275,8 +275,8 @@ fn add_root(member: &mut Member) {
 fn users_and_roles_are_stored_as_in_etcd() {
     let mut member = Member::new();
     add_root(&mut member);
-    let row = member.row(Bucket::AuthUsers, "root").expect("a user");
-    assert_eq!(row, &b"\x0a\x04root\x12\x0a$2a$10$abc\x1a\x04root\x22\x00"[..]);
+    let record = member.record(Bucket::AuthUsers, "root").expect("a user");
+    assert_eq!(record, &b"\x0a\x04root\x12\x0a$2a$10$abc\x1a\x04root\x22\x00"[..]);
     // Members before 3.5 propose the password itself.
     let old = pb::AuthUserAddRequest {
         name: "old".to_owned(),
@@ -284,7 +284,7 @@ fn users_and_roles_are_stored_as_in_etcd() {
         ..Default::default()
     };
     assert_eq!(member.apply(OpRef::AuthUserAdd(&old.encode_to_vec())), Outcome::Applied);
-    let user = User::decode(member.row(Bucket::AuthUsers, "old").expect("a user")).expect("one");
+    let user = User::decode(member.record(Bucket::AuthUsers, "old").expect("a user")).expect("one");
     let hash = std::str::from_utf8(&user.password).expect("text");
     assert!(hash.starts_with("$2a$10$") && bcrypt::verify("pw", hash).expect("a hash"), "{hash}");
 
@@ -296,7 +296,7 @@ fn users_and_roles_are_stored_as_in_etcd() {
         let grant = grant.encode_to_vec();
         assert_eq!(member.apply(OpRef::AuthRoleGrantPermission(&grant)), Outcome::Applied);
     }
-    let role = Role::decode(member.row(Bucket::AuthRoles, "r").expect("a role")).expect("one");
+    let role = Role::decode(member.record(Bucket::AuthRoles, "r").expect("a role")).expect("one");
     let ranges: Vec<_> = role
         .key_permission
         .iter()
@@ -306,7 +306,7 @@ fn users_and_roles_are_stored_as_in_etcd() {
     assert_eq!(ranges, expected);
     // The revision starts at 1 and counts each change: two for root, the old user, the role, and
     // four permissions.
-    let revision = member.row(Bucket::Auth, "authRevision").expect("a revision");
+    let revision = member.record(Bucket::Auth, "authRevision").expect("a revision");
     assert_eq!(revision, &9_u64.to_be_bytes()[..]);
 }
 
@@ -319,9 +319,12 @@ fn the_remaining_ttl_of_a_lease_survives_a_restart() {
         assert_eq!(member.apply(OpRef::ClusterVersionSet(&set.encode_to_vec())), Outcome::Applied);
         let grant = pb::LeaseGrantRequest { id: 5, ttl: 3600 };
         assert_eq!(member.apply(OpRef::LeaseGrant(&grant.encode_to_vec())), Outcome::Applied);
-        let left = pb::LeaseCheckpoint { id: 5, remaining_ttl: 100 };
-        let left = pb::LeaseCheckpointRequest { checkpoints: vec![left] };
-        assert_eq!(member.apply(OpRef::LeaseCheckpoint(&left.encode_to_vec())), Outcome::Applied);
+        let checkpoint = pb::LeaseCheckpoint { id: 5, remaining_ttl: 100 };
+        let checkpoint = pb::LeaseCheckpointRequest { checkpoints: vec![checkpoint] };
+        assert_eq!(
+            member.apply(OpRef::LeaseCheckpoint(&checkpoint.encode_to_vec())),
+            Outcome::Applied
+        );
         let lease = member.restart().applier.leases().table().get(5).expect("the lease");
         assert_eq!((lease.remaining_ttl, lease.ttl), (expected, 3600), "{version}");
     }
@@ -329,7 +332,7 @@ fn the_remaining_ttl_of_a_lease_survives_a_restart() {
 
 /// During an upgrade from 3.4, the leader may send a database that does not contain a term.
 #[test]
-fn a_snapshot_of_an_old_leader_is_taken_over() {
+fn a_snapshot_of_an_old_leader_is_installed() {
     let disk = MemDisk::new();
     let open = || Backend::open(disk.clone(), Path::new("db"), backend::Options::default());
     let (mut backend, mut committer) = open().expect("a file");
@@ -353,7 +356,7 @@ fn a_snapshot_of_an_old_leader_is_taken_over() {
 }
 
 /// A disk whose database is at index 9, and has a branch with a single child.
-fn misshapen_database() -> MemDisk {
+fn database_with_single_child_branch() -> MemDisk {
     let mut member = Member::new();
     let put = pb::PutRequest { key: "k".into(), value: vec![1; 2000].into(), ..Default::default() };
     (0..9)
@@ -389,7 +392,7 @@ fn a_view_waits_until_the_pages_are_reshaped() {
         assert_eq!(bolt::misshapen_pages(&view.tx).expect("no damage"), []);
     };
     let Member { applier, committer, .. } =
-        Member::open(misshapen_database(), None, Duration::ZERO);
+        Member::open(database_with_single_child_branch(), None, Duration::ZERO);
     check(applier, committer, vec![view()]);
 
     // This view is requested before the snapshot arrives, and its batch is written to the old file.
@@ -400,7 +403,8 @@ fn a_view_waits_until_the_pages_are_reshaped() {
     let conf_state = ConfState::from_voters(vec![1]);
     let metadata = SnapshotMetadata { conf_state, index: 9, term: 1 };
     let install = Input::Install(Snapshot { metadata, ..Snapshot::default() });
-    let received = Backend::open(misshapen_database(), Path::new("db"), Default::default());
+    let received =
+        Backend::open(database_with_single_child_branch(), Path::new("db"), Default::default());
     let (backend, committer) = received.expect("a database");
     check(applier, committer, vec![install, Input::Committed(done), Input::Installed(backend)]);
 }
@@ -436,14 +440,17 @@ fn the_reply_to_a_write_over_the_quota_says_what_it_has_changed() {
 #[test]
 fn a_name_is_proposed_again_to_each_new_leader_until_the_cluster_has_it() {
     let mut member = Member::new();
-    let own = cluster::Member {
+    let local_member = cluster::Member {
         id: 1,
         peer_urls: vec!["http://a:1".to_owned()],
         name: "before".to_owned(),
         ..Default::default()
     };
-    let change =
-        raft::ConfChange { node_id: 1, context: own.to_json().into(), ..Default::default() };
+    let change = raft::ConfChange {
+        node_id: 1,
+        context: local_member.to_json().into(),
+        ..Default::default()
+    };
     member.entry(EntryType::ConfChange, change.encode_to_vec());
     let follow = |member: &mut Member, term| {
         let mut out = Output::default();

@@ -24,10 +24,13 @@ fn check_full_disk(member: &mut Member) -> Output {
 /// The only voter of a cluster, whose file lacks its last put.
 fn with_unwritten_put() -> Member {
     let mut member = Member::new();
-    let own =
+    let local_member =
         cluster::Member { id: 1, peer_urls: vec!["http://a:1".to_owned()], ..Default::default() };
-    let change =
-        raft::ConfChange { node_id: 1, context: own.to_json().into(), ..Default::default() };
+    let change = raft::ConfChange {
+        node_id: 1,
+        context: local_member.to_json().into(),
+        ..Default::default()
+    };
     member.entry(raft::EntryType::ConfChange, change.encode_to_vec());
     let mut out = request(&mut member, Command::View);
     member.applier.tick(member.now, &mut out);

@@ -75,7 +75,7 @@ fn reaction(member: &mut Member, id: u64) -> Vec<pb::AlarmRequest> {
 }
 
 #[test]
-fn only_voters_and_plain_learners_raise_the_alarm_at_their_quota() {
+fn only_voters_and_non_exempt_learners_raise_the_alarm_at_their_quota() {
     let put = pb::PutRequest { key: "k".into(), ..Default::default() }.encode_to_vec();
     let grant = pb::LeaseGrantRequest { id: 5, ttl: 60 }.encode_to_vec();
     for (learner, space, retention, raises) in [

@@ -240,9 +240,9 @@ fn a_request_is_permitted_if_all_of_it_is() {
 fn keys_of(applier: &Applier, lease: i64) -> Vec<Vec<u8>> {
     let mut keys = Vec::new();
     let args = mvcc::RangeArgs { key: b"a", range_end: b"\0", ..Default::default() };
-    let read = applier.reader().range(&args, |row| {
-        let row = api::key_value::KeyValueRef::decode(&row).expect("a row");
-        keys.extend((row.lease == lease).then(|| row.key.to_vec()));
+    let read = applier.reader().range(&args, |record| {
+        let record = api::key_value::KeyValueRef::decode(&record).expect("a row");
+        keys.extend((record.lease == lease).then(|| record.key.to_vec()));
     });
     read.expect("a disk in memory");
     keys
@@ -480,7 +480,7 @@ fn a_name_that_is_too_long_for_the_database_is_rejected() {
 
 /// The expected results are those of the package `adt` of each release.
 #[test]
-fn a_reversed_range_is_judged_as_in_the_version_of_the_cluster() {
+fn a_reversed_range_is_checked_as_in_the_version_of_the_cluster() {
     for (ends, is_permitted_before_3_7) in [(["b", "c", "b"], true), (["c", "b", "c"], false)] {
         for (version, is_old) in [("3.5.0", true), ("3.6.0", true), ("3.7.0", false)] {
             let mut member = Modelled::enabled();

@@ -131,9 +131,9 @@ fn a_transaction_has_the_same_response_and_the_same_effect_on_old_members() {
         let message = txn.encode_to_vec();
         for (has_auth, is_full) in [(false, false), (true, false), (false, true)] {
             let new = || Member::of_old_cluster(has_auth, is_full.then_some(AlarmType::Nospace));
-            let mut plain = new();
+            let mut unprepared = new();
             let mut member = new();
-            let expected = plain.apply_as_app(OpRef::Txn(&message));
+            let expected = unprepared.apply_as_app(OpRef::Txn(&message));
             // The RPC layer may not have heard of the alarm yet.
             let proposed = match is_due_for_txn(&txn, has_auth, || OLD, || false) {
                 true => member.prepare(OpRef::Txn(&message)),
@@ -142,12 +142,12 @@ fn a_transaction_has_the_same_response_and_the_same_effect_on_old_members() {
             let response = proposed.clone().and_then(|txn| member.apply_as_app(OpRef::Txn(&txn)));
             let case = format!("{text}, authentication {has_auth}, full {is_full}");
             assert_eq!(response, expected, "{case}");
-            assert_eq!(member.revision(), plain.revision(), "{case}");
+            assert_eq!(member.revision(), unprepared.revision(), "{case}");
             let on_old = |message: &[u8]| revision_on_old_member(message, has_auth, is_full);
             if let Ok(proposed) = proposed {
                 assert_eq!(on_old(&proposed), member.revision(), "{case}");
             }
-            differed += usize::from(on_old(&message) != plain.revision());
+            differed += usize::from(on_old(&message) != unprepared.revision());
         }
     }
     assert!(differed > 100, "only {differed} cases need a precaution");
@@ -192,15 +192,15 @@ fn only_puts_that_older_releases_overlook_are_counted() {
 #[test]
 fn under_an_alarm_nothing_is_proposed_that_this_member_would_reject() {
     let delete = |key| txn_text::delete(&[key]).encode_to_vec();
-    let own = delete("own/old");
+    let permitted_delete = delete("own/old");
     let other = delete("other");
     let revoke = pb::LeaseRevokeRequest { id: 7 }.encode_to_vec();
     let cases = [
-        (AlarmType::Nospace, OpRef::DeleteRange(&own), Ok(own.clone())),
+        (AlarmType::Nospace, OpRef::DeleteRange(&permitted_delete), Ok(permitted_delete.clone())),
         (AlarmType::Nospace, OpRef::DeleteRange(&other), Err(Error::PermissionDenied)),
         (AlarmType::Nospace, OpRef::LeaseRevoke(&revoke), Err(Error::PermissionDenied)),
         (AlarmType::Corrupt, OpRef::AuthDisable(b""), Err(Error::PermissionDenied)),
-        (AlarmType::Corrupt, OpRef::DeleteRange(&own), Err(Error::Corrupt)),
+        (AlarmType::Corrupt, OpRef::DeleteRange(&permitted_delete), Err(Error::Corrupt)),
     ];
     for (alarm, op, expected) in cases {
         assert!(is_due_under_alarm(op, OLD));
@@ -219,7 +219,7 @@ fn entries_are_rejected_for_the_alarm_that_3_5_heeds_also_after_a_restart() {
     for sequence in 0..3_usize.pow(4) {
         let mut member = Member::of_old_cluster(false, None);
         let mut raised = [false; 3];
-        let mut heeded = None;
+        let mut enforced_alarm = None;
         for step in 0..4 {
             let at = sequence / 3_usize.pow(step) % 3;
             let (member_id, alarm) = ALARMS[at];
@@ -227,11 +227,11 @@ fn entries_are_rejected_for_the_alarm_that_3_5_heeds_also_after_a_restart() {
             let had = has(raised, alarm);
             raised[at] = !raised[at];
             if had != has(raised, alarm) {
-                heeded = (!had).then_some(alarm);
+                enforced_alarm = (!had).then_some(alarm);
             }
             let action = if raised[at] { 1 } else { 2 };
             member.set_up(10, &pb::AlarmRequest { action, member_id, alarm: alarm.into() });
-            let expected = heeded.map(|alarm| match alarm {
+            let expected = enforced_alarm.map(|alarm| match alarm {
                 AlarmType::Corrupt => Error::Corrupt,
                 _ => Error::NoSpace,
             });

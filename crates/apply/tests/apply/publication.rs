@@ -66,13 +66,13 @@ impl Follower {
 #[test]
 fn the_publication_of_another_process_does_not_count() {
     let mut member = Follower::start(5);
-    let own = member.proposal().expect("a publication");
+    let local_proposal = member.proposal().expect("a publication");
     // The clock may have been set back between two starts.
     for started_at in [4, 6] {
         member.apply(Follower::start(started_at).proposal().expect("a publication"));
         assert!(!member.applier.has_published());
     }
-    member.apply(own);
+    member.apply(local_proposal);
     assert!(member.applier.has_published());
 }
 

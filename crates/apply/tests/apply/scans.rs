@@ -85,7 +85,7 @@ fn range(range_end: &'static str, revision: i64) -> Request {
 }
 
 #[test]
-fn a_range_that_is_put_off_sees_what_it_would_have_seen_in_its_place() {
+fn a_deferred_range_sees_what_it_would_have_seen_inline() {
     // Each write, and whether it is within the keys from `m` to `n`.
     let writes = [
         (put("l"), false),
@@ -99,7 +99,7 @@ fn a_range_that_is_put_off_sees_what_it_would_have_seen_in_its_place() {
     for (earlier, is_earlier_within) in &writes {
         for (later, is_later_within) in &writes {
             let is_between = *is_earlier_within && *is_later_within;
-            for (read, is_put_off) in [
+            for (read, is_deferred) in [
                 (range("n", 0), !is_between),
                 (nested.clone(), !is_between),
                 (range("\0", 2), true),
@@ -110,11 +110,11 @@ fn a_range_that_is_put_off_sees_what_it_would_have_seen_in_its_place() {
                     Member::with_keys(false).txn(requests.clone()).replies.remove(0).result;
                 let mut member = Member::with_keys(true);
                 let mut out = member.txn(requests.clone());
-                assert_eq!(out.unfinished.len(), usize::from(is_put_off), "{requests:?}");
+                assert_eq!(out.unfinished.len(), usize::from(is_deferred), "{requests:?}");
                 member.erase_history();
                 assert_eq!(
                     member.applier.is_busy(),
-                    is_put_off,
+                    is_deferred,
                     "the compaction waits for the range"
                 );
                 out.replies.extend(out.unfinished.drain(..).map(|reply| reply.finish(&|| {})));

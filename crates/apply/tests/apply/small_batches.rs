@@ -119,8 +119,9 @@ fn trickle(member: &mut Member, puts: u32) -> u64 {
 /// The number of applied entries that a copy of the database file would lack.
 fn lag(member: &Member) -> u64 {
     let file = member.committer.view();
-    let row = file.get(b"meta", backend::CONSISTENT_INDEX_KEY).expect("a sound file");
-    member.index - row.and_then(|row| row.first_chunk().copied()).map_or(0, u64::from_be_bytes)
+    let record = file.get(b"meta", backend::CONSISTENT_INDEX_KEY).expect("a sound file");
+    member.index
+        - record.and_then(|record| record.first_chunk().copied()).map_or(0, u64::from_be_bytes)
 }
 
 #[test]

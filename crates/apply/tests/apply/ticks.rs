@@ -102,7 +102,7 @@ impl Driver {
 }
 
 #[test]
-fn a_put_needs_one_tick_and_rest_needs_none() {
+fn a_put_needs_one_tick_and_an_idle_member_needs_none() {
     let mut member = Driver::new(None);
     member.wait(HOUR);
     assert_eq!(member.applier.next_tick(), None);
@@ -185,7 +185,7 @@ fn a_defragmentation_becomes_due_although_compactions_never_end() {
 }
 
 #[test]
-fn a_tick_marks_the_end_of_the_pause_after_a_defragmentation() {
+fn a_tick_marks_the_end_of_the_cooldown_after_a_defragmentation() {
     let mut member = Driver::new(None);
     member.wait(HOUR);
     member.handle(Input::Defragmented(Err("no space".to_owned())));
@@ -210,7 +210,7 @@ fn the_alarm_of_a_member_that_the_cluster_never_had_ends_only_with_auto_free() {
 }
 
 #[test]
-fn fast_writes_bring_a_check_forward_and_a_short_log_gets_its_snapshot() {
+fn fast_writes_bring_a_check_forward_and_a_wal_low_on_space_gets_its_snapshot() {
     for (log_free, is_cut) in [(100, true), (1 << 30, false)] {
         let settings = Settings { auto_free_retention: Some(HOUR), ..Settings::default() };
         let mut member = Driver::with(Options { settings, ..Options::default() });
@@ -227,7 +227,7 @@ fn fast_writes_bring_a_check_forward_and_a_short_log_gets_its_snapshot() {
 
 /// A database of etcd 3.4 has the index of its last entry, but not the term.
 #[test]
-fn a_short_log_gets_no_snapshot_until_the_term_is_known() {
+fn a_wal_low_on_space_gets_no_snapshot_until_the_term_is_known() {
     let opened = Backend::open(MemDisk::new(), Path::new("db"), backend::Options::default());
     let (mut backend, committer) = opened.expect("a backend");
     backend.set_consistent_index(5, 0);

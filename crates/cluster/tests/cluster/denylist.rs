@@ -19,7 +19,7 @@ fn barred(cluster: &Cluster, backend: &Backend) -> Vec<u64> {
 }
 
 #[test]
-fn a_removal_for_good_bars_the_urls_until_a_member_gets_them() {
+fn a_permanent_removal_denylists_the_urls_until_a_member_gets_them() {
     let mut backend = backend();
     let mut cluster = cluster_of(&[1, 2, 3, 4].map(|id| member(id, "m")), &mut backend);
     let again = |id| Member { id: 12, ..member(id, "") };
@@ -41,7 +41,7 @@ fn a_removal_for_good_bars_the_urls_until_a_member_gets_them() {
 }
 
 #[test]
-fn a_restore_lifts_all_bars_and_a_takeover_bars_the_old_voters() {
+fn a_restore_clears_the_denylist_and_a_failover_denylists_the_old_voters() {
     let mut backend = backend();
     let learner = |id| Member { is_learner: true, ..member(id, "m") };
     let mut old = cluster_of(&[member(1, "m"), member(2, "m"), member(3, "m")], &mut backend);

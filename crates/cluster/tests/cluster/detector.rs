@@ -96,7 +96,7 @@ impl Scenario {
 }
 
 #[test]
-fn an_id_shows_its_descent_over_many_takeovers() {
+fn an_id_shows_its_ancestry_over_many_failovers() {
     for first in [0, OLD, u64::MAX, 0xff << 32] {
         let mut id = first;
         for _ in 0..127 {
@@ -233,7 +233,7 @@ fn a_standby_with_an_old_list_queries_the_members_that_the_leader_lists() {
 }
 
 #[test]
-fn a_standby_believes_a_voter_for_as_long_as_that_knows_of_a_successor() {
+fn a_standby_trusts_a_voter_for_as_long_as_that_knows_of_a_successor() {
     let reported = Sighting { cluster: old(), successor: Some(new_id()) };
     let mut scenario = Scenario::new(4, old());
     scenario.answers.insert(url(2), reported.clone());
@@ -252,16 +252,16 @@ fn a_standby_believes_a_voter_for_as_long_as_that_knows_of_a_successor() {
 
 /// The member 4, which knows of a switchover from 1 to the members 2 to 4.
 fn announced(local: Cluster) -> Scenario {
-    let seats = |ids: &[u64]| ids.iter().map(|id| Seat::from(member(*id, "m"))).collect();
+    let members = |ids: &[u64]| ids.iter().map(|id| Seat::from(member(*id, "m"))).collect();
     let announcement =
-        Announcement { cluster_id: OLD, staying: seats(&[2, 3, 4]), leaving: seats(&[1]) };
+        Announcement { cluster_id: OLD, staying: members(&[2, 3, 4]), leaving: members(&[1]) };
     let mut scenario = Scenario::new(4, local);
     scenario.detector.on_announcement(announcement);
     scenario
 }
 
 #[test]
-fn a_promoted_standby_stops_for_a_takeover_by_its_own_site_until_the_move_is_complete() {
+fn a_promoted_standby_is_fenced_by_a_failover_of_its_own_site_until_the_switchover_is_complete() {
     for (voters, successor, stops) in [
         (&[1, 4][..], 2, true),
         (&[1, 2, 3, 4], 2, true),
@@ -278,7 +278,7 @@ fn a_promoted_standby_stops_for_a_takeover_by_its_own_site_until_the_move_is_com
 }
 
 #[test]
-fn a_promoted_standby_believes_only_a_voter_that_leaves() {
+fn a_promoted_standby_trusts_only_a_voter_that_leaves() {
     let local = listing(OLD, &[1, 2, 3, 4], &[]);
     for (witness, stops) in [(1, true), (2, false)] {
         let mut scenario = announced(local.clone());
@@ -288,7 +288,7 @@ fn a_promoted_standby_believes_only_a_voter_that_leaves() {
         scenario.round();
         assert_eq!(scenario.is_superseded(), stops);
         assert_eq!(
-            scenario.detector.known_successor().map(|it| it.peer_urls.len()),
+            scenario.detector.known_successor().map(|item| item.peer_urls.len()),
             stops.then_some(3)
         );
     }

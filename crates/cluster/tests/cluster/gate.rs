@@ -23,18 +23,18 @@ fn restarted(bound: Duration) -> Gate {
 }
 
 /// A learner that was last current, and has last heard its leader, this long ago.
-fn silent_for(bound: Duration, now: Duration) -> Gate {
+fn unresponsive_for(bound: Duration, now: Duration) -> Gate {
     let mut lag = Lag::new(bound, 2 * SECOND, None);
     lag.on_read(Duration::ZERO);
     Gate { lag: Some(lag), now, has_leader: true, ..restarted(bound) }
 }
 
 #[test]
-fn a_member_serves_only_what_it_can_vouch_for() {
+fn a_member_serves_only_rpcs_for_which_its_data_is_fresh_enough() {
     use Passage::{AfterRead, Denied, Now};
     let [starting, stale, superseded] =
         [Denial::Starting, Denial::Stale, Denial::Superseded].map(Denied);
-    let current = silent_for(5 * SECOND, SECOND);
+    let current = unresponsive_for(5 * SECOND, SECOND);
     let cases = [
         (current, [Now, Now, Now]),
         (Gate { has_started: false, ..current }, [starting; 3]),
@@ -43,9 +43,9 @@ fn a_member_serves_only_what_it_can_vouch_for() {
         (restarted(HOUR), [Now, AfterRead, stale]),
         (Gate { has_leader: true, ..restarted(HOUR) }, [Now, AfterRead, AfterRead]),
         (Gate { is_learner: false, ..restarted(HOUR) }, [Now, AfterRead, starting]),
-        (silent_for(5 * SECOND, 6 * SECOND), [Now, AfterRead, stale]),
-        (silent_for(HOUR, 3 * SECOND), [Now, AfterRead, Now]),
-        (Gate { is_learner: false, ..silent_for(SECOND, HOUR) }, [Now, Now, Now]),
+        (unresponsive_for(5 * SECOND, 6 * SECOND), [Now, AfterRead, stale]),
+        (unresponsive_for(HOUR, 3 * SECOND), [Now, AfterRead, Now]),
+        (Gate { is_learner: false, ..unresponsive_for(SECOND, HOUR) }, [Now, Now, Now]),
     ];
     for (gate, [service, quorum, local]) in cases {
         assert_eq!(NEEDS.map(|need| gate.judge(need)), [Now, service, quorum, local], "{gate:?}");
@@ -65,7 +65,7 @@ fn calls_that_show_or_change_data_wait_for_current_users() {
         assert_eq!(Need::of(rpc, false), Need::LocalData, "{rpc:?}");
     }
     for rpc in [Rpc::KvRange, Rpc::KvRangeStream, Rpc::KvTxn] {
-        assert_eq!([false, true].map(|it| Need::of(rpc, it)), [Need::Quorum, Need::LocalData]);
+        assert_eq!([false, true].map(|item| Need::of(rpc, item)), [Need::Quorum, Need::LocalData]);
     }
     for rpc in [Rpc::KvCompact, Rpc::LeaseKeepAlive, Rpc::ClusterMemberRemove, Rpc::AuthUserList] {
         assert_eq!(Need::of(rpc, false), Need::Quorum, "{rpc:?}");

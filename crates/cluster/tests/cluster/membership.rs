@@ -116,16 +116,16 @@ fn rejected_changes() {
     let mut backend = backend();
     let mut cluster = cluster_of(&[member(1, "n1"), member(2, "n2"), learner(3)], &mut backend);
     let before = text(&cluster);
-    let taken = Member { peer_urls: member(1, "").peer_urls, ..member(9, "") };
+    let with_used_url = Member { peer_urls: member(1, "").peer_urls, ..member(9, "") };
     let cases: Vec<(ConfChange, &str)> = vec![
         (add(&member(2, "n2")), "membership: ID exists"),
-        (add(&taken), "membership: peerURL exists"),
+        (add(&with_used_url), "membership: peerURL exists"),
         (add(&learner(4)), "membership: too many learner members in cluster"),
         (promote(9), "membership: ID not found"),
         (promote(1), "membership: can only promote a learner member"),
         (remove(9), "membership: ID not found"),
         (update(&member(9, "")), "membership: ID not found"),
-        (update(&Member { id: 2, ..taken.clone() }), "membership: peerURL exists"),
+        (update(&Member { id: 2, ..with_used_url.clone() }), "membership: peerURL exists"),
         (
             change(ConfChangeType::AddNode, 4, add(&member(5, "")).context),
             "got different member ID 4 and 5",

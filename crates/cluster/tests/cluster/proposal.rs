@@ -93,13 +93,13 @@ fn a_learner_that_is_down_holds_up_healing_only_if_it_is_known_or_may_be_etcd_3_
         if let Some(minor) = minor {
             cluster.set_version(Version::new(3, minor, 0), &mut backend);
         }
-        for (known, has_room) in
+        for (known, is_accepted) in
             [(None, minor > Some(5)), (Some(ETCD), false), (Some(quorate(1)), false)]
         {
             let mut releases = BTreeMap::from([(2, quorate(2))]);
             releases.extend(known.map(|release| (3, release)));
             let checked = cluster.check_room_for_learner(&releases);
-            assert_eq!(checked.is_ok(), has_room, "{minor:?} {known:?}");
+            assert_eq!(checked.is_ok(), is_accepted, "{minor:?} {known:?}");
             cluster.check_proposal(&add(&learner(4)), &releases).expect_err("an operator waits");
         }
     }

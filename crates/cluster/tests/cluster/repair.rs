@@ -61,8 +61,8 @@ fn updated_learners() {
     let mut backend = backend();
     let members = [member(1, "a"), member(2, "b"), member(3, "c")];
     let mut cluster = cluster_of(&members, &mut backend);
-    let founded = cluster_of(&members[..1], &mut crate::backend());
-    let mut logged = LoggedMembers::new(&voters(&[1]), &founded.v2_snapshot());
+    let bootstrapped = cluster_of(&members[..1], &mut crate::backend());
+    let mut logged = LoggedMembers::new(&voters(&[1]), &bootstrapped.v2_snapshot());
     logged.change(&add(&learner(2, "b")));
     // It was rejected as a second learner, and then added as a voter with the same ID.
     logged.change(&add(&learner(3, "c")));
@@ -122,7 +122,7 @@ fn names_and_urls_that_were_not_stored() {
     let names: Vec<_> = cluster.members().map(|member| member.name.as_str()).collect();
     assert_eq!(names, ["a", "b", "c"]);
     assert_eq!(cluster.client_urls(), ["http://a:2379", "http://b:2379"]);
-    assert_eq!(cluster.member(2).map(|it| &it.peer_urls), Some(&member(9, "").peer_urls));
+    assert_eq!(cluster.member(2).map(|item| &item.peer_urls), Some(&member(9, "").peer_urls));
 }
 
 /// A database that has applied the WAL is correct, whichever changes it has rejected, and whatever
@@ -144,18 +144,19 @@ fn rejected_changes_correct_nothing() {
     ];
     let initial_members = [member(1, "a"), member(2, "b")];
     let mut backend = backend();
-    let founded = cluster_of(&initial_members, &mut backend);
-    let snapshots = [(founded.v2_snapshot(), 1), (founded.v2_snapshot(), 2), (Bytes::new(), 1)];
+    let bootstrapped = cluster_of(&initial_members, &mut backend);
+    let snapshots =
+        [(bootstrapped.v2_snapshot(), 1), (bootstrapped.v2_snapshot(), 2), (Bytes::new(), 1)];
     // Each number of three digits is a sequence of three changes.
     for (sequence, (snapshot, max_learners)) in
         (0..1000).flat_map(|seed| snapshots.iter().map(move |of| (seed, of)))
     {
-        let mut cluster = founded.clone();
+        let mut cluster = bootstrapped.clone();
         cluster.set_max_learners(*max_learners);
         let mut logged = LoggedMembers::new(&voters(&[1, 2]), snapshot);
-        for place in [100, 10, 1] {
-            let change = &changes[sequence / place % 10];
-            let _refusal = cluster.apply_conf_change(change, &mut backend);
+        for digit in [100, 10, 1] {
+            let change = &changes[sequence / digit % 10];
+            let _rejection = cluster.apply_conf_change(change, &mut backend);
             logged.change(change);
         }
         let before = cluster.clone();

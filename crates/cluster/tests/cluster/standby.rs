@@ -10,7 +10,7 @@ use cluster::standby::{Contact, Heard, KnownSuccessor, Listing, Refusal, Report,
 const CLUSTER: u64 = 7;
 
 /// The voter 1, which is gone, or a standby.
-fn seat(id: u64) -> Seat {
+fn entry(id: u64) -> Seat {
     Seat {
         id,
         name: format!("m{id}"),
@@ -28,7 +28,7 @@ fn report_among(id: u64, last: u64) -> Report {
         cluster_id: CLUSTER,
         applied: id,
         revision: id as i64,
-        members: (1..=last).map(seat).collect(),
+        members: (1..=last).map(entry).collect(),
         ..Report::default()
     }
 }
@@ -37,37 +37,37 @@ fn report(id: u64) -> Report {
     report_among(id, 3)
 }
 
-fn survey(reports: impl IntoIterator<Item = Report>) -> Survey {
+fn status(reports: impl IntoIterator<Item = Report>) -> Survey {
     Survey { reports: reports.into_iter().collect(), ..Survey::default() }
 }
 
 /// Changes the entry of a member in all lists.
-fn change_seat(survey: &mut Survey, id: u64, change: impl Fn(&mut Seat)) {
-    let seats = survey.reports.iter_mut().flat_map(|report| &mut report.members);
-    seats.filter(|seat| seat.id == id).for_each(change);
+fn change_member(status: &mut Survey, id: u64, change: impl Fn(&mut Seat)) {
+    let members = status.reports.iter_mut().flat_map(|report| &mut report.members);
+    members.filter(|entry| entry.id == id).for_each(change);
 }
 
 /// A response at the client URL of the member `id`.
 fn heard(id: u64, member_id: u64, cluster_id: u64) -> Heard {
-    let url = seat(id).client_urls.remove(0);
+    let url = entry(id).client_urls.remove(0);
     Heard { url, member_id: Some(member_id), cluster_id: Some(cluster_id) }
 }
 
 fn successor(cluster_id: u64, voters: &[u64]) -> Option<KnownSuccessor> {
-    let peer_urls = voters.iter().flat_map(|id| seat(*id).peer_urls).collect();
+    let peer_urls = voters.iter().flat_map(|id| entry(*id).peer_urls).collect();
     Some(KnownSuccessor { cluster_id, peer_urls })
 }
 
 fn names(ids: &[u64]) -> Vec<String> {
-    ids.iter().map(|id| seat(*id).name).collect()
+    ids.iter().map(|id| entry(*id).name).collect()
 }
 
-fn begin(survey: &Survey, without: &[u64]) -> Result<Takeover, Refusal> {
-    Takeover::begin(survey, &names(without), 1)
+fn begin(status: &Survey, without: &[u64]) -> Result<Takeover, Refusal> {
+    Takeover::begin(status, &names(without), 1)
 }
 
 fn plan_for(reports: impl IntoIterator<Item = Report>) -> Plan {
-    begin(&survey(reports), &[]).expect("a takeover").plan().clone()
+    begin(&status(reports), &[]).expect("a takeover").plan().clone()
 }
 
 #[test]
@@ -129,13 +129,13 @@ fn newer_data_is_given_up_only_for_a_cluster_that_has_a_majority() {
     let mut plan = plan_for([2, 3].map(report));
     let third = Seat { id: 4, ..plan.members[0].clone() };
     plan.members.push(third.clone());
-    let verdict = |contact| {
+    let outcome = |contact| {
         let mut follower = Report { revision: plan.kept_revision + 1, ..report(2) };
         follower.members[2].contact = Contact::Standby(plan.cluster_id);
         follower.members.push(Seat { contact, ..third.clone() });
         plan.accept(&follower)
     };
-    assert!(matches!(verdict(Contact::Standby(CLUSTER)), Err(Refusal::Newer(..))));
-    assert!(matches!(verdict(Contact::Silent), Err(Refusal::InDoubt(_))));
-    assert_eq!(verdict(Contact::Standby(plan.cluster_id)), Ok(()));
+    assert!(matches!(outcome(Contact::Standby(CLUSTER)), Err(Refusal::Newer(..))));
+    assert!(matches!(outcome(Contact::Silent), Err(Refusal::InDoubt(_))));
+    assert_eq!(outcome(Contact::Standby(plan.cluster_id)), Ok(()));
 }

@@ -14,14 +14,18 @@ use raft::{ConfChangeType, ConfState};
 
 use crate::{backend, change, cluster_of, initial, member};
 
-fn rows(backend: &Backend, bucket: Bucket) -> Vec<String> {
-    let mut rows = Vec::new();
+fn records(backend: &Backend, bucket: Bucket) -> Vec<String> {
+    let mut records = Vec::new();
     let result = backend.reader().scan(bucket, &[], &[], 0, |key, value| {
-        rows.push(format!("{} = {}", String::from_utf8_lossy(key), String::from_utf8_lossy(value)));
+        records.push(format!(
+            "{} = {}",
+            String::from_utf8_lossy(key),
+            String::from_utf8_lossy(value)
+        ));
         ControlFlow::Continue(())
     });
     result.expect("no fault");
-    rows
+    records
 }
 
 /// The records of a member after its first start.
@@ -40,13 +44,13 @@ fn a_first_start() {
     save_storage_version(Some(Version::new(3, 7, 4)), &mut backend);
 
     assert_eq!(
-        rows(&backend, Bucket::Members),
+        records(&backend, Bucket::Members),
         ["8e9e05c52164694d = {\"id\":10276657743932975437,\"peerURLs\":\
           [\"http://localhost:2380\"],\"name\":\"n1\",\"clientURLs\":[\"http://localhost:2379\"]}"]
     );
-    assert_eq!(rows(&backend, Bucket::Cluster), ["clusterVersion = 3.7.0"]);
+    assert_eq!(records(&backend, Bucket::Cluster), ["clusterVersion = 3.7.0"]);
     assert_eq!(
-        rows(&backend, Bucket::Meta),
+        records(&backend, Bucket::Meta),
         [
             "confState = {\"voters\":[10276657743932975437],\"auto_leave\":false}",
             "storageVersion = 3.7.0",
@@ -65,26 +69,26 @@ fn removed_members_and_downgrades() {
     let mut cluster = cluster_of(&[member(1, "a"), member(0xab, "b")], &mut backend);
     let remove = change(ConfChangeType::RemoveNode, 0xab, "");
     cluster.apply_conf_change(&remove, &mut backend).expect("removed");
-    assert_eq!(rows(&backend, Bucket::MembersRemoved), ["ab = removed"]);
+    assert_eq!(records(&backend, Bucket::MembersRemoved), ["ab = removed"]);
 
     let downgrade = Downgrade { target_version: "3.6.0".to_owned(), enabled: true };
     cluster.set_downgrade(downgrade.clone(), &mut backend);
     assert_eq!(
-        rows(&backend, Bucket::Cluster),
+        records(&backend, Bucket::Cluster),
         ["downgrade = {\"target-version\":\"3.6.0\",\"enabled\":true}"]
     );
     assert_eq!(Cluster::restore(&backend).expect("restored").downgrade(), &downgrade);
     cluster.set_downgrade(Downgrade::default(), &mut backend);
     assert_eq!(
-        rows(&backend, Bucket::Cluster),
+        records(&backend, Bucket::Cluster),
         ["downgrade = {\"target-version\":\"\",\"enabled\":false}"]
     );
 
     // A snapshot from which a new cluster starts has other members, and no removed ones.
     let new = Cluster::from_members(7, [member(5, "new")]);
     new.replace_members(&mut backend).expect("replaced");
-    assert_eq!(rows(&backend, Bucket::MembersRemoved), Vec::<String>::new());
-    assert_eq!(rows(&backend, Bucket::Members).len(), 1);
+    assert_eq!(records(&backend, Bucket::MembersRemoved), Vec::<String>::new());
+    assert_eq!(records(&backend, Bucket::Members).len(), 1);
 }
 
 #[test]
@@ -102,7 +106,7 @@ fn versions() {
 }
 
 #[test]
-fn corrupted_rows() {
+fn corrupted_records() {
     let cases: [(Bucket, &[u8], &str, &str); 6] = [
         (Bucket::Members, b"xyz", "{}", "couldn't read members from backend: key \"xyz\": "),
         (Bucket::Members, b"1", "{\"id\":", "couldn't read members from backend: key \"1\": "),
@@ -155,7 +159,7 @@ fn alarms() {
     assert!(alarms.deactivate(3, NOSPACE, &mut backend));
     assert!(!alarms.is_raised(NOSPACE));
     assert!(alarms.is_raised(CORRUPT));
-    assert_eq!(rows(&backend, Bucket::Alarm), ["\u{8}\u{7}\u{10}\u{2} = "]);
+    assert_eq!(records(&backend, Bucket::Alarm), ["\u{8}\u{7}\u{10}\u{2} = "]);
 }
 
 #[test]

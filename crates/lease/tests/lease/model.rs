@@ -52,14 +52,14 @@ struct Lease {
 }
 
 impl Lease {
-    fn begin(&mut self, now: Duration) {
+    fn start_timer(&mut self, now: Duration) {
         let ttl = if self.remaining > 0 { self.remaining } else { self.ttl };
         self.expiry = now + Duration::from_secs(ttl as u64);
         self.retry_at = Duration::ZERO;
     }
 }
 
-struct Run {
+struct Harness {
     backend: Backend,
     lessor: Lessor,
     primary: Primary,
@@ -67,7 +67,7 @@ struct Run {
     now: Duration,
 }
 
-impl Run {
+impl Harness {
     fn call(&mut self, call: Call) {
         let Self { backend, lessor, primary, model, now } = self;
         match call {
@@ -81,7 +81,7 @@ impl Run {
                 assert_eq!(lessor.grant(backend, id, ttl), expected);
                 primary.follow(id, &lessor.table(), *now);
                 if let Ok(ttl) = expected {
-                    model.entry(id).or_insert(Lease { ttl, ..Lease::default() }).begin(*now);
+                    model.entry(id).or_insert(Lease { ttl, ..Lease::default() }).start_timer(*now);
                 }
             }
             Call::Revoke(id) => {
@@ -134,7 +134,7 @@ impl Run {
     fn promote(&mut self, extension: Duration) {
         self.primary = Primary::new(&self.lessor.table(), true, self.now);
         self.primary.extend(self.now + extension);
-        self.model.values_mut().for_each(|lease| lease.begin(self.now + extension));
+        self.model.values_mut().for_each(|lease| lease.start_timer(self.now + extension));
     }
 
     /// Advances the clock by `time`, and then by the grace period for expired leases.
@@ -185,7 +185,7 @@ proptest! {
         let reader = lessor.reader();
         let now = Duration::from_secs(1);
         let primary = Primary::new(&reader.table(), true, now);
-        let mut run = Run { backend, lessor, primary, model: BTreeMap::new(), now };
+        let mut run = Harness { backend, lessor, primary, model: BTreeMap::new(), now };
         for call in calls {
             run.call(call);
             run.compare(&reader);

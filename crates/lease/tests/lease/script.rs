@@ -54,8 +54,8 @@ impl Script {
             }
             "row" => {
                 let key = number(1).to_be_bytes();
-                let row = self.backend.get(Bucket::Lease, &key).expect("no fault");
-                row.map_or("none".to_owned(), |row| format!("{:02x?}", row.as_ref()))
+                let record = self.backend.get(Bucket::Lease, &key).expect("no fault");
+                record.map_or("none".to_owned(), |record| format!("{:02x?}", record.as_ref()))
             }
             other => panic!("no such command: {other}"),
         }

@@ -8,14 +8,14 @@ use lease::{Lessor, RestoreError};
 use proptest::prelude::{any, prop_assert_eq, proptest};
 use prost::Message;
 
-fn rows(backend: &Backend) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let mut rows = Vec::new();
+fn records(backend: &Backend) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let mut records = Vec::new();
     let scanned = backend.reader().scan(Bucket::Lease, &[], &[], 0, |key, value| {
-        rows.push((key.to_vec(), value.to_vec()));
+        records.push((key.to_vec(), value.to_vec()));
         ControlFlow::Continue(())
     });
     scanned.expect("no fault");
-    rows
+    records
 }
 
 #[test]
@@ -27,21 +27,21 @@ fn bytes_of_etcd() {
     lessor.apply_checkpoint(&mut backend, -1, 1, true);
     let key = vec![0, 0, 0, 0, 0, 3, 0x26, 0x95];
     let negative_key = vec![255; 8];
-    let row = vec![0x08, 0x95, 0xcd, 0x0c, 0x10, 0x3c];
+    let record = vec![0x08, 0x95, 0xcd, 0x0c, 0x10, 0x3c];
     let negative = vec![0x08, 255, 255, 255, 255, 255, 255, 255, 255, 255, 1, 0x10, 2, 0x18, 1];
-    assert_eq!(rows(&backend), [(key, row), (negative_key, negative)]);
+    assert_eq!(records(&backend), [(key, record), (negative_key, negative)]);
 }
 
-fn restore_row(row: &[u8]) -> Result<Lessor, RestoreError> {
+fn restore_row(record: &[u8]) -> Result<Lessor, RestoreError> {
     let mut backend = crate::backend();
-    backend.put(Bucket::Lease, &[0; 8], row.to_vec().into());
+    backend.put(Bucket::Lease, &[0; 8], record.to_vec().into());
     Lessor::restore(&backend, 2)
 }
 
 #[test]
 fn malformed() {
-    for row in [&[0x08][..], &[0x08, 0x80], &[0x0b], &[0x22, 5, 1], &[0x00, 0x01], &[255; 12]] {
-        assert!(matches!(restore_row(row), Err(RestoreError::Damaged(_))), "{row:x?}");
+    for record in [&[0x08][..], &[0x08, 0x80], &[0x0b], &[0x22, 5, 1], &[0x00, 0x01], &[255; 12]] {
+        assert!(matches!(restore_row(record), Err(RestoreError::Damaged(_))), "{record:x?}");
     }
     // Unknown fields of every wire type.
     let unknown = [0x20, 1, 0x29, 0, 0, 0, 0, 0, 0, 0, 0, 0x32, 1, 0, 0x3d, 0, 0, 0, 0, 0x08, 7];

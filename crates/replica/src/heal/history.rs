@@ -520,7 +520,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_can_be_taken_for_an_introduction(bytes: Vec<u8>, terms in terms(1..5)) {
+        fn any_bytes_can_be_decoded_as_a_handshake_summary(bytes: Vec<u8>, terms in terms(1..5)) {
             let introduction = [&[SUMMARY_VERSION][..], &bytes].concat();
             let admits = history(&log(&[], 0, &terms), 3).admits(&introduction);
             prop_assert!(admits || bytes.len() >= 32);
@@ -528,7 +528,7 @@ mod tests {
     }
 
     #[test]
-    fn a_restart_before_the_first_request_of_a_term_does_not_lose_its_stamp() {
+    fn a_restart_before_the_first_request_of_a_term_does_not_lose_its_checksum() {
         let entries = log(&log(&[], 0, &[3]), 1, &[4]);
         let mut restarted = stored(&history(&entries[..5], 2));
         restarted.start_at(entries[4].id(), 1);
@@ -601,7 +601,7 @@ mod tests {
     }
 
     #[test]
-    fn two_foundings_share_no_term() {
+    fn two_bootstraps_share_no_term() {
         let bootstrap = log(&[], 0, &[3]);
         let [one, other] = [1, 2].map(|origin| history(&log(&bootstrap, origin, &[4]), 2));
         assert!(one.shares_a_term_with(&one));

@@ -91,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_newest_vacancies_are_read() {
+    fn only_the_newest_reservations_are_read() {
         let reservations: Vec<_> = (0..1000).map(|old| Reservation { old, new: 1 }).collect();
         let text = serde_json::to_string(&reservations).expect("numbers");
         let read: Reservations = serde_json::from_str(&text).expect("a list");

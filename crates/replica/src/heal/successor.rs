@@ -38,7 +38,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_role_survives_the_replacement_of_a_successor() {
+    fn the_member_type_survives_the_replacement_of_a_successor() {
         let after = |id, is_learner| id_after(&Member { id, is_learner, ..Member::default() });
         assert_eq!(MemberType::from_id(7), None);
         for (is_learner, member_type) in [(false, MemberType::Voter), (true, MemberType::Learner)] {

@@ -41,7 +41,7 @@ fn handover(scenario_at: impl Fn(u64) -> Scenario) -> Option<(u64, u64)> {
 }
 
 #[test]
-fn a_slow_leader_hands_over_to_the_fastest_follower_within_ten_seconds() {
+fn a_slow_leader_transfers_leadership_to_the_fastest_follower_within_ten_seconds() {
     for (scenario, follower) in [
         (Scenario { delays: [30, 5, 3], ..HEALTHY }, 3),
         (Scenario { delays: [600, 5, NEVER], ..HEALTHY }, 2),

@@ -272,7 +272,7 @@ fn a_forced_start_leaves_only_its_member() {
         (vec![member(2)], None, vec![(4, AddNode, LOCAL), (5, RemoveNode, 2)]),
         // The promotion is committed, but not applied.
         (vec![learner(LOCAL), member(2)], Some(AddNode), vec![(4, RemoveNode, 2)]),
-        // Apply refuses to remove the last voter.
+        // Apply rejects the removal of the last voter.
         (vec![member(LOCAL), learner(2)], Some(RemoveNode), vec![(4, RemoveNode, 2)]),
     ] {
         let disk = survivor(&members, change, 2);
@@ -324,7 +324,7 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
         let changes = entries.into_iter().filter(|entry| entry.entry_type == EntryType::ConfChange);
         let changes = changes.map(|entry| ConfChange::decode(entry.data).expect("a change"));
         let removals = changes.filter(|change| change.change_type == RemoveNode);
-        assert_eq!(removals.map(|it| it.node_id).collect::<Vec<_>>(), removed);
+        assert_eq!(removals.map(|item| item.node_id).collect::<Vec<_>>(), removed);
     }
 }
 
@@ -394,7 +394,7 @@ fn a_member_whose_removal_is_applied_is_not_forced() {
 }
 
 #[test]
-fn a_standby_that_waits_for_the_data_of_a_takeover_is_not_forced() {
+fn a_standby_that_waits_for_the_data_of_a_failover_is_not_forced() {
     let mut fixture = Fixture::new(&[], 0);
     fixture.entries(&[], 0);
     let disk = fixture.stop();

@@ -100,19 +100,19 @@ fn an_added_member_joins_for_the_quorum_but_an_emptied_one_does_not() {
     assert_eq!(start_time(recovery(empty_files(), 1), Some(cluster())), None);
 }
 
-fn witness(is_current: bool, hash: PeerHash) -> Witness {
+fn peer_report(is_current: bool, hash: PeerHash) -> Witness {
     Witness { is_current, testimony: None, hashes: vec![Some(hash)] }
 }
 
 #[test]
 fn a_healthy_member_waits_for_unresponsive_voters_only_if_they_could_keep_it_out() {
     let files = stopped_files(None);
-    let mut running = Running::new(files.clone());
-    running.audit(1, [(true, 5), (true, 5)]);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(1, [(true, 5), (true, 5)]);
     running.poll();
     let check = Precheck::new(&files).expect("a journal");
-    let is_in_doubt = |silent: &[u64]| {
-        check.is_in_doubt(&Default::default(), &silent.iter().copied().map(url).collect())
+    let is_in_doubt = |unresponsive: &[u64]| {
+        check.is_in_doubt(&Default::default(), &unresponsive.iter().copied().map(url).collect())
     };
     assert!(is_in_doubt(&[2, 3]));
     assert!(!is_in_doubt(&[3]) && !is_in_doubt(&[]));
@@ -121,8 +121,8 @@ fn a_healthy_member_waits_for_unresponsive_voters_only_if_they_could_keep_it_out
 #[test]
 fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
     let files = stopped_files(None);
-    let mut running = Running::new(files.clone());
-    running.audit(1, [(true, 5), (true, 5)]);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(1, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Membership, "a test").expect("a journal");
     let mut recovery = recovery(files, 1);
@@ -131,8 +131,9 @@ fn a_replacement_ends_when_the_others_lose_their_data_meanwhile() {
         for id in [2, 3] {
             recovery.on_call(id, 1, vec![url(id)]);
             round.answers.insert(url(id), Answer::Current(cluster()));
-            let heard = recovery.revision_to_compare().map(|_| (url(id), witness(true, hash)));
-            round.witnesses.extend(heard);
+            let peer_response =
+                recovery.revision_to_compare().map(|_| (url(id), peer_report(true, hash)));
+            round.witnesses.extend(peer_response);
         }
         recovery.step(&round).expect("a step")
     };
@@ -148,7 +149,7 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
         let mut recovery = recovery(files, 1);
         for hash in [PeerHash::Future, PeerHash::Compacted] {
             let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-            let peers = [2, 3].map(|id| (url(id), witness(true, hash))).into();
+            let peers = [2, 3].map(|id| (url(id), peer_report(true, hash))).into();
             let step =
                 recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
             assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
@@ -160,8 +161,8 @@ fn a_member_of_another_history_stays_out_when_the_others_have_compacted() {
 fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader() {
     let files = stopped_files(None);
     put_a_key(&files, EntryId { term: 2, index: 20 });
-    let mut running = Running::new(files.clone());
-    running.audit(2, [(true, 5), (true, 5)]);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, [(true, 5), (true, 5)]);
     running.poll();
     running.monitor.record_loss(Loss::Entries, "a test").expect("a journal");
     let mut recovery = recovery(files, 1);
@@ -169,7 +170,7 @@ fn a_member_whose_hash_a_quorum_contradicts_stays_out_while_they_have_no_leader(
     for is_current in [true, true, false] {
         let response = if is_current { Answer::Current } else { Answer::Stale };
         let responses = [2, 3].map(|id| (url(id), response(cluster()))).into();
-        let peers = [2, 3].map(|id| (url(id), witness(is_current, other))).into();
+        let peers = [2, 3].map(|id| (url(id), peer_report(is_current, other))).into();
         let step =
             recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
         assert!(matches!(step, Ok(Step::Wait(Obstacle::OtherHistory))), "{step:?}");
@@ -194,11 +195,12 @@ fn a_restored_backup_is_of_another_origin_although_its_log_starts_like_an_initia
     let files = stopped_files(Some(Loss::Entries));
     put_a_key(&files, EntryId { term: 1, index: 1 });
 
-    let mut founder = Testimony { index: 20, is_sound: true, ..Testimony::default() };
-    founder.history.start_at(EntryId { term: 1, index: 1 }, 1);
-    let founder = Witness { testimony: Some(founder), ..witness(true, PeerHash::Compacted) };
+    let mut initial_member = Testimony { index: 20, is_sound: true, ..Testimony::default() };
+    initial_member.history.start_at(EntryId { term: 1, index: 1 }, 1);
+    let initial_member =
+        Witness { testimony: Some(initial_member), ..peer_report(true, PeerHash::Compacted) };
     let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let peers = [2, 3].map(|id| (url(id), founder.clone())).into();
+    let peers = [2, 3].map(|id| (url(id), initial_member.clone())).into();
     let step = recovery(files, 1).step(&Round {
         answers: responses,
         witnesses: peers,
@@ -270,14 +272,15 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
     for (entries, returns) in [(message.entries, true), (Vec::new(), false)] {
         let mut report = Testimony::default();
         report.history.follow(&apply::Input::Entries(entries));
-        let heard = Witness { testimony: Some(report), ..witness(true, PeerHash::Compacted) };
+        let peer_response =
+            Witness { testimony: Some(report), ..peer_report(true, PeerHash::Compacted) };
         let rest = Cluster::from_members(7, [2, 3].map(member));
         let responses = [2, 3].map(|id| (url(id), Answer::Current(rest.clone()))).into();
         let mut round = Round { answers: responses, ..Round::default() };
         let mut second = recovery(empty_files(), 1);
         assert!(matches!(second.step(&round), Ok(Step::Wait(Obstacle::Unlisted))));
         assert!(second.revision_to_compare().is_some());
-        round.witnesses.insert(url(2), heard);
+        round.witnesses.insert(url(2), peer_response);
         match second.step(&round).expect("a step") {
             Step::Propose { purpose, .. } => assert!(returns && purpose.starts_with("add")),
             step => assert!(!returns && matches!(step, Step::Refuse(_)), "{step:?}"),
@@ -286,12 +289,12 @@ fn an_unlisted_member_returns_only_if_it_has_removed_itself() {
 }
 
 /// The monitor of a member whose hash is 5.
-struct Running {
+struct RunningMember {
     monitor: Monitor<MemDisk>,
     reader: mvcc::Reader,
 }
 
-impl Running {
+impl RunningMember {
     fn new(files: Files<MemDisk>) -> Self {
         let opened = backend::Backend::open(MemDisk::new(), "db".as_ref(), Default::default());
         let (mut backend, _committer) = opened.expect("a backend");
@@ -327,22 +330,27 @@ impl Running {
 
     /// Runs a hash check in a term. Each peer is current or not, and has a hash. Returns whether
     /// the member stops.
-    fn audit(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
+    fn hash_check(&mut self, term: u64, peers: [(bool, u32); 2]) -> bool {
         // The corruption is in a later revision. A change in the confirmed one would show that the
         // others are wrong.
         let revision = if peers == [(true, 5); 2] { 9 } else { 10 };
         let hash = |hash| KvHash { hash, compact_revision: 0, revision };
-        let mut own = Testimony { index: 20, ..Testimony::default() };
-        own.history.start_at(EntryId { term, index: 20 }, 9);
+        let mut local = Testimony { index: 20, ..Testimony::default() };
+        local.history.start_at(EntryId { term, index: 20 }, 9);
         let peers = peers.map(|(is_current, remote)| {
             // Only a status report can show that a member lags although it has the revision.
             let report = (!is_current).then(|| Testimony { index: 19, ..Testimony::default() });
-            Witness { testimony: report, ..witness(is_current, PeerHash::Known(hash(remote))) }
+            Witness { testimony: report, ..peer_report(is_current, PeerHash::Known(hash(remote))) }
         });
         let peers = (2..).zip(peers).collect();
-        let audit =
-            Audit { is_current: true, own, damage: None, hashes: vec![hash(5)], witnesses: peers };
-        let actions = self.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
+        let hash_check = Audit {
+            is_current: true,
+            own: local,
+            damage: None,
+            hashes: vec![hash(5)],
+            witnesses: peers,
+        };
+        let actions = self.with_facts(|monitor, facts| monitor.on_audit(facts, hash_check));
         actions.expect("a journal").iter().any(|action| matches!(action, Action::Stop(..)))
     }
 }
@@ -350,26 +358,29 @@ impl Running {
 #[test]
 fn a_tie_is_decided_against_the_member_whose_confirmed_hash_has_changed() {
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-    for (own, is_other_sound, verdict) in
+    for (local, is_other_healthy, expected_result) in
         [(6, true, Verdict::Damaged), (5, false, Verdict::Unknown), (5, true, Verdict::Disputed)]
     {
-        let mut running = Running::new(stopped_files(None));
-        running.audit(2, [(true, 5), (true, 5)]);
-        let report = Testimony { is_sound: is_other_sound, ..Testimony::default() };
-        let other = Witness { testimony: Some(report), ..witness(true, PeerHash::Known(hash(7))) };
-        let hashes = vec![hash(own)];
+        let mut running = RunningMember::new(stopped_files(None));
+        running.hash_check(2, [(true, 5), (true, 5)]);
+        let report = Testimony { is_sound: is_other_healthy, ..Testimony::default() };
+        let other =
+            Witness { testimony: Some(report), ..peer_report(true, PeerHash::Known(hash(7))) };
+        let hashes = vec![hash(local)];
         let peers = [(2, other)].into();
-        let audit = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
-        running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal");
-        assert_eq!(running.monitor.verdict(), Some(verdict));
+        let hash_check = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
+        running
+            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+            .expect("a journal");
+        assert_eq!(running.monitor.verdict(), Some(expected_result));
     }
 }
 
 #[test]
 fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
     let files = stopped_files(None);
-    let mut running = Running::new(files.clone());
-    running.audit(2, [(true, 5), (true, 5)]);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, [(true, 5), (true, 5)]);
     let operations = files.disk.operations();
     running.poll();
     assert_eq!(files.disk.operations(), operations);
@@ -380,7 +391,7 @@ fn a_result_is_on_the_disk_before_the_member_acts_on_it() {
 fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
     let mut recovery = recovery(stopped_files(Some(Loss::Damage)), 1);
     let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-    let peers = [2, 3].map(|id| (url(id), witness(true, PeerHash::Future))).into();
+    let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Future))).into();
     let step = recovery.step(&Round {
         elapsed: 9 * TIMEOUT,
         answers: responses,
@@ -393,10 +404,10 @@ fn a_corrupted_member_does_not_return_to_a_majority_that_lacks_its_data() {
 #[test]
 fn members_without_a_status_report_outvote_only_within_the_term_of_a_confirmation() {
     for (term, stops) in [(2, true), (3, false)] {
-        let mut running = Running::new(stopped_files(None));
-        running.audit(2, [(true, 5), (true, 5)]);
-        assert!(!running.audit(term, [(true, 6), (true, 6)]));
-        assert_eq!(running.audit(term, [(true, 6), (true, 6)]), stops);
+        let mut running = RunningMember::new(stopped_files(None));
+        running.hash_check(2, [(true, 5), (true, 5)]);
+        assert!(!running.hash_check(term, [(true, 6), (true, 6)]));
+        assert_eq!(running.hash_check(term, [(true, 6), (true, 6)]), stops);
     }
 }
 
@@ -405,45 +416,47 @@ fn a_corrupted_voter_does_not_prove_that_the_healthy_ones_have_all_data() {
     let mut five = Cluster::from_members(7, (1..=5).map(member));
     five.set_ids(1, 7);
     let hash = |hash| KvHash { hash, compact_revision: 0, revision: 10 };
-    let mut own = Testimony { index: 22, ..Testimony::default() };
-    own.history.start_at(EntryId { term: 2, index: 20 }, 9);
+    let mut local = Testimony { index: 22, ..Testimony::default() };
+    local.history.start_at(EntryId { term: 2, index: 20 }, 9);
     let election = Entry { term: 3, index: 21, ..Entry::default() };
     let write = Entry { term: 3, index: 22, data: "a write".into(), ..Entry::default() };
-    own.history.follow(&apply::Input::Entries(vec![election, write]));
-    let etcd = witness(true, PeerHash::Known(hash(6)));
+    local.history.follow(&apply::Input::Entries(vec![election, write]));
+    let etcd = peer_report(true, PeerHash::Known(hash(6)));
     let quorate = |is_sound| Witness {
-        testimony: Some(Testimony { is_sound, ..own.clone() }),
+        testimony: Some(Testimony { is_sound, ..local.clone() }),
         ..etcd.clone()
     };
-    for (last, verdict, blocker) in [
+    for (last, expected_result, blocker) in [
         (quorate(false), Verdict::Outvoted, Obstacle::Needed),
         (etcd.clone(), Verdict::Diverged, Obstacle::Unproven),
     ] {
-        let mut running = Running::new(stopped_files(None));
-        running.audit(2, [(true, 5), (true, 5)]);
+        let mut running = RunningMember::new(stopped_files(None));
+        running.hash_check(2, [(true, 5), (true, 5)]);
         let peers = (2..).zip([quorate(true), quorate(true), quorate(false), last]).collect();
         let hashes = vec![hash(5)];
-        let audit =
-            Audit { is_current: true, own: own.clone(), damage: None, hashes, witnesses: peers };
+        let hash_check =
+            Audit { is_current: true, own: local.clone(), damage: None, hashes, witnesses: peers };
         for _ in 0..2 {
             let actions = running.with_facts(|monitor, facts| {
-                monitor.on_audit(Facts { cluster: &five, ..facts }, audit.clone())
+                monitor.on_audit(Facts { cluster: &five, ..facts }, hash_check.clone())
             });
-            assert!(!actions.expect("a journal").iter().any(|it| matches!(it, Action::Stop(..))));
+            assert!(
+                !actions.expect("a journal").iter().any(|item| matches!(item, Action::Stop(..)))
+            );
         }
-        assert_eq!(running.monitor.verdict(), Some(verdict));
+        assert_eq!(running.monitor.verdict(), Some(expected_result));
         let status = running.monitor.status();
-        assert!(status.alarm.as_ref().is_some_and(|it| it.ends_with(&blocker.to_string())));
+        assert!(status.alarm.as_ref().is_some_and(|item| item.ends_with(&blocker.to_string())));
     }
 }
 
 #[test]
 fn a_peer_that_lags_once_does_not_end_the_healing() {
-    let mut running = Running::new(stopped_files(None));
-    running.audit(2, [(true, 5), (true, 5)]);
-    assert!(!running.audit(2, [(true, 6), (false, 6)]));
+    let mut running = RunningMember::new(stopped_files(None));
+    running.hash_check(2, [(true, 5), (true, 5)]);
+    assert!(!running.hash_check(2, [(true, 6), (false, 6)]));
     assert_eq!(running.monitor.verdict(), Some(Verdict::Diverged));
-    assert!((0..2).any(|_| running.audit(2, [(true, 6), (true, 6)])));
+    assert!((0..2).any(|_| running.hash_check(2, [(true, 6), (true, 6)])));
 }
 
 /// Lets the member 4 join at the peer URL of `at`. Returns its first step that is not a wait.
@@ -472,7 +485,7 @@ fn join(
     let mut recovery =
         Clearance::new(files.clone(), applicant).expect("a clearance").with_join(join);
     let responses = [1, 2, 3].map(|id| (url(id), Answer::Current(list.clone()))).into();
-    let peers = [1, 2, 3].map(|id| (url(id), witness(true, PeerHash::Compacted))).into();
+    let peers = [1, 2, 3].map(|id| (url(id), peer_report(true, PeerHash::Compacted))).into();
     let round = Round { answers: responses, witnesses: peers, ..Round::default() };
     let mut steps = (0..3).map(|_| recovery.step(&round).expect("a step"));
     steps.find(|step| !matches!(step, Step::Wait(_))).expect("a decision")
@@ -504,7 +517,7 @@ fn a_member_whose_url_is_corrected_removes_its_own_learner_and_joins() {
 #[test]
 fn a_learner_that_never_responds_is_an_alarm_until_it_is_gone() {
     let (blocked, id) = cluster_after_typo(&empty_files());
-    let mut running = Running::new(stopped_files(None));
+    let mut running = RunningMember::new(stopped_files(None));
     let mut alarm = |seconds, cluster: &Cluster| {
         running.with_facts(|monitor, facts| {
             monitor
@@ -524,16 +537,16 @@ fn a_learner_that_never_responds_is_an_alarm_until_it_is_gone() {
 fn a_member_stays_out_of_a_cluster_with_another_token() {
     let initial_members =
         (1..=3).map(|id| Member { id: cluster::member_id(&[url(id)], "production"), ..member(id) });
-    let founded = Cluster::from_members(
+    let bootstrapped = Cluster::from_members(
         cluster::cluster_id(initial_members.clone().map(|member| member.id)),
         initial_members,
     );
     let replaced = cluster();
     for (list, token, is_founder, joins) in [
-        (&founded, Some("staging"), true, false),
-        (&founded, Some("staging"), false, false),
-        (&founded, Some("production"), true, true),
-        (&founded, None, true, true),
+        (&bootstrapped, Some("staging"), true, false),
+        (&bootstrapped, Some("staging"), false, false),
+        (&bootstrapped, Some("production"), true, true),
+        (&bootstrapped, None, true, true),
         (&replaced, Some("production"), true, false),
         (&replaced, Some("production"), false, true),
     ] {
@@ -545,20 +558,28 @@ fn a_member_stays_out_of_a_cluster_with_another_token() {
 
 #[test]
 fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_it() {
-    for (damage, remote, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)] {
-        let mut running = Running::new(stopped_files(None));
+    for (corruption, remote, hands_over) in [(None, 6, false), (Some("a page".to_owned()), 5, true)]
+    {
+        let mut running = RunningMember::new(stopped_files(None));
         let hash = |hash| KvHash { hash, compact_revision: 0, revision: 9 };
-        let peers = [(2, witness(false, PeerHash::Known(hash(remote))))].into();
-        let audit = Audit { damage, hashes: vec![hash(5)], witnesses: peers, ..Audit::default() };
+        let peers = [(2, peer_report(false, PeerHash::Known(hash(remote))))].into();
+        let hash_check = Audit {
+            damage: corruption,
+            hashes: vec![hash(5)],
+            witnesses: peers,
+            ..Audit::default()
+        };
         let mut actions = running
-            .with_facts(|monitor, facts| monitor.on_audit(facts, audit.clone()))
+            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check.clone()))
             .expect("a journal");
         for to in [2, 3] {
             running.monitor.hold_snapshot(raft::Message { to, ..raft::Message::default() });
         }
         actions.extend(running.with_facts(Monitor::poll).expect("a poll"));
         actions.extend(
-            running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal"),
+            running
+                .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+                .expect("a journal"),
         );
         assert!(!actions.iter().any(|action| matches!(action, Action::SendSnapshot(_))));
         let is_handover = |action: &Action| {
@@ -569,15 +590,16 @@ fn a_leader_whose_data_is_in_doubt_sends_no_snapshot_although_the_quorum_needs_i
 }
 
 #[test]
-fn a_snapshot_waits_for_some_more_audits_if_a_voter_is_there_to_compare() {
+fn a_snapshot_waits_for_some_more_hash_checks_if_a_voter_is_there_to_compare() {
     for (is_third_current, expected) in [(true, 5), (false, 0)] {
-        let mut running = Running::new(stopped_files(None));
+        let mut running = RunningMember::new(stopped_files(None));
         let sent = (0..9).position(|_| {
             running.monitor.hold_snapshot(raft::Message { to: 3, ..raft::Message::default() });
-            let peers = [(2, witness(is_third_current, PeerHash::Compacted))].into();
+            let peers = [(2, peer_report(is_third_current, PeerHash::Compacted))].into();
             let hashes = vec![KvHash { hash: 5, compact_revision: 0, revision: 9 }];
-            let audit = Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
-            let actions = running.with_facts(|monitor, facts| monitor.on_audit(facts, audit));
+            let hash_check =
+                Audit { is_current: true, hashes, witnesses: peers, ..Audit::default() };
+            let actions = running.with_facts(|monitor, facts| monitor.on_audit(facts, hash_check));
             actions
                 .expect("a journal")
                 .iter()

@@ -24,19 +24,19 @@ const WAL_DIR: &str = "/wal";
 const SNAPSHOT_INDEX: u64 = 5;
 const SNAP_FILE: &str = "0000000000000001-0000000000000005.snap";
 
-type Rows = Vec<(Bucket, Vec<u8>, Vec<u8>)>;
-type Plant = fn(&mut Files);
+type Records = Vec<(Bucket, Vec<u8>, Vec<u8>)>;
+type InjectFault = fn(&mut Files);
 
 /// The content of a data directory. A later record replaces an earlier one with its key.
 struct Files {
-    rows: Rows,
+    records: Records,
     /// The records of a database that was received with the snapshot.
-    received: Option<Rows>,
+    received: Option<Records>,
     member_id: u64,
     snapshot: Snapshot,
     has_snap_file: bool,
     /// Whether the WAL has the entries before the snapshot.
-    has_whole_log: bool,
+    has_full_wal: bool,
     /// The entries after the snapshot.
     entries: Vec<Entry>,
     hard_state: HardState,
@@ -69,10 +69,10 @@ const USER_WITH_BINARY_ROLE: &[u8] = b"\x1a\x01\xff";
 
 impl Files {
     /// A member of a cluster of version 3.5, with a snapshot and one entry after it.
-    fn sound() -> Self {
+    fn valid() -> Self {
         let conf_state = ConfState { voters: vec![1], ..ConfState::default() };
         let mut files = Self {
-            rows: Vec::new(),
+            records: Vec::new(),
             received: None,
             member_id: 1,
             snapshot: Snapshot {
@@ -80,7 +80,7 @@ impl Files {
                 metadata: SnapshotMetadata { conf_state, index: SNAPSHOT_INDEX, term: 1 },
             },
             has_snap_file: true,
-            has_whole_log: false,
+            has_full_wal: false,
             entries: Vec::new(),
             hard_state: HardState { term: 1, vote: 1, commit: SNAPSHOT_INDEX + 1 },
         };
@@ -94,7 +94,7 @@ impl Files {
     }
 
     fn put(&mut self, bucket: Bucket, key: impl Into<Vec<u8>>, value: impl Into<Vec<u8>>) {
-        self.rows.push((bucket, key.into(), value.into()));
+        self.records.push((bucket, key.into(), value.into()));
     }
 
     fn apply(&mut self, index: u64) {
@@ -112,7 +112,7 @@ impl Files {
 
     /// Makes the present database one that waits to be installed.
     fn receive(&mut self) {
-        self.received = Some(std::mem::take(&mut self.rows));
+        self.received = Some(std::mem::take(&mut self.records));
     }
 
     fn append(&mut self, entry_type: EntryType, data: impl Into<Bytes>) {
@@ -128,9 +128,9 @@ impl Files {
     fn write(&self) -> MemDisk {
         let disk = MemDisk::new();
         disk.create_dir_all(Path::new(SNAP_DIR), 0o700).expect("a folder");
-        write_rows(&disk, "db", &self.rows);
-        if let Some(rows) = &self.received {
-            write_rows(&disk, &db_name(SNAPSHOT_INDEX), rows);
+        write_records(&disk, "db", &self.records);
+        if let Some(records) = &self.received {
+            write_records(&disk, &db_name(SNAPSHOT_INDEX), records);
         }
         if self.has_snap_file {
             Snapshotter::new(disk.clone(), Path::new(SNAP_DIR))
@@ -141,7 +141,7 @@ impl Files {
         let options = wal::Options { segment_bytes: 64 << 10, ..wal::Options::default() };
         let mut log =
             Wal::create(disk.clone(), Path::new(WAL_DIR), &metadata, options).expect("a log");
-        if self.has_whole_log {
+        if self.has_full_wal {
             let empty = |index| Entry { term: 1, index, ..Entry::default() };
             let entries: Vec<_> = (1..=SNAPSHOT_INDEX).map(empty).collect();
             log.save(&HardState::default(), &entries, true).expect("saved");
@@ -164,10 +164,10 @@ fn open(disk: &MemDisk, name: &str) -> bolt::Db<MemDisk> {
     bolt::Db::open(disk.clone(), &in_snap_dir(name), options).expect("a database")
 }
 
-fn write_rows(disk: &MemDisk, name: &str, rows: &Rows) {
+fn write_records(disk: &MemDisk, name: &str, records: &Records) {
     let mut db = open(disk, name);
     let mut tx = db.begin_write().expect("a transaction");
-    for (bucket, key, value) in rows {
+    for (bucket, key, value) in records {
         tx.create_bucket_if_missing(bucket.name()).expect("a bucket").put(key, value).expect("put");
     }
     tx.commit().expect("committed");
@@ -180,9 +180,9 @@ fn findings(disk: &MemDisk) -> Vec<String> {
     findings.map(|finding| finding.to_string()).collect()
 }
 
-fn findings_after(plant: impl FnOnce(&mut Files)) -> Vec<String> {
-    let mut files = Files::sound();
-    plant(&mut files);
+fn findings_after(inject_fault: impl FnOnce(&mut Files)) -> Vec<String> {
+    let mut files = Files::valid();
+    inject_fault(&mut files);
     findings(&files.write())
 }
 
@@ -192,11 +192,11 @@ fn assert_only(found: &[String], expected: &str) {
 }
 
 #[test]
-fn each_row_that_etcd_cannot_load_is_named() {
+fn each_record_that_etcd_cannot_load_is_named() {
     let without_urls = Member { id: 2, ..Member::default() }.to_json();
     let valid = member(2).to_json();
     let value_as_number = [put_at(3), vec![0x28, 1]].concat();
-    let rows: &[(Bucket, &[u8], &[u8], &str)] = &[
+    let records: &[(Bucket, &[u8], &[u8], &str)] = &[
         (Bucket::Key, b"short", &put_at(3), "its key is not a revision"),
         (Bucket::Key, &revision(-3), &put_at(-3), "its key is not a revision"),
         (Bucket::Key, &revision(3), b"\x0a\x05a", "not a key with its value"),
@@ -221,7 +221,7 @@ fn each_row_that_etcd_cannot_load_is_named() {
         (Bucket::AuthUsers, b"ann", b"\x1a\x01", "not a user"),
         (Bucket::AuthRoles, b"admin", b"\x12\x01\x08", "not a role"),
     ];
-    for &(bucket, key, value, expected) in rows {
+    for &(bucket, key, value, expected) in records {
         let fault = check_row(bucket, key, value).expect_err(expected);
         assert!(fault.to_string().contains(expected), "{expected}: {fault}");
         let name = format!(
@@ -235,7 +235,7 @@ fn each_row_that_etcd_cannot_load_is_named() {
 
 #[test]
 fn each_contradiction_in_a_directory_is_reported() {
-    let plants: &[(Plant, &str)] = &[
+    let faults: &[(InjectFault, &str)] = &[
         (
             |files| files.put(Bucket::Key, Rev::first_of(2).to_tombstone_key(), *b"\x0a\x03key"),
             "at the revision of its put",
@@ -317,14 +317,14 @@ fn each_contradiction_in_a_directory_is_reported() {
             "does not describe the member 1",
         ),
     ];
-    for (plant, expected) in plants {
-        assert_only(&findings_after(plant), expected);
+    for (inject_fault, expected) in faults {
+        assert_only(&findings_after(inject_fault), expected);
     }
 }
 
 #[test]
 fn what_crashes_and_old_releases_leave_is_no_finding() {
-    let states: &[Plant] = &[
+    let states: &[InjectFault] = &[
         |_| {},
         |files| files.hard_state.commit = SNAPSHOT_INDEX,
         Files::receive,
@@ -332,7 +332,7 @@ fn what_crashes_and_old_releases_leave_is_no_finding() {
         |files| files.put(Bucket::Key, revision(1000), ""),
         |files| files.put(Bucket::AuthUsers, "ann", USER_WITH_BINARY_ROLE),
         |files| {
-            files.has_whole_log = true;
+            files.has_full_wal = true;
             files.has_snap_file = false;
         },
         |files| {
@@ -354,7 +354,7 @@ fn what_crashes_and_old_releases_leave_is_no_finding() {
 
 #[test]
 fn a_corrupted_snapshot_file_is_reported_and_left_alone() {
-    let disk = Files::sound().write();
+    let disk = Files::valid().write();
     let file = disk.open(&in_snap_dir(SNAP_FILE), Open::ReadWrite).expect("the file");
     file.write_all_at(b"damage", 100).expect("written");
     let before = disk.fingerprint();
@@ -363,8 +363,8 @@ fn a_corrupted_snapshot_file_is_reported_and_left_alone() {
 }
 
 #[test]
-fn a_bucket_in_place_of_a_row_is_reported() {
-    let disk = Files::sound().write();
+fn a_bucket_in_place_of_a_record_is_reported() {
+    let disk = Files::valid().write();
     let mut db = open(&disk, "db");
     let mut tx = db.begin_write().expect("a transaction");
     let mut users = tx.create_bucket_if_missing(Bucket::AuthUsers.name()).expect("a bucket");
@@ -375,8 +375,8 @@ fn a_bucket_in_place_of_a_row_is_reported() {
 }
 
 #[test]
-fn a_row_in_place_of_a_bucket_is_reported() {
-    let disk = Files::sound().write();
+fn a_record_in_place_of_a_bucket_is_reported() {
+    let disk = Files::valid().write();
     let file = open(&disk, "db").begin_read();
     assert_eq!(file.buckets().expect("buckets")[0], b"cluster");
     drop(file);
@@ -394,7 +394,7 @@ fn a_row_in_place_of_a_bucket_is_reported() {
 }
 
 #[test]
-fn many_wrong_rows_are_counted() {
+fn many_wrong_records_are_counted() {
     let found = findings_after(|files| {
         (0..ROW_FINDINGS_MAX + 7)
             .for_each(|number| files.put(Bucket::Lease, number.to_be_bytes(), "\x08"));

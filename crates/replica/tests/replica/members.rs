@@ -186,9 +186,9 @@ fn contexts_of_reads_are_of_one_member_and_one_start() {
 /// warnings.
 #[test]
 fn a_first_start_has_no_warnings() {
-    let founder = vec![raft::Peer { id: 1, context: Bytes::new() }];
+    let initial_members = vec![raft::Peer { id: 1, context: Bytes::new() }];
     let options = Options { log_level: Some(raft::Level::Warning), ..options(1, 7) };
-    let mut replica = Replica::new(options, Boot::New(founder)).expect("a founder");
+    let mut replica = Replica::new(options, Boot::New(initial_members)).expect("a founder");
     let mut effects = Vec::new();
     replica.flush(&mut effects);
     let mut leads = false;
@@ -338,7 +338,7 @@ fn stall(stored_by: &[u64], ticks: u32, stores: bool) -> Vec<(MessageType, u64)>
 }
 
 #[test]
-fn a_leader_whose_disk_has_stalled_gives_way() {
+fn a_leader_whose_disk_has_stalled_transfers_leadership() {
     for (stored_by, ticks, stores, expected) in [
         (&[2, 3][..], 9, false, &[][..]),
         // The leader has just checked which followers are active, and must hear from one again
@@ -353,9 +353,9 @@ fn a_leader_whose_disk_has_stalled_gives_way() {
         (&[2, 3], 50, true, &[]),
     ] {
         let sent = stall(stored_by, ticks, stores);
-        let orders = sent.iter().filter(|(kind, _)| *kind == MessageType::TimeoutNow);
-        let orders: Vec<u64> = orders.map(|(_, to)| *to).collect();
-        assert_eq!(orders, expected, "{stored_by:?} {ticks} {stores}");
+        let transferees = sent.iter().filter(|(kind, _)| *kind == MessageType::TimeoutNow);
+        let transferees: Vec<u64> = transferees.map(|(_, to)| *to).collect();
+        assert_eq!(transferees, expected, "{stored_by:?} {ticks} {stores}");
     }
 }
 
@@ -619,12 +619,12 @@ fn a_follower_fetches_all_entries_when_the_leader_commits_nothing_without_it() {
 
 #[test]
 fn a_follower_takes_no_entries_while_its_log_is_behind() {
-    for appends_in_a_turn in [1, 19] {
+    for appends_per_flush in [1, 19] {
         let mut follower = member(1, 7);
         let mut writing = Vec::new();
         for index in 1..20 {
             follower.handle(large_append(index, 1), &mut writing);
-            if index % appends_in_a_turn == 0 {
+            if index % appends_per_flush == 0 {
                 follower.flush(&mut writing);
             }
         }

@@ -35,7 +35,7 @@ struct History {
 }
 
 impl History {
-    fn founded(ids: &[u64]) -> Self {
+    fn bootstrapped(ids: &[u64]) -> Self {
         let empty = Self { entries: Vec::new(), term: 1, request_id: 1 };
         ids.iter()
             .fold(empty, |history, id| history.change(ConfChangeType::AddNode, *id))
@@ -44,7 +44,7 @@ impl History {
 
     /// Another cluster that was bootstrapped with the same flags.
     fn twin(ids: &[u64]) -> Self {
-        Self { request_id: 2, ..Self::founded(ids) }
+        Self { request_id: 2, ..Self::bootstrapped(ids) }
     }
 
     fn in_term(self, term: u64) -> Self {
@@ -208,7 +208,7 @@ fn the_database_of_any_earlier_moment_starts() {
     use pb::alarm_request::AlarmAction::{Activate, Deactivate};
     let deletion = pb::DeleteRangeRequest { key: "a".into(), ..Default::default() };
     let compaction = pb::CompactionRequest { revision: 5, physical: false };
-    let history = History::founded(&[7])
+    let history = History::bootstrapped(&[7])
         .puts("aba", "1")
         .txn("2")
         .put(pb::PutRequest { lease: 404, ..put(b'c', "fails") })
@@ -239,7 +239,7 @@ fn the_database_of_any_earlier_moment_starts() {
 
 #[test]
 fn a_power_failure_during_a_replay_loses_nothing() {
-    let history = History::founded(&[1]).puts("abcdef", "1");
+    let history = History::bootstrapped(&[1]).puts("abcdef", "1");
     let expected = start(&history.beside(history.database(6), 6)).expect("a start");
     for after in 0.. {
         let disk = history.beside(history.database(3), 6);
@@ -257,11 +257,11 @@ fn a_power_failure_during_a_replay_loses_nothing() {
 
 #[test]
 fn nothing_is_replayed_without_proof() {
-    let common = History::founded(&[1]).txn("1").txn("2");
+    let common = History::bootstrapped(&[1]).txn("1").txn("2");
     let deposed = common.clone().puts("xyz", "never committed");
     let history = common.in_term(3).puts("abcd", "1");
-    let twin = History::founded(&[1]).txn("1").txn("other");
-    let same_end = History::founded(&[1]).txn("other").txn("2");
+    let twin = History::bootstrapped(&[1]).txn("1").txn("other");
+    let same_end = History::bootstrapped(&[1]).txn("other").txn("2");
     for disk in [
         // A leader's snapshot has skipped entries, or replaced them.
         history.beside_with(history.database(3), &history.entries[..4], 6),
@@ -276,7 +276,7 @@ fn nothing_is_replayed_without_proof() {
 
 #[test]
 fn a_database_newer_than_the_wal_is_rejected() {
-    let earlier = History::founded(&[1]).puts("ab", "1");
+    let earlier = History::bootstrapped(&[1]).puts("ab", "1");
     let later =
         earlier.clone().change(ConfChangeType::AddNode, 2).change(ConfChangeType::RemoveNode, 1);
     for snapshot in [0, 2] {
@@ -287,20 +287,20 @@ fn a_database_newer_than_the_wal_is_rejected() {
 
 #[test]
 fn the_database_of_another_cluster_is_rejected_at_any_index() {
-    let own = History::founded(&[1]).puts("abcdef", "1");
+    let local = History::bootstrapped(&[1]).puts("abcdef", "1");
     for other in [
-        History::founded(&[2]).puts("abcdefg", "1"),
-        History::founded(&[1]).in_term(3).puts("abcdefg", "1"),
+        History::bootstrapped(&[2]).puts("abcdefg", "1"),
+        History::bootstrapped(&[1]).in_term(3).puts("abcdefg", "1"),
         History::twin(&[1]).puts("abcdefg", "1"),
         History::twin(&[1]).puts("ABCDEFG", "2"),
     ] {
         for snapshot in [0, 5, 7] {
             for applied in [3, 6, 7] {
-                let disk = own.beside(other.database(applied), snapshot);
+                let disk = local.beside(other.database(applied), snapshot);
                 assert!(matches!(rejection(&disk), Error::Foreign(_)));
                 assert!(matches!(verify(&disk).last(), Some(Finding::Foreign(_))));
             }
-            rejection(&own.beside(other.database(8), snapshot));
+            rejection(&local.beside(other.database(8), snapshot));
         }
     }
 }
@@ -314,14 +314,14 @@ fn the_last_request_tells_twins_apart_whatever_they_have_written() {
         |history| history.puts("a", "1").in_term(3).push(EntryType::Normal, Vec::new()),
     ];
     for workload in workloads {
-        let own = workload(History::founded(&[1, 2, 3]));
-        let last = own.entries.len();
+        let local = workload(History::bootstrapped(&[1, 2, 3]));
+        let last = local.entries.len();
         for snapshot in [0, 3, last] {
-            let disk = own.beside(workload(History::twin(&[1, 2, 3])).database(last), snapshot);
+            let disk = local.beside(workload(History::twin(&[1, 2, 3])).database(last), snapshot);
             assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
             open(&disk).expect("a database").committer.defrag().expect("a copy");
             assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Request(_))));
-            start(&own.beside(own.database(last), snapshot)).expect("its own database");
+            start(&local.beside(local.database(last), snapshot)).expect("its own database");
         }
     }
 }
@@ -331,13 +331,13 @@ fn a_restore_forgets_the_last_request_of_the_backup() {
     let backup = History::twin(&[1]).txn("old").database(2);
     let restored = change(backup, |backend| backend.set_consistent_index(1, 1));
     let applied = change(restored, |backend| backend.set_consistent_index(2, 2));
-    start(&History::founded(&[1]).puts("ab", "1").beside(applied, 1)).expect("a start");
+    start(&History::bootstrapped(&[1]).puts("ab", "1").beside(applied, 1)).expect("a start");
 }
 
 #[test]
-fn without_the_last_request_rows_contradict_only_if_corruption_cannot_explain_them() {
-    let one = || History::founded(&[1]);
-    let three = || History::founded(&[1, 2, 3]);
+fn without_the_last_request_records_contradict_only_if_corruption_cannot_explain_them() {
+    let one = || History::bootstrapped(&[1]);
+    let three = || History::bootstrapped(&[1, 2, 3]);
     let idle = |history: History| history.push(EntryType::Normal, Vec::new());
     for (logged, stored, is_foreign) in [
         (one().txn("1").txn("2"), one().txn("3").txn("4"), true),
@@ -367,11 +367,11 @@ fn without_the_last_request_rows_contradict_only_if_corruption_cannot_explain_th
 
 #[test]
 fn clusters_that_share_an_initial_member_are_distinguished() {
-    let own = History::founded(&[1, 2]).puts("abcd", "1");
+    let local = History::bootstrapped(&[1, 2]).puts("abcd", "1");
     for initial_members in [&[1][..], &[1, 3], &[1, 2, 3]] {
-        let other = History::founded(initial_members).puts("abcd", "1");
+        let other = History::bootstrapped(initial_members).puts("abcd", "1");
         for snapshot in [0, 3, 6] {
-            let error = rejection(&own.beside(other.database(4), snapshot));
+            let error = rejection(&local.beside(other.database(4), snapshot));
             assert!(matches!(error, Error::Foreign(Mismatch::Members)), "{error}");
         }
     }
@@ -379,7 +379,7 @@ fn clusters_that_share_an_initial_member_are_distinguished() {
 
 #[test]
 fn what_old_releases_have_stored_wrongly_is_no_contradiction() {
-    let history = History::founded(&[1, 2]).puts("ab", "1");
+    let history = History::bootstrapped(&[1, 2]).puts("ab", "1");
     let old = change(history.database(4), |backend| {
         cluster::save_storage_version(None, backend);
         backend.delete(Bucket::Members, b"2");
@@ -387,5 +387,5 @@ fn what_old_releases_have_stored_wrongly_is_no_contradiction() {
     });
     start(&history.beside(old, 3)).expect("a stale term, and a missing member");
     let restored = change(history.database(4), |backend| backend.set_consistent_index(2, 77));
-    start(&History::founded(&[1, 2]).beside(restored, 2)).expect("the term of the backup");
+    start(&History::bootstrapped(&[1, 2]).beside(restored, 2)).expect("the term of the backup");
 }

@@ -8,29 +8,29 @@ fn witness(revision: i64, members: Option<&[u64]>) -> Witness {
 
 #[test]
 fn only_a_current_member_that_still_lists_the_source_proves_that_there_is_no_further_write() {
-    let judge = |witness, source| {
-        let verdict = Verdict::new(&[witness], 10, source).expect("a verdict");
-        assert_eq!(verdict.is_proved, verdict.doubts.is_empty());
-        verdict.doubts
+    let evaluate = |witness, source| {
+        let outcome = Verdict::new(&[witness], 10, source).expect("a verdict");
+        assert_eq!(outcome.is_proved, outcome.doubts.is_empty());
+        outcome.doubts
     };
     let name = || "m".to_owned();
-    assert!(judge(witness(10, Some(&[1, 4])), Some(4)).is_empty());
-    assert_eq!(judge(witness(12, None), Some(4)), [Doubt::NoQuorum(name())]);
-    assert_eq!(judge(witness(10, Some(&[1, 5])), Some(4)), [Doubt::Forced(name())]);
-    assert_eq!(judge(witness(10, Some(&[1])), None), [Doubt::Forced(name())]);
-    assert_eq!(judge(witness(10, Some(&[1, 5])), None), [Doubt::Unchecked]);
-    assert_eq!(judge(witness(9, Some(&[1, 4])), Some(4)), [Doubt::Earlier(name(), 9)]);
+    assert!(evaluate(witness(10, Some(&[1, 4])), Some(4)).is_empty());
+    assert_eq!(evaluate(witness(12, None), Some(4)), [Doubt::NoQuorum(name())]);
+    assert_eq!(evaluate(witness(10, Some(&[1, 5])), Some(4)), [Doubt::Forced(name())]);
+    assert_eq!(evaluate(witness(10, Some(&[1])), None), [Doubt::Forced(name())]);
+    assert_eq!(evaluate(witness(10, Some(&[1, 5])), None), [Doubt::Unchecked]);
+    assert_eq!(evaluate(witness(9, Some(&[1, 4])), Some(4)), [Doubt::Earlier(name(), 9)]);
     assert_eq!(Verdict::new(&[], 10, Some(4)), None);
 }
 
 #[test]
 fn a_proof_holds_beside_a_member_that_is_behind_but_not_beside_another_history() {
-    let judge = |other| {
-        let verdict = Verdict::new(&[witness(12, Some(&[1, 4])), other], 10, Some(4));
-        verdict.map(|result| (result.witness, result.is_proved))
+    let evaluate = |other| {
+        let outcome = Verdict::new(&[witness(12, Some(&[1, 4])), other], 10, Some(4));
+        outcome.map(|result| (result.witness, result.is_proved))
     };
-    assert_eq!(judge(witness(12, None)), Some((0, true)));
-    assert_eq!(judge(witness(9, None)), Some((0, true)));
-    assert_eq!(judge(witness(13, None)), Some((1, false)));
-    assert_eq!(judge(witness(11, Some(&[2]))), Some((0, false)));
+    assert_eq!(evaluate(witness(12, None)), Some((0, true)));
+    assert_eq!(evaluate(witness(9, None)), Some((0, true)));
+    assert_eq!(evaluate(witness(13, None)), Some((1, false)));
+    assert_eq!(evaluate(witness(11, Some(&[2]))), Some((0, false)));
 }

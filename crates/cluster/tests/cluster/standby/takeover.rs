@@ -7,50 +7,50 @@ use cluster::standby::takeover::{Loss, Step};
 use super::*;
 
 fn standbys() -> Survey {
-    survey([2, 3, 4].map(|id| report_among(id, 4)))
+    status([2, 3, 4].map(|id| report_among(id, 4)))
 }
 
-/// The plan of a failover, and the survey when the members in `moved` have carried it out, and
+/// The plan of a failover, and the status when the members in `moved` have carried it out, and
 /// those in `down` have stopped.
 fn interrupted(moved: &[u64], down: &[u64]) -> (Plan, Survey) {
     let plan = plan_for(standbys().reports);
-    let mut survey = standbys();
-    for report in survey.reports.iter_mut().filter(|report| moved.contains(&report.id)) {
+    let mut status = standbys();
+    for report in status.reports.iter_mut().filter(|report| moved.contains(&report.id)) {
         report.cluster_id = plan.cluster_id;
         report.members.clone_from(&plan.members);
         report.applied = if moved.len() > 1 { 9 } else { 3 };
         report.has_quorum = moved.iter().filter(|id| !down.contains(id)).count() > 1;
         report.takeover = Some(plan.clone());
     }
-    survey.reports.retain(|report| !down.contains(&report.id));
+    status.reports.retain(|report| !down.contains(&report.id));
     for id in 2..=4 {
         let cluster_id = if moved.contains(&id) { plan.cluster_id } else { CLUSTER };
         let contact =
             if down.contains(&id) { Contact::Silent } else { Contact::Standby(cluster_id) };
-        change_seat(&mut survey, id, |seat| seat.contact = contact);
+        change_member(&mut status, id, |entry| entry.contact = contact);
     }
-    (plan, survey)
+    (plan, status)
 }
 
 /// The first step of a command after its confirmation.
-fn first_step(survey: &Survey, without: &[u64]) -> Result<Step, Refusal> {
-    let mut takeover = begin(survey, without)?;
-    match takeover.next_step(survey)? {
-        Step::Confirm(_) => takeover.next_step(survey),
+fn first_step(status: &Survey, without: &[u64]) -> Result<Step, Refusal> {
+    let mut takeover = begin(status, without)?;
+    match takeover.next_step(status)? {
+        Step::Confirm(_) => takeover.next_step(status),
         Step::Offer(_) => panic!("an offer without a confirmation"),
         step => Ok(step),
     }
 }
 
-fn losses(takeover: &mut Takeover, survey: &Survey) -> Vec<Loss> {
-    match takeover.next_step(survey) {
+fn losses(takeover: &mut Takeover, status: &Survey) -> Vec<Loss> {
+    match takeover.next_step(status) {
         Ok(Step::Confirm(losses)) => losses,
         other => panic!("{other:?}"),
     }
 }
 
 #[test]
-fn a_takeover_confirms_once_and_goes_on_one_member_at_a_time() {
+fn a_failover_confirms_once_and_goes_on_one_member_at_a_time() {
     let mut takeover = begin(&standbys(), &[]).expect("a takeover");
     assert!(succeeds(takeover.plan().cluster_id, CLUSTER));
     assert_eq!(losses(&mut takeover, &standbys()), [Loss::After(4)]);
@@ -59,21 +59,21 @@ fn a_takeover_confirms_once_and_goes_on_one_member_at_a_time() {
     assert_eq!(takeover.next_step(&restarting), Ok(Step::Wait));
 
     // If one follower rejects the plan, it is offered to the other.
-    let (_, founded) = interrupted(&[4], &[]);
-    assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(2)));
-    assert_eq!(takeover.next_step(&founded), Ok(Step::Offer(3)));
+    let (_, bootstrapped) = interrupted(&[4], &[]);
+    assert_eq!(takeover.next_step(&bootstrapped), Ok(Step::Offer(2)));
+    assert_eq!(takeover.next_step(&bootstrapped), Ok(Step::Offer(3)));
     assert_eq!(takeover.next_step(&interrupted(&[3, 4], &[]).1), Ok(Step::Offer(2)));
     assert!(matches!(takeover.next_step(&interrupted(&[2, 3, 4], &[]).1), Ok(Step::Done(_))));
     assert!(matches!(takeover.next_step(&standbys()), Err(Refusal::Outdated(_))));
 }
 
 #[test]
-fn a_first_site_that_responds_to_the_command_or_any_standby_stops_each_step_before_a_majority() {
+fn a_primary_site_that_responds_to_the_command_or_any_standby_stops_each_step_before_a_majority() {
     let ways: [fn(&mut Survey); 4] = [
-        |survey| survey.heard.push(heard(1, 1, CLUSTER)),
-        |survey| survey.heard.push(heard(1, 11, CLUSTER)),
-        |survey| survey.heard.push(Heard { member_id: None, cluster_id: None, ..heard(1, 1, 0) }),
-        |survey| survey.reports[1].members[0].contact = Contact::Ordinary,
+        |status| status.heard.push(heard(1, 1, CLUSTER)),
+        |status| status.heard.push(heard(1, 11, CLUSTER)),
+        |status| status.heard.push(Heard { member_id: None, cluster_id: None, ..heard(1, 1, 0) }),
+        |status| status.reports[1].members[0].contact = Contact::Ordinary,
     ];
     for response in ways {
         let mut running = begin(&standbys(), &[]).expect("a takeover");
@@ -82,11 +82,11 @@ fn a_first_site_that_responds_to_the_command_or_any_standby_stops_each_step_befo
         response(&mut before);
         assert_eq!(running.next_step(&before), Err(Refusal::Answers("m1".into())));
 
-        let (_, mut founded) = interrupted(&[4], &[]);
-        response(&mut founded);
+        let (_, mut bootstrapped) = interrupted(&[4], &[]);
+        response(&mut bootstrapped);
         let rejection = Err(Refusal::Returned("m1".into(), "m4".into()));
-        assert_eq!(running.next_step(&founded), rejection);
-        assert_eq!(first_step(&founded, &[]), rejection);
+        assert_eq!(running.next_step(&bootstrapped), rejection);
+        assert_eq!(first_step(&bootstrapped, &[]), rejection);
     }
 }
 
@@ -102,55 +102,55 @@ fn a_response_of_a_given_standby_or_of_an_unrelated_cluster_does_not_count() {
 
 #[test]
 fn a_cluster_that_has_served_names_each_new_loss_before_its_next_step() {
-    let (_, mut survey) = interrupted(&[3, 4], &[]);
-    let mut takeover = begin(&survey, &[]).expect("a takeover");
-    assert_eq!(losses(&mut takeover, &survey), [Loss::After(4)]);
-    survey.heard.push(heard(1, 1, CLUSTER));
-    assert!(losses(&mut takeover, &survey).contains(&Loss::Answers("m1".into())));
-    survey.reports[0].revision = 6;
+    let (_, mut status) = interrupted(&[3, 4], &[]);
+    let mut takeover = begin(&status, &[]).expect("a takeover");
+    assert_eq!(losses(&mut takeover, &status), [Loss::After(4)]);
+    status.heard.push(heard(1, 1, CLUSTER));
+    assert!(losses(&mut takeover, &status).contains(&Loss::Answers("m1".into())));
+    status.reports[0].revision = 6;
     let newer = Loss::Newer { name: "m2".into(), first: 5, last: 6 };
-    assert!(losses(&mut takeover, &survey).contains(&newer));
-    survey.reports[0].revision = 7;
-    assert_eq!(takeover.next_step(&survey), Ok(Step::Offer(2)));
+    assert!(losses(&mut takeover, &status).contains(&newer));
+    status.reports[0].revision = 7;
+    assert_eq!(takeover.next_step(&status), Ok(Step::Offer(2)));
 }
 
 #[test]
-fn a_resumed_takeover_accounts_for_each_of_its_members() {
-    let (_, mut survey) = interrupted(&[4], &[2]);
-    assert_eq!(first_step(&survey, &[]), Err(Refusal::Forgotten("m2".into())));
-    assert_eq!(first_step(&survey, &[2, 3]), Err(Refusal::Unknown("m3".into())));
-    assert_eq!(first_step(&survey, &[2, 9]), Err(Refusal::Unknown("m9".into())));
-    assert_eq!(first_step(&Survey { gaps: 1, ..survey.clone() }, &[]), Ok(Step::Wait));
-    assert_eq!(first_step(&survey, &[2]), Ok(Step::Offer(3)));
-    survey.heard.push(heard(1, 1, CLUSTER));
-    assert!(matches!(first_step(&survey, &[2]), Err(Refusal::InDoubt(_))));
-    survey.heard.push(heard(2, 2, CLUSTER));
-    assert_eq!(first_step(&survey, &[2]), Err(Refusal::NotGone("m2".into())));
+fn a_resumed_failover_accounts_for_each_of_its_members() {
+    let (_, mut status) = interrupted(&[4], &[2]);
+    assert_eq!(first_step(&status, &[]), Err(Refusal::Forgotten("m2".into())));
+    assert_eq!(first_step(&status, &[2, 3]), Err(Refusal::Unknown("m3".into())));
+    assert_eq!(first_step(&status, &[2, 9]), Err(Refusal::Unknown("m9".into())));
+    assert_eq!(first_step(&Survey { gaps: 1, ..status.clone() }, &[]), Ok(Step::Wait));
+    assert_eq!(first_step(&status, &[2]), Ok(Step::Offer(3)));
+    status.heard.push(heard(1, 1, CLUSTER));
+    assert!(matches!(first_step(&status, &[2]), Err(Refusal::InDoubt(_))));
+    status.heard.push(heard(2, 2, CLUSTER));
+    assert_eq!(first_step(&status, &[2]), Err(Refusal::NotGone("m2".into())));
 }
 
 #[test]
-fn a_lone_initial_member_takes_over_again_only_without_its_partners_and_the_first_site() {
-    let (plan, mut survey) = interrupted(&[4], &[2, 3]);
-    assert_eq!(first_step(&survey, &[2]), Err(Refusal::Forgotten("m3".into())));
-    let mut takeover = begin(&survey, &[2, 3]).expect("a takeover");
+fn a_lone_initial_member_fails_over_again_only_without_its_peers_and_the_primary_site() {
+    let (plan, mut status) = interrupted(&[4], &[2, 3]);
+    assert_eq!(first_step(&status, &[2]), Err(Refusal::Forgotten("m3".into())));
+    let mut takeover = begin(&status, &[2, 3]).expect("a takeover");
     assert!(succeeds(takeover.plan().cluster_id, plan.cluster_id));
     let earlier = Loss::Earlier { cluster_id: CLUSTER, revision: 4 };
-    assert!(losses(&mut takeover, &survey).contains(&earlier));
-    assert!(survey.urls_to_ask().contains(&seat(1).client_urls[0]));
-    survey.heard.push(heard(1, 1, CLUSTER));
-    assert_eq!(first_step(&survey, &[2, 3]), Err(Refusal::Answers("m1".into())));
+    assert!(losses(&mut takeover, &status).contains(&earlier));
+    assert!(status.urls_to_ask().contains(&entry(1).client_urls[0]));
+    status.heard.push(heard(1, 1, CLUSTER));
+    assert_eq!(first_step(&status, &[2, 3]), Err(Refusal::Answers("m1".into())));
 }
 
 #[test]
 fn a_member_that_may_have_returned_with_an_earlier_directory_is_never_needed_for_a_majority() {
     // The standby 2 may have acknowledged writes that only 3 has besides.
-    let (_, survey) = interrupted(&[3, 4], &[3]);
-    assert_eq!(first_step(&survey, &[3]), Err(Refusal::NoMajority("m2".into())));
-    let (_, mut survey) = interrupted(&[3, 4], &[]);
-    survey.reports[1].has_quorum = false;
-    assert_eq!(first_step(&survey, &[]), Ok(Step::Wait));
-    let (_, survey) = interrupted(&[2, 3], &[]);
-    assert_eq!(first_step(&survey, &[]), Err(Refusal::Outdated("m4".into())));
+    let (_, status) = interrupted(&[3, 4], &[3]);
+    assert_eq!(first_step(&status, &[3]), Err(Refusal::NoMajority("m2".into())));
+    let (_, mut status) = interrupted(&[3, 4], &[]);
+    status.reports[1].has_quorum = false;
+    assert_eq!(first_step(&status, &[]), Ok(Step::Wait));
+    let (_, status) = interrupted(&[2, 3], &[]);
+    assert_eq!(first_step(&status, &[]), Err(Refusal::Outdated("m4".into())));
 }
 
 #[test]
@@ -167,11 +167,11 @@ fn a_known_successor_is_given_up_only_if_it_cannot_have_had_a_majority() {
         (&[], &[3, 4], false),
     ];
     for (voters, down, is_allowed) in cases {
-        let (_, mut survey) = interrupted(&[], down);
-        survey.reports[0].successor = successor(id, voters);
-        match begin(&survey, down) {
+        let (_, mut status) = interrupted(&[], down);
+        status.reports[0].successor = successor(id, voters);
+        match begin(&status, down) {
             Ok(mut takeover) if is_allowed => {
-                assert!(losses(&mut takeover, &survey).contains(&Loss::Abandoned(id)));
+                assert!(losses(&mut takeover, &status).contains(&Loss::Abandoned(id)));
             }
             Err(Refusal::Superseded(..)) if !is_allowed => {}
             other => panic!("{voters:?} {down:?}: {other:?}"),
@@ -181,18 +181,18 @@ fn a_known_successor_is_given_up_only_if_it_cannot_have_had_a_majority() {
 
 #[test]
 fn a_member_rejects_a_plan_of_any_command_if_another_cluster_may_have_served() {
-    let (_, mut survey) = interrupted(&[], &[3, 4]);
-    let plan = begin(&survey, &[3, 4]).expect("a takeover").plan().clone();
-    assert_eq!(plan.accept(&survey.reports[0]), Ok(()));
-    survey.reports[0].successor = successor(successor_id(CLUSTER, u64::MAX), &[3, 4]);
-    assert!(matches!(plan.accept(&survey.reports[0]), Err(Refusal::Overtaken(_))));
+    let (_, mut status) = interrupted(&[], &[3, 4]);
+    let plan = begin(&status, &[3, 4]).expect("a takeover").plan().clone();
+    assert_eq!(plan.accept(&status.reports[0]), Ok(()));
+    status.reports[0].successor = successor(successor_id(CLUSTER, u64::MAX), &[3, 4]);
+    assert!(matches!(plan.accept(&status.reports[0]), Err(Refusal::Overtaken(_))));
 }
 
 #[test]
-fn a_takeover_judges_all_lists_together() {
+fn a_failover_checks_all_member_lists_together() {
     // The most recent standby has skipped the others.
     let mut skipped = standbys();
-    skipped.reports[2].members.retain(|seat| [1, 4].contains(&seat.id));
+    skipped.reports[2].members.retain(|entry| [1, 4].contains(&entry.id));
     assert_eq!(plan_for(skipped.reports.clone()).members.len(), 3);
     skipped.reports.remove(0);
     assert_eq!(first_step(&skipped, &[]), Err(Refusal::Forgotten("m2".into())));
@@ -217,11 +217,11 @@ fn a_takeover_judges_all_lists_together() {
 fn a_fault_of_any_disk_is_found_before_the_source_gets_the_plan() {
     let plan = plan_for(standbys().reports);
     for index in 0..3 {
-        let mut survey = standbys();
-        let report = &mut survey.reports[index];
+        let mut status = standbys();
+        let report = &mut status.reports[index];
         report.disk_fault = Some("no room".to_owned());
         let rejection = Refusal::Disk(report.name(), "no room".to_owned());
         assert_eq!(plan.accept(report), Err(rejection.clone()));
-        assert_eq!(first_step(&survey, &[]), Err(rejection));
+        assert_eq!(first_step(&status, &[]), Err(rejection));
     }
 }

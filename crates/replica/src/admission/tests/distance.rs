@@ -202,7 +202,7 @@ fn a_queue_on_the_way_does_not_grow_the_window_without_end() {
 }
 
 #[test]
-fn the_queue_of_other_windows_is_not_taken_for_distance() {
+fn the_queue_of_other_windows_is_not_taken_for_network_delay() {
     for (delay, queued, windows_max) in [(MS, 30 * MS, 1), (20 * MS, 80 * MS, 3)] {
         let mut path = Path::new(delay, 1000 * MB);
         path.saturate(500, 100_000, Reach::Keys, 3 * SECOND);

@@ -8,7 +8,7 @@ use platform::{Disk, File, MemDisk, Open, Operation};
 use replica::boot::Files;
 use replica::heal::{Facts, History};
 
-use super::{Running, cluster, stopped_files};
+use super::{RunningMember, cluster, stopped_files};
 
 const AGREEING: [(bool, u32); 2] = [(true, 5); 2];
 const DIFFERING: [(bool, u32); 2] = [(true, 6); 2];
@@ -17,7 +17,7 @@ fn fill(files: &Files<MemDisk>) {
     files.disk.set_capacity(Some(files.disk.used()));
 }
 
-fn poll_later(running: &mut Running) {
+fn poll_later(running: &mut RunningMember) {
     let uptime = Duration::from_secs(10);
     running.with_facts(|monitor, facts| monitor.poll(Facts { uptime, ..facts })).expect("a poll");
 }
@@ -25,7 +25,7 @@ fn poll_later(running: &mut Running) {
 /// Whether a new process takes the origin of the data as known.
 fn has_known_origin(files: &Files<MemDisk>) -> bool {
     let files = Files { disk: files.disk.crashed(), ..files.clone() };
-    !Running::new(files).monitor.must_hear_all()
+    !RunningMember::new(files).monitor.must_hear_all()
 }
 
 #[test]
@@ -33,10 +33,10 @@ fn a_failed_write_of_the_journal_is_retried() {
     for operation in [Operation::Name, Operation::Write, Operation::Sync] {
         for kind in [ErrorKind::StorageFull, ErrorKind::Other] {
             let files = stopped_files(None);
-            let mut running = Running::new(files.clone());
+            let mut running = RunningMember::new(files.clone());
             files.disk.set_failing(Some((operation, kind)));
             running.poll();
-            running.audit(2, AGREEING);
+            running.hash_check(2, AGREEING);
             assert!(running.monitor.journal_error().is_some());
             assert!(running.monitor.may_serve(&cluster()));
 
@@ -53,9 +53,9 @@ fn a_successor_serves_only_when_its_verification_is_stored() {
     let files = stopped_files(None);
     let journal = files.disk.open(&files.journal_path(), Open::Create(0o600)).expect("a file");
     journal.write_all_at(b"verifying 1\ncluster 7 attempts 1\n[]\n", 0).expect("a journal");
-    let mut running = Running::new(files.clone());
+    let mut running = RunningMember::new(files.clone());
     fill(&files);
-    running.audit(2, AGREEING);
+    running.hash_check(2, AGREEING);
     assert!(!running.monitor.may_serve(&cluster()));
     files.disk.set_capacity(None);
     poll_later(&mut running);
@@ -65,20 +65,20 @@ fn a_successor_serves_only_when_its_verification_is_stored() {
 #[test]
 fn a_corrupted_member_stops_only_when_it_can_record_why() {
     let files = stopped_files(None);
-    let mut running = Running::new(files.clone());
-    running.audit(2, AGREEING);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, AGREEING);
     fill(&files);
-    assert!((0..3).all(|_| !running.audit(2, DIFFERING)));
+    assert!((0..3).all(|_| !running.hash_check(2, DIFFERING)));
     assert!(running.monitor.status().alarm.expect("an alarm").contains("cannot write its journal"));
     files.disk.set_capacity(None);
-    assert!(running.audit(2, DIFFERING));
+    assert!(running.hash_check(2, DIFFERING));
 }
 
 #[test]
 fn a_known_origin_is_revoked_on_a_full_disk_or_the_member_stops() {
     let files = stopped_files(None);
-    let mut running = Running::new(files.clone());
-    running.audit(2, AGREEING);
+    let mut running = RunningMember::new(files.clone());
+    running.hash_check(2, AGREEING);
     let mut rewritten = History::default();
     rewritten.start_at(raft::EntryId { term: 2, index: 20 }, 9);
     rewritten.start_at(raft::EntryId { term: 3, index: 10 }, 9);

@@ -45,7 +45,7 @@ fn applicant(id: u64, named: &[u64]) -> Applicant {
     }
 }
 
-fn emptied(id: u64, named: &[u64]) -> Clearance<MemDisk> {
+fn wiped(id: u64, named: &[u64]) -> Clearance<MemDisk> {
     Clearance::new(empty_files(), applicant(id, named)).expect("a clearance")
 }
 
@@ -65,17 +65,17 @@ fn outcome(
         if recovery.is_empty_founder() {
             round.answers.insert(url(local), Answer::Empty);
         }
-        let asked = recovery.urls();
+        let queried_urls = recovery.urls();
         for &(ids, list) in sides {
             for &id in ids {
                 recovery.on_call(id, local, vec![url(id)]);
-                if !asked.contains(&url(id)) {
+                if !queried_urls.contains(&url(id)) {
                     continue;
                 }
                 let has_served = list.members().any(Member::is_published);
                 let response = if has_served { Answer::Current } else { Answer::Stale };
                 round.answers.insert(url(id), response(list.clone()));
-                round.witnesses.insert(url(id), witness(has_served, PeerHash::Compacted));
+                round.witnesses.insert(url(id), peer_report(has_served, PeerHash::Compacted));
                 round.quorate_urls.insert(url(id));
                 round.standby_urls.extend((id > 3).then(|| url(id)));
             }
@@ -92,10 +92,10 @@ fn outcome(
 
 /// The outcome for a member that has lost its disk.
 fn heal(id: u64, named: &[u64], sides: &[Side<'_>]) -> Result<u64, Obstacle> {
-    outcome(emptied(id, named), id, sides, |_| {})
+    outcome(wiped(id, named), id, sides, |_| {})
 }
 
-fn report_takeover(round: &mut Round) {
+fn report_failover(round: &mut Round) {
     round.superseded_urls.insert(url(2));
 }
 
@@ -110,8 +110,8 @@ fn a_member_that_sees_two_clusters_joins_neither_until_its_flags_name_one() {
 
     let without_data: [Side<'_>; 2] = [(&[1, 2, 3, 6], &old()), (&[5], &new(&[]))];
     assert_eq!(heal(4, &[1, 2, 3], &without_data), Err(Obstacle::TwoClusters));
-    let first_site: [Side<'_>; 2] = [(&[2, 3], &old()), (&[4, 5, 6], &new_list)];
-    assert_eq!(heal(1, &[2, 3], &first_site), Err(Obstacle::TwoClusters));
+    let primary_site: [Side<'_>; 2] = [(&[2, 3], &old()), (&[4, 5, 6], &new_list)];
+    assert_eq!(heal(1, &[2, 3], &primary_site), Err(Obstacle::TwoClusters));
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn a_cluster_that_has_never_served_holds_up_no_replacement() {
 }
 
 #[test]
-fn an_emptied_standby_waits_for_all_with_which_it_may_have_taken_over() {
+fn a_wiped_standby_waits_for_all_with_which_it_may_have_failed_over() {
     let cases: [(Ids<'_>, Ids<'_>, Ids<'_>, bool); 6] = [
         (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5, 6], true),
         (&[1, 2, 3], &[4, 5, 6], &[1, 2, 3, 5], false),
@@ -140,15 +140,15 @@ fn an_emptied_standby_waits_for_all_with_which_it_may_have_taken_over() {
     }
 
     let all_emptied = |round: &mut Round| round.waiting_urls.extend([5, 6].map(url));
-    assert_eq!(outcome(emptied(4, &[1]), 4, &[(&[1, 2, 3], &old())], all_emptied), Ok(OLD));
-    let founded = list(cluster::cluster_id([1, 2, 3]), &[1, 2, 3], &[4]);
-    assert_eq!(heal(4, &[1, 2, 3], &[(&[1, 2], &founded)]), Ok(founded.id()));
+    assert_eq!(outcome(wiped(4, &[1]), 4, &[(&[1, 2, 3], &old())], all_emptied), Ok(OLD));
+    let bootstrapped = list(cluster::cluster_id([1, 2, 3]), &[1, 2, 3], &[4]);
+    assert_eq!(heal(4, &[1, 2, 3], &[(&[1, 2], &bootstrapped)]), Ok(bootstrapped.id()));
 }
 
 #[test]
-fn a_member_of_the_second_site_does_not_return_to_a_cluster_that_was_taken_over() {
+fn a_member_of_the_standby_site_does_not_return_to_a_fenced_cluster() {
     let all: [Side<'_>; 1] = [(&[1, 2, 3, 5, 6], &old())];
-    assert_eq!(outcome(emptied(4, &[1]), 4, &all, report_takeover), Err(Obstacle::TakenOver));
+    assert_eq!(outcome(wiped(4, &[1]), 4, &all, report_failover), Err(Obstacle::TakenOver));
 
     // It has failed over alone, and only incoming connections from later members show that.
     let grown = new(&[4, 8, 9]);
@@ -156,22 +156,22 @@ fn a_member_of_the_second_site_does_not_return_to_a_cluster_that_was_taken_over(
         let sides: [Side<'_>; 2] =
             [(&[1, 2, 3], &list(OLD, &[1, 2, 3], &learners)), (&[8, 9], &grown)];
         let join = Join { incarnation: String::new(), is_wanted: true, seed: 1, token: None };
-        let recovery = emptied(4, &[1, 2, 3]).with_join(join);
+        let recovery = wiped(4, &[1, 2, 3]).with_join(join);
         assert_eq!(outcome(recovery, 4, &sides, |_| {}), Err(Obstacle::TakenOver));
     }
 }
 
 #[test]
-fn a_voter_heals_while_the_second_site_is_down() {
+fn a_voter_heals_while_the_standby_site_is_down() {
     let sides: [Side<'_>; 1] = [(&[2, 3], &old())];
     assert_eq!(heal(1, &[2, 3], &sides), Ok(OLD));
-    assert_eq!(outcome(emptied(1, &[2, 3]), 1, &sides, report_takeover), Ok(OLD));
+    assert_eq!(outcome(wiped(1, &[2, 3]), 1, &sides, report_failover), Ok(OLD));
 
     // A standby that responds must still run quorate.
     let beside_etcd: [Side<'_>; 1] = [(&[2, 3, 4], &old())];
     let as_etcd = |round: &mut Round| round.quorate_urls.retain(|peer_url| *peer_url != url(4));
     assert_eq!(
-        outcome(emptied(1, &[2, 3]), 1, &beside_etcd, as_etcd),
+        outcome(wiped(1, &[2, 3]), 1, &beside_etcd, as_etcd),
         Err(Obstacle::NoRoom(LearnerLimit::InDoubt(4)))
     );
 }
@@ -206,7 +206,7 @@ fn a_member_heals_when_all_that_its_flags_name_have_left() {
 }
 
 #[test]
-fn callers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
+fn unlisted_peers_do_not_lead_a_member_away_from_flags_that_may_be_right() {
     // The flags name the cluster of a failover, which is down. The old voters go on dialing.
     let namesake = Member { name: "other".to_owned(), ..member(4) };
     let lists = [

@@ -64,7 +64,7 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
         let mut recovery = recovery(files, 1);
         [2, 3].into_iter().for_each(|id| recovery.on_call(id, 1, vec![url(id)]));
         let responses = [2, 3].map(|id| (url(id), Answer::Current(cluster()))).into();
-        let peers = [2, 3].map(|id| (url(id), witness(true, PeerHash::Known(hash)))).into();
+        let peers = [2, 3].map(|id| (url(id), peer_report(true, PeerHash::Known(hash)))).into();
         let step =
             recovery.step(&Round { answers: responses, witnesses: peers, ..Round::default() });
         assert_eq!(matches!(step, Ok(Step::Propose { .. })), is_replaced, "{step:?}");
@@ -75,18 +75,21 @@ fn a_member_without_a_wal_is_replaced_beside_members_that_have_compacted_the_sam
 fn a_compaction_at_the_confirmed_revision_is_no_corruption() {
     let files = empty_files();
     let mut database = Database::new(&files);
-    let mut running = Running { reader: database.store.reader(), ..Running::new(files) };
-    let mut audit = |hash, voters: &[u64]| {
-        let peers = voters.iter().map(|id| (*id, witness(true, PeerHash::Known(hash))));
+    let mut running =
+        RunningMember { reader: database.store.reader(), ..RunningMember::new(files) };
+    let mut hash_check = |hash, voters: &[u64]| {
+        let peers = voters.iter().map(|id| (*id, peer_report(true, PeerHash::Known(hash))));
         let peers = peers.collect();
-        let audit =
+        let hash_check =
             Audit { is_current: true, hashes: vec![hash], witnesses: peers, ..Audit::default() };
-        running.with_facts(|monitor, facts| monitor.on_audit(facts, audit)).expect("a journal");
+        running
+            .with_facts(|monitor, facts| monitor.on_audit(facts, hash_check))
+            .expect("a journal");
         running.monitor.verdict()
     };
-    assert_eq!(audit(database.hash(), &[2, 3]), Some(Verdict::Confirmed));
+    assert_eq!(hash_check(database.hash(), &[2, 3]), Some(Verdict::Confirmed));
     database.compact(3);
     database.put();
     database.compact(4);
-    assert_eq!(audit(database.hash(), &[]), Some(Verdict::Unknown));
+    assert_eq!(hash_check(database.hash(), &[]), Some(Verdict::Unknown));
 }

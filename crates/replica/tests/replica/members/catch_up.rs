@@ -76,7 +76,7 @@ impl Leader {
 
     /// Lets member 3 come back without any entries. Returns what it is sent when the leader knows
     /// that.
-    fn meet_follower(&mut self) -> Vec<Message> {
+    fn reconnect_follower(&mut self) -> Vec<Message> {
         let probes = self.run(Event::Peer(from(3, MessageType::HeartbeatResp, 2)));
         assert!(matches!(&probes[..], [probe] if probe.entries.is_empty()), "{probes:?}");
         let rejection =
@@ -98,7 +98,7 @@ fn stored(follower: u64, index: u64) -> Event {
 #[test]
 fn a_follower_gets_all_entries_at_its_own_pace() {
     let mut leader = Leader::new();
-    let mut appends = std::collections::VecDeque::from(leader.meet_follower());
+    let mut appends = std::collections::VecDeque::from(leader.reconnect_follower());
     let mut log: Vec<Entry> = Vec::new();
     while let Some(append) = appends.pop_front() {
         assert_eq!((append.msg_type, append.index), (MessageType::App, log.len() as u64));
@@ -117,7 +117,7 @@ fn a_follower_gets_a_snapshot_if_the_files_are_gone() {
     let mut leader = Leader::new();
     leader.log.release(LAST);
     wal::purge(&leader.disk, Path::new("/wal"), 1).expect("purged");
-    let messages = leader.meet_follower();
+    let messages = leader.reconnect_follower();
     assert_eq!(messages.last().map(|message| message.msg_type), Some(MessageType::Snap));
     assert_eq!(leader.lookups, 1);
 }
@@ -125,16 +125,16 @@ fn a_follower_gets_a_snapshot_if_the_files_are_gone() {
 #[test]
 fn applied_entries_leave_the_memory() {
     let mut leader = Leader::new();
-    let mut kept = Vec::new();
+    let mut payloads = Vec::new();
     for index in LAST + 1..LAST + 100 {
-        kept.push(data(index));
+        payloads.push(data(index));
         leader.run(Event::ProposeAsLeader {
             term: 2,
-            data: kept.last().cloned().into_iter().collect(),
+            data: payloads.last().cloned().into_iter().collect(),
         });
         leader.run(stored(2, index));
         leader.run(Event::Applied { index, conf_changes: Vec::new(), snapshot: None });
-        let shared = kept.iter().filter(|data| !data.is_unique()).count();
+        let shared = payloads.iter().filter(|data| !data.is_unique()).count();
         assert!((1..=CACHE_BYTES / 1000).contains(&shared), "{shared} entries are in memory");
     }
 }

@@ -86,14 +86,14 @@ fn wait(leader: &mut Replica, ticks: u32) {
 #[test]
 fn a_change_never_takes_effect_if_the_leader_applies_an_election_timeout_late() {
     let forwarded = || forward(change(ConfChangeType::RemoveNode));
-    let own = || {
+    let local = || {
         let change_type = ConfChangeType::RemoveNode;
         let change = ConfChange { change_type, node_id: 3, ..ConfChange::default() };
         Event::ProposeConfChange(ConfProposal { change, needs_ready_learner: false })
     };
     // The ticks before the change and after it, and whether it is made.
     for (before, after, expected) in [(0, 9, 1), (0, 10, 0), (5, 5, 0), (30, 0, 0)] {
-        for event in [forwarded(), own()] {
+        for event in [forwarded(), local()] {
             let mut leader = new_leader(Entry::default());
             wait(&mut leader, before);
             let effects = step(&mut leader, event);

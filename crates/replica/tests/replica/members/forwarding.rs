@@ -40,7 +40,7 @@ fn follower() -> Replica {
 
 /// The entries from index 2 on, as terms and request IDs, which member 3 sends as the leader of
 /// term 3.
-fn takeover(entries: &[(u64, u64)], commit: u64) -> Event {
+fn append_of_new_leader(entries: &[(u64, u64)], commit: u64) -> Event {
     let entry = |(&(term, id), index)| Entry { term, index, data: request(id), ..Entry::default() };
     let entries = entries.iter().zip(2..).map(entry).collect();
     Event::Peer(Message { index: 1, log_term: 1, commit, entries, ..from(3, MessageType::App, 3) })
@@ -50,7 +50,9 @@ fn takeover(entries: &[(u64, u64)], commit: u64) -> Event {
 fn a_proposal_is_lost_once_a_later_term_has_committed_without_it() {
     let mut follower = follower();
     let commit = |commit| Event::Peer(Message { commit, ..from(3, MessageType::Heartbeat, 3) });
-    for event in [takeover(&[(2, 12), (2, 99), (3, 0), (3, 14)], 1), commit(2), commit(3)] {
+    for event in
+        [append_of_new_leader(&[(2, 12), (2, 99), (3, 0), (3, 14)], 1), commit(2), commit(3)]
+    {
         assert_eq!(lost_after(&mut follower, event), [0; 0]);
     }
     assert_eq!(forwarded(&step(&mut follower, propose(&[15]))), [(3, 3, 1)]);
@@ -79,7 +81,7 @@ fn a_proposal_is_forgotten_when_its_client_has_given_up() {
             lost_after(&mut follower, Event::Tick);
             lost_after(&mut follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
         }
-        assert_eq!(lost_after(&mut follower, takeover(&[(3, 0)], 2)), expected);
+        assert_eq!(lost_after(&mut follower, append_of_new_leader(&[(3, 0)], 2)), expected);
     }
 }
 
@@ -123,24 +125,24 @@ fn a_proposal_with_a_term_enters_the_log_in_that_term_or_not_at_all() {
 
 /// Handles an event with its writes. Returns the IDs that are reported as in doubt, and the request
 /// for a read index, if any.
-fn doubts_after(replica: &mut Replica, event: Event) -> (Vec<u64>, Option<Message>) {
+fn in_doubt_after(replica: &mut Replica, event: Event) -> (Vec<u64>, Option<Message>) {
     let effects = step(replica, event);
-    let mut doubted = Vec::new();
+    let mut in_doubt_ids = Vec::new();
     let mut probe = None;
     for effect in settle(replica, effects) {
         match effect {
-            Effect::InDoubt(ids) => doubted.extend(ids),
+            Effect::InDoubt(ids) => in_doubt_ids.extend(ids),
             Effect::Send(m) if m.msg_type == MessageType::ReadIndex => probe = Some(m),
             Effect::Lost(ids) => panic!("{ids:?} may still be committed"),
             _ => {}
         }
     }
-    (doubted, probe)
+    (in_doubt_ids, probe)
 }
 
 fn probe_after_tick(replica: &mut Replica) -> Option<Message> {
-    let (doubted, probe) = doubts_after(replica, Event::Tick);
-    assert_eq!(doubted, [0; 0], "time alone puts nothing in doubt");
+    let (in_doubt_ids, probe) = in_doubt_after(replica, Event::Tick);
+    assert_eq!(in_doubt_ids, [0; 0], "time alone puts nothing in doubt");
     probe
 }
 
@@ -163,8 +165,12 @@ fn a_proposal_is_in_doubt_once_a_later_message_has_reached_the_leader_and_the_lo
     probe_after_tick(&mut follower).expect("a probe, which gets lost");
     let probe = probe_after_tick(&mut follower).expect("another one");
     step(&mut follower, propose(&[14]));
-    assert_eq!(doubts_after(&mut follower, response(probe, 2)).0, [0; 0], "the follower is behind");
-    assert_eq!(doubts_after(&mut follower, appended(&[11, 12], 2)).0, [13]);
+    assert_eq!(
+        in_doubt_after(&mut follower, response(probe, 2)).0,
+        [0; 0],
+        "the follower is behind"
+    );
+    assert_eq!(in_doubt_after(&mut follower, appended(&[11, 12], 2)).0, [13]);
     let message = Message { from: 3, log_term: 2, ..append(2, 3, 3) };
     assert_eq!(lost_after(&mut follower, Event::Peer(message)), [12, 13, 14]);
 }
@@ -174,14 +180,14 @@ fn no_probe_is_sent_while_a_slow_leader_commits_overdue_proposals() {
     let mut follower = follower();
     probe_after_tick(&mut follower);
     probe_after_tick(&mut follower);
-    doubts_after(&mut follower, appended(&[11, 12], 1));
+    in_doubt_after(&mut follower, appended(&[11, 12], 1));
     for commit in 2..=3 {
         let heartbeat = Message { commit, ..from(2, MessageType::Heartbeat, 2) };
-        doubts_after(&mut follower, Event::Peer(heartbeat));
+        in_doubt_after(&mut follower, Event::Peer(heartbeat));
         assert_eq!(probe_after_tick(&mut follower), None);
     }
     let probe = probe_after_tick(&mut follower).expect("a probe");
-    assert_eq!(doubts_after(&mut follower, response(probe, 3)).0, [13]);
+    assert_eq!(in_doubt_after(&mut follower, response(probe, 3)).0, [13]);
     assert_eq!(probe_after_tick(&mut follower), None, "one report is enough");
 }
 
@@ -192,9 +198,9 @@ fn an_overtaken_proposal_is_probed_however_slow_the_leader_is() {
     step(&mut follower, propose(&[14]));
     probe_after_tick(&mut follower);
     probe_after_tick(&mut follower);
-    doubts_after(&mut follower, appended(&[14], 2));
+    in_doubt_after(&mut follower, appended(&[14], 2));
     let probe = probe_after_tick(&mut follower).expect("a probe");
-    assert_eq!(doubts_after(&mut follower, response(probe, 2)).0, [11, 12, 13]);
+    assert_eq!(in_doubt_after(&mut follower, response(probe, 2)).0, [11, 12, 13]);
 }
 
 #[test]
@@ -204,17 +210,20 @@ fn a_snapshot_puts_all_proposals_in_doubt() {
     let snapshot = Some(Box::new(Snapshot { metadata, ..Snapshot::default() }));
     let event =
         || Event::Peer(Message { snapshot: snapshot.clone(), ..from(3, MessageType::Snap, 3) });
-    assert_eq!(doubts_after(&mut follower(), event()).0, [11, 12, 13]);
-    assert_eq!(doubts_after(&mut leader_with_entries(), event()).0, [OWN + 1, OWN + 2]);
+    assert_eq!(in_doubt_after(&mut follower(), event()).0, [11, 12, 13]);
+    assert_eq!(
+        in_doubt_after(&mut leader_with_entries(), event()).0,
+        [LOCAL_ID_PREFIX + 1, LOCAL_ID_PREFIX + 2]
+    );
 }
 
 /// The IDs of member 1 begin here.
-const OWN: u64 = 1 << 48;
+const LOCAL_ID_PREFIX: u64 = 1 << 48;
 
 /// The leader of term 2 with three uncommitted requests, of which the last is another member's.
 fn leader_with_entries() -> Replica {
     let mut replica = leader(7);
-    lost_after(&mut replica, propose(&[OWN + 1, OWN + 2, 2 << 48]));
+    lost_after(&mut replica, propose(&[LOCAL_ID_PREFIX + 1, LOCAL_ID_PREFIX + 2, 2 << 48]));
     replica
 }
 
@@ -225,10 +234,10 @@ fn the_own_proposals_of_a_deposed_leader_are_lost_unless_its_successor_has_them(
         for _ in 0..ticks_alone {
             lost_after(&mut replica, Event::Tick);
         }
-        let mut event = takeover(&[(2, 0), (2, OWN + 1), (3, 0)], 4);
+        let mut event = append_of_new_leader(&[(2, 0), (2, LOCAL_ID_PREFIX + 1), (3, 0)], 4);
         if let Event::Peer(message) = &mut event {
             message.term = 9;
         }
-        assert_eq!(lost_after(&mut replica, event), [OWN + 2], "{ticks_alone}");
+        assert_eq!(lost_after(&mut replica, event), [LOCAL_ID_PREFIX + 2], "{ticks_alone}");
     }
 }

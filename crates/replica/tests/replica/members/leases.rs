@@ -28,8 +28,8 @@ struct Leader {
     /// The followers that respond.
     followers: Vec<u64>,
     answers: Vec<(u64, LeaseAnswer)>,
-    /// The number of revocations in each round.
-    rounds: Vec<usize>,
+    /// The number of revocations in each batch.
+    revocation_batches: Vec<usize>,
 }
 
 fn request(op: OpRef<'_>) -> Bytes {
@@ -105,7 +105,7 @@ impl Leader {
             stalled_writes: None,
             followers: followers.to_vec(),
             answers: Vec::new(),
-            rounds: Vec::new(),
+            revocation_batches: Vec::new(),
         };
         while leader.replica.leases_due().is_none() {
             leader.run(Event::Tick);
@@ -136,7 +136,7 @@ impl Leader {
             },
             Effect::Apply(entries) => self.inputs.push_back(Input::Entries(entries)),
             Effect::LeasesDue(due) => {
-                self.rounds.push(due.expired.len());
+                self.revocation_batches.push(due.expired.len());
                 self.inputs.push_back(Input::LeasesDue(due));
             }
             Effect::LeaseAnswers(responses) => self.answers.extend(responses),
@@ -257,7 +257,7 @@ fn keep_alives_are_served_while_apply_is_stalled() {
         assert_eq!(leader.renew(1), renewed(2));
         assert_eq!(leader.renew(3), Some(LeaseAnswer::NotFound));
     }
-    assert_eq!(leader.rounds, [1], "rounds do not pile up");
+    assert_eq!(leader.revocation_batches, [1], "rounds do not pile up");
     leader.resume_apply();
     assert!(leader.lease(1).is_some() && leader.lease(2).is_none());
 }
@@ -272,7 +272,7 @@ fn keep_alives_are_served_while_the_disk_is_stalled() {
         leader.wait(1.0);
         assert_eq!(leader.renew(1), renewed(2));
     }
-    assert_eq!(leader.rounds, [0; 0]);
+    assert_eq!(leader.revocation_batches, [0; 0]);
 }
 
 #[test]
@@ -310,14 +310,14 @@ fn a_keep_alive_counts_without_a_quorum_but_is_not_acknowledged() {
     leader.wait(0.8);
     assert_eq!(leader.renew(1), None);
     leader.wait(0.5);
-    assert_eq!(leader.rounds, [0; 0]);
+    assert_eq!(leader.revocation_batches, [0; 0]);
     leader.wait(2.0);
     assert_eq!(leader.last_response(), Some(LeaseAnswer::NotPrimary));
     assert_eq!(leader.renew(1), Some(LeaseAnswer::NotPrimary));
 }
 
 #[test]
-fn only_a_lease_that_lasts_is_vouched_for_without_a_round_trip() {
+fn only_a_live_lease_is_confirmed_without_a_round_trip() {
     let mut leader = Leader::new();
     leader.propose([grant(1, 60), grant(2, 60), grant(3, 2)]);
     leader.is_apply_stalled = true;
@@ -335,13 +335,13 @@ fn only_a_lease_that_lasts_is_vouched_for_without_a_round_trip() {
 /// former leader's last response.
 #[test]
 fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
-    for leap in [Duration::ZERO, Duration::from_secs(60)] {
+    for clock_jump in [Duration::ZERO, Duration::from_secs(60)] {
         let mut former = Leader::new();
         former.propose([grant(1, 3)]);
         former.followers.clear();
         let mut successor = Leader::elected(vec![grant(1, 3)], Vec::new(), &[2, 3]);
         successor.resume_apply();
-        successor.now += leap;
+        successor.now += clock_jump;
         let mut responses = 0;
         while former.renew(1).is_some() {
             responses += 1;
@@ -389,7 +389,7 @@ fn a_lease_that_changes_while_apply_encodes_its_revocation_stays() {
         leader.propose([grant(1, 2)]);
         leader.is_apply_stalled = true;
         leader.wait(3.0);
-        assert_eq!(leader.rounds, [1]);
+        assert_eq!(leader.revocation_batches, [1]);
         change(&mut leader);
         leader.resume_apply();
         assert!(leader.ticks_until_end(1) > 20);
@@ -427,7 +427,7 @@ fn a_suspended_leader_first_reads_the_keep_alives_that_have_waited() {
     assert!(leader.lease(1).is_some() && leader.lease(2).is_none());
 }
 
-/// A silent voter may be a former etcd leader, which acknowledges keep-alives for up to two
+/// An unresponsive voter may be a former etcd leader, which acknowledges keep-alives for up to two
 /// election timeouts.
 #[test]
 fn a_new_leader_outwaits_the_former_one() {
@@ -435,7 +435,7 @@ fn a_new_leader_outwaits_the_former_one() {
         let mut leader = Leader::elected(vec![grant(1, 3)], vec![grant(2, 3)], followers);
         leader.resume_apply();
         assert_eq!(leader.ticks_until_end(1), extension + 31);
-        assert_eq!(leader.rounds, [2]);
+        assert_eq!(leader.revocation_batches, [2]);
     }
 }
 
@@ -472,12 +472,12 @@ fn after_a_leader_has_gone_only_candidates_that_outwait_it_get_an_early_vote() {
 }
 
 #[test]
-fn expired_leases_go_in_rounds_of_bounded_work_without_a_pause() {
+fn expired_leases_are_revoked_in_bounded_batches_without_a_pause() {
     let mut leader = Leader::new();
     leader.propose((1..=2503).map(|id| grant(id, 2)));
     leader.propose((0..3000).map(|key| put(key, 2501 + key as i64 % 3)));
     assert_eq!(leader.ticks_until_end(1), 21);
-    assert_eq!(leader.rounds, [1000, 1000, 501, 1, 1]);
+    assert_eq!(leader.revocation_batches, [1000, 1000, 501, 1, 1]);
     assert_eq!(leader.applier.leases().table().ids().count(), 0);
 }
 

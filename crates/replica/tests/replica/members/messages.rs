@@ -4,7 +4,7 @@ use super::*;
 
 /// What a leader with committed entries of its term sends for a request of member `sender` with
 /// this term.
-fn answer_to_read(mut replica: Replica, sender: u64, term: u64) -> Vec<MessageType> {
+fn response_to_read(mut replica: Replica, sender: u64, term: u64) -> Vec<MessageType> {
     let entries = vec![Entry { data: "context".into(), ..Entry::default() }];
     let request = Message { entries, ..from(sender, MessageType::ReadIndex, term) };
     sent(&step(&mut replica, Event::Peer(request))).into_iter().map(|(kind, _)| kind).collect()
@@ -37,14 +37,14 @@ fn a_read_needs_no_heartbeats_only_if_its_sender_and_the_leader_are_a_quorum_in_
     use MessageType::{Heartbeat, ReadIndexResp};
     let three = [1, 2, 3];
     let four = [1, 2, 3, 4];
-    assert_eq!(answer_to_read(leader_of(&three), 2, 2), [ReadIndexResp]);
-    assert_eq!(answer_to_read(leader_of(&three), 2, 0), [Heartbeat; 3], "etcd's request");
-    assert_eq!(answer_to_read(leader_of(&three), 2, 1), [], "an earlier term");
-    assert_eq!(answer_to_read(leader_of(&three), 2, 3), [], "a later term");
-    assert_eq!(answer_to_read(leader_of(&three), 9, 2), [Heartbeat; 3], "a learner");
-    assert_eq!(answer_to_read(leader_of(&three), 8, 2), [Heartbeat; 3], "no member");
-    assert_eq!(answer_to_read(leader_of(&three), 1, 2), [Heartbeat; 3], "the leader itself");
-    assert_eq!(answer_to_read(leader_of(&four), 2, 2), [Heartbeat; 4]);
+    assert_eq!(response_to_read(leader_of(&three), 2, 2), [ReadIndexResp]);
+    assert_eq!(response_to_read(leader_of(&three), 2, 0), [Heartbeat; 3], "etcd's request");
+    assert_eq!(response_to_read(leader_of(&three), 2, 1), [], "an earlier term");
+    assert_eq!(response_to_read(leader_of(&three), 2, 3), [], "a later term");
+    assert_eq!(response_to_read(leader_of(&three), 9, 2), [Heartbeat; 3], "a learner");
+    assert_eq!(response_to_read(leader_of(&three), 8, 2), [Heartbeat; 3], "no member");
+    assert_eq!(response_to_read(leader_of(&three), 1, 2), [Heartbeat; 3], "the leader itself");
+    assert_eq!(response_to_read(leader_of(&four), 2, 2), [Heartbeat; 4]);
 }
 
 #[test]

@@ -30,20 +30,20 @@ fn leader_of_five(is_handed: bool) -> Replica {
 /// round, but never take over. Returns each round in which one is told to, and which.
 fn transfers(
     replica: &mut Replica,
-    rounds: u32,
+    revocation_batches: u32,
     reported: impl Fn(u32) -> [Option<u64>; 2],
 ) -> Vec<(u32, u64)> {
     let mut transfers = Vec::new();
-    for tick in 0..10 * rounds {
+    for tick in 0..10 * revocation_batches {
         let round = tick / 10;
         for (id, priority) in [2, 3].into_iter().zip(reported(round)) {
             let Some(reject_hint) = priority else { continue };
             let response = Message { reject_hint, ..from(id, MessageType::HeartbeatResp, 2) };
             messages_after(replica, Event::Peer(response));
         }
-        let orders = messages_after(replica, Event::Tick).into_iter();
+        let transferees = messages_after(replica, Event::Tick).into_iter();
         transfers.extend(
-            orders.filter(|m| m.msg_type == MessageType::TimeoutNow).map(|m| (round, m.to)),
+            transferees.filter(|m| m.msg_type == MessageType::TimeoutNow).map(|m| (round, m.to)),
         );
     }
     transfers
@@ -57,7 +57,7 @@ fn a_leader_hands_over_to_the_highest_priority_and_tries_ever_less_often() {
 }
 
 #[test]
-fn a_leader_stays_unless_a_higher_priority_is_fit_all_the_time() {
+fn a_leader_stays_unless_a_higher_priority_is_eligible_all_the_time() {
     let cases: [fn(u32) -> Option<u64>; 4] = [
         |_| Some(5),
         |_| None,
@@ -123,9 +123,9 @@ fn a_leader_that_is_short_of_space_hands_over_and_tries_ever_less_often() {
     let mut replica = leader_of_five(true);
     let mut attempts = Vec::new();
     for round in 0..100 {
-        let orders = messages_after(&mut replica, Event::ShortOfSpace(vec![2, 9])).into_iter();
-        let orders = orders.filter(|message| message.msg_type == MessageType::TimeoutNow);
-        attempts.extend(orders.map(|message| (round, message.to)));
+        let transferees = messages_after(&mut replica, Event::ShortOfSpace(vec![2, 9])).into_iter();
+        let transferees = transferees.filter(|message| message.msg_type == MessageType::TimeoutNow);
+        attempts.extend(transferees.map(|message| (round, message.to)));
         assert_eq!(transfers(&mut replica, 1, |_| [Some(0), Some(0)]), []);
     }
     assert_eq!(attempts, [(0, 2), (20, 2), (60, 2)]);
