@@ -209,10 +209,13 @@ pub(crate) fn freelist_ids(page: &[u8]) -> Result<Vec<u64>, &'static str> {
 /// Encodes the used part of a freelist.
 pub(crate) fn encode_freelist(id: u64, overflow: u32, ids: &[u64]) -> Vec<u8> {
     let count = u16::try_from(ids.len()).unwrap_or(u16::MAX);
-    let long_count = (count == u16::MAX).then_some(ids.len() as u64);
     let mut out = Vec::new();
     PageHeader { id, flags: FLAG_FREELIST, count, overflow }.encode(&mut out);
-    out.extend(long_count.iter().chain(ids).flat_map(|word| word.to_le_bytes()));
+    // As in bbolt, a saturated count means that the real one precedes the IDs.
+    if count == u16::MAX {
+        out.extend((ids.len() as u64).to_le_bytes());
+    }
+    out.extend(ids.iter().flat_map(|word| word.to_le_bytes()));
     out
 }
 

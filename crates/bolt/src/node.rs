@@ -41,7 +41,7 @@ pub(crate) struct LeafElement {
     key_len: u32,
     value_len: u32,
     /// The value's position in [`Node::shared_values`].
-    shared_index: Option<u32>,
+    shared_value_index: Option<u32>,
     pub(crate) bucket: bool,
 }
 
@@ -133,7 +133,7 @@ impl Node {
                     offset: offset_of(element.key),
                     key_len: element.key.len() as u32,
                     value_len: element.value.len() as u32,
-                    shared_index: None,
+                    shared_value_index: None,
                     bucket: element.bucket,
                 });
             }
@@ -177,7 +177,7 @@ impl Node {
     }
 
     pub(crate) fn value(&self, element: LeafElement) -> &[u8] {
-        if let Some(index) = element.shared_index {
+        if let Some(index) = element.shared_value_index {
             return &self.shared_values[index as usize];
         }
         let start = element.offset + element.key_len as usize;
@@ -315,7 +315,7 @@ impl Node {
             if element.bucket != bucket {
                 return Err(Error::IncompatibleValue);
             }
-            if element.value_len == value_len && element.shared_index.is_none() {
+            if element.value_len == value_len && element.shared_value_index.is_none() {
                 let start = element.offset + element.key_len as usize;
                 self.data[start..start + value.len()].copy_from_slice(value);
                 self.dirty = true;
@@ -330,7 +330,7 @@ impl Node {
             offset,
             key_len: key.len() as u32,
             value_len,
-            shared_index: None,
+            shared_value_index: None,
             bucket,
         };
         match position {
@@ -349,7 +349,7 @@ impl Node {
         let index = self.search(key).expect("set above");
         let Elements::Leaf(elements) = &mut self.elements else { panic!("only a leaf has values") };
         elements[index].value_len = value.len() as u32;
-        elements[index].shared_index = Some(self.shared_values.len() as u32);
+        elements[index].shared_value_index = Some(self.shared_values.len() as u32);
         self.shared_values.push(value.clone());
         Ok(())
     }
@@ -398,7 +398,8 @@ impl Node {
         let Elements::Leaf(elements) = &mut self.elements else { panic!("only a leaf has values") };
         for element in elements {
             let start = std::mem::replace(&mut element.offset, data.len());
-            let value_len = if element.shared_index.is_none() { element.value_len } else { 0 };
+            let value_len =
+                if element.shared_value_index.is_none() { element.value_len } else { 0 };
             let length = element.key_len as usize + value_len as usize;
             data.extend_from_slice(&source[start..start + length]);
         }
@@ -474,7 +475,8 @@ impl Node {
             (Elements::Leaf(elements), Elements::Leaf(other_elements)) => {
                 elements.extend(other_elements.into_iter().map(|element| LeafElement {
                     offset: element.offset + shift,
-                    shared_index: element.shared_index.map(|index| index + shared_shift),
+                    shared_value_index:
+                        element.shared_value_index.map(|index| index + shared_shift),
                     ..element
                 }));
             }

@@ -96,7 +96,8 @@ impl Readahead<'_> {
     }
 }
 
-/// Prefetches the pages `ids`, without their overflow pages.
+/// Prefetches the pages `ids`, without their overflow pages. IDs beyond the high-water mark are
+/// skipped.
 pub(crate) fn prefetch_pages(pages: &Pages, ids: impl Iterator<Item = u64>) {
     let page_size = u64::from(pages.meta.page_size);
     let ids = ids.filter(|id| *id < pages.meta.high_water);

@@ -290,7 +290,7 @@ pub(crate) fn encode(node: &Node, range: Range<usize>, id: u64, overflow: u32, o
     let mut position = (range.len() * ELEMENT_HEADER_BYTES) as u32;
     for index in range.clone() {
         let key_len = node.key(index).len() as u32;
-        let rest_len = match &node.elements {
+        let len_after_key = match &node.elements {
             Elements::Leaf(leaf) => {
                 let value_len = node.value(leaf[index]).len() as u32;
                 let flags = if leaf[index].bucket { BUCKET_LEAF_FLAG } else { 0 };
@@ -306,7 +306,7 @@ pub(crate) fn encode(node: &Node, range: Range<usize>, id: u64, overflow: u32, o
                 branch[index].pointer.checksum_bytes() as u32
             }
         };
-        position = position - ELEMENT_HEADER_BYTES as u32 + key_len + rest_len;
+        position = position - ELEMENT_HEADER_BYTES as u32 + key_len + len_after_key;
     }
     for index in range {
         out.extend_from_slice(node.key(index));

@@ -201,7 +201,8 @@ fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool)
     let is_emptied = self_heal && !path.join("member/snap/db").exists();
     let is_same = |previous: DirectoryId| {
         directory_id(path).is_some_and(|id| {
-            let ((device, _), (previous_device, _)) = (id, previous);
+            let (device, _) = id;
+            let (previous_device, _) = previous;
             id == previous || (is_emptied && device == previous_device)
         })
     };

@@ -150,7 +150,8 @@ impl Observer {
             self.committed_at.push((self.now, last.index));
         }
         for entry in entries {
-            let (term, entry_crc) = (entry.term, checksum(entry));
+            let term = entry.term;
+            let entry_crc = checksum(entry);
             let (expected_term, expected_sum) =
                 *self.committed.entry(entry.index).or_insert((term, entry_crc));
             if (expected_term, expected_sum) != (term, entry_crc) {

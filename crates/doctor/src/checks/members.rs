@@ -134,7 +134,8 @@ fn compare_member_lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
-/// The member list in a sample.
+/// The member list in a sample, unless it was not requested or the request failed.
 fn member_lines(sample: &Sample) -> Option<BTreeSet<String>> {
-    Some(sample.member_list.as_ref()?.as_ref().ok()?.iter().map(member_line).collect())
+    let Some(Ok(members)) = &sample.member_list else { return None };
+    Some(members.iter().map(member_line).collect())
 }

@@ -65,7 +65,7 @@ pub(super) fn describe_db_size(node: Node<'_>) -> String {
     )
 }
 
-fn defrag_command(node: Node<'_>) -> String {
+fn defrag_remedy(node: Node<'_>) -> String {
     let is_etcd =
         node.last.metrics.as_ref().is_ok_and(|metrics| metrics.is_quorate() == Some(false));
     if is_etcd && node.member.entry.is_learner {
@@ -79,7 +79,7 @@ fn defrag_command(node: Node<'_>) -> String {
 
 /// Drops all history. The command fetches the revision when it runs, so that it also covers keys
 /// that were deleted after the report.
-fn compact_all_command(node: Node<'_>) -> String {
+fn compact_all_remedy(node: Node<'_>) -> String {
     let get_command = node.command("get any-key");
     node.slow_command(&format!(
         r#"compaction --physical "$(ETCDCTL_WRITE_OUT=fields {get_command} | sed -n 's/^"Revision" : //p')""#
@@ -89,12 +89,12 @@ fn compact_all_command(node: Node<'_>) -> String {
 /// The steps that make all databases as small as they can be, after a line of advice.
 fn steps_to_free_space(cluster: &Cluster<'_>, advice: &str) -> Vec<String> {
     let mut steps = vec![advice.to_owned(), PASSWORD_ADVICE.to_owned()];
-    steps.extend(cluster.most_applied().map(compact_all_command));
+    steps.extend(cluster.most_applied().map(compact_all_remedy));
     steps.push("# If that revision has been compacted already, there is no history to drop. Go on, but if no file shrinks, only deleting keys or a higher quota helps: see docs/tasks/nospace.md.".to_owned());
     steps.push(DEFRAG_ADVICE.to_owned());
     let mut members = cluster.reachable.clone();
     members.sort_by_key(|node| node.last.status.leader == node.member.entry.id);
-    steps.extend(members.into_iter().map(defrag_command));
+    steps.extend(members.into_iter().map(defrag_remedy));
     steps
 }
 
@@ -212,7 +212,7 @@ fn standby_quota(node: Node<'_>, quota: i64, voters_quota: i64, results: &mut Ch
     } else if percent >= QUOTA_WARNING_PERCENT {
         let summary = format!("the database of the standby {name} takes {percent}% of its quota");
         let advice = format!("# Raise --quota-backend-bytes on {name}, or defragment it:");
-        results.add_finding(Warning, summary, evidence, [advice, defrag_command(node)]);
+        results.add_finding(Warning, summary, evidence, [advice, defrag_remedy(node)]);
     }
 }
 
@@ -270,7 +270,7 @@ pub(super) fn fragmentation(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 Warning,
                 format!("most of the database of {} is free space", node.name()),
                 [describe_db_size(*node)],
-                [DEFRAG_ADVICE.to_owned(), defrag_command(*node)],
+                [DEFRAG_ADVICE.to_owned(), defrag_remedy(*node)],
             );
         }
     }

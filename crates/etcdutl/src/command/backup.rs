@@ -177,12 +177,12 @@ fn retention(input: &Input, warn_only_from: Duration) -> Result<Retention> {
         );
     }
     if !daily.is_zero() && daily < window.max(HOUR) {
-        let problem = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
+        let reason = "it is shorter than --keep or an hour, so it keeps no daily bases. The unit m means minutes; \
                        write six months as 183d";
         if daily < warn_only_from {
-            return Err(invalid("keep-daily", problem));
+            return Err(invalid("keep-daily", reason));
         }
-        log::warn(&format!("--keep-daily has no effect: {problem}"), &[]);
+        log::warn(&format!("--keep-daily has no effect: {reason}"), &[]);
     }
     Ok(Retention { window, daily })
 }

@@ -39,7 +39,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         Failure::new(format!("Failed reading WAL: {error}"))
             .with_advice("--raw prints all records that are left.")
     };
-    let after_index = write_start(input, &database::snap_dir(data_dir), out)?;
+    let after_index = write_starting_point(input, &database::snap_dir(data_dir), out)?;
     let (mut replay, read_error) = progress::step("reading the log", || {
         wal::read_until_damage(&OsDisk, &wal_dir, after_index)
     })
@@ -97,7 +97,7 @@ fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
 }
 
 /// Writes where the dump starts, and returns the index before its first entry.
-fn write_start(input: &Input, snap_dir: &Path, out: Out<'_>) -> Result<u64> {
+fn write_starting_point(input: &Input, snap_dir: &Path, out: Out<'_>) -> Result<u64> {
     if input.changed("start-index") {
         let index = input.uint("start-index");
         writeln!(out, "Start dumping log entries from index {index}.")?;

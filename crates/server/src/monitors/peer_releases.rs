@@ -31,7 +31,7 @@ type Responses = BTreeMap<u64, PeerInfo>;
 
 struct PeerInfo {
     release: PeerRelease,
-    standby_status: Contact,
+    contact: Contact,
 }
 
 /// The metrics about unsafe peers. Until there is one, the member has only etcd's metrics.
@@ -180,7 +180,7 @@ async fn query_releases(
             let response = wait_while_expected(peer_client.version_of(&member, false), is_expected)
                 .await?
                 .ok()?;
-            let info = PeerInfo { release: response.release?, standby_status: response.contact };
+            let info = PeerInfo { release: response.release?, contact: response.contact };
             Some((member.id, info))
         });
     }
@@ -192,11 +192,11 @@ fn record_non_standby_peers(
     responses: &Responses,
     connections: &BTreeMap<u64, std::time::Instant>,
 ) {
-    let mut non_standby = requests.non_standby_peers.lock();
-    non_standby.retain(|id, _| connections.contains_key(id) && !responses.contains_key(id));
-    let is_non_standby =
-        |id| matches!(responses.get(id), Some(PeerInfo { standby_status: Contact::Ordinary, .. }));
-    non_standby.extend(connections.iter().filter(|(id, _)| is_non_standby(*id)));
+    let mut ordinary_peers = requests.ordinary_peers.lock();
+    ordinary_peers.retain(|id, _| connections.contains_key(id) && !responses.contains_key(id));
+    let is_ordinary =
+        |id| matches!(responses.get(id), Some(PeerInfo { contact: Contact::Ordinary, .. }));
+    ordinary_peers.extend(connections.iter().filter(|(id, _)| is_ordinary(*id)));
 }
 
 fn check_release(release: PeerRelease, conditions_met: &[Condition]) -> Verdict {

@@ -51,7 +51,7 @@ pub(crate) struct PeerRequests {
     key_list_permits: Semaphore,
     /// The members that responded as non-standbys, each with the time at which that connection was
     /// established.
-    pub(crate) non_standby_peers: Mutex<BTreeMap<u64, Instant>>,
+    pub(crate) ordinary_peers: Mutex<BTreeMap<u64, Instant>>,
 }
 
 impl PeerRequests {
@@ -77,7 +77,7 @@ impl PeerRequests {
             in_flight_lease_permits: Semaphore::new(forwarded_requests_max(shared.resources)),
             queued_lease_permits: Semaphore::new(LEASE_REQUESTS_MAX),
             key_list_permits: Semaphore::new(KEY_LISTS_MAX),
-            non_standby_peers: Mutex::default(),
+            ordinary_peers: Mutex::default(),
             pending: Mutex::new(PendingRequests::new(
                 ids,
                 InternalRequestDurations::new(&shared.metrics, timeout),
@@ -179,9 +179,9 @@ impl PeerRequests {
     }
 
     /// Whether a member has said since it last connected that it is not a standby.
-    pub(crate) fn is_non_standby(&self, id: u64) -> bool {
+    pub(crate) fn is_ordinary(&self, id: u64) -> bool {
         let since = self.state.active_since.read().get(&id).copied();
-        since.is_some() && self.non_standby_peers.lock().get(&id).copied() == since
+        since.is_some() && self.ordinary_peers.lock().get(&id).copied() == since
     }
 
     /// Makes a learner a voter, if this member leads. Only the leader counts promotions, as in

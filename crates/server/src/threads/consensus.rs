@@ -290,7 +290,7 @@ impl<C: Clock> Consensus<C> {
     /// Promotes a learner that has caught up, in the same way as on a client's request.
     fn promote_learner(&mut self) {
         let Some(promoter) = &mut self.promoter else { return };
-        let may_vote = |id| self.peers.requests.is_non_standby(id);
+        let may_vote = |id| self.peers.requests.is_ordinary(id);
         let Some(id) = promoter.tick(&self.replica, &self.state.cluster(), may_vote) else {
             return;
         };

@@ -36,7 +36,7 @@ impl World {
         );
         self.record_handshake(from);
         let Some(to) = self.node_of(from, message.to) else {
-            return self.report_some_losses(from, message.to);
+            return self.maybe_report_unreachable(from, message.to);
         };
         // A duplicated proposal would be applied twice, so the transport must not duplicate it.
         let no_duplicates = message.msg_type == raft::MessageType::Prop;
@@ -45,16 +45,17 @@ impl World {
         if !no_duplicates {
             self.net.record_for_replay(from, to, self.now, &envelope);
         }
-        let (first, second) = match self.net.send((from, to), self.now, &envelope, no_duplicates) {
-            Sent::Arrives(first, second) => (first, second),
-            Sent::Queued => return,
-            Sent::Lost => return self.report_some_losses(from, receiver),
-            Sent::Full => return self.report_unreachable(from, receiver),
-        };
-        if let Some(at) = second {
+        let (arrival, duplicate_arrival) =
+            match self.net.send((from, to), self.now, &envelope, no_duplicates) {
+                Sent::Arrives(arrival, duplicate_arrival) => (arrival, duplicate_arrival),
+                Sent::Queued => return,
+                Sent::Lost => return self.maybe_report_unreachable(from, receiver),
+                Sent::Full => return self.report_unreachable(from, receiver),
+            };
+        if let Some(at) = duplicate_arrival {
             self.after(at - self.now, Action::Deliver(from, to, envelope.clone()));
         }
-        self.after(first - self.now, Action::Deliver(from, to, envelope));
+        self.after(arrival - self.now, Action::Deliver(from, to, envelope));
     }
 
     /// Sends a message that always arrives, after the usual delay.
@@ -112,7 +113,7 @@ impl World {
 
     /// Reports some of the lost messages to the sender, since a transport does not notice all
     /// losses.
-    fn report_some_losses(&mut self, from: usize, to: u64) {
+    fn maybe_report_unreachable(&mut self, from: usize, to: u64) {
         if self.nodes[from].process.is_some() && self.rng.chance(300_000) {
             self.report_unreachable(from, to);
         }
@@ -162,7 +163,7 @@ impl World {
         let Envelope { cluster_id, message } = *envelope;
         self.net.handle_arrival(from, to);
         if wait.is_none() {
-            return self.report_some_losses(from, message.to);
+            return self.maybe_report_unreachable(from, message.to);
         }
         self.trace
             .add(self.now, &[trace::DELIVER, from as u64, to as u64, message.msg_type as u64]);

@@ -71,9 +71,13 @@ impl MemberSeries {
     }
 }
 
+/// The values of the labels for the member ID and the alarm type. An unknown type counts as `NONE`.
 fn alarm_labels(alarm: &Alarm) -> [String; 2] {
-    let kind = usize::try_from(alarm.alarm).ok().and_then(|number| ALARM_TYPES.get(number));
-    [hex(alarm.member_id), kind.copied().unwrap_or(ALARM_TYPES[0]).to_owned()]
+    let alarm_type = match usize::try_from(alarm.alarm) {
+        Ok(number) if number < ALARM_TYPES.len() => ALARM_TYPES[number],
+        _ => ALARM_TYPES[0],
+    };
+    [hex(alarm.member_id), alarm_type.to_owned()]
 }
 
 #[cfg(test)]
