@@ -206,7 +206,7 @@ impl Policy {
     /// Evaluates the policy, and returns the actions to take.
     pub(crate) fn check(&mut self, now: Duration, input: &PolicyInput) -> PolicyActions {
         self.revision_times.record(now, input.revision);
-        if !input.usage.is_in_use_above(BASELINE_PERCENT) {
+        if !input.usage.is_in_use_at_least(BASELINE_PERCENT) {
             self.baseline_revision = input.revision;
         }
         if input.has_local_alarm != self.had_local_alarm {
@@ -244,7 +244,7 @@ impl Policy {
             if input.is_leader { LEADER_COMPACT_PERCENT } else { FOLLOWER_COMPACT_PERCENT };
         // A learner's settings must not determine the voters' retention, so the voters compact on
         // its behalf.
-        let is_needed = input.usage.is_in_use_above(threshold)
+        let is_needed = input.usage.is_in_use_at_least(threshold)
             || input.usage.is_disk_low()
             || input.has_learner_alarm;
         if !is_needed || !input.is_voter || input.is_compacting {
@@ -418,7 +418,7 @@ impl Policy {
     }
 
     fn prefix_scan(&mut self, now: Duration, input: &PolicyInput) -> Option<mvcc::Census> {
-        if !input.usage.is_in_use_above(DEFRAG_PERCENT) || now < self.next_prefix_scan {
+        if !input.usage.is_in_use_at_least(DEFRAG_PERCENT) || now < self.next_prefix_scan {
             return None;
         }
         self.next_prefix_scan = now + PREFIX_SCAN_INTERVAL;

@@ -90,11 +90,11 @@ fn find_completions<A: Copy>(
     let args = &resolved.args[..resolved.args.len() - usize::from(word_context.consumes_previous)];
     let mut probe = program.input(&resolved.path);
     let with_dashes: Vec<Vec<u8>> = args.iter().cloned().chain([b"--".to_vec()]).collect();
-    let args_after_dashes = count_positionals(&mut probe, &with_dashes).unwrap_or_default();
+    let args_with_dashes = count_positionals(&mut probe, &with_dashes).unwrap_or_default();
     let args_without_dashes = count_positionals(&mut input, args).map_err(|reason| {
         format!("Error while parsing flags from args [{}]: {reason}", join_args(args))
     })?;
-    let flags_allowed = args_after_dashes <= args_without_dashes;
+    let flags_allowed = args_with_dashes <= args_without_dashes;
     if let Some(name) = &word_context.unknown_flag
         && flags_allowed
     {

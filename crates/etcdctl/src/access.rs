@@ -129,8 +129,7 @@ const ETCD_ERROR_PREFIXES: [&str; 3] = ["tls: failed to ", "tls: found ", "x509:
 
 fn tls(input: &Input, target: Target) -> Option<Options> {
     let is_primary = target == Target::Primary;
-    let [cert, key, cacert] =
-        ["cert", "key", "cacert"].map(|server_name| target.text(input, server_name));
+    let [cert, key, cacert] = ["cert", "key", "cacert"].map(|flag| target.text(input, flag));
     let skip_verify = is_primary && input.bool("insecure-skip-tls-verify");
     // With SRV discovery, the servers' certificates must be valid for the domain.
     let server_name = match is_primary && !input.bool("insecure-discovery") {

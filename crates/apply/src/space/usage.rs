@@ -96,7 +96,7 @@ impl Room {
         })
     }
 
-    pub(super) fn is_in_use_above(&self, percent: u64) -> bool {
+    pub(super) fn is_in_use_at_least(&self, percent: u64) -> bool {
         self.quota.is_some_and(|quota| is_at_least_percent_of(self.in_use, percent, quota))
     }
 

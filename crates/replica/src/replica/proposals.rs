@@ -15,7 +15,7 @@ pub const HELD_PROPOSALS_MAX: usize = 4096;
 const PENDING_CONF_CHANGES_MAX: usize = 64;
 
 /// The fraction of the leader's log that a learner must have to be promoted, as in etcd.
-const READY_PERCENT: f64 = 0.9;
+const READY_FRACTION: f64 = 0.9;
 
 impl Replica {
     pub(super) fn propose_as_leader(&mut self, term: u64, data: Vec<Bytes>) {
@@ -128,7 +128,7 @@ impl Replica {
             None => Some(api::Error::MemberNotFound),
             Some((_, false)) => Some(api::Error::MemberNotLearner),
             Some((learner_match, true))
-                if (learner_match as f64) < leader_match as f64 * READY_PERCENT =>
+                if (learner_match as f64) < leader_match as f64 * READY_FRACTION =>
             {
                 Some(api::Error::LearnerNotReady)
             }
