@@ -20,7 +20,7 @@
   }
 
   /** Indexes texts. Returns a function from query terms to the score of each text. */
-  function bm25(texts, k1 = 1.6, b = 0.75) {
+  function bm25(texts, k1 = 2.5, b = 0.75) {
     const docs = texts.map(terms);
     const average = docs.flat().length / docs.length;
     const add = (scores, term) => {
@@ -49,7 +49,9 @@
       const [section, whole, title] = fields.map((score) => score([...new Set(query)]));
       const results = pages.map((page, i) => {
         const best = page.reduce((a, b) => (section[b.ref] > section[a.ref] ? b : a));
-        return { ...best, score: section[best.ref] + 0.7 * whole[i] + 0.7 * title[i] };
+        const score = section[best.ref] + 0.7 * whole[i] + 0.7 * title[i];
+        // Most questions are answered by a task or a tutorial, which links to the reference.
+        return { ...best, score: best.path.includes('/reference/') ? 0.8 * score : score };
       });
       return results.filter(({ score }) => score > 0).sort((a, b) => b.score - a.score);
     };
