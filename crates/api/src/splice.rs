@@ -9,11 +9,19 @@ use crate::wire::{Encode, Sink, Writer};
 /// them separately.
 pub const SPLICE_MIN: usize = 4096;
 
+/// A segment and its position.
+#[derive(Clone, Debug)]
+struct Splice {
+    /// The number of bytes in the buffer that come before the segment.
+    offset: usize,
+    segment: Bytes,
+}
+
 /// Segments of bytes that belong between the bytes of a buffer, each with the number of bytes in
 /// the buffer that come before it.
 #[derive(Clone, Debug, Default)]
 pub struct Splices {
-    segments: Vec<(usize, Bytes)>,
+    segments: Vec<Splice>,
     bytes: usize,
 }
 
@@ -39,12 +47,12 @@ impl Splices {
     /// Adds a segment after the bytes that the buffer has now.
     pub fn push(&mut self, buffer: &[u8], segment: Bytes) {
         self.bytes += segment.len();
-        self.segments.push((buffer.len(), segment));
+        self.segments.push(Splice { offset: buffer.len(), segment });
     }
 
     /// Replaces each segment, in their order, with one that has the same bytes.
     pub fn wrap_runs(&mut self, mut wrap: impl FnMut(Bytes) -> Bytes) {
-        for (_, segment) in &mut self.segments {
+        for Splice { segment, .. } in &mut self.segments {
             *segment = wrap(std::mem::take(segment));
         }
     }
@@ -53,24 +61,27 @@ impl Splices {
     /// with a new buffer of `start` bytes.
     pub fn absorb(&mut self, buffer: &Bytes, start: usize) {
         let later_segments =
-            self.segments.split_off(self.segments.partition_point(|(offset, _)| *offset <= start));
+            self.segments.split_off(self.segments.partition_point(|splice| splice.offset <= start));
         let mut from = start;
-        for (offset, segment) in later_segments {
-            self.segments.extend([(start, buffer.slice(from..offset)), (start, segment)]);
+        for Splice { offset, segment } in later_segments {
+            self.segments.extend([
+                Splice { offset: start, segment: buffer.slice(from..offset) },
+                Splice { offset: start, segment },
+            ]);
             from = offset;
         }
-        self.segments.push((start, buffer.slice(from..)));
+        self.segments.push(Splice { offset: start, segment: buffer.slice(from..) });
         self.bytes += buffer.len() - start;
     }
 
     /// Returns the buffer from `start` on as chunks, with the segments spliced in. There must be no
     /// segment before `start`.
     pub fn pieces<'a>(&'a self, buffer: &'a [u8], start: usize) -> impl Iterator<Item = &'a [u8]> {
-        let starts = std::iter::once(start).chain(self.segments.iter().map(|(offset, _)| *offset));
-        let ends = self.segments.iter().map(|(offset, _)| *offset).chain([buffer.len()]);
+        let starts = std::iter::once(start).chain(self.segments.iter().map(|splice| splice.offset));
+        let ends = self.segments.iter().map(|splice| splice.offset).chain([buffer.len()]);
         let inline_bytes =
             starts.zip(ends).map(|(from, to)| buffer.get(from..to).unwrap_or_default());
-        let segments = self.segments.iter().map(|(_, segment)| segment.as_ref()).chain([&[][..]]);
+        let segments = self.segments.iter().map(|splice| splice.segment.as_ref()).chain([&[][..]]);
         inline_bytes.zip(segments).flat_map(|(inline_bytes, segment)| [inline_bytes, segment])
     }
 
@@ -81,8 +92,8 @@ impl Splices {
         let _ = rest.split_to(offset);
         let segments = std::mem::take(&mut self.segments);
         self.bytes = 0;
-        let last = (offset + rest.len(), Bytes::new());
-        segments.into_iter().chain([last]).flat_map(move |(end, segment)| {
+        let last = Splice { offset: offset + rest.len(), segment: Bytes::new() };
+        segments.into_iter().chain([last]).flat_map(move |Splice { offset: end, segment }| {
             let inline_bytes = rest.split_to(end.saturating_sub(offset).min(rest.len()));
             offset = end;
             [inline_bytes, segment]

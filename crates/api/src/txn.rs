@@ -100,8 +100,8 @@ pub fn decode_committed<'a>(
     let mut txns = vec![CommittedTxn::default()];
     // Parts of the same transaction are read in the order in which they were found, since they
     // merge.
-    let mut pending_txns = VecDeque::from([(0, encoded)]);
-    while let Some((txn_index, encoded)) = pending_txns.pop_front() {
+    let mut pending_txns = VecDeque::from([PendingTxn { txn_index: 0, encoded }]);
+    while let Some(PendingTxn { txn_index, encoded }) = pending_txns.pop_front() {
         let mut reader = Reader::new(encoded);
         while let Some(Field { number, value }) = reader.next_field()? {
             let Value::Bytes(encoded) = value else { continue };
@@ -122,12 +122,18 @@ pub fn decode_committed<'a>(
     Ok(txns)
 }
 
+/// An encoded transaction, or a part of one, that is still to be read.
+struct PendingTxn<'a> {
+    txn_index: usize,
+    encoded: &'a [u8],
+}
+
 /// Reads an operation. A nested transaction gets its index in `txns`, and is read later. As in
 /// every `oneof`, a request of the same kind is merged with the one before, any other replaces it.
 fn committed_op<'a>(
     encoded: &'a [u8],
     txns: &mut Vec<CommittedTxn<'a>>,
-    pending_txns: &mut VecDeque<(usize, &'a [u8])>,
+    pending_txns: &mut VecDeque<PendingTxn<'a>>,
 ) -> Result<CommittedOp<'a>, DecodeError> {
     let mut op = CommittedOp::Empty;
     let mut reader = Reader::new(encoded);
@@ -156,7 +162,7 @@ fn committed_op<'a>(
                 if txn_index == txns.len() {
                     txns.push(CommittedTxn::default());
                 }
-                pending_txns.push_back((txn_index, encoded));
+                pending_txns.push_back(PendingTxn { txn_index, encoded });
                 CommittedOp::Txn(txn_index)
             }
             (_, op) => op,

@@ -25,7 +25,7 @@ pub fn blank(entry: &[u8]) -> Option<Vec<u8>> {
         let mut rest = &entry[start..end];
         while !rest.is_empty() {
             let field_start = end - rest.len();
-            let (tag, content_len) = skip_field(&mut rest)?;
+            let SkippedField { tag, content_len } = skip_field(&mut rest)?;
             let field_end = end - rest.len();
             let field = message.fields.iter().find(|field| u64::from(field.number) == tag >> 3);
             match (field.map(|field| field.kind), tag & 7) {
@@ -57,9 +57,15 @@ fn overwrite_with_filler(field: &mut [u8]) {
     }
 }
 
-/// Skips a field as 3.5 does, which accepts all that 3.7 does. Returns its tag, and the length of
-/// its content if it has bytes.
-fn skip_field(rest: &mut &[u8]) -> Option<(u64, usize)> {
+/// A field that [`skip_field`] has passed.
+struct SkippedField {
+    tag: u64,
+    /// The length of its content, if it has bytes.
+    content_len: usize,
+}
+
+/// Skips a field as 3.5 does, which accepts all that 3.7 does.
+fn skip_field(rest: &mut &[u8]) -> Option<SkippedField> {
     let first = varint(rest)?;
     let mut tag = first;
     let mut open_groups = 0_usize;
@@ -76,7 +82,7 @@ fn skip_field(rest: &mut &[u8]) -> Option<(u64, usize)> {
         }
         *rest = rest.get(len..)?;
         if open_groups == 0 {
-            return Some((first, len));
+            return Some(SkippedField { tag: first, content_len: len });
         }
         tag = varint(rest)?;
     }

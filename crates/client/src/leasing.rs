@@ -75,6 +75,12 @@ impl Drop for Inner {
     }
 }
 
+/// A range of keys as in etcd's requests: an empty `end` means the key `start` alone.
+struct KeySpan {
+    start: Bytes,
+    end: Bytes,
+}
+
 /// The cached keys, with the client that reads and writes them.
 #[derive(Debug)]
 struct LeasedKeys {
@@ -247,13 +253,13 @@ impl LeasedKeys {
     }
 
     /// The range of the leases on the keys in a range.
-    fn lease_range(&self, key: &[u8], range_end: &[u8]) -> (Bytes, Bytes) {
+    fn lease_range(&self, key: &[u8], range_end: &[u8]) -> KeySpan {
         let end = match range_end {
             [] => Bytes::new(),
             NO_END => crate::op::prefix_end(&self.prefix),
             end => self.lease_key(end),
         };
-        (self.lease_key(key), end)
+        KeySpan { start: self.lease_key(key), end }
     }
 
     async fn fetch(&self, get: Get) -> Result<GetResponse> {
@@ -315,9 +321,9 @@ impl LeasedKeys {
             // No read may be served from the cache while the cluster changes these keys.
             let locked = self.cache.lock_keys(&writes).await;
             let mut txn = self.client.txn();
-            for (key, range_end) in &writes {
+            for KeySpan { start: key, end: range_end } in &writes {
                 txn = txn.when(self.no_other_lease(key, range_end, &locked));
-                let (start, end) = self.lease_range(key, range_end);
+                let KeySpan { start, end } = self.lease_range(key, range_end);
                 txn = txn.otherwise(if end.is_empty() {
                     Get::new(start)
                 } else {
@@ -354,7 +360,7 @@ impl LeasedKeys {
 
     /// The condition that there are no leases on these keys, except the given ones of this client.
     fn no_other_lease(&self, key: &Bytes, range_end: &Bytes, locked_keys: &[LockedKey]) -> Compare {
-        let (start, end) = self.lease_range(key, range_end);
+        let KeySpan { start, end } = self.lease_range(key, range_end);
         let lease_revision = if end.is_empty() {
             locked_keys.iter().find(|locked| locked.key == *key).map_or(0, |locked| locked.revision)
         } else {
@@ -454,13 +460,15 @@ async fn monitor(keys: Arc<LeasedKeys>, key: Bytes, mut lease_revision: Option<i
     }
 }
 
-/// Collects what operations write, as keys with the ends of their ranges.
-fn collect_writes(ops: &[RequestOp], writes: &mut Vec<(Bytes, Bytes)>) {
+/// Collects the key ranges that operations write.
+fn collect_writes(ops: &[RequestOp], writes: &mut Vec<KeySpan>) {
     for op in ops {
         match &op.request {
-            Some(Request::RequestPut(put)) => writes.push((put.key.clone(), Bytes::new())),
+            Some(Request::RequestPut(put)) => {
+                writes.push(KeySpan { start: put.key.clone(), end: Bytes::new() });
+            }
             Some(Request::RequestDeleteRange(DeleteRangeRequest { key, range_end, .. })) => {
-                writes.push((key.clone(), range_end.clone()));
+                writes.push(KeySpan { start: key.clone(), end: range_end.clone() });
             }
             Some(Request::RequestTxn(txn)) => {
                 collect_writes(&txn.success, writes);

@@ -38,8 +38,8 @@ fn source_for(mut destination: SocketAddr) -> Option<IpAddr> {
 
 /// Rules 2, 5, 6, 8 and 9, in this order. Greater is better.
 fn rank(source: IpAddr, destination: IpAddr) -> impl Ord {
-    let (_, source_label) = policy(source);
-    let (precedence, label) = policy(destination);
+    let source_label = policy(source).label;
+    let Policy { precedence, label } = policy(destination);
     // Among IPv4 addresses, rule 9 would defeat round-robin DNS.
     let common_bits = match (source, destination) {
         (IpAddr::V6(source), IpAddr::V6(destination)) => {
@@ -56,18 +56,24 @@ fn rank(source: IpAddr, destination: IpAddr) -> impl Ord {
     )
 }
 
-/// The precedence and the label in the default policy table (section 2.1).
-fn policy(ip: IpAddr) -> (u8, u8) {
-    let IpAddr::V6(ip) = ip else { return (35, 4) };
+/// A row of the policy table.
+struct Policy {
+    precedence: u8,
+    label: u8,
+}
+
+/// Looks an address up in the default policy table (section 2.1).
+fn policy(ip: IpAddr) -> Policy {
+    let IpAddr::V6(ip) = ip else { return Policy { precedence: 35, label: 4 } };
     match ip.segments() {
-        [0, 0, 0, 0, 0, 0, 0, 1] => (50, 0),
-        [0, 0, 0, 0, 0, 0, ..] => (1, 3),
-        [0x2001, 0, ..] => (5, 5),
-        [0x2002, ..] => (30, 2),
-        [0x3ffe, ..] => (1, 12),
-        [0xfc00..=0xfdff, ..] => (3, 13),
-        [0xfec0..=0xfeff, ..] => (1, 11),
-        _ => (40, 1),
+        [0, 0, 0, 0, 0, 0, 0, 1] => Policy { precedence: 50, label: 0 },
+        [0, 0, 0, 0, 0, 0, ..] => Policy { precedence: 1, label: 3 },
+        [0x2001, 0, ..] => Policy { precedence: 5, label: 5 },
+        [0x2002, ..] => Policy { precedence: 30, label: 2 },
+        [0x3ffe, ..] => Policy { precedence: 1, label: 12 },
+        [0xfc00..=0xfdff, ..] => Policy { precedence: 3, label: 13 },
+        [0xfec0..=0xfeff, ..] => Policy { precedence: 1, label: 11 },
+        _ => Policy { precedence: 40, label: 1 },
     }
 }
 

@@ -34,9 +34,11 @@ pub fn blocks(text: &[u8]) -> impl Iterator<Item = Block> {
             let before = rest.get(..=end)?;
             let after = rest.get(end + END.len()..)?;
             rest = after;
-            let Some((label, body)) = last_begin_line(before) else { continue };
+            let Some(BeginLine { label, body }) = last_begin_line(before) else { continue };
             let (end_line, following) = split_line(after);
-            let (has_headers, body) = skip_headers(body);
+            let len_with_headers = body.len();
+            let body = skip_headers(body);
+            let has_headers = body.len() < len_with_headers;
             if body.is_empty() && end_line.contains(&b':') {
                 // Go takes this END line for a header, and gives up on the rest of the file.
                 rest = &[];
@@ -60,24 +62,31 @@ pub fn count_damaged(text: &[u8]) -> usize {
     begin_lines - blocks(text).count()
 }
 
-/// The label of the last BEGIN line and the lines after it; `None` if that line is malformed.
-fn last_begin_line(text: &[u8]) -> Option<(&[u8], &[u8])> {
+/// The start of a block.
+struct BeginLine<'a> {
+    label: &'a [u8],
+    /// The lines after the BEGIN line.
+    body: &'a [u8],
+}
+
+/// Finds the last BEGIN line; `None` if that line is malformed.
+fn last_begin_line(text: &[u8]) -> Option<BeginLine<'_>> {
     let begin = text.windows(BEGIN.len()).rposition(|bytes| bytes == BEGIN)?;
     let (before, opening) = text.split_at(begin);
     if before.last().is_some_and(|byte| *byte != b'\n') {
         return None;
     }
     let (line, body) = split_line(opening.strip_prefix(BEGIN)?);
-    Some((line.strip_suffix(DASHES)?, body))
+    Some(BeginLine { label: line.strip_suffix(DASHES)?, body })
 }
 
-/// Skips the leading lines that have a colon, and returns whether there were any.
-fn skip_headers(body: &[u8]) -> (bool, &[u8]) {
+/// Skips the leading lines that have a colon.
+fn skip_headers(body: &[u8]) -> &[u8] {
     let mut rest = body;
     loop {
         let (line, following) = split_line(rest);
         if !line.contains(&b':') {
-            return (rest.len() < body.len(), rest);
+            return rest;
         }
         rest = following;
     }

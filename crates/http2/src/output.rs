@@ -8,6 +8,14 @@ pub(crate) const CHUNK_MIN: usize = 4096;
 /// Bytes of buffer memory that an empty output keeps for the next event loop iteration.
 const RETAINED_CAPACITY_MAX: usize = 64 << 10;
 
+/// A body chunk that is written without a copy.
+#[derive(Debug)]
+struct SharedChunk {
+    /// The position in the buffer before which it is written.
+    offset: usize,
+    chunk: Bytes,
+}
+
 /// The bytes to write to the socket, in order. Small frames are in one buffer; large body chunks
 /// are shared buffers between them. Read and `advance` it as a [`Buf`].
 #[derive(Debug, Default)]
@@ -15,8 +23,7 @@ pub struct Output {
     /// All copied bytes; those before `read_offset` are written already.
     buffer: Vec<u8>,
     read_offset: usize,
-    /// Shared chunks, each with the position in `buffer` before which it is written.
-    chunks: VecDeque<(usize, Bytes)>,
+    chunks: VecDeque<SharedChunk>,
     chunk_bytes: usize,
     /// Bytes taken out since the connection started.
     consumed: u64,
@@ -34,13 +41,13 @@ impl Output {
             self.buffer.extend_from_slice(&chunk);
         } else {
             self.chunk_bytes += chunk.len();
-            self.chunks.push_back((self.buffer.len(), chunk));
+            self.chunks.push_back(SharedChunk { offset: self.buffer.len(), chunk });
         }
     }
 
     /// Copies the shared chunks, so that the output no longer refers to the callers' memory.
     pub(crate) fn copy_to_owned(&mut self) {
-        for (_, chunk) in &mut self.chunks {
+        for SharedChunk { chunk, .. } in &mut self.chunks {
             *chunk = Bytes::copy_from_slice(chunk);
         }
     }
@@ -48,7 +55,7 @@ impl Output {
     pub(crate) fn memory(&self) -> usize {
         self.buffer.capacity()
             + self.chunk_bytes
-            + self.chunks.capacity() * size_of::<(usize, Bytes)>()
+            + self.chunks.capacity() * size_of::<SharedChunk>()
     }
 
     /// Position of the next byte to be appended, counted since the connection started.
@@ -63,7 +70,7 @@ impl Output {
 
     /// The unwritten small bytes before the first chunk.
     fn contiguous_prefix(&self) -> &[u8] {
-        let end = self.chunks.front().map_or(self.buffer.len(), |(offset, _)| *offset);
+        let end = self.chunks.front().map_or(self.buffer.len(), |shared| shared.offset);
         self.buffer.get(self.read_offset..end).unwrap_or_default()
     }
 
@@ -78,7 +85,7 @@ impl Output {
             && self.read_offset > self.buffer.len() / 2
         {
             self.buffer.drain(..self.read_offset);
-            for (offset, _) in &mut self.chunks {
+            for SharedChunk { offset, .. } in &mut self.chunks {
                 *offset -= self.read_offset;
             }
             self.read_offset = 0;
@@ -93,7 +100,7 @@ impl Buf for Output {
 
     fn chunk(&self) -> &[u8] {
         match (self.contiguous_prefix(), self.chunks.front()) {
-            ([], Some((_, chunk))) => chunk,
+            ([], Some(SharedChunk { chunk, .. })) => chunk,
             (run, _) => run,
         }
     }
@@ -107,7 +114,7 @@ impl Buf for Output {
             }
         };
         let mut from = self.read_offset;
-        for (offset, chunk) in &self.chunks {
+        for SharedChunk { offset, chunk } in &self.chunks {
             put(self.buffer.get(from..*offset).unwrap_or_default());
             put(chunk);
             from = *offset;
@@ -127,7 +134,7 @@ impl Buf for Output {
             if remaining == 0 {
                 break;
             }
-            let Some((_, chunk)) = self.chunks.front_mut() else { break };
+            let Some(SharedChunk { chunk, .. }) = self.chunks.front_mut() else { break };
             let part = chunk.len().min(remaining);
             chunk.advance(part);
             self.chunk_bytes -= part;

@@ -7,6 +7,11 @@ use prometheus::proto::MetricFamily;
 use crate::family::Descriptor;
 use crate::go;
 
+/// Go reports an unlimited resource as the maximum value.
+const NO_RESOURCE_LIMIT: u64 = u64::MAX;
+/// Go's memory limit when none is set.
+const NO_MEMORY_LIMIT: u64 = i64::MAX.unsigned_abs();
+
 /// Collects the metrics of this process. It queries the OS at every scrape.
 #[derive(Debug)]
 pub struct ProcessCollector {
@@ -66,8 +71,7 @@ impl prometheus::core::Collector for ProcessCollector {
         let usage = Usage::read();
         let resources = Resources::read();
         let limits = Limits::read();
-        // Go reports an unlimited resource as the maximum value.
-        let limit = |limit: Option<u64>| limit.unwrap_or(u64::MAX) as f64;
+        let limit = |limit: Option<u64>| limit.unwrap_or(NO_RESOURCE_LIMIT) as f64;
         let value = |source| match source {
             Source::CpuSeconds => usage.cpu_seconds,
             Source::ResidentBytes => usage.resident_bytes as f64,
@@ -80,7 +84,7 @@ impl prometheus::core::Collector for ProcessCollector {
             Source::SentBytes => usage.sent_bytes as f64,
             Source::Threads => usage.threads as f64,
             Source::Processors => resources.processors as f64,
-            Source::MemoryLimit => resources.memory_bytes.unwrap_or(i64::MAX.unsigned_abs()) as f64,
+            Source::MemoryLimit => resources.memory_bytes.unwrap_or(NO_MEMORY_LIMIT) as f64,
             Source::None => 0.0,
         };
         let values = VALUES.iter().chain(&go::VALUES);

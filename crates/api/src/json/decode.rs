@@ -18,6 +18,19 @@ pub fn decode(message: &Message, text: &[u8]) -> Result<Vec<u8>, Error> {
     Ok(decoder.assemble())
 }
 
+/// A position in the text. Lines and columns count from 1.
+struct Position {
+    line: usize,
+    column: usize,
+}
+
+/// The name of an object member.
+struct MemberName {
+    /// The offset of its opening quote in the text.
+    start: usize,
+    name: String,
+}
+
 /// A length, and the position in the message at which it belongs.
 struct LengthPrefix {
     offset: usize,
@@ -47,7 +60,7 @@ impl Decoder<'_> {
         let mut set_oneofs: Vec<&str> = Vec::new();
         let mut is_first = true;
         while self.has_next(b'}', &mut is_first)? {
-            let (start, name) = self.name()?;
+            let MemberName { start, name } = self.name()?;
             let find = |name_of: fn(&Field) -> &str| {
                 message.fields.iter().position(|field| name_of(field) == name)
             };
@@ -253,7 +266,7 @@ impl Decoder<'_> {
     }
 
     /// Reads the name of a member and the colon after it; returns the name with its position.
-    fn name(&mut self) -> Result<(usize, String), Error> {
+    fn name(&mut self) -> Result<MemberName, Error> {
         if self.peek() != Some(b'"') {
             return Err(self.unexpected_token_error());
         }
@@ -263,13 +276,13 @@ impl Decoder<'_> {
             return Err(self.unexpected_token_error());
         }
         self.offset += 1;
-        Ok((start, name))
+        Ok(MemberName { start, name })
     }
 
     fn string(&mut self) -> Result<String, Error> {
         match string::read(self.text.get(self.offset..).unwrap_or_default()) {
-            Ok((string, len)) => {
-                self.offset += len;
+            Ok(string::Decoded { string, token_len }) => {
+                self.offset += token_len;
                 Ok(string)
             }
             Err(StringError::UnexpectedEnd) => Err(Error::Invalid(UNEXPECTED_END.to_owned())),
@@ -292,7 +305,7 @@ impl Decoder<'_> {
     fn token_at(&self, offset: usize) -> String {
         let rest = self.text.get(offset..).unwrap_or_default();
         let len = match rest.first() {
-            Some(b'"') => string::read(rest).map_or(1, |(_, len)| len),
+            Some(b'"') => string::read(rest).map_or(1, |decoded| decoded.token_len),
             Some(byte) if number::is_token_byte(*byte) => {
                 rest.iter().take_while(|byte| number::is_token_byte(**byte)).count()
             }
@@ -312,21 +325,21 @@ impl Decoder<'_> {
     }
 
     fn syntax_error(&self, offset: usize, detail: &str) -> Error {
-        let (line, column) = self.position(offset);
+        let Position { line, column } = self.position(offset);
         Error::Invalid(format!("proto: syntax error (line {line}:{column}): {detail}"))
     }
 
     fn value_error(&self, offset: usize, detail: &str) -> Error {
-        let (line, column) = self.position(offset);
+        let Position { line, column } = self.position(offset);
         Error::Invalid(format!("proto: (line {line}:{column}): {detail}"))
     }
 
-    fn position(&self, offset: usize) -> (usize, usize) {
+    fn position(&self, offset: usize) -> Position {
         let before = self.text.get(..offset).unwrap_or_default();
         let line = before.iter().filter(|byte| **byte == b'\n').count() + 1;
         let start = before.iter().rposition(|byte| *byte == b'\n').map_or(0, |newline| newline + 1);
         let column = String::from_utf8_lossy(before.get(start..).unwrap_or_default());
-        (line, column.chars().count() + 1)
+        Position { line, column: column.chars().count() + 1 }
     }
 
     fn write_tag(&mut self, number: u32, wire_type: u64) {

@@ -148,8 +148,11 @@ enum State {
     Exponent,
     ExponentSign,
     ExponentDigits,
-    /// In a literal, of which this many letters have been read.
-    Literal(&'static str, usize),
+    /// In a literal, of which `matched_len` letters have been read.
+    Literal {
+        literal: &'static str,
+        matched_len: usize,
+    },
 }
 
 #[derive(Debug, Default)]
@@ -191,7 +194,7 @@ impl Scanner {
             }
             (S::EndValue, _) => self.end_value(byte),
             (S::InString | S::Escape | S::Unicode(_), _) => self.string(byte),
-            (S::Literal(literal, matched_len), _) => {
+            (S::Literal { literal, matched_len }, _) => {
                 if literal.as_bytes().get(matched_len) != Some(&byte) {
                     let expected = literal.get(matched_len..=matched_len).unwrap_or_default();
                     let context = format!("in literal {literal} (expecting '{expected}')");
@@ -201,7 +204,7 @@ impl Scanner {
                 self.transition(if is_complete {
                     S::EndValue
                 } else {
-                    S::Literal(literal, matched_len + 1)
+                    S::Literal { literal, matched_len: matched_len + 1 }
                 })
             }
             _ => self.number(byte),
@@ -216,9 +219,9 @@ impl Scanner {
             b'-' => self.transition(State::Minus),
             b'0' => self.transition(State::Zero),
             b'1'..=b'9' => self.transition(State::Digits),
-            b't' => self.transition(State::Literal("true", 1)),
-            b'f' => self.transition(State::Literal("false", 1)),
-            b'n' => self.transition(State::Literal("null", 1)),
+            b't' => self.transition(State::Literal { literal: "true", matched_len: 1 }),
+            b'f' => self.transition(State::Literal { literal: "false", matched_len: 1 }),
+            b'n' => self.transition(State::Literal { literal: "null", matched_len: 1 }),
             _ => Err(invalid(byte, "looking for beginning of value")),
         }
     }

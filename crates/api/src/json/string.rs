@@ -9,8 +9,15 @@ pub(super) enum StringError {
     Syntax(String),
 }
 
-/// Reads the string at the start of `text`, quotes included; also returns how many bytes it takes.
-pub(super) fn read(text: &[u8]) -> Result<(String, usize), StringError> {
+/// A string with its escapes decoded.
+pub(super) struct Decoded {
+    pub(super) string: String,
+    /// How many bytes it takes in the text, quotes included.
+    pub(super) token_len: usize,
+}
+
+/// Reads the string at the start of `text`, quotes included.
+pub(super) fn read(text: &[u8]) -> Result<Decoded, StringError> {
     let mut out = String::new();
     let mut at = 1;
     loop {
@@ -23,7 +30,7 @@ pub(super) fn read(text: &[u8]) -> Result<(String, usize), StringError> {
         at += chunk.len();
         match rest.first() {
             None => return Err(StringError::UnexpectedEnd),
-            Some(b'"') => return Ok((out, at + 1)),
+            Some(b'"') => return Ok(Decoded { string: out, token_len: at + 1 }),
             Some(b'\\') => at += escape(rest, &mut out)?,
             Some(byte) => {
                 let message = format!("invalid character {:?} in string", char::from(*byte));

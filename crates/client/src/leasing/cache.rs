@@ -10,6 +10,7 @@ use bytes::Bytes;
 use tokio::sync::{OwnedRwLockWriteGuard, RwLock};
 use tokio::time::Instant;
 
+use super::KeySpan;
 use crate::error::Result;
 use crate::op::{GetResponse, is_within};
 
@@ -115,11 +116,11 @@ impl Cache {
 
     /// Makes reads of keys that are to be written wait until the returned values are dropped. The
     /// cached values are removed, since they may be out of date afterwards, but the leases stay.
-    pub(super) async fn lock_keys(&self, writes: &[(Bytes, Bytes)]) -> Vec<LockedKey> {
+    pub(super) async fn lock_keys(&self, writes: &[KeySpan]) -> Vec<LockedKey> {
         let affected: Vec<(Bytes, Arc<Entry>)> = {
             let state = self.state();
             let is_written =
-                |key: &Bytes| writes.iter().any(|(start, end)| is_within(key, start, end));
+                |key: &Bytes| writes.iter().any(|span| is_within(key, &span.start, &span.end));
             let entries = state.entries.iter().filter(|(key, _)| is_written(key));
             entries.map(|(key, entry)| (key.clone(), Arc::clone(entry))).collect()
         };

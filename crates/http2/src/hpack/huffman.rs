@@ -115,10 +115,10 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError>
             }
         }
         let entry = CODE.fast[(bits >> (64 - FAST_BITS)) as usize];
-        let (symbol, length) = if entry != 0 {
-            (entry as u8, u32::from(entry >> 8))
+        let Decoded { symbol, length } = if entry != 0 {
+            Decoded { symbol: entry as u8, length: u32::from(entry >> 8) }
         } else {
-            decode_long((bits >> 32) as u32).unwrap_or((0, u32::MAX))
+            decode_long((bits >> 32) as u32).unwrap_or(NO_CODE)
         };
         if length > bit_count {
             // No complete code is left, so the remaining bits must be padding. Valid padding always
@@ -133,14 +133,22 @@ pub(crate) fn decode(input: &[u8], out: &mut Vec<u8>) -> Result<(), DecodeError>
     }
 }
 
-/// Decodes a code that is too long for the fast table: the symbol and the code's length. `None` for
-/// 30 one-bits.
-fn decode_long(bits: u32) -> Option<(u8, u32)> {
+/// A symbol and the length of its code in bits.
+struct Decoded {
+    symbol: u8,
+    length: u32,
+}
+
+/// Stands for bits that are no code. It is longer than any number of buffered bits.
+const NO_CODE: Decoded = Decoded { symbol: 0, length: u32::MAX };
+
+/// Decodes a code that is too long for the fast table. `None` for 30 one-bits.
+fn decode_long(bits: u32) -> Option<Decoded> {
     for length in FAST_BITS + 1..=LENGTH_MAX {
         if bits < CODE.limit[length] {
             let code = bits >> (32 - length);
             let offset = CODE.offset[length] + (code - CODE.first[length]);
-            return Some((CODE.symbols[offset as usize], length as u32));
+            return Some(Decoded { symbol: CODE.symbols[offset as usize], length: length as u32 });
         }
     }
     None

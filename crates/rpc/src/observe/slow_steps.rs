@@ -37,7 +37,10 @@ const STEP_READ: &str = "read keys from the index and the database";
 const STEP_APPLY: &str = "apply the request";
 
 /// The name of a step, and how long it took.
-type Step = (&'static str, Duration);
+struct Step {
+    name: &'static str,
+    latency: Duration,
+}
 
 /// Writes the lines of one reactor.
 #[derive(Debug, Default)]
@@ -124,7 +127,10 @@ impl SlowSteps {
             return;
         }
         let apply_time = apply_time.min(latency);
-        let steps = [(STEP_RAFT, latency - apply_time), (STEP_APPLY, apply_time)];
+        let steps = [
+            Step { name: STEP_RAFT, latency: latency - apply_time },
+            Step { name: STEP_APPLY, latency: apply_time },
+        ];
         let op = InternalRequestRef::decode(entry).ok().and_then(|request| request.op);
         match (outcome, op) {
             (Outcome::Put(put), Some(OpRef::Put(request))) => {
@@ -160,7 +166,11 @@ impl SlowSteps {
             ReadOutcome::Rejected | ReadOutcome::Expired => (latency, Duration::ZERO),
         };
         let queue_time = latency.saturating_sub(read_index_wait + store_time);
-        [(STEP_READ_INDEX, read_index_wait), (STEP_QUEUED, queue_time), (STEP_READ, store_time)]
+        [
+            Step { name: STEP_READ_INDEX, latency: read_index_wait },
+            Step { name: STEP_QUEUED, latency: queue_time },
+            Step { name: STEP_READ, latency: store_time },
+        ]
     }
 
     /// Whether a request with this latency is logged. If so, the line counts towards the rate
@@ -182,8 +192,8 @@ fn txn_detail(is_read_only: bool, outcome: Option<&TxnOutcome>) -> String {
 
 /// The long steps in etcd's form. Between its two spaces, etcd has the fields of a step.
 fn format_steps(steps: &[Step]) -> Vec<String> {
-    let long = steps.iter().filter(|(_, latency)| *latency > SLOW_STEP_THRESHOLD);
-    long.map(|(name, latency)| format!("'{name}'  (duration: {})", std_duration(*latency)))
+    let long = steps.iter().filter(|step| step.latency > SLOW_STEP_THRESHOLD);
+    long.map(|Step { name, latency }| format!("'{name}'  (duration: {})", std_duration(*latency)))
         .collect()
 }
 

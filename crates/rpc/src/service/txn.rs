@@ -315,6 +315,13 @@ struct DeletedRanges<'a> {
     ranges: BTreeMap<&'a [u8], Option<Cow<'a, [u8]>>>,
 }
 
+/// One of the [`DeletedRanges`].
+struct DeletedRange<'start, 'end> {
+    start: &'start [u8],
+    /// Exclusive; `None` if the range has no end.
+    end: Option<&'end [u8]>,
+}
+
 impl<'a> DeletedRanges<'a> {
     /// Adds a range in the form in which etcd's requests have it.
     fn insert(&mut self, key: &'a [u8], range_end: &'a [u8]) {
@@ -347,10 +354,10 @@ impl<'a> DeletedRanges<'a> {
 
     /// The first key of a range that overlaps the one from `start` to `end`, or borders on it.
     fn find_mergeable(&self, start: &[u8], end: Option<&[u8]>) -> Option<&'a [u8]> {
-        if let Some((previous_start, previous_end)) = self.at_or_before(start)
-            && previous_end.is_none_or(|previous_end| previous_end >= start)
+        if let Some(previous) = self.at_or_before(start)
+            && previous.end.is_none_or(|previous_end| previous_end >= start)
         {
-            return Some(previous_start);
+            return Some(previous.start);
         }
         let mut later = self.ranges.range::<[u8], _>((Bound::Included(start), Bound::Unbounded));
         let (&next_start, _) = later.next()?;
@@ -360,13 +367,13 @@ impl<'a> DeletedRanges<'a> {
         }
     }
 
-    fn at_or_before(&self, key: &[u8]) -> Option<(&'a [u8], Option<&[u8]>)> {
+    fn at_or_before(&self, key: &[u8]) -> Option<DeletedRange<'a, '_>> {
         let mut ranges = self.ranges.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
-        ranges.next_back().map(|(first, last)| (*first, last.as_deref()))
+        ranges.next_back().map(|(&start, end)| DeletedRange { start, end: end.as_deref() })
     }
 
     fn contains(&self, key: &[u8]) -> bool {
-        self.at_or_before(key).is_some_and(|(_, end)| end.is_none_or(|end| key < end))
+        self.at_or_before(key).is_some_and(|range| range.end.is_none_or(|end| key < end))
     }
 }
 

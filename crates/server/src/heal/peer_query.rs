@@ -105,7 +105,8 @@ impl PeerQuerier {
             if !matches!(result, Err(PeerHttpError::Unreachable(_))) {
                 results.reachable_urls.insert(url.clone());
             }
-            if matches!(&result, Err(PeerHttpError::Status(503, text)) if text == JOINING_MESSAGE) {
+            if matches!(&result, Err(PeerHttpError::Status { status: 503, body }) if body == JOINING_MESSAGE)
+            {
                 results.responses.waiting_urls.insert(url.clone());
             }
             match result {
@@ -115,7 +116,7 @@ impl PeerQuerier {
                     }
                     results.responses.answers.insert(url, membership);
                 }
-                Err(PeerHttpError::Status(404, _)) => {
+                Err(PeerHttpError::Status { status: 404, .. }) => {
                     results.failures.push(format!("{url}: {NOT_A_PEER_PORT}"))
                 }
                 Err(reason) => results.failures.push(format!("{url}: {reason}")),
@@ -181,7 +182,7 @@ impl PeerQuerier {
     /// Fetches a member's view of the membership, and determines whether it is up to date.
     async fn query_member(&self, url: &str) -> Result<PeerResponse<Answer>, PeerHttpError> {
         let PeerResponse { body: cached_view, is_fenced } = match self.members(url).await {
-            Err(PeerHttpError::Status(503, text)) if text == NO_DATA_MESSAGE => {
+            Err(PeerHttpError::Status { status: 503, body }) if body == NO_DATA_MESSAGE => {
                 return Ok(PeerResponse { body: Answer::Empty, is_fenced: false });
             }
             result => result?,

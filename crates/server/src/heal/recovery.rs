@@ -359,19 +359,25 @@ fn log_start_mode(start_mode: &Start) {
 }
 
 /// The line that was logged last, and when.
+struct LoggedLine {
+    line: String,
+    logged_at: Instant,
+}
+
+/// Limits how often the same line is repeated.
 #[derive(Default)]
-struct LogThrottle(Option<(String, Instant)>);
+struct LogThrottle {
+    last: Option<LoggedLine>,
+}
 
 impl LogThrottle {
     fn is_due(&mut self, line: &str) -> bool {
-        let is_due = match &self.0 {
-            Some((last_line, logged_at)) => {
-                last_line != line || logged_at.elapsed() > LOG_REPEAT_INTERVAL
-            }
+        let is_due = match &self.last {
+            Some(last) => last.line != line || last.logged_at.elapsed() > LOG_REPEAT_INTERVAL,
             None => true,
         };
         if is_due {
-            self.0 = Some((line.to_owned(), Instant::now()));
+            self.last = Some(LoggedLine { line: line.to_owned(), logged_at: Instant::now() });
         }
         is_due
     }

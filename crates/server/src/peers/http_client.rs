@@ -30,8 +30,8 @@ pub(crate) struct PeerHttpClient {
 pub(crate) enum PeerHttpError {
     #[error(transparent)]
     Unreachable(#[from] io::Error),
-    #[error("status {0}: {1:.100}")]
-    Status(u16, String),
+    #[error("status {status}: {body:.100}")]
+    Status { status: u16, body: String },
     #[error(transparent)]
     Json(#[from] cluster::JsonError),
     /// Contains the malformed ID.
@@ -217,10 +217,10 @@ pub(crate) fn expect_status(response: Answer, status: u16) -> Result<Answer, Pee
     if response.status == status {
         return Ok(response);
     }
-    Err(PeerHttpError::Status(
-        response.status,
-        String::from_utf8_lossy(&response.body).trim().to_owned(),
-    ))
+    Err(PeerHttpError::Status {
+        status: response.status,
+        body: String::from_utf8_lossy(&response.body).trim().to_owned(),
+    })
 }
 
 fn cluster_id(response: &Answer) -> Result<u64, PeerHttpError> {

@@ -129,13 +129,19 @@ impl FailoverDetector {
     }
 }
 
+/// A logged warning about a successor.
+#[derive(Clone, Copy)]
+struct Warning {
+    successor_id: u64,
+    logged_at: Duration,
+}
+
 /// Keeps the file, the metric and the log in step with the failover detector.
 struct Reporter {
     metrics: Arc<Metrics>,
     /// Until there is a successor, the member has only etcd's metrics.
     gauge: Option<IntGauge>,
-    /// The successor that the last warning has named, and the time of that warning.
-    last_warning: Option<(u64, Duration)>,
+    last_warning: Option<Warning>,
     persisted_successor: Option<Successor>,
     /// Whether the last attempt to persist the result failed.
     has_persist_failed: bool,
@@ -155,15 +161,15 @@ impl Reporter {
         let now = uptime();
         match (successor_id, self.last_warning) {
             (None, None) => {}
-            (None, Some((previous, _))) => {
+            (None, Some(Warning { successor_id: previous, .. })) => {
                 info!("successor-cluster-id" = hex(previous), "standby: the takeover was undone");
                 self.last_warning = None;
             }
-            (Some(successor_id), Some((logged_id, logged_at)))
+            (Some(successor_id), Some(Warning { successor_id: logged_id, logged_at }))
                 if successor_id == logged_id && now < logged_at + LOG_REPEAT_INTERVAL => {}
             (Some(successor_id), _) => {
                 log_successor(successor_id, state.is_superseded());
-                self.last_warning = Some((successor_id, now));
+                self.last_warning = Some(Warning { successor_id, logged_at: now });
             }
         }
     }

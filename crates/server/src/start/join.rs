@@ -140,7 +140,7 @@ async fn fetch_cluster(
 fn log_failure(url: &str, error: &PeerHttpError) {
     const NO_RESPONSE: &str = "failed to get cluster response";
     let (message, error) = match error {
-        PeerHttpError::Status(status, _) => (NO_RESPONSE, format!("status {status}")),
+        PeerHttpError::Status { status, .. } => (NO_RESPONSE, format!("status {status}")),
         PeerHttpError::Unreachable(error) => (NO_RESPONSE, error.to_string()),
         PeerHttpError::Json(error) => ("failed to unmarshal cluster response", error.to_string()),
         PeerHttpError::ClusterId(text) => ("failed to parse cluster ID", text.clone()),
@@ -212,8 +212,8 @@ async fn is_downgrading(peers: &[&Member], peer_client: &PeerHttpClient) -> bool
         async move {
             peer_client.catch_up(&url).await.inspect_err(|error| match error {
                 // Releases before 3.5 have no such endpoint.
-                PeerHttpError::Status(404, _) => {}
-                PeerHttpError::Status(status, _) => {
+                PeerHttpError::Status { status: 404, .. } => {}
+                PeerHttpError::Status { status, .. } => {
                     warn!(%url, status, "failed to get downgrade enabled status");
                 }
                 error => warn!(%url, %error, "failed to get downgrade enabled status"),

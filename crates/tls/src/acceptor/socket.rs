@@ -19,7 +19,8 @@ pub trait Socket: AsyncRead + AsyncWrite + Send + Unpin {
 impl Socket for TcpStream {
     async fn first_byte(&self) -> io::Result<Option<u8>> {
         let mut byte = [0];
-        Ok((self.peek(&mut byte).await? > 0).then_some(byte[0]))
+        let len = self.peek(&mut byte).await?;
+        Ok(if len > 0 { Some(byte[0]) } else { None })
     }
 
     fn address(&self) -> Option<IpAddr> {
@@ -34,7 +35,7 @@ impl Socket for tokio::net::UnixStream {
         let mut byte = [0];
         let peek = || Ok(recv(self, &mut byte, RecvFlags::PEEK)?.0);
         let len = self.async_io(tokio::io::Interest::READABLE, peek).await?;
-        Ok((len > 0).then_some(byte[0]))
+        Ok(if len > 0 { Some(byte[0]) } else { None })
     }
 
     fn address(&self) -> Option<IpAddr> {

@@ -176,30 +176,39 @@ pub(crate) fn is_recorded_on_stream(rpc: Rpc, request: &[u8]) -> bool {
     }
 }
 
+/// The fields `key` and `range_end` of a request.
+pub(super) struct KeyRange<'a> {
+    pub(super) key: &'a [u8],
+    pub(super) range_end: &'a [u8],
+}
+
 /// The key and the end of the range that a request is about; empty if it has none. For a
 /// transaction, these are of its first comparison, or else of its first operation.
-pub(super) fn range(rpc: Rpc, request: &[u8]) -> (&[u8], &[u8]) {
+pub(super) fn range(rpc: Rpc, request: &[u8]) -> KeyRange<'_> {
     if rpc == Rpc::KvTxn {
         return match messages(request, COMPARE).next() {
-            Some(compare) => (bytes(compare, &[COMPARE_KEY]), bytes(compare, &[COMPARE_RANGE_END])),
+            Some(compare) => KeyRange {
+                key: bytes(compare, &[COMPARE_KEY]),
+                range_end: bytes(compare, &[COMPARE_RANGE_END]),
+            },
             None => match operations(request).next() {
                 Some(first) => range(first.rpc, first.request),
-                None => (b"", b""),
+                None => KeyRange { key: b"", range_end: b"" },
             },
         };
     }
     let field = |field_name| request_fields(rpc).iter().find(|field| field.name == field_name);
     let [key, range_end] = ["key", "range_end"]
         .map(|name| field(name).map_or(&[][..], |field| bytes(request, field.path)));
-    (key, range_end)
+    KeyRange { key, range_end }
 }
 
-/// The first part of [`range`], with less work for the most frequent requests.
+/// The key of [`range`], with less work for the most frequent requests.
 #[inline]
 pub(super) fn key(rpc: Rpc, request: &[u8]) -> &[u8] {
     match rpc {
         Rpc::KvRange | Rpc::KvPut => bytes(request, KEY.path),
-        _ => range(rpc, request).0,
+        _ => range(rpc, request).key,
     }
 }
 
@@ -211,7 +220,7 @@ pub(super) fn retain(rpc: Rpc, request: &[u8], is_logged: bool, out: &mut Vec<u8
         Rpc::KvRange => out.extend_from_slice(request),
         Rpc::KvTxn if is_logged => out.extend_from_slice(request),
         Rpc::KvTxn => {
-            let (key, range_end) = range(rpc, request);
+            let KeyRange { key, range_end } = range(rpc, request);
             let mut compare = Vec::new();
             append(&mut compare, COMPARE_KEY, key);
             append(&mut compare, COMPARE_RANGE_END, range_end);

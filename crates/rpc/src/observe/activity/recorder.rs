@@ -339,7 +339,7 @@ impl Recorder {
         status: &Status,
         now: Instant,
     ) {
-        let (key, range_end) = fields::range(rpc, request.message);
+        let fields::KeyRange { key, range_end } = fields::range(rpc, request.message);
         let user = request.user.as_deref().or(remote.common_name()).unwrap_or_default();
         let slow = SlowRequest {
             time: time_now(),

@@ -72,6 +72,9 @@ pub(crate) fn delete_range(key: &[u8], end: &[u8]) -> Operation {
     Operation::new("delete_range").with("range_begin", text(key)).with("range_end", text(end))
 }
 
+/// The value of `success_first_lease` if no operation has a lease field.
+const NO_LEASE: i64 = -1;
+
 pub(crate) fn txn(txn: &pb::TxnRequest) -> Operation {
     let ops = || txn.success.iter().filter_map(|op| op.request.as_ref()).map(summarize_op);
     let compare_key = txn.compare.first().map(|compare| &compare.key[..]);
@@ -79,7 +82,7 @@ pub(crate) fn txn(txn: &pb::TxnRequest) -> Operation {
         .with("compare_first_key", text(compare_key.unwrap_or_default()))
         .with("success_first_key", text(ops().find_map(|op| op.key).unwrap_or_default()))
         .with("success_first_type", text(ops().next().map_or("", |op| op.kind)))
-        .with("success_first_lease", Int(ops().find_map(|op| op.lease).unwrap_or(-1)))
+        .with("success_first_lease", Int(ops().find_map(|op| op.lease).unwrap_or(NO_LEASE)))
         .with("compare_len", Int(txn.compare.len() as i64))
         .with("success_len", Int(txn.success.len() as i64))
         .with("failure_len", Int(txn.failure.len() as i64))

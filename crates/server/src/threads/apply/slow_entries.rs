@@ -16,6 +16,13 @@ use tracing::warn;
 /// A request that is applied faster is not charged for its time.
 const CHARGE_THRESHOLD: Duration = Duration::from_micros(50);
 
+/// The ID of a request and how long it took to apply.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ExpensiveRequest {
+    id: u64,
+    took: Duration,
+}
+
 /// Measures the entries of a batch one by one.
 pub(super) struct Stopwatch<'a, C> {
     pub(super) clock: &'a C,
@@ -25,8 +32,8 @@ pub(super) struct Stopwatch<'a, C> {
     pub(super) warning_duration: Duration,
     /// When the previous entry was applied.
     pub(super) last_applied_at: Duration,
-    /// The IDs of the requests that took at least [`CHARGE_THRESHOLD`], with their times.
-    pub(super) expensive_requests: Vec<(u64, Duration)>,
+    /// The requests that took at least [`CHARGE_THRESHOLD`].
+    pub(super) expensive_requests: Vec<ExpensiveRequest>,
 }
 
 impl<C: Clock> Stopwatch<'_, C> {
@@ -46,7 +53,7 @@ impl<C: Clock> Stopwatch<'_, C> {
             && is_request
             && let Ok(request) = InternalRequestRef::decode(&entry.data)
         {
-            self.expensive_requests.push((request.id, took));
+            self.expensive_requests.push(ExpensiveRequest { id: request.id, took });
         }
         if !is_request || (!is_slow && failure.is_none()) {
             return;
@@ -83,9 +90,9 @@ impl<C: Clock> Stopwatch<'_, C> {
         self.expensive_requests.sort_unstable();
         for reply in replies {
             if let Ok(index) =
-                self.expensive_requests.binary_search_by_key(&reply.id, |(id, _)| *id)
+                self.expensive_requests.binary_search_by_key(&reply.id, |request| request.id)
             {
-                let (_, took) = self.expensive_requests[index];
+                let took = self.expensive_requests[index].took;
                 reply.took = reply.took.max(took);
             }
         }
