@@ -9,7 +9,7 @@ mod leases;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use sim::check::linear::{self, Did};
+use sim::check::linearizability::{self, RegisterOp};
 
 use super::history::leases::{LeaseOperation, OTHER_KEYS};
 use super::history::{Call, CallHistory, Change, Operation, Reply, WatchHistory};
@@ -292,22 +292,22 @@ impl<'a> Checker<'a> {
 
     /// Checks that the calls on each single key are linearizable.
     fn check_keys(&mut self) {
-        let mut keys: BTreeMap<&str, Vec<linear::Call>> = BTreeMap::new();
+        let mut keys: BTreeMap<&str, Vec<linearizability::Call>> = BTreeMap::new();
         for call in &self.history.calls {
-            for (key, did) in self.register_ops(call) {
-                let call = linear::Call { begin: call.begin, end: call.end, did };
+            for (key, register_op) in self.register_ops(call) {
+                let call = linearizability::Call { start: call.begin, end: call.end, register_op };
                 keys.entry(key).or_default().push(call);
             }
         }
         for (key, calls) in keys {
-            match linear::is_linearizable(&calls) {
+            match linearizability::is_linearizable(&calls) {
                 Ok(true) => {}
                 Ok(false) => {
-                    let calls = linear::shortest(&calls);
+                    let calls = linearizability::shortest_failing_prefix(&calls);
                     let last = &calls[calls.len().saturating_sub(8)..];
                     self.report(format!("{key} is not linearizable; its last calls: {last:?}"));
                 }
-                Err(linear::TooHard) => {
+                Err(linearizability::StepLimitExceeded) => {
                     self.report(format!("no verdict over the {} calls of {key}", calls.len()));
                 }
             }
@@ -316,18 +316,21 @@ impl<'a> Checker<'a> {
 
     /// What a call did to the keys that it names. If a call was not answered and has left no
     /// change, it has not happened.
-    fn register_ops(&self, call: &'a Call) -> Vec<(&'a str, Did)> {
+    fn register_ops(&self, call: &'a Call) -> Vec<(&'a str, RegisterOp)> {
         let response = call.response.as_ref().map(|(_, response)| response);
         let first_value = |rows: &[Change]| rows.first().and_then(|row| row.value);
         match (&call.operation, response) {
             (Operation::Put { key, value }, response) => {
                 let happened = response.is_some() || self.written(key, *value).is_some();
-                happened.then_some((key.as_str(), Did::Write(Some(*value)))).into_iter().collect()
+                happened
+                    .then_some((key.as_str(), RegisterOp::Write(Some(*value))))
+                    .into_iter()
+                    .collect()
             }
             (Operation::Pair { keys, value }, response) => {
                 let happened = response.is_some() || self.written(&keys[0], *value).is_some();
                 let both = keys.iter().filter(|_| happened);
-                both.map(|key| (key.as_str(), Did::Write(Some(*value)))).collect()
+                both.map(|key| (key.as_str(), RegisterOp::Write(Some(*value)))).collect()
             }
             (Operation::Swap { key, expected, value }, response) => {
                 let outcome = match response {
@@ -336,26 +339,26 @@ impl<'a> Checker<'a> {
                     None if self.written(key, *value).is_none() => return Vec::new(),
                     None => None,
                 };
-                vec![(key, Did::Swap(*expected, Some(*value), outcome))]
+                vec![(key, RegisterOp::Swap(*expected, Some(*value), outcome))]
             }
             (Operation::Delete { key }, Some(Reply::Deleted(previous))) => {
-                let did = match previous {
-                    Some(_) => Did::Swap(*previous, None, Some(Ok(()))),
-                    None => Did::Read(None),
+                let register_op = match previous {
+                    Some(_) => RegisterOp::Swap(*previous, None, Some(Ok(()))),
+                    None => RegisterOp::Read(None),
                 };
-                vec![(key, did)]
+                vec![(key, register_op)]
             }
             (Operation::Drop { key, expected }, Some(Reply::Found(rows))) => {
-                vec![(key, Did::Swap(Some(*expected), None, Some(Err(first_value(rows)))))]
+                vec![(key, RegisterOp::Swap(Some(*expected), None, Some(Err(first_value(rows)))))]
             }
             (Operation::Drop { key, expected }, Some(_)) => {
-                vec![(key, Did::Swap(Some(*expected), None, Some(Ok(()))))]
+                vec![(key, RegisterOp::Swap(Some(*expected), None, Some(Ok(()))))]
             }
             (Operation::Delete { key }, None) if self.is_deleted_by_unknown(key) => {
-                vec![(key, Did::Write(None))]
+                vec![(key, RegisterOp::Write(None))]
             }
             (Operation::Drop { key, expected }, None) if self.is_deleted_by_unknown(key) => {
-                vec![(key, Did::Swap(Some(*expected), None, None))]
+                vec![(key, RegisterOp::Swap(Some(*expected), None, None))]
             }
             (
                 Operation::Read {
@@ -364,7 +367,7 @@ impl<'a> Checker<'a> {
                     is_linearizable: true,
                 },
                 Some(Reply::Found(rows)),
-            ) => vec![(key, Did::Read(first_value(rows)))],
+            ) => vec![(key, RegisterOp::Read(first_value(rows)))],
             _ => Vec::new(),
         }
     }

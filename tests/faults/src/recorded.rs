@@ -7,7 +7,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use harness::process;
-use sim::check::linear::{self, Call, Did, Value};
+use sim::check::linearizability::{self, Call, NO_RESPONSE, RegisterOp, Value};
 
 const MODULE: &str = "github.com/anishathalye/porcupine@v1.1.0";
 
@@ -25,7 +25,7 @@ pub(super) fn check_all() -> Result<Vec<CaseResult>, String> {
     for (number, expected) in expected_results(&tests) {
         let name = format!("etcd_{number:03}.log");
         let log = read(&dir.join("test_data/jepsen").join(&name))?;
-        let actual = linear::is_linearizable(&parse(&log));
+        let actual = linearizability::is_linearizable(&parse(&log));
         let result = match actual {
             Ok(actual) if actual == expected => Ok(()),
             other => Err(format!("linearizable: {other:?}, and it is {expected}")),
@@ -71,47 +71,46 @@ fn parse(log: &str) -> Vec<Call> {
         let tokens: Vec<&str> = line.split_whitespace().collect();
         let [process, kind, operation, values @ ..] = tokens.as_slice() else { continue };
         if *kind == ":invoke" {
-            let Some(did) = invoked(operation, values) else { continue };
+            let Some(register_op) = invoked(operation, values) else { continue };
             pending.push((process, calls.len()));
-            calls.push(Call { begin: time, end: u64::MAX, did });
+            calls.push(Call { start: time, end: NO_RESPONSE, register_op });
             continue;
         }
         let Some(index) = pending.iter().position(|(other, _)| other == process) else { continue };
         let (_, number) = pending.swap_remove(index);
-        match (*kind, calls[number].did) {
-            (":ok", Did::Read(_)) => {
+        match (*kind, calls[number].register_op) {
+            (":ok", RegisterOp::Read(_)) => {
                 calls[number].end = time;
-                calls[number].did = Did::Read(values.first().and_then(|value| value.parse().ok()));
+                calls[number].register_op =
+                    RegisterOp::Read(values.first().and_then(|value| value.parse().ok()));
             }
-            (":ok", Did::Write(_)) => calls[number].end = time,
-            (":ok", Did::Swap(old, new, _)) => {
+            (":ok", RegisterOp::Write(_)) => calls[number].end = time,
+            (":ok", RegisterOp::Swap(old, new, _)) => {
                 calls[number].end = time;
-                calls[number].did = Did::Swap(old, new, Some(Ok(())));
+                calls[number].register_op = RegisterOp::Swap(old, new, Some(Ok(())));
             }
-            (":fail", Did::Swap(old, _, _)) => {
+            (":fail", RegisterOp::Swap(old, _, _)) => {
                 calls[number].end = time;
-                calls[number].did = Did::Differs(old);
+                calls[number].register_op = RegisterOp::ReadOtherThan(old);
             }
             // A failed read says nothing. Any other call may or may not have taken effect.
-            (_, Did::Read(_)) => dropped.push(number),
+            (_, RegisterOp::Read(_)) => dropped.push(number),
             _ => {}
         }
     }
-    dropped.extend(
-        pending.iter().filter_map(|(_, number)| {
-            matches!(calls[*number].did, Did::Read(_)).then_some(*number)
-        }),
-    );
+    dropped.extend(pending.iter().filter_map(|(_, number)| {
+        matches!(calls[*number].register_op, RegisterOp::Read(_)).then_some(*number)
+    }));
     let retained = calls.into_iter().enumerate().filter(|(number, _)| !dropped.contains(number));
     retained.map(|(_, call)| call).collect()
 }
 
-fn invoked(operation: &str, values: &[&str]) -> Option<Did> {
+fn invoked(operation: &str, values: &[&str]) -> Option<RegisterOp> {
     let value = |text: &str| -> Value { text.trim_matches(['[', ']']).parse().ok() };
     Some(match (operation, values) {
-        (":read", _) => Did::Read(None),
-        (":write", [new]) => Did::Write(value(new)),
-        (":cas", [old, new]) => Did::Swap(value(old), value(new), None),
+        (":read", _) => RegisterOp::Read(None),
+        (":write", [new]) => RegisterOp::Write(value(new)),
+        (":cas", [old, new]) => RegisterOp::Swap(value(old), value(new), None),
         _ => return None,
     })
 }
@@ -132,12 +131,12 @@ INFO  jepsen.util - 3\t:invoke\t:read\tnil
 INFO  jepsen.util - 3\t:fail\t:read\t:timed-out";
         let calls = parse(log);
         let expected = [
-            Call { begin: 0, end: 2, did: Did::Read(None) },
-            Call { begin: 1, end: u64::MAX, did: Did::Write(Some(4)) },
-            Call { begin: 3, end: 5, did: Did::Differs(Some(4)) },
+            Call { start: 0, end: 2, register_op: RegisterOp::Read(None) },
+            Call { start: 1, end: NO_RESPONSE, register_op: RegisterOp::Write(Some(4)) },
+            Call { start: 3, end: 5, register_op: RegisterOp::ReadOtherThan(Some(4)) },
         ];
         assert_eq!(calls, expected);
-        assert_eq!(linear::is_linearizable(&calls), Ok(true));
+        assert_eq!(linearizability::is_linearizable(&calls), Ok(true));
         assert_eq!(
             expected_results("\tcheckJepsen(t, 7, true)\n\tcheckJepsen(t, 8, false)\n"),
             [(7, true), (8, false)]

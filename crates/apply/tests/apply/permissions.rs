@@ -15,7 +15,7 @@ use pb::alarm_request::AlarmAction;
 use pb::request_op::Request;
 use prost::Message;
 use raft::{ConfState, Snapshot, SnapshotMetadata};
-use sim::check::users::Users;
+use sim::check::rbac::RbacModel;
 
 use crate::member::Member;
 
@@ -28,7 +28,7 @@ const LEASES: [i64; 3] = [1, 2, 3];
 struct Modelled {
     member: Member,
     /// The users and roles that the entries should have produced.
-    users: Users,
+    users: RbacModel,
     tokens: Vec<TokenChange>,
 }
 
@@ -48,7 +48,7 @@ impl DerefMut for Modelled {
 
 impl Modelled {
     fn new() -> Self {
-        Self { member: Member::new(), users: Users::default(), tokens: Vec::new() }
+        Self { member: Member::new(), users: RbacModel::default(), tokens: Vec::new() }
     }
 
     /// A member with authentication enabled and a user root, who has a password and the role root.
