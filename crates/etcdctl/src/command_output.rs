@@ -35,8 +35,10 @@ pub(crate) enum CommandOutput<'a> {
     Grant(&'a pb::LeaseGrantResponse),
     Revoke(i64, &'a pb::LeaseRevokeResponse),
     KeepAlive(&'a pb::LeaseKeepAliveResponse),
-    /// The second value is whether the keys were requested.
-    TimeToLive(&'a pb::LeaseTimeToLiveResponse, bool),
+    TimeToLive {
+        response: &'a pb::LeaseTimeToLiveResponse,
+        with_keys: bool,
+    },
     Leases(&'a pb::LeaseLeasesResponse),
     MemberAdd(&'a pb::MemberAddResponse),
     MemberRemove(u64, &'a pb::MemberRemoveResponse),
@@ -46,8 +48,12 @@ pub(crate) enum CommandOutput<'a> {
     Health(&'a [Health]),
     Status(&'a [(String, pb::StatusResponse)]),
     HashKv(&'a [(String, pb::HashKvResponse)]),
-    /// The old and the new leader.
-    MoveLeader(u64, u64, &'a pb::MoveLeaderResponse),
+    /// `from` and `to` are the IDs of the old and the new leader.
+    MoveLeader {
+        from: u64,
+        to: u64,
+        response: &'a pb::MoveLeaderResponse,
+    },
     /// The first value is `validate`, `enable` or `cancel`.
     Downgrade(&'static str, &'a pb::DowngradeResponse),
     Alarm(&'a pb::AlarmResponse),

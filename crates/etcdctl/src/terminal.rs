@@ -100,15 +100,19 @@ pub(crate) fn columns() -> Option<usize> {
     if !io::stdout().is_terminal() {
         return None;
     }
-    let (columns, _) = size();
-    Some(columns)
+    Some(size().columns)
+}
+
+struct Size {
+    columns: usize,
+    lines: usize,
 }
 
 /// The usable columns and lines of the terminal. The last column is not used: after a full line,
 /// erasing the rest of the line erases its last character.
-fn size() -> (usize, usize) {
+fn size() -> Size {
     let (columns, lines) = native::size().filter(|(columns, _)| *columns > 0).unwrap_or((80, 24));
-    (usize::from(columns) - 1, usize::from(lines))
+    Size { columns: usize::from(columns) - 1, lines: usize::from(lines) }
 }
 
 /// A full-screen display, which restores the terminal's previous state when it is dropped.
@@ -137,7 +141,7 @@ impl FullScreen {
     /// Replaces the displayed text, cut to the size of the terminal. The footer follows it, and is
     /// always shown.
     pub(crate) fn show(&self, text: &str, footer: &str) {
-        let (columns, lines) = size();
+        let Size { columns, lines } = size();
         let body_lines = lines.saturating_sub(footer.lines().count() + 1);
         let visible = text.lines().take(body_lines).chain([""]).chain(footer.lines()).take(lines);
         let truncated: Vec<String> = visible.map(|line| truncate_line(line, columns)).collect();

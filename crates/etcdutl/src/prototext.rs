@@ -25,7 +25,8 @@ fn format_nested(message: &Message, bytes: &[u8], depth: usize) -> Option<String
     let Some(depth) = depth.checked_sub(1) else { return Some("...".to_owned()) };
     let declared = |number| message.fields.iter().position(|field| field.number == number);
     let mut wire_fields = fields(bytes)?;
-    wire_fields.sort_by_key(|field| declared(field.number).unwrap_or(usize::MAX));
+    let after_declared_fields = message.fields.len();
+    wire_fields.sort_by_key(|field| declared(field.number).unwrap_or(after_declared_fields));
     let mut parts = Vec::new();
     for wire::Field { number, value } in wire_fields {
         match declared(number).map(|index| &message.fields[index]) {

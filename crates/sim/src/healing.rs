@@ -210,7 +210,7 @@ impl World {
         host.healing.task = Some(task);
         host.healing.query_round = None;
         let incarnation = host.incarnation;
-        self.after(MS, Action::Heal(node, incarnation));
+        self.after(MS, Action::Heal { node, incarnation });
     }
 
     fn start_with_monitor(&mut self, node: usize, start: &Start) -> io::Result<()> {
@@ -288,7 +288,7 @@ impl World {
         let is_idle = self.is_operator_managed() && self.nodes[node].healing.query_round.is_none();
         self.after(
             if is_idle { 3 * POLL_INTERVAL } else { POLL_INTERVAL },
-            Action::Heal(node, incarnation),
+            Action::Heal { node, incarnation },
         );
     }
 

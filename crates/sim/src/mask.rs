@@ -2,11 +2,12 @@
 //! left.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 /// A set of numbers, kept and written as ranges: `3,7-12`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeSet {
-    ranges: Vec<(u64, u64)>,
+    ranges: Vec<RangeInclusive<u64>>,
 }
 
 /// Which faults and which steps of clients take place, by number; `None` means all.
@@ -36,11 +37,11 @@ impl RangeSet {
     /// Makes a set of numbers, which must ascend.
     #[must_use]
     pub fn new(numbers: &[u64]) -> Self {
-        let mut ranges: Vec<(u64, u64)> = Vec::new();
+        let mut ranges: Vec<RangeInclusive<u64>> = Vec::new();
         for &number in numbers {
             match ranges.last_mut() {
-                Some((_, last)) if *last + 1 == number => *last = number,
-                _ => ranges.push((number, number)),
+                Some(last) if *last.end() + 1 == number => *last = *last.start()..=number,
+                _ => ranges.push(number..=number),
             }
         }
         Self { ranges }
@@ -54,14 +55,14 @@ impl RangeSet {
         }
         let range = |part: &str| {
             let (low, high) = part.split_once('-').unwrap_or((part, part));
-            Some((low.parse().ok()?, high.parse().ok()?))
+            Some(low.parse().ok()?..=high.parse().ok()?)
         };
         let ranges = text.split(',').map(range).collect::<Option<_>>()?;
         Some(Self { ranges })
     }
 
     fn contains(&self, number: u64) -> bool {
-        self.ranges.iter().any(|(low, high)| (*low..=*high).contains(&number))
+        self.ranges.iter().any(|range| range.contains(&number))
     }
 }
 
@@ -70,7 +71,9 @@ impl fmt::Display for RangeSet {
         if self.ranges.is_empty() {
             return f.write_str("none");
         }
-        for (index, (low, high)) in self.ranges.iter().enumerate() {
+        for (index, range) in self.ranges.iter().enumerate() {
+            let low = range.start();
+            let high = range.end();
             let comma = if index > 0 { "," } else { "" };
             match low == high {
                 true => write!(f, "{comma}{low}")?,

@@ -143,7 +143,10 @@ impl World {
         let delay = self.rng.between(50 * MS, 3 * SECOND);
         self.after(delay, Action::Boot(number));
         if is_learner && !self.plan.heals() && self.rng.chance(600_000) {
-            self.after(delay, Action::PromoteLearner(id, PROMOTION_TRIES));
+            self.after(
+                delay,
+                Action::PromoteLearner { learner_id: id, tries_left: PROMOTION_TRIES },
+            );
         }
         true
     }
@@ -168,7 +171,7 @@ impl World {
             self.propose_change(leader, ConfChangeType::AddNode, learner, context);
         }
         let delay = self.rng.between(20 * MS, SECOND / 2);
-        self.after(delay, Action::PromoteLearner(learner, tries - 1));
+        self.after(delay, Action::PromoteLearner { learner_id: learner, tries_left: tries - 1 });
     }
 
     /// Proposes a change if it passes the server's checks. Returns whether it did.

@@ -145,17 +145,17 @@ pub enum FaultEnd {
     /// The network is as good as before, except for clogged links.
     Network,
     /// The messages that one member sends to another arrive again.
-    Clog(usize, usize),
+    Clog { from: usize, to: usize },
     /// The broken connection from one member to another is open again.
-    Break(usize, usize),
+    Break { from: usize, to: usize },
     /// A disk works normally again.
     Disk(usize),
     /// The power of a member that has just restarted fails.
     Crash(usize),
-    /// A member that has just restarted crashes again, and then this many more times.
-    CrashAgain(usize, u64),
+    /// A member that has just restarted crashes again, and then `remaining` more times.
+    CrashAgain { node: usize, remaining: u64 },
     /// The process of a stopping member exits, whether or not it has finished.
-    Stopped(usize, u64),
+    Stopped { node: usize, incarnation: u64 },
 }
 
 /// How fast or slow a faulty clock may run, in parts per million.
@@ -333,7 +333,7 @@ impl World {
                     process.send(Event::Stop);
                 }
                 self.schedule(node);
-                self.after(500 * MS, Action::EndFault(FaultEnd::Stopped(node, incarnation)));
+                self.after(500 * MS, Action::EndFault(FaultEnd::Stopped { node, incarnation }));
             }
             Fault::Defragment if is_running => {
                 if let Some(process) = &mut self.nodes[node].process {
@@ -407,7 +407,10 @@ impl World {
         if remaining > 0 {
             let max_duration = *self.rng.pick(&[300 * MS, 1500 * MS]);
             let uptime = self.rng.between(50 * MS, max_duration);
-            self.after(delay + uptime, Action::EndFault(FaultEnd::CrashAgain(node, remaining - 1)));
+            self.after(
+                delay + uptime,
+                Action::EndFault(FaultEnd::CrashAgain { node, remaining: remaining - 1 }),
+            );
         }
     }
 
@@ -421,7 +424,7 @@ impl World {
         let duration = self.rng.between(5 * MS, 400 * MS);
         for &(from, to) in &links[self.rng.pick(&[0..1, 0..1, 1..2, 0..2]).clone()] {
             self.net.set_broken(from, to, true);
-            self.after(duration, Action::EndFault(FaultEnd::Break(from, to)));
+            self.after(duration, Action::EndFault(FaultEnd::Break { from, to }));
         }
         if self.plan.has(Fault::Burst) && self.nodes[node].serves() && self.rng.chance(500_000) {
             self.burst(node);
@@ -497,7 +500,7 @@ impl World {
             if from != to && is_affected && self.rng.chance(700_000) {
                 self.net.clog(from, to);
                 let duration = self.rng.between(100 * MS, max_duration);
-                self.after(duration, Action::EndFault(FaultEnd::Clog(from, to)));
+                self.after(duration, Action::EndFault(FaultEnd::Clog { from, to }));
             }
         }
     }
@@ -551,20 +554,20 @@ impl World {
                     self.net.quality = self.plan.net.clone();
                 }
             }
-            FaultEnd::Clog(from, to) => self.release(from, to),
-            FaultEnd::Break(from, to) => self.net.set_broken(from, to, false),
+            FaultEnd::Clog { from, to } => self.release(from, to),
+            FaultEnd::Break { from, to } => self.net.set_broken(from, to, false),
             FaultEnd::Disk(node) => self.repair_disk(node),
             FaultEnd::Crash(node) => {
                 if self.faults_enabled && self.nodes[node].process.is_some() {
                     self.kill_and_restart(node, true);
                 }
             }
-            FaultEnd::CrashAgain(node, remaining) => {
+            FaultEnd::CrashAgain { node, remaining } => {
                 if self.faults_enabled {
                     self.crash_loop(node, remaining);
                 }
             }
-            FaultEnd::Stopped(node, incarnation) => {
+            FaultEnd::Stopped { node, incarnation } => {
                 let host = &self.nodes[node];
                 if host.incarnation == incarnation && host.process.is_some() {
                     self.kill_and_restart(node, false);

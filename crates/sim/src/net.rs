@@ -20,8 +20,8 @@ const SLOW_STREAM: u64 = 3 * SECOND;
 /// What happens to a message that is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sent {
-    /// It arrives at the first time, and once more at the second if it is duplicated.
-    Arrives(u64, Option<u64>),
+    /// It arrives, and once more at `duplicate_at` if it is duplicated.
+    Arrives { at: u64, duplicate_at: Option<u64> },
     /// It is held back until the link is no longer clogged.
     Queued,
     /// It is lost.
@@ -230,7 +230,7 @@ impl Network {
             self.duplicated += 1;
             second = Some(self.arrival(from, to, now, message));
         }
-        Sent::Arrives(first, second)
+        Sent::Arrives { at: first, duplicate_at: second }
     }
 
     /// Puts a message on the link, and returns when it arrives.
@@ -344,13 +344,16 @@ mod tests {
         // Transmits 5 kB a second.
         net.set_throttle(0, 1, Throttle { nanos_per_byte: 200_000, delay: 0 });
         let mut sent = || net.send(link, 0, &envelope(10_000), true);
-        assert!(matches!(sent(), Sent::Arrives(at, None) if at > 2 * SECOND));
-        assert!(matches!(sent(), Sent::Arrives(at, None) if at > 4 * SECOND));
+        assert!(matches!(sent(), Sent::Arrives { at, duplicate_at: None } if at > 2 * SECOND));
+        assert!(matches!(sent(), Sent::Arrives { at, duplicate_at: None } if at > 4 * SECOND));
         assert_eq!([sent(), sent()], [Sent::Full, Sent::Full]);
         // Messages released from a clogged link are transmitted without the capacity check.
         net.arrival(0, 1, 0, &envelope(1_000_000).message);
         net.unblock();
         let after = net.send(link, SECOND, &envelope(10), true);
-        assert!(matches!(after, Sent::Arrives(at, None) if at < 6 * SECOND), "{after:?}");
+        assert!(
+            matches!(after, Sent::Arrives { at, duplicate_at: None } if at < 6 * SECOND),
+            "{after:?}"
+        );
     }
 }

@@ -36,17 +36,39 @@ pub struct Revocation {
     pub request: u64,
 }
 
+/// What identifies the entry that is committed at an index.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct CommittedEntry {
+    /// The term in which it was proposed.
+    pub term: u64,
+    /// The checksum of the entry.
+    pub checksum: u32,
+}
+
+/// The time at which a higher index became known as committed.
+#[derive(Debug)]
+struct CommitAdvance {
+    at: u64,
+    index: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct EntryId {
+    term: u64,
+    index: u64,
+}
+
 /// What the members of one cluster have done so far in a run.
 #[derive(Debug, Default)]
 pub struct Observer {
     /// The current time in nanoseconds, set by the world.
     pub now: u64,
     /// Term and checksum of committed entries, by index.
-    committed: BTreeMap<u64, (u64, u32)>,
+    committed: BTreeMap<u64, CommittedEntry>,
     /// The times at which a higher index became known as committed, each with that index.
-    committed_at: Vec<(u64, u64)>,
+    committed_at: Vec<CommitAdvance>,
     /// Checksums of entries in any log, by term and index.
-    entry_checksums: BTreeMap<(u64, u64), u32>,
+    entry_checksums: BTreeMap<EntryId, u32>,
     leader_by_term: BTreeMap<u64, u64>,
     /// When the leader of each term was elected.
     elected_at: BTreeMap<u64, u64>,
@@ -131,8 +153,10 @@ impl Observer {
     pub fn on_persist(&mut self, id: u64, persist: &Persist) {
         for entry in &persist.entries {
             let entry_crc = checksum(entry);
-            let expected =
-                *self.entry_checksums.entry((entry.term, entry.index)).or_insert(entry_crc);
+            let expected = *self
+                .entry_checksums
+                .entry(EntryId { term: entry.term, index: entry.index })
+                .or_insert(entry_crc);
             if expected != entry_crc {
                 let index = entry.index;
                 let term = entry.term;
@@ -147,17 +171,16 @@ impl Observer {
         if let Some(last) = entries.last()
             && last.index > self.committed_index()
         {
-            self.committed_at.push((self.now, last.index));
+            self.committed_at.push(CommitAdvance { at: self.now, index: last.index });
         }
         for entry in entries {
             let term = entry.term;
-            let entry_crc = checksum(entry);
-            let (expected_term, expected_sum) =
-                *self.committed.entry(entry.index).or_insert((term, entry_crc));
-            if (expected_term, expected_sum) != (term, entry_crc) {
+            let actual = CommittedEntry { term, checksum: checksum(entry) };
+            let expected = *self.committed.entry(entry.index).or_insert(actual);
+            if expected != actual {
                 self.violation(format!(
                     "{id:x} has committed entry {} with term {}, another member with term {}",
-                    entry.index, term, expected_term
+                    entry.index, term, expected.term
                 ));
             }
         }
@@ -309,7 +332,7 @@ impl Observer {
 
     /// Term and checksum of the committed entry at `index`.
     #[must_use]
-    pub fn entry(&self, index: u64) -> Option<(u64, u32)> {
+    pub fn entry(&self, index: u64) -> Option<CommittedEntry> {
         self.committed.get(&index).copied()
     }
 
@@ -589,8 +612,8 @@ impl Observer {
 
     /// The highest index that was known to be committed before this time.
     pub fn committed_before(&self, time: u64) -> u64 {
-        let earlier = self.committed_at.partition_point(|(at, _)| *at < time);
-        self.committed_at[..earlier].last().map_or(0, |(_, index)| *index)
+        let earlier = self.committed_at.partition_point(|advance| advance.at < time);
+        self.committed_at[..earlier].last().map_or(0, |advance| advance.index)
     }
 
     /// The highest index that is known to be committed.

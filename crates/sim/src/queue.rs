@@ -8,11 +8,19 @@ use std::collections::BinaryHeap;
 /// The heap holds small keys, and the events themselves, which are much larger, are never moved.
 #[derive(Debug)]
 pub struct Queue<T> {
-    /// The time, a serial number, and the position in `slots`.
-    heap: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    heap: BinaryHeap<Reverse<HeapKey>>,
     slots: Vec<Option<T>>,
     free_slots: Vec<usize>,
     sequence: u64,
+}
+
+/// Orders events by time, and then by insertion.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct HeapKey {
+    at: u64,
+    sequence: u64,
+    /// The index of the event in `slots`.
+    slot: usize,
 }
 
 impl<T> Default for Queue<T> {
@@ -30,12 +38,15 @@ impl<T> Queue<T> {
             Some(empty) => *empty = Some(event),
             None => self.slots.push(Some(event)),
         }
-        self.heap.push(Reverse((at, self.sequence, slot)));
+        self.heap.push(Reverse(HeapKey { at, sequence: self.sequence, slot }));
     }
 
     /// Pops the next event and its time, if it is due no later than `end`.
     pub fn next_until(&mut self, end: u64) -> Option<(u64, T)> {
-        let Reverse((at, _, slot)) = *self.heap.peek().filter(|Reverse((at, ..))| *at <= end)?;
+        let Reverse(HeapKey { at, slot, .. }) = *self.heap.peek()?;
+        if at > end {
+            return None;
+        }
         self.heap.pop();
         self.free_slots.push(slot);
         let event = self.slots[slot].take().expect("each key has an item");

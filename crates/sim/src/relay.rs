@@ -92,7 +92,7 @@ impl World {
     pub(crate) fn relay_step(&mut self, node: usize, incarnation: u64, step: Step) {
         let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         if wait > 0 {
-            return self.after(wait, Action::Relay(node, incarnation, Box::new(step)));
+            return self.after(wait, Action::Relay { node, incarnation, step: Box::new(step) });
         }
         let now = self.clock(node);
         match step {
@@ -130,7 +130,7 @@ impl World {
         if host.lease_forwarding.wakes_at.is_none_or(|at| self.now + delay < at) {
             host.lease_forwarding.wakes_at = Some(self.now + delay);
             let incarnation = host.incarnation;
-            self.after(delay, Action::Relay(node, incarnation, Box::new(Step::Wake)));
+            self.after(delay, Action::Relay { node, incarnation, step: Box::new(Step::Wake) });
         }
     }
 
@@ -141,12 +141,19 @@ impl World {
         let limits = TimeLimits::new(self.plan.settings.tick * self.plan.settings.election_ticks);
         self.after(
             attempt.timeout(limits).as_nanos() as u64,
-            Action::Relay(node, origin.incarnation, failure),
+            Action::Relay { node, incarnation: origin.incarnation, step: failure },
         );
         let Some(leader) = self.node_of(node, attempt.leader) else { return };
         if let Some(delay) = self.net.call(node, leader) {
             let request = Box::new(Step::Request(origin, attempt.requests));
-            self.after(delay, Action::Relay(leader, self.nodes[leader].incarnation, request));
+            self.after(
+                delay,
+                Action::Relay {
+                    node: leader,
+                    incarnation: self.nodes[leader].incarnation,
+                    step: request,
+                },
+            );
         }
     }
 
@@ -211,7 +218,11 @@ impl World {
             true => End::Single,
             false => End::Whole,
         };
-        let action = |step| Action::Relay(origin.node, origin.incarnation, Box::new(step));
+        let action = |step| Action::Relay {
+            node: origin.node,
+            incarnation: origin.incarnation,
+            step: Box::new(step),
+        };
         if !is_rejected {
             self.after(delay, action(Step::Response(origin.attempt, position, response)));
         }

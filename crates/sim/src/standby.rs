@@ -140,6 +140,12 @@ pub(crate) enum Loss {
     Members,
 }
 
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct NodeInCluster {
+    cluster_id: u64,
+    node: usize,
+}
+
 /// What the simulator knows of the operator's commands.
 #[derive(Debug, Default)]
 pub(crate) struct DisasterRecoveryState {
@@ -150,11 +156,10 @@ pub(crate) struct DisasterRecoveryState {
     announced_endpoints: Option<AnnouncedEndpoints>,
     /// The plans whose source has started in the new cluster.
     bootstrapped_plans: Vec<takeover::Plan>,
-    /// The nodes that have followed a plan or were its source, as pairs of the new cluster ID and
-    /// the node.
-    nodes_in_new_cluster: BTreeSet<(u64, usize)>,
+    /// The nodes that have followed a plan or were its source, each with the new cluster's ID.
+    nodes_in_new_cluster: BTreeSet<NodeInCluster>,
     /// By cluster and node, the IDs of the voters that a command has removed for good.
-    permanently_removed: BTreeMap<(u64, usize), u64>,
+    permanently_removed: BTreeMap<NodeInCluster, u64>,
 }
 
 /// The endpoints that the last completed command gave to the clients.

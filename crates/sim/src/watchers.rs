@@ -42,6 +42,12 @@ pub fn hub_options(settings: &Settings, seed: u64) -> Options {
     }
 }
 
+#[derive(Clone, Copy, Debug)]
+struct AuthRequiredSince {
+    auth_revision: u64,
+    key_revision: i64,
+}
+
 /// A watch stream, with its part of the RPC layer.
 #[derive(Debug)]
 struct Stream {
@@ -55,7 +61,7 @@ struct Stream {
     is_anonymous: bool,
     /// The revisions of that standby's users and keys at a moment when it has required
     /// authentication.
-    auth_required_since: Option<(u64, i64)>,
+    auth_required_since: Option<AuthRequiredSince>,
 }
 
 impl Stream {
@@ -345,11 +351,13 @@ impl World {
             && stream.is_anonymous
             && process.auth.is_enabled()
         {
-            let users = process.auth.revision();
-            let previous = stream.auth_required_since.filter(|(previous, _)| *previous == users);
-            let since =
-                previous.map_or(process.reader.current_revision(), |(_, revision)| revision);
-            stream.auth_required_since = Some((users, since));
+            let auth_revision = process.auth.revision();
+            let since = match stream.auth_required_since {
+                Some(previous) if previous.auth_revision == auth_revision => previous.key_revision,
+                _ => process.reader.current_revision(),
+            };
+            stream.auth_required_since =
+                Some(AuthRequiredSince { auth_revision, key_revision: since });
             if response.revision > since && matches!(response.kind, Kind::Events { .. }) {
                 self.observer.violation(format!("m{node} serves w{number} without a login"));
             }

@@ -35,25 +35,24 @@ use crate::watchers::Watchers;
 /// An action that is due at some time.
 #[derive(Debug)]
 pub enum Action {
-    /// A stage of a member's process runs: node, incarnation, stage.
-    Run(usize, u64, Stage),
-    /// A timer of a member's process is due: node, incarnation, timer.
-    Timer(usize, u64, Timer),
-    /// The consensus stage of a leader checks its pace: node, incarnation.
-    CheckSlowLeader(usize, u64),
-    /// A message arrives: sender, receiver, message.
-    Deliver(usize, usize, Box<Envelope>),
+    /// A stage of a member's process runs.
+    Run { node: usize, incarnation: u64, stage: Stage },
+    /// A timer of a member's process is due.
+    Timer { node: usize, incarnation: u64, timer: Timer },
+    /// The consensus stage of a leader checks its pace.
+    CheckSlowLeader { node: usize, incarnation: u64 },
+    /// A message arrives.
+    Deliver { from: usize, to: usize, envelope: Box<Envelope> },
     /// The transfer of a snapshot ends, unless it was broken off before.
     TransferDone(u64),
-    /// A member's RPC layer handles the oldest of the outputs in flight to it: node, incarnation.
-    RpcOutput(usize, u64),
-    /// The timer of a member's RPC layer is due: node, incarnation.
-    AdmissionTick(usize, u64),
-    /// A member's lease relay gets an input: node, incarnation, step.
-    Relay(usize, u64, Box<relay::Step>),
-    /// A member finds that connections to another one are refused: node, incarnation, the other's
-    /// ID.
-    PeerDown(usize, u64, u64),
+    /// A member's RPC layer handles the oldest of the outputs in flight to it.
+    RpcOutput { node: usize, incarnation: u64 },
+    /// The timer of a member's RPC layer is due.
+    AdmissionTick { node: usize, incarnation: u64 },
+    /// A member's lease relay gets an input.
+    Relay { node: usize, incarnation: u64, step: Box<relay::Step> },
+    /// A member finds that connections to another one are refused.
+    PeerDown { node: usize, incarnation: u64, peer_id: u64 },
     /// A client takes a step.
     Client(usize),
     /// A request times out.
@@ -66,29 +65,28 @@ pub enum Action {
     EndFault(FaultEnd),
     /// A member starts.
     Boot(usize),
-    /// The process of a removed member exits: node, incarnation.
-    ExitRemovedMember(usize, u64),
+    /// The process of a removed member exits.
+    ExitRemovedMember { node: usize, incarnation: u64 },
     /// An operator replaces a member whose disk is corrupted.
     Replace(usize),
     /// An operator clears the alarms that are left.
     Disarm,
-    /// An operator tries to promote the learner with this ID, and has this many retries left.
-    PromoteLearner(u64, u64),
+    /// An operator tries to promote a learner.
+    PromoteLearner { learner_id: u64, tries_left: u64 },
     /// The tenants and their operator take a step.
     Space,
     /// A backup starts, and earlier ones are completed.
     Backup,
     /// A member is cut off.
     Isolate(usize),
-    /// The self-healing of a member takes a step: node, incarnation.
-    Heal(usize, u64),
-    /// A scheduled action is due: its number, and the remaining retries.
-    Scheduled(usize, u64),
-    /// A member of a run with standbys checks for a failover, and measures its lag: node,
-    /// incarnation.
-    Standby(usize, u64),
-    /// A failover detection query completes or times out: node, incarnation, query and response.
-    ProbeResponse(usize, u64, Box<(Question, Option<Sighting>)>),
+    /// The self-healing of a member takes a step.
+    Heal { node: usize, incarnation: u64 },
+    /// A scheduled action is due.
+    Scheduled { number: usize, attempts_left: u64 },
+    /// A member of a run with standbys checks for a failover, and measures its lag.
+    Standby { node: usize, incarnation: u64 },
+    /// A failover detection query completes or times out. `response` includes the query.
+    ProbeResponse { node: usize, incarnation: u64, response: Box<(Question, Option<Sighting>)> },
 }
 
 /// A periodic task of a member.
@@ -308,39 +306,45 @@ impl World {
     }
 
     fn dispatch(&mut self, action: Action) {
-        if let Action::Run(node, ..)
-        | Action::Timer(node, ..)
-        | Action::CheckSlowLeader(node, _)
-        | Action::Deliver(_, node, _)
-        | Action::RpcOutput(node, _)
-        | Action::AdmissionTick(node, _)
-        | Action::Relay(node, ..)
+        if let Action::Run { node, .. }
+        | Action::Timer { node, .. }
+        | Action::CheckSlowLeader { node, .. }
+        | Action::Deliver { to: node, .. }
+        | Action::RpcOutput { node, .. }
+        | Action::AdmissionTick { node, .. }
+        | Action::Relay { node, .. }
         | Action::Boot(node)
-        | Action::Heal(node, _)
-        | Action::Standby(node, _)
-        | Action::ProbeResponse(node, ..) = action
+        | Action::Heal { node, .. }
+        | Action::Standby { node, .. }
+        | Action::ProbeResponse { node, .. } = action
         {
             self.select_cluster_of(node);
         }
         match action {
-            Action::Run(node, incarnation, stage) => self.run_stage(node, incarnation, stage),
-            Action::Timer(node, incarnation, timer) => self.timer(node, incarnation, timer),
-            Action::CheckSlowLeader(node, incarnation) => self.check_pace(node, incarnation),
-            Action::Deliver(from, to, envelope) => self.deliver(from, to, envelope),
+            Action::Run { node, incarnation, stage } => self.run_stage(node, incarnation, stage),
+            Action::Timer { node, incarnation, timer } => self.timer(node, incarnation, timer),
+            Action::CheckSlowLeader { node, incarnation } => self.check_pace(node, incarnation),
+            Action::Deliver { from, to, envelope } => self.deliver(from, to, envelope),
             Action::TransferDone(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_while_clients_run(),
-            Action::PromoteLearner(learner, tries) => self.promote_learner(learner, tries),
-            Action::Heal(node, incarnation) => self.poll_healer(node, incarnation),
-            Action::Scheduled(number, tries) => self.run_scheduled(number, tries),
-            Action::Standby(node, incarnation) => self.poll_standby(node, incarnation),
-            Action::ProbeResponse(node, incarnation, response) => {
+            Action::PromoteLearner { learner_id, tries_left } => {
+                self.promote_learner(learner_id, tries_left)
+            }
+            Action::Heal { node, incarnation } => self.poll_healer(node, incarnation),
+            Action::Scheduled { number, attempts_left } => {
+                self.run_scheduled(number, attempts_left)
+            }
+            Action::Standby { node, incarnation } => self.poll_standby(node, incarnation),
+            Action::ProbeResponse { node, incarnation, response } => {
                 self.handle_probe_response(node, incarnation, response)
             }
             Action::Isolate(node) => self.isolate(node),
-            Action::RpcOutput(node, incarnation) => self.handle_next_output(node, incarnation),
-            Action::AdmissionTick(node, incarnation) => self.admission_tick(node, incarnation),
-            Action::Relay(node, incarnation, step) => self.relay_step(node, incarnation, *step),
-            Action::PeerDown(node, incarnation, id) => self.handle_peer_down(node, incarnation, id),
+            Action::RpcOutput { node, incarnation } => self.handle_next_output(node, incarnation),
+            Action::AdmissionTick { node, incarnation } => self.admission_tick(node, incarnation),
+            Action::Relay { node, incarnation, step } => self.relay_step(node, incarnation, *step),
+            Action::PeerDown { node, incarnation, peer_id } => {
+                self.handle_peer_down(node, incarnation, peer_id)
+            }
             Action::Client(client) => self.step_client(client),
             Action::Timeout(call) => self.handle_timeout(call),
             Action::Watcher(watcher) => self.step_watcher(watcher),
@@ -350,7 +354,7 @@ impl World {
             Action::EndFault(end) => self.end_fault(end),
             Action::Boot(node) => self.boot(node),
             Action::Replace(node) => self.replace(node),
-            Action::ExitRemovedMember(node, incarnation) => {
+            Action::ExitRemovedMember { node, incarnation } => {
                 if self.nodes[node].incarnation == incarnation {
                     self.handle_exit(node, &Exit::Removed);
                 }

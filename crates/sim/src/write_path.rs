@@ -316,7 +316,7 @@ impl World {
     pub(crate) fn admission_tick(&mut self, node: usize, incarnation: u64) {
         let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         if wait > 0 {
-            return self.after(wait, Action::AdmissionTick(node, incarnation));
+            return self.after(wait, Action::AdmissionTick { node, incarnation });
         }
         self.nodes[node].write_path.is_tick_scheduled = false;
         let ended = self
@@ -357,7 +357,7 @@ impl World {
         } else if !std::mem::replace(&mut write_path.is_tick_scheduled, true) {
             let delay =
                 if write_path.admission.waits_for_leader() { 10 * MS } else { ADMISSION_TICK };
-            self.after(delay, Action::AdmissionTick(node, incarnation));
+            self.after(delay, Action::AdmissionTick { node, incarnation });
         }
         self.schedule(node);
     }

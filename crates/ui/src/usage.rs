@@ -160,7 +160,7 @@ async fn read(
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Usage> {
     let prefix_span = KeySpan::of_prefix(&request.prefix);
-    let (spans, restricted, (revision, count)) =
+    let (spans, restricted, KeyCount { revision, count }) =
         match count(store, slice::from_ref(&prefix_span)).await {
             Err(error) if error.code == Code::Denied && store.user.is_some() => {
                 let spans = store.readable_spans(&prefix_span).await?;
@@ -192,8 +192,13 @@ async fn read(
     Ok(Usage { revision, restricted, total, file, quotas, by_bytes, by_keys, by_writes })
 }
 
+struct KeyCount {
+    revision: i64,
+    count: u64,
+}
+
 /// Returns the current revision, and the number of keys in the spans at that revision.
-async fn count(store: &Store, spans: &[KeySpan]) -> Result<(i64, u64)> {
+async fn count(store: &Store, spans: &[KeySpan]) -> Result<KeyCount> {
     let mut revision = 0;
     let mut keys = 0;
     for span in spans {
@@ -203,7 +208,7 @@ async fn count(store: &Store, spans: &[KeySpan]) -> Result<(i64, u64)> {
         }
         keys += u64::try_from(response.count).unwrap_or_default();
     }
-    Ok((revision, keys))
+    Ok(KeyCount { revision, count: keys })
 }
 
 /// Queries all endpoints, and returns the first success.

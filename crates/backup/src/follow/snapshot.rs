@@ -33,7 +33,7 @@ pub(super) async fn fetch(
     let first_seen_at = now();
     let bytes = snapshot.total_bytes;
     receive(snapshot, &file).await?;
-    let (revision, fingerprint) = on_thread(&file, inspect).await?;
+    let LastRevision { revision, fingerprint } = on_thread(&file, inspect).await?;
     if probe.cluster != cluster || revision < probe.observed.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
@@ -84,9 +84,14 @@ async fn receive(mut snapshot: Snapshot, mut file: &File) -> Result {
     }
 }
 
+struct LastRevision {
+    revision: i64,
+    fingerprint: Vec<u8>,
+}
+
 /// Checks all pages and records. Returns the database's revision, and the fingerprint of that
 /// revision.
-fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
+fn inspect(file: &File) -> Result<LastRevision> {
     let database = local_db::open_checked(file)?;
     let stored = mvcc::stored_revision(&backend::Reader::of_file(database.clone()));
     // A cluster without any write is at revision 1.
@@ -99,5 +104,5 @@ fn inspect(file: &File) -> Result<(i64, Vec<u8>)> {
         }
         Ok(())
     })?;
-    Ok((revision, fingerprint(&changes)))
+    Ok(LastRevision { revision, fingerprint: fingerprint(&changes) })
 }

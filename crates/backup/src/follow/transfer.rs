@@ -37,6 +37,12 @@ pub(super) struct SnapshotTransfer<'a> {
     pub(super) revision_max: Rc<Cell<i64>>,
 }
 
+struct FetchedSnapshot {
+    file: File,
+    base_snapshot: BaseSnapshot,
+    fetch_duration: Duration,
+}
+
 #[derive(Clone)]
 pub(super) struct UploadedSnapshot {
     pub(super) base_snapshot: BaseSnapshot,
@@ -47,7 +53,8 @@ pub(super) struct UploadedSnapshot {
 impl SnapshotTransfer<'_> {
     pub(super) async fn run(self) -> Result<UploadedSnapshot> {
         let writer = self.context.writer;
-        let (file, base_snapshot, fetch_duration) = Box::pin(self.fetch_from_any()).await?;
+        let FetchedSnapshot { file, base_snapshot, fetch_duration } =
+            Box::pin(self.fetch_from_any()).await?;
         let base_snapshot = BaseSnapshot {
             recorded_bytes: self.recorded_bytes,
             ..writer.store.encryption().prepare_metadata(base_snapshot)
@@ -62,7 +69,7 @@ impl SnapshotTransfer<'_> {
     /// After the first round, a snapshot that cannot be compared is accepted. One with a hash
     /// mismatch is accepted only for a timeline without a base: otherwise the earlier base and the
     /// segments restore every point, and are more likely to be right.
-    async fn fetch_from_any(&self) -> Result<(File, BaseSnapshot, Duration)> {
+    async fn fetch_from_any(&self) -> Result<FetchedSnapshot> {
         let Context { options, status, writer } = self.context;
         let mut backoff = Backoff::up_to(BACKOFF_MAX);
         let mut accepts_unknown = false;
@@ -123,7 +130,11 @@ impl SnapshotTransfer<'_> {
                         }
                     }
                 }
-                return Ok((file, base_snapshot, started_at.elapsed()));
+                return Ok(FetchedSnapshot {
+                    file,
+                    base_snapshot,
+                    fetch_duration: started_at.elapsed(),
+                });
             }
             had_only_ties = has_tie && !has_majority;
             backoff.wait().await;

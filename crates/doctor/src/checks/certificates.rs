@@ -97,6 +97,9 @@ fn presented_certificates(
     inventory
 }
 
+/// The lifetime of a certificate whose start is unknown. It shortens no warning period.
+const UNBOUNDED_LIFETIME: i64 = i64::MAX;
+
 fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
     if inventory.is_empty() {
         results.skip("no URL has TLS");
@@ -105,7 +108,8 @@ fn check_validity(inventory: Inventory, now: i64, results: &mut CheckResults) {
         inventory
     {
         let seconds_to_expiry = not_after.saturating_sub(now);
-        let lifetime = not_before.map_or(i64::MAX, |start| not_after.saturating_sub(start));
+        let lifetime =
+            not_before.map_or(UNBOUNDED_LIFETIME, |start| not_after.saturating_sub(start));
         let (problem, is_urgent) = match not_before {
             Some(start) if start > now => (format!("is not valid before {}", date(start)), true),
             _ if seconds_to_expiry < 0 => ("has expired".to_owned(), true),

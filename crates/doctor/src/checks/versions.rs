@@ -115,10 +115,16 @@ fn check_release_safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     }
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MinorVersion {
+    major: u64,
+    minor: u64,
+}
+
 /// The major and minor version.
-fn minor(version: &str) -> Option<(u64, u64)> {
+fn minor(version: &str) -> Option<MinorVersion> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
     let major = numbers.next()??;
     let minor = numbers.next()??;
-    Some((major, minor))
+    Some(MinorVersion { major, minor })
 }

@@ -57,11 +57,17 @@ fn workload_of(session: &Session, loads: [Workload; 4]) -> Result<Workload, Exit
     Ok(loads[index])
 }
 
+#[derive(Debug)]
+struct ErrorCount {
+    message: String,
+    count: u64,
+}
+
 /// The measurements, in seconds.
 #[derive(Debug, Default)]
 struct Report {
     latencies: Vec<f64>,
-    errors: Vec<(String, u64)>,
+    errors: Vec<ErrorCount>,
 }
 
 impl Report {
@@ -70,9 +76,9 @@ impl Report {
             Ok(()) => self.latencies.push(started_at.elapsed().as_secs_f64()),
             Err(error) => {
                 let text = error.to_string();
-                match self.errors.iter_mut().find(|(message, _)| *message == text) {
-                    Some((_, count)) => *count += 1,
-                    None => self.errors.push((text, 1)),
+                match self.errors.iter_mut().find(|entry| entry.message == text) {
+                    Some(entry) => entry.count += 1,
+                    None => self.errors.push(ErrorCount { message: text, count: 1 }),
                 }
             }
         }
@@ -93,8 +99,8 @@ impl Report {
         if !self.errors.is_empty() {
             output::line("FAIL: too many errors");
         }
-        for (text, count) in &self.errors {
-            output::line(&format!("FAIL: ERROR({text}) -> {count}"));
+        for ErrorCount { message, count } in &self.errors {
+            output::line(&format!("FAIL: ERROR({message}) -> {count}"));
         }
         self.errors.is_empty()
     }
@@ -342,7 +348,7 @@ mod tests {
         {
             report.add(Instant::now(), Err(error));
         }
-        let counts: Vec<u64> = report.errors.iter().map(|(_, count)| *count).collect();
+        let counts: Vec<u64> = report.errors.iter().map(|entry| entry.count).collect();
         assert_eq!(counts, [2, 1]);
         report.latencies = vec![1.0, 3.0];
         assert_eq!((report.slowest(), report.stddev()), (3.0, 1.0));

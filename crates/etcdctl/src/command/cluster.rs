@@ -141,7 +141,11 @@ pub(crate) fn move_leader(session: &mut Session) -> Result<(), Exit> {
         let member_id = status.header.map_or(0, |header| header.member_id);
         if member_id == status.leader {
             let response = session.rpc("Maintenance/MoveLeader", client.move_leader(transferee))?;
-            return session.print(&CommandOutput::MoveLeader(member_id, transferee, &response));
+            return session.print(&CommandOutput::MoveLeader {
+                from: member_id,
+                to: transferee,
+                response: &response,
+            });
         }
     }
     let endpoints = session.endpoints().join(" ");

@@ -35,7 +35,7 @@ pub(crate) fn time_to_live(session: &mut Session) -> Result<(), Exit> {
     let response = session
         .rpc("Lease/LeaseTimeToLive", client.lease_time_to_live(id, keys))
         .map_err(|error| Exit::new(BAD_CONNECTION, error))?;
-    session.print(&CommandOutput::TimeToLive(&response, keys))
+    session.print(&CommandOutput::TimeToLive { response: &response, with_keys: keys })
 }
 
 pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {

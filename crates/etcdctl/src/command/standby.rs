@@ -72,12 +72,18 @@ fn format_staleness(age: Duration) -> String {
     gotext::std_duration(Duration::from_secs(age.as_secs().min(u32::MAX.into()) + 1))
 }
 
+/// A printed reason for waiting.
+struct WaitReport {
+    reason: String,
+    at: Instant,
+}
+
 /// Reports why a step is blocked, times out after `--wait`, and tracks whether the command has
 /// changed anything.
 struct StepTracker {
     step_timeout: Duration,
     last_step_at: Instant,
-    last_report: Option<(String, Instant)>,
+    last_report: Option<WaitReport>,
     /// Set before each request that may change something.
     may_have_changed_cluster: bool,
 }
@@ -129,9 +135,11 @@ impl StepTracker {
             )));
         }
         let last_report = self.last_report.as_ref();
-        if last_report.is_none_or(|(last, at)| last != reason || at.elapsed() > REMINDER_INTERVAL) {
+        if last_report
+            .is_none_or(|last| last.reason != reason || last.at.elapsed() > REMINDER_INTERVAL)
+        {
             output::stderr(&format!("Waiting: {}\n", printable::escape(reason)));
-            self.last_report = Some((reason.to_owned(), Instant::now()));
+            self.last_report = Some(WaitReport { reason: reason.to_owned(), at: Instant::now() });
         }
         thread::sleep(RETRY_DELAY);
         Ok(())

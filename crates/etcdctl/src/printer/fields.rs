@@ -50,7 +50,7 @@ impl Fields {
             CommandOutput::KeepAlive(output) => {
                 self.ttl(output.header.as_ref(), output.id, output.ttl)
             }
-            CommandOutput::TimeToLive(output, _) => {
+            CommandOutput::TimeToLive { response: output, .. } => {
                 self.ttl(output.header.as_ref(), output.id, output.ttl);
                 field!(self.out, "GrantedTTL", "{}", output.granted_ttl);
                 for key in &output.keys {

@@ -39,12 +39,14 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
             .raw("ID", &output.id.to_string())
             .raw("TTL", &output.ttl.to_string())
             .end(),
-        CommandOutput::TimeToLive(output, _) => with_inline_header(output.header.as_ref())
-            .raw("id", &output.id.to_string())
-            .raw("ttl", &output.ttl.to_string())
-            .raw("granted-ttl", &output.granted_ttl.to_string())
-            .raw("keys", &array_or_null(&output.keys, |key| gojson::bytes(key)))
-            .end(),
+        CommandOutput::TimeToLive { response: output, .. } => {
+            with_inline_header(output.header.as_ref())
+                .raw("id", &output.id.to_string())
+                .raw("ttl", &output.ttl.to_string())
+                .raw("granted-ttl", &output.granted_ttl.to_string())
+                .raw("keys", &array_or_null(&output.keys, |key| gojson::bytes(key)))
+                .end()
+        }
         CommandOutput::Leases(output) => {
             let lease =
                 |lease: &pb::LeaseStatus| Object::new().raw("id", &lease.id.to_string()).end();
@@ -60,7 +62,7 @@ fn value(hex: bool, output: &CommandOutput<'_>) -> String {
         CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {
             endpoints(output)
         }
-        CommandOutput::MoveLeader(_, _, output) => only_header(output.header.as_ref()),
+        CommandOutput::MoveLeader { response: output, .. } => only_header(output.header.as_ref()),
         CommandOutput::Downgrade(_, output) => {
             with_header(output.header.as_ref()).text_omitempty("version", &output.version).end()
         }

@@ -27,7 +27,7 @@ pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Unsupported> 
         CommandOutput::MemberUpdate(_, message) => message,
         CommandOutput::MemberPromote(_, message) => message,
         CommandOutput::MemberList(message) => message,
-        CommandOutput::MoveLeader(_, _, message) => message,
+        CommandOutput::MoveLeader { response: message, .. } => message,
         CommandOutput::Downgrade(_, message) => message,
         CommandOutput::Alarm(message) => message,
         CommandOutput::RoleGet(_, message) => message,
@@ -43,7 +43,9 @@ pub(super) fn print(output: &CommandOutput<'_>) -> Result<Vec<u8>, Unsupported> 
         // embedded header, and therefore serialize to its bytes.
         CommandOutput::Grant(output) => return Ok(header(output.header.as_ref())),
         CommandOutput::KeepAlive(output) => return Ok(header(output.header.as_ref())),
-        CommandOutput::TimeToLive(output, _) => return Ok(header(output.header.as_ref())),
+        CommandOutput::TimeToLive { response: output, .. } => {
+            return Ok(header(output.header.as_ref()));
+        }
         CommandOutput::Leases(output) => return Ok(header(output.header.as_ref())),
         CommandOutput::Revoke(_, output) => return Err(Unsupported::Message(unsupported(output))),
         CommandOutput::Health(_) | CommandOutput::Status(_) | CommandOutput::HashKv(_) => {

@@ -41,7 +41,9 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
         CommandOutput::KeepAlive(response) => {
             line!(out, "lease {} keepalived with TTL({})", lease_id_hex(response.id), response.ttl)
         }
-        CommandOutput::TimeToLive(output, keys) => time_to_live(out, output, keys),
+        CommandOutput::TimeToLive { response: output, with_keys: keys } => {
+            time_to_live(out, output, keys)
+        }
         CommandOutput::Leases(output) => {
             line!(out, "found {} leases", output.leases.len());
             output.leases.iter().for_each(|lease| line!(out, "{}", lease_id_hex(lease.id)));
@@ -74,7 +76,7 @@ pub(super) fn print(printer: Printer, output: &CommandOutput<'_>) -> Vec<u8> {
         }
         CommandOutput::Status(list) => rows(out, &table::statuses(list)),
         CommandOutput::HashKv(list) => rows(out, &table::hashes(list)),
-        CommandOutput::MoveLeader(from, to, _) => {
+        CommandOutput::MoveLeader { from, to, .. } => {
             line!(out, "Leadership transferred from {from:x} to {to:x}");
         }
         CommandOutput::Downgrade(action, output) => {

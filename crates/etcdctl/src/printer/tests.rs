@@ -189,7 +189,7 @@ fn leases() {
         keys: vec!["a".into(), "b".into()],
     };
     check(
-        &CommandOutput::TimeToLive(&live, true),
+        &CommandOutput::TimeToLive { response: &live, with_keys: true },
         &[Format::Simple, Format::Json],
         false,
         r#"

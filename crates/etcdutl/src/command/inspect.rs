@@ -19,7 +19,8 @@ pub(crate) fn status(input: &Input) -> Result {
     let file = database::open_for_reading(path, LockTimeout::of(input))?;
     snapshot_file::warn_if_hash_mismatch(path);
     let hash = progress::step("hashing the database", || backend::hash(&file, |_, _| false))?;
-    let (revision, keys) = progress::step("counting the keys", || last_revision_and_keys(&file))?;
+    let KeyStats { revision, keys } =
+        progress::step("counting the keys", || last_revision_and_keys(&file))?;
     let size = file.size();
     let version = cluster::load_storage_version(&Reader::of_file(file))?
         .map(|storage_version| storage_version.to_string());
@@ -33,9 +34,16 @@ pub(crate) fn status(input: &Input) -> Result {
     Ok(())
 }
 
+struct KeyStats {
+    revision: i64,
+    keys: usize,
+}
+
 /// The revision of the last record, and the number of keys that are not deleted.
-fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
-    let Some(mut records) = file.cursor(Bucket::Key.name())? else { return Ok((0, 0)) };
+fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<KeyStats> {
+    let Some(mut records) = file.cursor(Bucket::Key.name())? else {
+        return Ok(KeyStats { revision: 0, keys: 0 });
+    };
     let mut revision = 0;
     let mut keys = HashSet::new();
     while let Some(record) = records.next()? {
@@ -57,7 +65,7 @@ fn last_revision_and_keys(file: &bolt::ReadTx) -> Result<(i64, usize)> {
             keys.insert(key);
         }
     }
-    Ok((revision, keys.len()))
+    Ok(KeyStats { revision, keys: keys.len() })
 }
 
 /// DIFF(etcd): the upstream tool writes to the file, after which the SHA-256 of a backup is wrong.

@@ -141,9 +141,17 @@ pub fn shortest_failing_prefix(calls: &[Call]) -> Vec<Call> {
     calls.to_vec()
 }
 
+/// The linearized operations, as `Linearized::key` gives them, and the register's value after them.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct SearchState {
+    first_pending: usize,
+    words: Vec<u64>,
+    value: Value,
+}
+
 struct Search<'a> {
     calls: &'a [Call],
-    visited: BTreeSet<(usize, Vec<u64>, Value)>,
+    visited: BTreeSet<SearchState>,
     steps: usize,
 }
 
@@ -246,8 +254,8 @@ impl Search<'_> {
                 && let Some(after) = call.apply(value)
             {
                 linearized.add(index, call);
-                let (low, words) = linearized.key();
-                if self.visited.insert((low, words, after)) {
+                let (first_pending, words) = linearized.key();
+                if self.visited.insert(SearchState { first_pending, words, value: after }) {
                     return Some((index, after));
                 }
                 linearized.remove(index, call);

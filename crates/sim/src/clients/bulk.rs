@@ -117,7 +117,7 @@ impl World {
         self.trace.log(self.now, || format!("the connections {links:?} break"));
         for (from, to) in links {
             self.net.set_broken(from, to, true);
-            self.after(outage_duration, Action::EndFault(FaultEnd::Break(from, to)));
+            self.after(outage_duration, Action::EndFault(FaultEnd::Break { from, to }));
         }
         if fills_window {
             for _ in 0..MEMORY_WINDOWS {

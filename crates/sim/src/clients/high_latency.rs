@@ -152,7 +152,7 @@ impl World {
             let process = |node: usize| world.nodes[node].process.as_deref();
             let Some(leader) = world.leader().and_then(process) else { return false };
             let last = world.observer.entry(world.observer.committed_index());
-            last.is_some_and(|(term, _)| term == leader.leadership.term)
+            last.is_some_and(|entry| entry.term == leader.leadership.term)
                 && world.members().into_iter().filter_map(process).all(|process| {
                     process.leadership == leader.leadership
                         && (process.applier.backend().unwritten_bytes() as u64) < WINDOW_MAX

@@ -126,7 +126,7 @@ impl World {
             };
             if is_selected {
                 list.push(number as u64);
-                self.after(at, Action::Scheduled(number, CONF_CHANGE_ATTEMPTS));
+                self.after(at, Action::Scheduled { number, attempts_left: CONF_CHANGE_ATTEMPTS });
             }
         }
     }
@@ -215,7 +215,10 @@ impl World {
                     self.operator.applied_conf_changes.insert(number);
                 } else if attempts_left > 0 {
                     self.operator.busy_until = self.now + RETRY_INTERVAL;
-                    self.after(RETRY_INTERVAL, Action::Scheduled(number, attempts_left - 1));
+                    self.after(
+                        RETRY_INTERVAL,
+                        Action::Scheduled { number, attempts_left: attempts_left - 1 },
+                    );
                 }
             }
             ScheduledAction::CorruptValue(node) => {

@@ -233,10 +233,10 @@ impl ScenarioRun<'_> {
     }
 
     fn change_disk(&mut self, operation: Operation) {
-        let (Operation::Fill(node, _) | Operation::Free(node)) = operation else { return };
+        let (Operation::Fill { node, .. } | Operation::Free(node)) = operation else { return };
         let disk = &mut self.disks[node];
         let free = disk.volume.bytes.saturating_sub(self.world.nodes[node].disk.used());
-        if let Operation::Fill(_, requested) = operation {
+        if let Operation::Fill { bytes: requested, .. } = operation {
             disk.used_by_others = requested.min(free);
             disk.has_denied_space |= requested > free;
             disk.is_exhausted |= free - disk.used_by_others < SEGMENT / 2;

@@ -12,7 +12,7 @@ use cluster::{Cluster, is_majority};
 use replica::standby::StandbyFiles;
 
 use super::member::POLL_INTERVAL;
-use super::{AnnouncedEndpoints, Loss, node_at, node_of_member};
+use super::{AnnouncedEndpoints, Loss, NodeInCluster, node_at, node_of_member};
 use crate::operator_errors::member_at;
 use crate::process::{Process, Stage};
 use crate::world::World;
@@ -25,11 +25,16 @@ fn voters_of(cluster: &Cluster) -> Vec<usize> {
     cluster.voters().map(|voter| node_at(&voter.peer_urls[0])).collect()
 }
 
+struct Position {
+    index: u64,
+    revision: i64,
+}
+
 /// The applied index and the revision of a database.
-fn position(rows: &backend::Reader) -> Option<(u64, i64)> {
+fn position(rows: &backend::Reader) -> Option<Position> {
     let index = rows.get(Bucket::Meta, CONSISTENT_INDEX_KEY).ok()??;
     let index = u64::from_be_bytes(*index.first_chunk()?);
-    Some((index, mvcc::stored_revision(rows).ok()?.max(1)))
+    Some(Position { index, revision: mvcc::stored_revision(rows).ok()?.max(1) })
 }
 
 impl World {
@@ -112,8 +117,10 @@ impl World {
         });
         // A member that has removed itself first keeps its membership, and the switchover's
         // removal has then failed.
-        let permanently_removed =
-            self.disaster_recovery.permanently_removed.get(&(self.cluster_of(node), node));
+        let permanently_removed = self
+            .disaster_recovery
+            .permanently_removed
+            .get(&NodeInCluster { cluster_id: self.cluster_of(node), node });
         let is_back = permanently_removed
             .is_some_and(|old| *old != id && !self.nodes[node].deployment.replaced.contains(old));
         let votes = is_back && self.is_voter(node);
@@ -298,7 +305,7 @@ impl World {
                 .disaster_recovery
                 .nodes_in_new_cluster
                 .iter()
-                .filter(|(id, _)| *id == plan.cluster_id)
+                .filter(|moved| moved.cluster_id == plan.cluster_id)
                 .count();
             self.require(is_majority(moved, plan.members.len()), || {
                 format!("m{node} gives up newer data for a cluster that has never served")
@@ -338,9 +345,8 @@ impl World {
             .ok()
             .map(backend::Reader::of_file);
         let old = rows.as_ref().and_then(position);
-        let old =
-            old.filter(|(index, revision)| has_wal && *index > 0 && *revision < plan.new_revision);
-        let (Some(rows), Some((index, revision))) = (rows, old) else {
+        let old = old.filter(|old| has_wal && old.index > 0 && old.revision < plan.new_revision);
+        let (Some(rows), Some(Position { index, revision })) = (rows, old) else {
             return self.observer.violation(format!("m{node} has not kept its old files"));
         };
         if process.id != plan.source {
@@ -363,9 +369,10 @@ impl World {
         let client_view = self.clients.view_after_failover(&observer, keeps);
         self.add_cluster(plan.cluster_id, observer, client_view);
         for member in plan.left_behind.iter().filter(|member| !member.is_learner) {
-            self.disaster_recovery
-                .permanently_removed
-                .insert((plan.cluster_id, node_of_member(member)), member.id);
+            self.disaster_recovery.permanently_removed.insert(
+                NodeInCluster { cluster_id: plan.cluster_id, node: node_of_member(member) },
+                member.id,
+            );
         }
         self.disaster_recovery.bootstrapped_plans.push(plan.clone());
     }

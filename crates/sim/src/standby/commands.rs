@@ -10,7 +10,7 @@ use replica::Event;
 
 use super::endpoint::Decision;
 use super::member::{LinearizableRead, READ_TIMEOUT};
-use super::{node_at, node_of_member};
+use super::{NodeInCluster, node_at, node_of_member};
 use crate::plan::{MS, SECOND};
 use crate::world::World;
 
@@ -24,6 +24,13 @@ pub(super) struct CommandFlags {
     pub(super) without: Vec<String>,
 }
 
+/// A member that gets the failover plan.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Recipient {
+    pub(super) node: usize,
+    id: u64,
+}
+
 /// One run of `standby takeover`. It is taken step by step, so that it can be interrupted,
 /// suspended, and run beside another.
 #[derive(Debug, Default)]
@@ -32,10 +39,10 @@ pub(super) struct FailoverCommand {
     takeover: Option<Takeover>,
     /// What the operator has confirmed.
     confirmed_losses: Vec<Loss>,
-    /// The node and the ID of the member that gets the plan in the next step.
-    pub(super) next_recipient: Option<(usize, u64)>,
-    /// The same for the member that has got it in the last step.
-    last_recipient: Option<(usize, u64)>,
+    /// The member that gets the plan in the next step.
+    pub(super) next_recipient: Option<Recipient>,
+    /// The member that has got it in the last step.
+    last_recipient: Option<Recipient>,
 }
 
 impl FailoverCommand {
@@ -264,9 +271,13 @@ impl World {
             relocation::Step::Remove(member) => {
                 let change = cluster::removal(member.id, true);
                 if self.propose_change(leader, change.change_type, change.node_id, change.context) {
-                    self.disaster_recovery
-                        .permanently_removed
-                        .insert((self.cluster_of(leader), node_of_member(member)), member.id);
+                    self.disaster_recovery.permanently_removed.insert(
+                        NodeInCluster {
+                            cluster_id: self.cluster_of(leader),
+                            node: node_of_member(member),
+                        },
+                        member.id,
+                    );
                 }
             }
         }
@@ -293,12 +304,12 @@ impl World {
     /// Decides what to do next, or gives the plan to the member that the last step has chosen.
     pub(super) fn step_failover(&mut self, command: &mut FailoverCommand) -> Result<bool, Refusal> {
         if let Some(failover_command) = &command.takeover {
-            if let Some((node, _)) = command.next_recipient {
+            if let Some(Recipient { node, .. }) = command.next_recipient {
                 self.offer(node, failover_command.plan());
                 command.last_recipient = command.next_recipient.take();
                 return Ok(false);
             }
-            if let Some((node, id)) = command.last_recipient.take() {
+            if let Some(Recipient { node, id }) = command.last_recipient.take() {
                 self.wait_for(2 * SECOND, |world| {
                     let offer = world.nodes[node]
                         .failover()
@@ -348,7 +359,7 @@ impl World {
                         status.report(id).expect("it has answered"),
                         confirmed_losses,
                     );
-                    *chosen = self.node_of_id(id).map(|node| (node, id));
+                    *chosen = self.node_of_id(id).map(|node| Recipient { node, id });
                 }
                 Step::Wait => self.run_until(self.now + 3 * STEP_INTERVAL),
                 Step::Done(_) => {

@@ -124,16 +124,19 @@ impl World {
         self.after(
             MS,
             if is_removed {
-                Action::ExitRemovedMember(node, incarnation)
+                Action::ExitRemovedMember { node, incarnation }
             } else {
-                Action::Standby(node, incarnation)
+                Action::Standby { node, incarnation }
             },
         );
     }
 
     pub(crate) fn poll_standby(&mut self, node: usize, incarnation: u64) {
         let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
-        self.after(if wait > 0 { wait } else { POLL_INTERVAL }, Action::Standby(node, incarnation));
+        self.after(
+            if wait > 0 { wait } else { POLL_INTERVAL },
+            Action::Standby { node, incarnation },
+        );
         if wait == 0 {
             self.check_member(node);
             self.detect_failover(node, None);
@@ -173,7 +176,7 @@ impl World {
         match self.remaining_suspension(node, incarnation) {
             None => {}
             Some(0) => self.detect_failover(node, Some(*response)),
-            Some(wait) => self.after(wait, Action::ProbeResponse(node, incarnation, response)),
+            Some(wait) => self.after(wait, Action::ProbeResponse { node, incarnation, response }),
         }
     }
 
@@ -220,7 +223,11 @@ impl World {
             let delay = if is_reached { self.net.quality.max_delay.min(limit) } else { limit };
             self.after(
                 delay,
-                Action::ProbeResponse(node, incarnation, Box::new((query, peer_status))),
+                Action::ProbeResponse {
+                    node,
+                    incarnation,
+                    response: Box::new((query, peer_status)),
+                },
             );
         }
     }

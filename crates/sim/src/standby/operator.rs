@@ -9,8 +9,8 @@ use cluster::standby::Refusal;
 use cluster::{Member, hex, member_id};
 use raft::ConfChangeType;
 
-use super::Loss;
 use super::scenarios::ScenarioRun;
+use super::{Loss, NodeInCluster};
 use crate::healing::url;
 use crate::operator_errors::member_at;
 use crate::plan::{MS, SECOND};
@@ -24,12 +24,19 @@ const RECOVERY_TIMEOUT: u64 = 3 * SECOND;
 /// The values of `--standby-max-staleness`, in seconds.
 const MAX_STALENESS_SECONDS: [u64; 3] = [1, 2, 60];
 
+/// What the leader's member list has at the URL of a node.
+struct Listing {
+    /// The leader's node.
+    leader: usize,
+    member_id: Option<u64>,
+}
+
 impl World {
     /// The node of the leader, and the ID that it lists at the URL of a node.
-    fn listed(&self, node: usize) -> Option<(usize, Option<u64>)> {
+    fn listed(&self, node: usize) -> Option<Listing> {
         let leader = self.leader()?;
         let cluster = self.nodes[leader].process.as_ref()?.applier.cluster();
-        Some((leader, member_at(cluster, node).map(|member| member.id)))
+        Some(Listing { leader, member_id: member_at(cluster, node).map(|member| member.id) })
     }
 
     /// Whether the member at a node has started in the selected cluster, has caught up once, and
@@ -53,10 +60,12 @@ impl World {
     /// Returns whether the leader lists no member at a node. Otherwise asks it to remove that
     /// member.
     fn try_removal(&mut self, node: usize) -> bool {
-        let Some((leader, listed)) = self.listed(node) else { return false };
+        let Some(Listing { leader, member_id: listed }) = self.listed(node) else { return false };
         if let Some(id) = listed {
             // This removal is not for good, and may overtake that of a switchover.
-            self.disaster_recovery.permanently_removed.remove(&(self.cluster_id, node));
+            self.disaster_recovery
+                .permanently_removed
+                .remove(&NodeInCluster { cluster_id: self.cluster_id, node });
             self.propose_change(leader, ConfChangeType::RemoveNode, id, Bytes::new());
         }
         listed.is_none()
@@ -159,7 +168,10 @@ impl ScenarioRun<'_> {
     fn add_standby(&mut self, node: usize) {
         let world = &mut *self.world;
         world.trace.log(world.now, || format!("m{node} becomes a standby"));
-        world.disaster_recovery.permanently_removed.remove(&(world.cluster_id, node));
+        world
+            .disaster_recovery
+            .permanently_removed
+            .remove(&NodeInCluster { cluster_id: world.cluster_id, node });
         let host = &mut world.nodes[node];
         let former = (host.identity.metadata.node_id, mem::take(&mut host.disk));
         host.identity.metadata = wal::Metadata { node_id: 0, cluster_id: world.cluster_id };
@@ -179,8 +191,12 @@ impl ScenarioRun<'_> {
         let context =
             Bytes::from(Member { id, peer_urls, is_learner: true, ..Member::default() }.to_json());
         self.retry_until("add a standby", |run| match run.world.listed(node) {
-            Some((_, listed)) if listed == Some(id) || (listed.is_none() && adds_itself) => true,
-            Some((leader, None)) => {
+            Some(Listing { member_id: listed, .. })
+                if listed == Some(id) || (listed.is_none() && adds_itself) =>
+            {
+                true
+            }
+            Some(Listing { leader, member_id: None }) => {
                 run.world.propose_change(
                     leader,
                     ConfChangeType::AddLearnerNode,
@@ -198,7 +214,8 @@ impl ScenarioRun<'_> {
         self.retry_until("start a standby", |run| {
             let world = &mut *run.world;
             let is_listed = |other: &usize| {
-                *other == node || matches!(world.listed(*other), Some((_, Some(_))))
+                *other == node
+                    || matches!(world.listed(*other), Some(Listing { member_id: Some(_), .. }))
             };
             let initial_nodes: Vec<usize> = (0..world.nodes.len()).filter(is_listed).collect();
             if initial_nodes.len() > 1 {

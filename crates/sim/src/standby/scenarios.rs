@@ -199,7 +199,7 @@ impl ScenarioRun<'_> {
         world.trace.log(world.now, || format!("m{node} is held back for {} ms", time / MS));
         for other in (0..world.nodes.len()).filter(|other| !self.flags.endpoints.contains(other)) {
             world.net.set_broken(other, node, true);
-            world.after(time, Action::EndFault(FaultEnd::Break(other, node)));
+            world.after(time, Action::EndFault(FaultEnd::Break { from: other, to: node }));
         }
     }
 
@@ -280,8 +280,8 @@ impl ScenarioRun<'_> {
     fn fail_over_twice(&mut self) {
         let mut first = FailoverCommand::new(&self.flags);
         let _ = self.world.step_failover(&mut first);
-        if let Some((source, _)) = first.next_recipient {
-            self.drop_messages_to(source, 3 * SECOND);
+        if let Some(source) = first.next_recipient {
+            self.drop_messages_to(source.node, 3 * SECOND);
             self.set_primary_site(&[PrimarySite::Up]);
             self.advance_and_write(2500 * MS);
             self.set_primary_site(&OUTAGES);

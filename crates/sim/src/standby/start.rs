@@ -4,7 +4,7 @@ use replica::boot::accepts_learners;
 use replica::heal::Start;
 use replica::standby::StandbyFiles;
 
-use super::Loss;
+use super::{Loss, NodeInCluster};
 use crate::healing::url;
 use crate::operator_errors::member_at;
 
@@ -68,7 +68,10 @@ impl World {
         let plan = host.standby.takeover.clone();
         let has_truncated_list = host.standby.max_learners.is_some() && plan.is_none();
         if let Some(plan) = plan
-            && self.disaster_recovery.nodes_in_new_cluster.insert((cluster_id, node))
+            && self
+                .disaster_recovery
+                .nodes_in_new_cluster
+                .insert(NodeInCluster { cluster_id, node })
         {
             self.check_failover(node, process, &plan);
         }

@@ -47,21 +47,23 @@ impl World {
         }
         let (arrival, duplicate_arrival) =
             match self.net.send((from, to), self.now, &envelope, no_duplicates) {
-                Sent::Arrives(arrival, duplicate_arrival) => (arrival, duplicate_arrival),
+                Sent::Arrives { at: arrival, duplicate_at: duplicate_arrival } => {
+                    (arrival, duplicate_arrival)
+                }
                 Sent::Queued => return,
                 Sent::Lost => return self.maybe_report_unreachable(from, receiver),
                 Sent::Full => return self.report_unreachable(from, receiver),
             };
         if let Some(at) = duplicate_arrival {
-            self.after(at - self.now, Action::Deliver(from, to, envelope.clone()));
+            self.after(at - self.now, Action::Deliver { from, to, envelope: envelope.clone() });
         }
-        self.after(arrival - self.now, Action::Deliver(from, to, envelope));
+        self.after(arrival - self.now, Action::Deliver { from, to, envelope });
     }
 
     /// Sends a message that always arrives, after the usual delay.
     pub fn send_reliably(&mut self, from: usize, to: usize, envelope: Box<Envelope>) {
         let at = self.net.arrival(from, to, self.now, &envelope.message);
-        self.after(at - self.now, Action::Deliver(from, to, envelope));
+        self.after(at - self.now, Action::Deliver { from, to, envelope });
     }
 
     /// Unclogs a link, and sends on the messages that it held back.
@@ -132,7 +134,14 @@ impl World {
         for node in self.running() {
             if node != down_node && self.rng.chance(700_000) {
                 let delay = self.rng.between(MS, 200 * MS);
-                self.after(delay, Action::PeerDown(node, self.nodes[node].incarnation, id));
+                self.after(
+                    delay,
+                    Action::PeerDown {
+                        node,
+                        incarnation: self.nodes[node].incarnation,
+                        peer_id: id,
+                    },
+                );
             }
         }
     }
@@ -158,7 +167,7 @@ impl World {
             self.remaining_suspension(to, incarnation)
         };
         if let Some(wait) = wait.filter(|wait| *wait > 0) {
-            return self.after(wait, Action::Deliver(from, to, envelope));
+            return self.after(wait, Action::Deliver { from, to, envelope });
         }
         let Envelope { cluster_id, message } = *envelope;
         self.net.handle_arrival(from, to);

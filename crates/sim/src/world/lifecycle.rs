@@ -225,7 +225,7 @@ impl World {
                 }
                 for timer in [Timer::Tick, Timer::Apply, Timer::Watch, Timer::Purge] {
                     let delay = self.rng.below(100 * MS);
-                    self.after(delay, Action::Timer(node, incarnation, timer));
+                    self.after(delay, Action::Timer { node, incarnation, timer });
                 }
                 let wal::Metadata { node_id, cluster_id } = self.nodes[node].identity.metadata;
                 self.trace

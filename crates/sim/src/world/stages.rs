@@ -74,7 +74,7 @@ impl World {
         let Some(wait) = self.remaining_stage_suspension(node, incarnation, stage) else { return };
         if wait > 0 {
             self.stages_resume_at = self.stages_resume_at.max(self.now + wait);
-            return self.after(wait, Action::Run(node, incarnation, stage));
+            return self.after(wait, Action::Run { node, incarnation, stage });
         }
         let mut work = None;
         if stage == Stage::Apply {
@@ -127,7 +127,7 @@ impl World {
             return;
         };
         if wait > 0 {
-            return self.after(wait, Action::CheckSlowLeader(node, incarnation));
+            return self.after(wait, Action::CheckSlowLeader { node, incarnation });
         }
         let now = self.clock(node);
         let mut out = Vec::new();
@@ -145,7 +145,10 @@ impl World {
         if !std::mem::replace(&mut process.is_slow_leader_check_scheduled, true) {
             // A millisecond later, so that a slow clock has reached the time, too.
             let delay = due.saturating_sub(self.clock(node)).as_nanos() as u64 + MS;
-            self.after(delay, Action::CheckSlowLeader(node, self.nodes[node].incarnation));
+            self.after(
+                delay,
+                Action::CheckSlowLeader { node, incarnation: self.nodes[node].incarnation },
+            );
         }
     }
 
@@ -158,7 +161,7 @@ impl World {
         };
         let Some(wait) = self.remaining_stage_suspension(node, incarnation, stage) else { return };
         if wait > 0 {
-            return self.after(wait, Action::Timer(node, incarnation, timer));
+            return self.after(wait, Action::Timer { node, incarnation, timer });
         }
         if timer == Timer::Apply {
             self.query_free_space(node);
@@ -196,7 +199,7 @@ impl World {
         let result = result.map(|interval| {
             let rate = u128::from(self.nodes[node].clock_rate_ppm);
             let interval = (interval.as_nanos() * 1_000_000 / rate) as u64;
-            self.after(interval, Action::Timer(node, incarnation, timer));
+            self.after(interval, Action::Timer { node, incarnation, timer });
         });
         self.after_step(node, out, result);
         if timer == Timer::Watch && self.has_operator_errors() {
@@ -215,7 +218,9 @@ impl World {
                 }
                 // As in etcd, it stays for a moment, so that the others learn that the removal is
                 // committed.
-                Output::Removed => self.after(SECOND, Action::ExitRemovedMember(node, incarnation)),
+                Output::Removed => {
+                    self.after(SECOND, Action::ExitRemovedMember { node, incarnation })
+                }
                 other => {
                     let delay = self.rng.between(1_000, 100_000);
                     self.send_to_rpc_layer(node, delay, other);
@@ -231,13 +236,13 @@ impl World {
     /// Passes an output to the member's RPC layer, which handles them in order, also after a pause.
     pub(crate) fn send_to_rpc_layer(&mut self, node: usize, delay: u64, output: Output) {
         self.nodes[node].outputs.push_back(output);
-        self.after(delay, Action::RpcOutput(node, self.nodes[node].incarnation));
+        self.after(delay, Action::RpcOutput { node, incarnation: self.nodes[node].incarnation });
     }
 
     pub(super) fn handle_next_output(&mut self, node: usize, incarnation: u64) {
         let Some(wait) = self.remaining_suspension(node, incarnation) else { return };
         if wait > 0 {
-            self.after(wait, Action::RpcOutput(node, incarnation));
+            self.after(wait, Action::RpcOutput { node, incarnation });
         } else if let Some(output) = self.nodes[node].outputs.pop_front() {
             self.scenario_requests.observe_output(&output);
             self.handle_output(node, output);
@@ -276,7 +281,7 @@ impl World {
             let max_delay = if slowdown > 1 { STALL_MAX } else { SECOND };
             let delay = (self.rng.between(low, high) * delay_factor * slowdown).min(max_delay)
                 + fsync_delay;
-            self.after(delay, Action::Run(node, incarnation, stage));
+            self.after(delay, Action::Run { node, incarnation, stage });
         }
     }
 }

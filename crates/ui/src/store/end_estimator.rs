@@ -15,8 +15,14 @@ pub(super) struct EndEstimator {
     /// `previous_start`.
     estimated_end: Option<Bytes>,
     previous_start: Bytes,
-    /// The target of the last skip, and the number of bytes that it shared with the one before.
-    last_skip: Option<(Bytes, usize)>,
+    last_skip: Option<Skip>,
+}
+
+#[derive(Debug)]
+struct Skip {
+    target: Bytes,
+    /// The number of bytes that the target shared with that of the skip before.
+    common_len: usize,
 }
 
 impl EndEstimator {
@@ -33,15 +39,13 @@ impl EndEstimator {
         // The last byte stands for the folder's slash.
         let last_of_name = key.len().saturating_sub(2);
         let (common_len, previous_common_len) = match &self.last_skip {
-            Some((last, previous_common_len)) => {
-                (common_prefix_len(last, &key), *previous_common_len)
-            }
+            Some(last) => (common_prefix_len(&last.target, &key), last.common_len),
             None => (last_of_name, 0),
         };
         let varying_index = common_len.max(previous_common_len).min(last_of_name);
         let next_name = key.get(..=varying_index).map(prefix_end);
         self.estimated_end = next_name.map(|name| prefix_end(&name));
-        self.last_skip = Some((key, common_len));
+        self.last_skip = Some(Skip { target: key, common_len });
     }
 
     /// Records a range that began at `first`, and its end if it ran out.

@@ -123,11 +123,18 @@ enum Kind {
     Key,
 }
 
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct RankKey {
+    score: Reverse<u64>,
+    name: Bytes,
+    kind: Kind,
+}
+
 struct Ranking {
     score: fn(Sums) -> u64,
     rows_max: usize,
     /// The largest first. On a tie, a folder comes before its contents.
-    rows: BTreeMap<(Reverse<u64>, Bytes, Kind), Sums>,
+    rows: BTreeMap<RankKey, Sums>,
 }
 
 impl Ranking {
@@ -135,20 +142,20 @@ impl Ranking {
         let score = Reverse((self.score)(sums));
         if self.rows.len() == self.rows_max {
             let last = self.rows.keys().next_back();
-            if last.is_some_and(|(last_score, last_name, last_kind)| {
-                (*last_score, &last_name[..], *last_kind) < (score, name, kind)
-            }) {
+            if last
+                .is_some_and(|last| (last.score, &last.name[..], last.kind) < (score, name, kind))
+            {
                 return;
             }
             self.rows.pop_last();
         }
-        self.rows.insert((score, Bytes::copy_from_slice(name), kind), sums);
+        self.rows.insert(RankKey { score, name: Bytes::copy_from_slice(name), kind }, sums);
     }
 
     fn into_tree(self) -> Vec<Row> {
         // Each row with its path: the ranks of the folders that contain it, and then its own.
         let mut rows: Vec<(Vec<usize>, Row)> = Vec::new();
-        for ((_, name, kind), sums) in self.rows {
+        for (RankKey { name, kind, .. }, sums) in self.rows {
             let parent = rows.iter().rfind(|(_, row)| row.folder && name.starts_with(&row.key.0));
             let mut path = parent.map(|(path, _)| path.clone()).unwrap_or_default();
             let row = Row { key: Key(name), folder: kind == Kind::Folder, level: path.len(), sums };

@@ -134,7 +134,7 @@ fn submit_plan(
 
 fn reason_to_wait(site_responses: &SiteResponses) -> String {
     let unresponsive: Vec<&str> =
-        site_responses.failures.iter().map(|(endpoint, _)| endpoint.as_str()).collect();
+        site_responses.failures.iter().map(|failure| failure.endpoint.as_str()).collect();
     match unresponsive.is_empty() {
         true => "the new cluster has no leader yet".to_owned(),
         false => format!(

@@ -37,12 +37,18 @@ pub(super) struct Site<'a> {
     credentials: Value,
 }
 
+#[derive(Debug)]
+pub(super) struct EndpointFailure {
+    pub(super) endpoint: String,
+    reason: String,
+}
+
 /// The endpoints' responses.
 #[derive(Default)]
 pub(super) struct SiteResponses {
     pub(super) responses: Vec<MemberResponse<ReportPage>>,
     /// The endpoints that did not respond, each with the reason.
-    pub(super) failures: Vec<(String, String)>,
+    pub(super) failures: Vec<EndpointFailure>,
     /// The responses of the other members that the standbys list.
     probes: Vec<Heard>,
 }
@@ -114,7 +120,7 @@ impl<'a> Site<'a> {
                         body.report.age.map(|age| age.saturating_add(arrival.elapsed()));
                     site_responses.responses.push(MemberResponse { endpoint, body });
                 }
-                Err(reason) => site_responses.failures.push((endpoint, reason)),
+                Err(reason) => site_responses.failures.push(EndpointFailure { endpoint, reason }),
             }
         }
         site_responses
@@ -207,7 +213,7 @@ impl SiteResponses {
     }
 
     pub(super) fn print_failures(&self) {
-        for (endpoint, reason) in &self.failures {
+        for EndpointFailure { endpoint, reason } in &self.failures {
             output::stderr(&format!("{}: {reason}\n", printable::escape(endpoint)));
         }
     }

@@ -28,7 +28,9 @@ pub(super) fn write_segments(paths: &[PathBuf], start: u64, out: Out<'_>) -> Res
         for Finding { offset, record, damage: corruption } in &mut scanner {
             let mut corruption = corruption.map(|reason| reason.to_string());
             match record.map(format) {
-                Some(Ok((index, line))) if index.is_none_or(|index| index >= start) => {
+                Some(Ok(FormattedRecord { index, line }))
+                    if index.is_none_or(|index| index >= start) =>
+                {
                     writeln!(out, "{line}")?
                 }
                 Some(Err(failure)) if corruption.is_none() => corruption = Some(failure.message),
@@ -62,30 +64,44 @@ fn read(path: &Path) -> Result<Vec<u8>> {
     fs::read(path).map_err(Failure::disk("read", path))
 }
 
-/// Returns the record's index, if it has one, and its line.
-fn format(Record { kind, crc, data }: Record<'_>) -> Result<(Option<u64>, String)> {
+struct FormattedRecord {
+    /// The Raft index, if the record has one.
+    index: Option<u64>,
+    line: String,
+}
+
+fn format(Record { kind, crc, data }: Record<'_>) -> Result<FormattedRecord> {
     Ok(match kind {
-        RecordType::Crc => (None, format!("CRC: {crc}")),
+        RecordType::Crc => FormattedRecord { index: None, line: format!("CRC: {crc}") },
         RecordType::Metadata => {
             let ids = etcdserverpb::Metadata::decode(data)?;
-            (None, format!("Metadata: NodeID:{} ClusterID:{}", ids.node_id(), ids.cluster_id()))
+            FormattedRecord {
+                index: None,
+                line: format!("Metadata: NodeID:{} ClusterID:{}", ids.node_id(), ids.cluster_id()),
+            }
         }
         RecordType::Snapshot => {
             let snapshot = walpb::Snapshot::decode(data)?;
             let index = snapshot.index();
             let term = snapshot.term();
-            (Some(index), format!("Snapshot: index:{index} term:{term}"))
+            FormattedRecord {
+                index: Some(index),
+                line: format!("Snapshot: index:{index} term:{term}"),
+            }
         }
         RecordType::State => {
             let state = raftpb::HardState::decode(data)?;
             let term = state.term();
             let vote = state.vote();
             let commit = state.commit();
-            (Some(commit), format!("HardState: term:{term} vote:{vote} commit:{commit}"))
+            FormattedRecord {
+                index: Some(commit),
+                line: format!("HardState: term:{term} vote:{vote} commit:{commit}"),
+            }
         }
         RecordType::Entry => {
             let entry = Entry::decode_slice(data)?;
-            (Some(entry.index), format_entry(&entry))
+            FormattedRecord { index: Some(entry.index), line: format_entry(&entry) }
         }
     })
 }

@@ -32,7 +32,7 @@ pub(super) enum Operation {
     Put { key: u64, bytes: u64 },
     /// The other application tries to allocate this many bytes on this node, and takes what is
     /// available.
-    Fill(usize, u64),
+    Fill { node: usize, bytes: u64 },
     /// It removes its files there.
     Free(usize),
 }
@@ -71,7 +71,7 @@ impl Scenario {
             // A member cannot see another application behind a hidden limit.
             if rng.chance(toggle_chance) && !volumes[node].hides_capacity {
                 is_filled[node] = !is_filled[node];
-                let fill = Operation::Fill(node, rng.below(volumes[node].bytes));
+                let fill = Operation::Fill { node, bytes: rng.below(volumes[node].bytes) };
                 operations.push(if is_filled[node] { fill } else { Operation::Free(node) });
             }
             operations.push(put(rng));

@@ -64,10 +64,16 @@ pub(super) struct ResourceUsage {
     cpu: CpuTime,
 }
 
+/// The member's total CPU time at a scrape.
+#[derive(Clone, Copy, Debug)]
+struct CpuSample {
+    at: Instant,
+    total_seconds: f64,
+}
+
 #[derive(Debug, Default)]
 struct CpuTime {
-    /// The time of the last scrape, and the member's total CPU seconds then.
-    last_scrape: Option<(Instant, f64)>,
+    last_scrape: Option<CpuSample>,
     used_seconds: f64,
     measured_seconds: f64,
 }
@@ -89,16 +95,17 @@ impl ResourceUsage {
         self.lag_entries_max = self.lag_entries_max.max(lag);
         let resident_bytes = metrics.count("process_resident_memory_bytes");
         self.resident_bytes_max = self.resident_bytes_max.max(resident_bytes);
-        let now =
-            metrics.value("process_cpu_seconds_total").map(|seconds| (Instant::now(), seconds));
-        let previous = std::mem::replace(&mut self.cpu.last_scrape, now);
+        let current = metrics
+            .value("process_cpu_seconds_total")
+            .map(|total_seconds| CpuSample { at: Instant::now(), total_seconds });
+        let previous = std::mem::replace(&mut self.cpu.last_scrape, current);
         // A restart resets the member's counters.
         if has_previous
-            && let (Some((previous_at, previous)), Some((now, seconds))) = (previous, now)
-            && seconds >= previous
+            && let (Some(previous), Some(current)) = (previous, current)
+            && current.total_seconds >= previous.total_seconds
         {
-            self.cpu.used_seconds += seconds - previous;
-            self.cpu.measured_seconds += (now - previous_at).as_secs_f64();
+            self.cpu.used_seconds += current.total_seconds - previous.total_seconds;
+            self.cpu.measured_seconds += (current.at - previous.at).as_secs_f64();
             self.cpu_percent = Some(100.0 * self.cpu.used_seconds / self.cpu.measured_seconds);
         }
     }
