@@ -31,13 +31,19 @@ pub(crate) struct CommitWaiters {
     /// Messages to members that need a snapshot.
     snapshot_transfers: Vec<(Message, BatchState)>,
     defrag_queue: DefragQueue,
-    /// Requests to respond to after the compaction to a revision has removed its last record, as
-    /// request ID and revision.
-    physical_compactions: VecDeque<(u64, i64)>,
+    /// Requests to respond to after the compaction to a revision has removed its last record.
+    physical_compactions: VecDeque<PhysicalCompaction>,
     /// Requests to respond to once the compaction's deletions are durable.
     compaction_waiters: Vec<Waiter>,
     pending_compactions: usize,
     consecutive_compactions: u64,
+}
+
+/// A request for a physical compaction.
+#[derive(Clone, Copy, Debug)]
+struct PhysicalCompaction {
+    request_id: u64,
+    revision: i64,
 }
 
 /// A request that waits until everything applied before it is durable in the backend.
@@ -98,13 +104,14 @@ impl CommitWaiters {
 
     /// `compact_revision` is the latest requested compact revision.
     pub(crate) fn wait_for_defragment(&mut self, token: u64, compact_revision: i64) {
-        self.defrag_queue.request(token, self.is_compacting().then_some(compact_revision));
+        let awaited_revision = if self.is_compacting() { Some(compact_revision) } else { None };
+        self.defrag_queue.request(token, awaited_revision);
     }
 
     /// Like [`CommitWaiters::wait_for_defragment`], for an automatic defragmentation.
     pub(crate) fn defragment_automatically(&mut self, token: u64, compact_revision: i64) {
-        self.defrag_queue
-            .request_automatic(token, self.is_compacting().then_some(compact_revision));
+        let awaited_revision = if self.is_compacting() { Some(compact_revision) } else { None };
+        self.defrag_queue.request_automatic(token, awaited_revision);
     }
 
     /// Whether a defragmentation request is pending.
@@ -118,7 +125,7 @@ impl CommitWaiters {
     }
 
     pub(crate) fn wait_for_compaction(&mut self, id: u64, revision: i64) {
-        self.physical_compactions.push_back((id, revision));
+        self.physical_compactions.push_back(PhysicalCompaction { request_id: id, revision });
     }
 
     /// A newer snapshot replaces one that is still waiting.
@@ -151,18 +158,21 @@ impl CommitWaiters {
                 self.pending_compactions = 0;
                 self.consecutive_compactions = 0;
                 // If a snapshot was installed, it may already have included these compactions.
-                let waiters = self.physical_compactions.drain(..).map(|(id, _)| Waiter::new(id));
+                let waiters = self
+                    .physical_compactions
+                    .drain(..)
+                    .map(|compaction| Waiter::new(compaction.request_id));
                 self.compaction_waiters.extend(waiters);
                 self.defrag_queue.handle_compaction(None);
             }
             CompactionProgress::Finished { revision, .. } => {
                 self.pending_compactions = self.pending_compactions.saturating_sub(1).max(1);
                 self.consecutive_compactions += 1;
-                while let Some(&(id, requested_revision)) = self.physical_compactions.front()
-                    && requested_revision <= revision
+                while let Some(&compaction) = self.physical_compactions.front()
+                    && compaction.revision <= revision
                 {
                     self.physical_compactions.pop_front();
-                    self.compaction_waiters.push(Waiter::new(id));
+                    self.compaction_waiters.push(Waiter::new(compaction.request_id));
                 }
                 self.defrag_queue.handle_compaction(Some(revision));
             }
@@ -239,7 +249,9 @@ impl CommitWaiters {
             out.answers.push((token, Answer::Defragmented(Err(DISK_FULL.to_owned()))));
         }
         let compacted = self.compaction_waiters.drain(..).map(|waiter| waiter.token);
-        for id in compacted.chain(self.physical_compactions.drain(..).map(|(id, _)| id)) {
+        let compacting =
+            self.physical_compactions.drain(..).map(|compaction| compaction.request_id);
+        for id in compacted.chain(compacting) {
             out.replies.push(Reply::new(id, Err(api::Error::NoSpace)));
         }
     }

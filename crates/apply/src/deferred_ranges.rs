@@ -39,23 +39,27 @@ pub(crate) struct DeferredRange {
 }
 
 impl DeferredRange {
-    /// Defers the range that comes between the steps `earlier` and `later`. `revisions` are the one
-    /// before the transaction and the one after the earlier steps. Returns `None` if both earlier
-    /// and later steps may change keys of the range: no revision has them as the range must see
-    /// them.
+    /// Defers the range that comes between the steps `earlier` and `later`. `start_revision` is the
+    /// one before the transaction, and `current_revision` the one after the earlier steps. Returns
+    /// `None` if both earlier and later steps may change keys of the range: no revision has them as
+    /// the range must see them.
     pub(crate) fn new(
         range: &RangeRequestRef<'_>,
         (earlier, later): (&[Step<'_>], &[Step<'_>]),
-        revisions: (i64, i64),
+        start_revision: i64,
+        current_revision: i64,
         path: Vec<usize>,
     ) -> Option<Self> {
         let may_change_range =
             |steps: &[Step<'_>]| steps.iter().any(|step| may_change(step, range));
-        let revision = match revisions {
-            _ if range.revision > 0 => range.revision,
-            (start_revision, _) if !may_change_range(earlier) => start_revision,
-            (_, current_revision) if !may_change_range(later) => current_revision,
-            _ => return None,
+        let revision = if range.revision > 0 {
+            range.revision
+        } else if !may_change_range(earlier) {
+            start_revision
+        } else if !may_change_range(later) {
+            current_revision
+        } else {
+            return None;
         };
         Some(Self { path, request: RangeRequestRef { revision, ..*range }.encode_to_vec() })
     }

@@ -354,8 +354,9 @@ impl Applier {
             txn = self.store.begin(&mut self.backend, self.want_prev.get());
         }
         let mut ranges = Vec::new();
-        let deferred_ranges = (is_local && self.options.defers_long_ranges).then_some(&mut ranges);
-        let (succeeded, responses) = txn::execute(
+        let deferred_ranges =
+            if is_local && self.options.defers_long_ranges { Some(&mut ranges) } else { None };
+        let txn::ExecutedBranch { succeeded, responses } = txn::execute(
             &mut txn,
             &mut self.lessor,
             &plan.steps,

@@ -369,6 +369,13 @@ fn check_put<V: View>(
     Ok(())
 }
 
+/// The branch that a transaction took, with the responses of its operations.
+pub(crate) struct ExecutedBranch {
+    /// Whether the compares held.
+    pub(crate) succeeded: bool,
+    pub(crate) responses: Vec<OpOutcome>,
+}
+
 /// Runs the steps of a transaction that has passed [`check`].
 ///
 /// Responses that are nested deeper than [`TXN_DEPTH_MAX`] are left out, so that the result can be
@@ -383,27 +390,26 @@ pub(crate) fn execute(
     compact_revision: i64,
     is_local: bool,
     mut deferred_ranges: Option<&mut Vec<DeferredRange>>,
-) -> (bool, Vec<OpOutcome>) {
+) -> ExecutedBranch {
     let start_revision = txn.revision();
-    let mut txn_stack: Vec<(bool, Vec<OpOutcome>)> = Vec::new();
-    let mut outermost = (true, Vec::new());
+    let mut txn_stack: Vec<ExecutedBranch> = Vec::new();
+    let mut outermost = ExecutedBranch { succeeded: true, responses: Vec::new() };
     for (position, step) in steps.iter().enumerate() {
         let outcome = match step {
             Step::Begin(succeeded) => {
-                txn_stack.push((*succeeded, Vec::new()));
+                txn_stack.push(ExecutedBranch { succeeded: *succeeded, responses: Vec::new() });
                 continue;
             }
             Step::End => {
-                let (succeeded, responses) =
-                    txn_stack.pop().expect("every end has a matching begin");
+                let branch = txn_stack.pop().expect("every end has a matching begin");
                 if txn_stack.is_empty() {
-                    outermost = (succeeded, responses);
+                    outermost = branch;
                     continue;
                 }
                 if txn_stack.len() >= TXN_DEPTH_MAX {
                     continue;
                 }
-                OpOutcome::Txn { succeeded, responses }
+                OpOutcome::Txn { succeeded: branch.succeeded, responses: branch.responses }
             }
             Step::Op(op) => {
                 let mut reads_now = is_local;
@@ -412,11 +418,12 @@ pub(crate) fn execute(
                     && txn_stack.len() < TXN_DEPTH_MAX
                     && !txn.is_short(&kv::range_args(range))
                 {
-                    let path = txn_stack.iter().map(|(_, responses)| responses.len()).collect();
+                    let path = txn_stack.iter().map(|branch| branch.responses.len()).collect();
                     let deferred_range = DeferredRange::new(
                         range,
                         steps.split_at(position),
-                        (start_revision, txn.revision()),
+                        start_revision,
+                        txn.revision(),
                         path,
                     );
                     reads_now = deferred_range.is_none();
@@ -425,8 +432,8 @@ pub(crate) fn execute(
                 execute_op(txn, lessor, op, compact_revision, reads_now)
             }
         };
-        if let Some((_, responses)) = txn_stack.last_mut() {
-            responses.push(outcome);
+        if let Some(branch) = txn_stack.last_mut() {
+            branch.responses.push(outcome);
         }
     }
     outermost

@@ -56,7 +56,7 @@ impl Tree {
     pub(crate) fn intersects(&self, key: &[u8], range_end: &[u8]) -> bool {
         let mut stack = vec![self.root];
         while let Some(node) = stack.pop() {
-            let Node { interval: (start, end), children, .. } = &self.nodes[node];
+            let Node { interval: Interval { start, end }, children, .. } = &self.nodes[node];
             if node == NIL {
                 continue;
             }
@@ -76,9 +76,9 @@ impl Tree {
         let mut parent = NIL;
         let mut side = LEFT;
         let mut node = self.root;
-        let (new_start, new_end) = &interval;
+        let Interval { start: new_start, end: new_end } = &interval;
         while node != NIL {
-            let (start, end) = &self.nodes[node].interval;
+            let Interval { start, end } = &self.nodes[node].interval;
             let order = compare(new_start, start).then_with(|| match tie_break {
                 TieBreak::ByInsertion => Ordering::Greater,
                 TieBreak::ByEnd => compare(new_end, end),

@@ -12,9 +12,13 @@ use crate::shared_map::{SharedMap, Value};
 /// For a user with up to this many roles, a check looks at each role.
 const LINEAR_SEARCH_ROLES_MAX: usize = 4;
 
-/// The keys from the first one up to the second, which is excluded. An empty second one means that
-/// the interval has no end.
-pub(crate) type Interval = (Bytes, Bytes);
+/// The keys from `start` up to `end`, which is excluded.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Interval {
+    pub(crate) start: Bytes,
+    /// Empty if the interval has no end.
+    pub(crate) end: Bytes,
+}
 
 /// Where an interval ends.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -154,7 +158,7 @@ impl Intervals {
 /// The interval of a permission, unless it has no keys. Old releases accept permissions for empty
 /// ranges.
 fn nonempty_interval(permission: &Permission) -> Option<(Bytes, End)> {
-    let (start, end) = interval(permission);
+    let Interval { start, end } = interval(permission);
     let end = if end.is_empty() { End::Open } else { End::Before(end) };
     if !start.is_empty() && end.is_after(&start) { Some((start, end)) } else { None }
 }
@@ -167,7 +171,7 @@ pub(crate) fn interval(permission: &Permission) -> Interval {
         [0] => Bytes::new(),
         _ => range_end.clone(),
     };
-    (key.clone(), end)
+    Interval { start: key.clone(), end }
 }
 
 #[cfg(test)]

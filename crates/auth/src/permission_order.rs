@@ -26,6 +26,21 @@ pub(crate) fn insert(role: &Role, new: Permission) -> Role {
     role.splice(0..role.len(), &permissions)
 }
 
+/// The result of [`Quicksort::partition`].
+struct Partition {
+    /// Where the second part begins.
+    boundary: usize,
+    /// Whether no element had to be moved.
+    already_partitioned: bool,
+}
+
+/// The median of three sampled elements.
+struct Pivot {
+    position: usize,
+    /// Whether the three were in order.
+    is_likely_sorted: bool,
+}
+
 struct Quicksort<'a>(&'a mut [Permission]);
 
 impl Quicksort<'_> {
@@ -40,7 +55,7 @@ impl Quicksort<'_> {
             if !was_balanced {
                 self.break_patterns(from, to - from);
             }
-            let (pivot, is_likely_sorted) = self.choose_pivot(from, to - from);
+            let Pivot { position: pivot, is_likely_sorted } = self.choose_pivot(from, to - from);
             if was_balanced
                 && was_partitioned
                 && is_likely_sorted
@@ -50,12 +65,14 @@ impl Quicksort<'_> {
             }
             if from > 0 && !self.is_less(from - 1, pivot) {
                 // No element here is less than the pivot.
-                from = self.partition(from, to, pivot, |sort, index| !sort.is_less(from, index)).0;
+                from = self
+                    .partition(from, to, pivot, |sort, index| !sort.is_less(from, index))
+                    .boundary;
                 continue;
             }
-            let (end, already_partitioned) =
+            let Partition { boundary, already_partitioned } =
                 self.partition(from, to, pivot, |sort, index| sort.is_less(index, from));
-            let middle = end - 1;
+            let middle = boundary - 1;
             self.0.swap(middle, from);
             was_partitioned = already_partitioned;
             let left_len = middle - from;
@@ -73,14 +90,14 @@ impl Quicksort<'_> {
     }
 
     /// Moves the pivot to the front, and all elements for which `is_before` holds before the
-    /// others. Returns where the others begin, and whether no element had to be moved.
+    /// others.
     fn partition(
         &mut self,
         from: usize,
         to: usize,
         pivot: usize,
         is_before: impl Fn(&Self, usize) -> bool,
-    ) -> (usize, bool) {
+    ) -> Partition {
         self.0.swap(from, pivot);
         let mut low = from + 1;
         let mut high = to;
@@ -93,7 +110,7 @@ impl Quicksort<'_> {
                 high -= 1;
             }
             if low >= high {
-                return (low, already_partitioned);
+                return Partition { boundary: low, already_partitioned };
             }
             self.0.swap(low, high - 1);
             low += 1;
@@ -102,8 +119,7 @@ impl Quicksort<'_> {
         }
     }
 
-    /// The position of the median of three elements, and whether the three were in order.
-    fn choose_pivot(&self, from: usize, len: usize) -> (usize, bool) {
+    fn choose_pivot(&self, from: usize, len: usize) -> Pivot {
         let mut samples = [1, 2, 3].map(|quarter| from + len / 4 * quarter);
         let mut is_likely_sorted = true;
         for index in [0, 1, 0] {
@@ -112,7 +128,7 @@ impl Quicksort<'_> {
                 is_likely_sorted = false;
             }
         }
-        (samples[1], is_likely_sorted)
+        Pivot { position: samples[1], is_likely_sorted }
     }
 
     /// Swaps some elements after a badly balanced split, to break the pattern that caused it.

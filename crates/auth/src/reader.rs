@@ -115,7 +115,8 @@ impl Reader {
         let account = self.checks_of(identity).account.filter(|account| !account.is_root);
         let Some(account) = account else { return Vec::new() };
         let permissions = self.state.permissions(&account.user.roles, Access::Write);
-        permissions.map(|permission| intervals::interval(&permission)).collect()
+        let intervals = permissions.map(|permission| intervals::interval(&permission));
+        intervals.map(|interval| (interval.start, interval.end)).collect()
     }
 
     /// Whether the user may read everything that a read-only transaction compares and reads, in

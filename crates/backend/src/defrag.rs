@@ -134,7 +134,8 @@ impl<D: Disk> Defrag<D> {
 impl<D: Disk> TempFile<D> {
     /// The free space on the file's disk. If it cannot be determined, it counts as unlimited.
     fn free_bytes(&self) -> u64 {
-        self.disk.free_bytes(self.path.parent().unwrap_or(Path::new("."))).unwrap_or(u64::MAX)
+        const UNLIMITED: u64 = u64::MAX;
+        self.disk.free_bytes(self.path.parent().unwrap_or(Path::new("."))).unwrap_or(UNLIMITED)
     }
 }
 

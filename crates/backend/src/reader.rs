@@ -110,7 +110,7 @@ impl Reader {
         limit: usize,
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), limit, ScanKind::Cached, visit).map(drop)
+        self.scan_with(bucket, from, to, limit, ScanKind::Cached, visit).map(drop)
     }
 
     /// Like [`Reader::scan`] without a limit, and without filling the page cache; see
@@ -122,7 +122,7 @@ impl Reader {
         to: &[u8],
         visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,
     ) -> Result<(), Error> {
-        self.scan_with(bucket, (from, to), 0, ScanKind::Bulk, visit).map(drop)
+        self.scan_with(bucket, from, to, 0, ScanKind::Bulk, visit).map(drop)
     }
 
     /// Like [`Reader::scan`] to the end of a bucket, with readahead. Returns the leaves that it has
@@ -135,7 +135,7 @@ impl Reader {
     ) -> Result<Option<Box<bolt::Leaves>>, Error> {
         let file = self.snapshot();
         let mut readahead = file.readahead(bucket.name());
-        self.scan_with(bucket, (from, b""), 0, ScanKind::Startup, |key, value| {
+        self.scan_with(bucket, from, b"", 0, ScanKind::Startup, |key, value| {
             readahead.next_row();
             visit(key, value)
         })
@@ -144,7 +144,8 @@ impl Reader {
     fn scan_with(
         &self,
         bucket: Bucket,
-        (from, to): (&[u8], &[u8]),
+        from: &[u8],
+        to: &[u8],
         limit: usize,
         kind: ScanKind,
         mut visit: impl FnMut(&[u8], &[u8]) -> ControlFlow<()>,

@@ -93,7 +93,7 @@ impl BulkRead {
         self.fetch(branch.id..branch.id + branch.bytes().len() as u64 / self.page_size);
         let high_water = self.high_water;
         let children = (index..count)
-            .map_while(|child| Some(branch.branch_element(child)?.1))
+            .map_while(|child| branch.branch_element(child).map(|(_, page_id)| page_id))
             .take_while(|id| (2..high_water).contains(id));
         let Some(first) = children.clone().next() else { return };
         self.fetch_all(children.clone().take(1).map(|id| id..id + 1).collect());

@@ -13,7 +13,7 @@ use crate::layout::{
     PageHeader, Pointer, StoredBucket,
 };
 use crate::page_buffer::PageBuffer;
-use crate::pages::{Mapped, Pages};
+use crate::pages::{Extent, Mapped, Pages};
 use crate::read::{ReadTx, Snapshot};
 use crate::shape::scan_tree;
 use crate::write::WriteTx;
@@ -283,7 +283,8 @@ impl<D: Disk> Db<D> {
             pages.source = Arc::new(Mapped { file: Arc::clone(&self.file), map });
         }
         let freelist = self.freelist.as_mut().expect("made by begin_write");
-        let freed_extents: Vec<(u64, u64)> = freed_extents.into_iter().collect();
+        let freed_extents: Vec<Extent> =
+            freed_extents.into_iter().map(|(id, count)| Extent { id, count }).collect();
         freelist.free(&freed_extents, meta.txid, previous.pages.meta.txid);
         let free_pages = freelist.free_pages();
         let pinned_pages = freelist.pinned_pages();

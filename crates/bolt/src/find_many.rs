@@ -8,8 +8,16 @@ use crate::Error;
 use crate::layout::{Page, Pointer};
 use crate::pages::{DEPTH_MAX, Pages};
 
-/// Keys in ascending order, each with its position in the caller's list.
-type Keys<'k> = &'k [(&'k [u8], usize)];
+/// A key to look up.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Lookup<'k> {
+    key: &'k [u8],
+    /// Its position in the caller's list.
+    position: usize,
+}
+
+/// Keys in ascending order.
+type Keys<'k> = &'k [Lookup<'k>];
 
 /// Returns the value of each key in the tree under `root`; `None` if the key is missing or belongs
 /// to a bucket.
@@ -18,7 +26,8 @@ pub(crate) fn find_many<'a, 'k>(
     root: Page<'a>,
     keys: impl Iterator<Item = &'k [u8]>,
 ) -> Result<Vec<Option<&'a [u8]>>, Error> {
-    let mut sorted: Vec<_> = keys.zip(0..).collect();
+    let mut sorted: Vec<_> =
+        keys.enumerate().map(|(position, key)| Lookup { key, position }).collect();
     sorted.sort_unstable();
     let mut values = vec![None; sorted.len()];
     let mut level = vec![(root, &sorted[..])];
@@ -49,12 +58,12 @@ fn distribute<'k>(
     mut keys: Keys<'k>,
     children: &mut Vec<(Pointer, Keys<'k>)>,
 ) -> Option<()> {
-    while let Some(((first, _), following)) = keys.split_first() {
-        let index = branch.search_branch(first)?;
+    while let Some((first, following)) = keys.split_first() {
+        let index = branch.search_branch(first.key)?;
         let mut count = keys.len();
         if !following.is_empty() && index + 1 < branch.count() {
             let next_child = branch.key(index + 1)?;
-            count = 1 + following.iter().take_while(|(key, _)| *key < next_child).count();
+            count = 1 + following.iter().take_while(|lookup| lookup.key < next_child).count();
         }
         let (child_keys, rest) = keys.split_at(count);
         children.push((branch.child(index, has_checksums)?.1, child_keys));
@@ -65,7 +74,7 @@ fn distribute<'k>(
 
 /// Records the values of the keys that a leaf has. Returns `None` if an element is invalid.
 fn read_leaf<'a>(leaf: Page<'a>, keys: Keys<'_>, values: &mut [Option<&'a [u8]>]) -> Option<()> {
-    for (key, position) in keys {
+    for Lookup { key, position } in keys {
         if let Ok(index) = leaf.search(key)? {
             let element = leaf.leaf_element(index)?;
             values[*position] = if element.bucket { None } else { Some(element.value) };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::layout::{FREELIST_NONE, Pointer, freelist_ids};
 use crate::page_set::PageSet;
+use crate::pages::Extent;
 use crate::shape::scan_tree;
 use crate::{Error, ReadTx};
 
@@ -28,8 +29,8 @@ pub fn free_pages(tx: &ReadTx) -> Result<Vec<u64>, Error> {
 pub(crate) struct Freelist {
     /// Spans of free pages: first page to length. Invariant: no two spans touch.
     spans: BTreeMap<u64, u64>,
-    /// The same spans, as their length and first page.
-    spans_by_length: BTreeSet<(u64, u64)>,
+    /// The same spans, ordered by length.
+    spans_by_length: BTreeSet<Span>,
     free_count: u64,
     /// Whether no free page may be used, because readers of an earlier database may see it.
     is_reuse_blocked: bool,
@@ -39,6 +40,14 @@ pub(crate) struct Freelist {
     /// Which transaction allocated a page, recorded while there are readers of older states. A page
     /// that was allocated and replaced after a reader began is not kept for that reader.
     allocating_txids: BTreeMap<u64, u64>,
+}
+
+/// Consecutive free pages. Spans are ordered by length first, for best-fit allocation.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Span {
+    length: u64,
+    /// The first page.
+    id: u64,
 }
 
 /// A page, with its overflow pages, that a transaction replaced.
@@ -101,7 +110,8 @@ impl Freelist {
         if self.is_reuse_blocked {
             return None;
         }
-        let (length, id) = self.spans_by_length.range((page_count, 0)..).next().copied()?;
+        let shortest_fit = Span { length: page_count, id: 0 };
+        let Span { length, id } = self.spans_by_length.range(shortest_fit..).next().copied()?;
         self.remove_span(id, length);
         if length > page_count {
             self.insert_span(id + page_count, length - page_count);
@@ -117,12 +127,12 @@ impl Freelist {
 
     /// Records that transaction `txid`, which is now committed, replaced these pages. `reader_txid`
     /// is the transaction before it, whose readers see all of them.
-    pub(crate) fn free(&mut self, freed: &[(u64, u64)], txid: u64, reader_txid: u64) {
-        self.pinned_pages += freed.iter().map(|(_, pages)| pages).sum::<u64>();
+    pub(crate) fn free(&mut self, freed: &[Extent], txid: u64, reader_txid: u64) {
+        self.pinned_pages += freed.iter().map(|extent| extent.count).sum::<u64>();
         let allocated = &mut self.allocating_txids;
-        let freed = freed.iter().map(|&(id, pages)| {
+        let freed = freed.iter().map(|&Extent { id, count }| {
             let allocated_by = allocated.remove(&id).unwrap_or(0);
-            FreedPage { id, page_count: pages, allocated_by, freed_by: txid }
+            FreedPage { id, page_count: count, allocated_by, freed_by: txid }
         });
         self.pinned_by_reader.entry(reader_txid).or_default().extend(freed);
     }
@@ -176,13 +186,13 @@ impl Freelist {
 
     fn insert_span(&mut self, id: u64, length: u64) {
         self.spans.insert(id, length);
-        self.spans_by_length.insert((length, id));
+        self.spans_by_length.insert(Span { length, id });
         self.free_count += length;
     }
 
     fn remove_span(&mut self, id: u64, length: u64) {
-        let was_present =
-            self.spans.remove(&id) == Some(length) && self.spans_by_length.remove(&(length, id));
+        let was_present = self.spans.remove(&id) == Some(length)
+            && self.spans_by_length.remove(&Span { length, id });
         assert!(was_present, "run of {length} free pages at {id} is not known");
         self.free_count -= length;
     }
@@ -218,7 +228,11 @@ mod tests {
     #[test]
     fn adjacent_free_spans_are_merged() {
         let mut list = list(&[(10, 2), (15, 5)]);
-        list.free(&[(12, 1), (14, 1), (13, 1), (30, 2)], 5, 4);
+        list.free(
+            &[(12, 1), (14, 1), (13, 1), (30, 2)].map(|(id, count)| Extent { id, count }),
+            5,
+            4,
+        );
         list.release(&[5]);
         assert_eq!(spans(&list), [(10, 10), (30, 2)]);
         assert_eq!(list.free_pages(), 12);
@@ -230,13 +244,13 @@ mod tests {
         // There are readers of transaction 4 and of the last commit. Transaction 5 replaces page
         // 50, 6 replaces the page that 5 wrote, and 7 the page that 6 wrote.
         let first = list.allocate(1, 5).expect("free page");
-        list.free(&[(50, 1)], 5, 4);
+        list.free(&[Extent { id: 50, count: 1 }], 5, 4);
         list.release(&[4, 5]);
         let second = list.allocate(1, 6).expect("free page");
-        list.free(&[(first, 1)], 6, 5);
+        list.free(&[Extent { id: first, count: 1 }], 6, 5);
         list.release(&[4, 6]);
         assert_eq!(list.free_pages(), 3, "{first} came and went behind the reader's back");
-        list.free(&[(second, 1)], 7, 6);
+        list.free(&[Extent { id: second, count: 1 }], 7, 6);
         list.release(&[4, 7]);
         assert_eq!(list.free_pages(), 4);
         list.release(&[7]);

@@ -74,9 +74,10 @@ impl Readahead<'_> {
                 self.elements_ahead += page.count();
             } else {
                 self.remaining_pages = self.remaining_pages.checked_sub(page.count() as u64)?;
-                children.extend(
-                    (0..page.count()).filter_map(|index| Some(page.branch_element(index)?.1)),
-                );
+                children
+                    .extend((0..page.count()).filter_map(|index| {
+                        page.branch_element(index).map(|(_, page_id)| page_id)
+                    }));
             }
             if page.bytes().len() as u64 > page_size {
                 let len = page.bytes().len().min(LONG_PAGE_BYTES_MAX) as u64;

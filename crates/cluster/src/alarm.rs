@@ -14,12 +14,18 @@ use crate::RestoreError;
 /// and reads none.
 const LAPSED: &[u8] = b"lapsed";
 
+/// An alarm of one member. Alarms are ordered by type first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RaisedAlarm {
+    alarm_type: i32,
+    member_id: u64,
+}
+
 /// The raised alarms, each for one member and one type (`AlarmType` on the wire: 1
 /// NOSPACE, 2 CORRUPT).
 #[derive(Clone, Debug, Default)]
 pub struct Alarms {
-    /// Type and member.
-    raised: BTreeSet<(i32, u64)>,
+    raised: BTreeSet<RaisedAlarm>,
     /// The types whose alarms have lapsed.
     lapsed: BTreeSet<i32>,
 }
@@ -33,8 +39,8 @@ impl Alarms {
         let mut alarms = Self::default();
         let mut corrupted_key = None;
         backend.reader().scan(Bucket::Alarm, &[], &[], 0, |key, value| match decode(key) {
-            Some((member_id, alarm)) => {
-                alarms.raised.insert((alarm, member_id));
+            Some(AlarmMember { member_id, alarm }) => {
+                alarms.raised.insert(RaisedAlarm { alarm_type: alarm, member_id });
                 if value == LAPSED {
                     alarms.lapsed.insert(alarm);
                 }
@@ -57,7 +63,7 @@ impl Alarms {
 
     /// Raises an alarm. Returns whether it was not raised before.
     pub fn activate(&mut self, member_id: u64, alarm: i32, backend: &mut Backend) -> bool {
-        let is_new = self.raised.insert((alarm, member_id));
+        let is_new = self.raised.insert(RaisedAlarm { alarm_type: alarm, member_id });
         if is_new {
             let value = if self.is_lapsed(alarm) { LAPSED } else { b"" };
             backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(value));
@@ -67,7 +73,7 @@ impl Alarms {
 
     /// Disarms an alarm of exactly this member and type. Returns whether it was raised.
     pub fn deactivate(&mut self, member_id: u64, alarm: i32, backend: &mut Backend) -> bool {
-        let was_raised = self.raised.remove(&(alarm, member_id));
+        let was_raised = self.raised.remove(&RaisedAlarm { alarm_type: alarm, member_id });
         if was_raised {
             backend.delete(Bucket::Alarm, &encode(member_id, alarm));
         }
@@ -80,7 +86,8 @@ impl Alarms {
     /// Lets the alarms of all other types lapse, because this type has got its first alarm or lost
     /// its last.
     pub fn lapse_others(&mut self, changed: i32, backend: &mut Backend) {
-        for &(alarm, member_id) in self.raised.iter().filter(|(alarm, _)| *alarm != changed) {
+        let others = self.raised.iter().filter(|raised| raised.alarm_type != changed);
+        for &RaisedAlarm { alarm_type: alarm, member_id } in others {
             self.lapsed.insert(alarm);
             backend.put(Bucket::Alarm, &encode(member_id, alarm), Bytes::from_static(LAPSED));
         }
@@ -98,13 +105,14 @@ impl Alarms {
     /// means all types.
     pub fn get(&self, alarm: i32) -> Vec<(u64, i32)> {
         let raised = self.raised.iter();
-        let matching = raised.filter(|(alarm_type, _)| alarm == 0 || *alarm_type == alarm);
-        matching.map(|&(alarm_type, member_id)| (member_id, alarm_type)).collect()
+        let matching = raised.filter(|raised| alarm == 0 || raised.alarm_type == alarm);
+        matching.map(|raised| (raised.member_id, raised.alarm_type)).collect()
     }
 
     /// Whether any member has an alarm of this type.
     pub fn is_raised(&self, alarm: i32) -> bool {
-        self.raised.range((alarm, 0)..).next().is_some_and(|(alarm_type, _)| *alarm_type == alarm)
+        let first = RaisedAlarm { alarm_type: alarm, member_id: 0 };
+        self.raised.range(first..).next().is_some_and(|raised| raised.alarm_type == alarm)
     }
 
     /// Whether there is no alarm.
@@ -120,9 +128,9 @@ fn encode(member_id: u64, alarm: i32) -> Vec<u8> {
 
 /// Decodes the member and the type of an alarm. `None` if [`encode`] gives other bytes, which etcd
 /// has never written and which [`Alarms::deactivate`] could not delete.
-pub(crate) fn decode(key: &[u8]) -> Option<(u64, i32)> {
-    let AlarmMember { member_id, alarm } = AlarmMember::decode(key).ok()?;
-    (encode(member_id, alarm) == key).then_some((member_id, alarm))
+pub(crate) fn decode(key: &[u8]) -> Option<AlarmMember> {
+    let decoded = AlarmMember::decode(key).ok()?;
+    if encode(decoded.member_id, decoded.alarm) == key { Some(decoded) } else { None }
 }
 
 #[cfg(test)]
@@ -144,7 +152,8 @@ mod tests {
     proptest! {
         #[test]
         fn round_trip(member_id: u64, alarm: i32) {
-            prop_assert_eq!(decode(&encode(member_id, alarm)), Some((member_id, alarm)));
+            let expected = AlarmMember { member_id, alarm };
+            prop_assert_eq!(decode(&encode(member_id, alarm)), Some(expected));
         }
 
         #[test]

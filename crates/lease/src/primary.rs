@@ -23,6 +23,13 @@ const REVOKE_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 /// The maximum number of checkpoints in one proposal.
 const CHECKPOINT_BATCH_MAX: usize = 1000;
 
+/// When a lease is due in a queue. Deadlines are ordered by time first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct Deadline {
+    at: Duration,
+    id: i64,
+}
+
 /// The expiry timer of one lease.
 #[derive(Debug)]
 struct Timer {
@@ -56,9 +63,9 @@ pub struct Primary {
     elected_at: Duration,
     timers: BTreeMap<i64, Timer>,
     /// When to check each lease. Invariant: holds exactly the `wake_at` of all timers.
-    expiry_queue: BTreeSet<(Duration, i64)>,
+    expiry_queue: BTreeSet<Deadline>,
     /// Invariant: holds exactly the `checkpoint_at` of all timers.
-    checkpoint_queue: BTreeSet<(Duration, i64)>,
+    checkpoint_queue: BTreeSet<Deadline>,
     /// When leases were found due, until all of those are handed out.
     expiry_detected_at: Option<Duration>,
 }
@@ -103,9 +110,9 @@ impl Primary {
             return;
         }
         if let Some(timer) = self.timers.remove(&id) {
-            self.expiry_queue.remove(&(timer.wake_at, id));
+            self.expiry_queue.remove(&Deadline { at: timer.wake_at, id });
             if let Some(at) = timer.checkpoint_at {
-                self.checkpoint_queue.remove(&(at, id));
+                self.checkpoint_queue.remove(&Deadline { at, id });
             }
         }
         if let Some(lease) = lease {
@@ -119,8 +126,8 @@ impl Primary {
         let mut timer = Timer { lease, expiry: now, wake_at: now, checkpoint_at };
         timer.extend(replicated_ttl(lease), now);
         timer.wake_at = timer.expiry;
-        self.expiry_queue.insert((timer.wake_at, id));
-        self.checkpoint_queue.extend(checkpoint_at.map(|at| (at, id)));
+        self.expiry_queue.insert(Deadline { at: timer.wake_at, id });
+        self.checkpoint_queue.extend(checkpoint_at.map(|at| Deadline { at, id }));
         self.timers.insert(id, timer);
     }
 
@@ -173,7 +180,7 @@ impl Primary {
     /// When [`Primary::take_expired`] or [`Primary::take_checkpoints`] should next be called.
     #[must_use]
     pub fn next_due(&self) -> Option<Duration> {
-        let earliest = |queue: &BTreeSet<(Duration, i64)>| queue.first().map(|(at, _)| *at);
+        let earliest = |queue: &BTreeSet<Deadline>| queue.first().map(|deadline| deadline.at);
         let next_expiry = match self.expiry_detected_at {
             Some(detected_at) => Some(detected_at + EXPIRY_GRACE_PERIOD),
             None => earliest(&self.expiry_queue),
@@ -187,7 +194,7 @@ impl Primary {
     pub fn take_expired(&mut self, table: &Table, now: Duration) -> Vec<i64> {
         let mut expired = Vec::new();
         let Some(expiry_detected_at) = self.expiry_detected_at else {
-            if self.expiry_queue.first().is_some_and(|(at, _)| *at <= now) {
+            if self.expiry_queue.first().is_some_and(|deadline| deadline.at <= now) {
                 self.expiry_detected_at = Some(now);
             }
             return expired;
@@ -210,7 +217,7 @@ impl Primary {
             } else {
                 timer.wake_at = timer.expiry;
             }
-            self.expiry_queue.insert((timer.wake_at, id));
+            self.expiry_queue.insert(Deadline { at: timer.wake_at, id });
         }
         expired
     }
@@ -225,7 +232,7 @@ impl Primary {
             let timer = self.timers.get_mut(&id).expect("a lease in the queue is there");
             let next_checkpoint_at = now + CHECKPOINT_INTERVAL.min(now - self.elected_at);
             timer.checkpoint_at = Some(next_checkpoint_at);
-            self.checkpoint_queue.insert((next_checkpoint_at, id));
+            self.checkpoint_queue.insert(Deadline { at: next_checkpoint_at, id });
             let time_to_expiry = timer.expiry.saturating_sub(now);
             let remaining_ttl = time_to_expiry.as_nanos().div_ceil(1_000_000_000) as i64;
             if (1..replicated_ttl(timer.lease)).contains(&remaining_ttl) {
@@ -237,10 +244,9 @@ impl Primary {
 }
 
 /// Pops the first lease of a queue if it is due.
-fn take_due(queue: &mut BTreeSet<(Duration, i64)>, now: Duration) -> Option<i64> {
-    let &(due_at, _) = queue.first()?;
-    if due_at > now {
+fn take_due(queue: &mut BTreeSet<Deadline>, now: Duration) -> Option<i64> {
+    if queue.first()?.at > now {
         return None;
     }
-    queue.pop_first().map(|(_, id)| id)
+    queue.pop_first().map(|deadline| deadline.id)
 }

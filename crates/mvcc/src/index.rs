@@ -20,8 +20,8 @@ use known_bugs::known_bug;
 
 pub(crate) use builder::Builder;
 pub(crate) use history::{Change, ChangeKind, KeyHistory, KeyState, Origin};
-use leaf::Leaf;
 pub(crate) use leaf::common_prefix_len;
+use leaf::{Leaf, Record};
 use packed::Histories;
 pub(crate) use pending_deletion::{Keys, PendingDeletion};
 use tree::{LiveCount, Part, ScanRange, Tree, in_direction};
@@ -272,7 +272,7 @@ impl Index {
         cursor.advance(&self.tree, span, keys_max, is_empty, |leaf, range| {
             leaf.prefix().clone_into(&mut key);
             let prefix_len = key.len();
-            for (suffix, history) in
+            for Record { suffix, history } in
                 in_direction(range, is_backward).map(|position| leaf.record(position))
             {
                 if let Some(state) = self.histories.get(history, at_rev) {
@@ -345,7 +345,7 @@ impl Index {
             records.clear();
             leaf.prefix().clone_into(key);
             let prefix_len = key.len();
-            for (suffix, history) in range.clone().map(|pos| leaf.record(pos)) {
+            for Record { suffix, history } in range.clone().map(|pos| leaf.record(pos)) {
                 let Some(state) = histories.delete(history, rev, history_buffer) else {
                     records.push([suffix, b""], history);
                     continue;

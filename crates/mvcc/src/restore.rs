@@ -29,7 +29,7 @@ pub(crate) struct Restored {
     pub(crate) index: Index,
     /// The revision of the newest record; 1 if there are no records.
     pub(crate) revision: i64,
-    /// The existing keys that have a lease, in ascending order.
+    /// The existing keys that have a lease, in ascending order, each with its lease ID.
     pub(crate) leases: Vec<(Bytes, i64)>,
     /// The file's leaves that were read.
     pub(crate) leaves: Option<Box<Leaves>>,

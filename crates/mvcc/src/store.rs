@@ -21,6 +21,9 @@ pub const FINISHED_COMPACT_KEY: &[u8] = b"finishedCompactRev";
 /// The highest revision accepted from disk: no real store reaches it, and it is far from overflow.
 pub(crate) const REVISION_MAX: i64 = i64::MAX / 2;
 
+/// The compact revision of a store that was never compacted, as in etcd.
+const NEVER_COMPACTED: i64 = -1;
+
 /// The key space. It stores its records in the backend passed to each call, which must always be
 /// the same one.
 #[derive(Debug)]
@@ -64,7 +67,7 @@ impl Store {
         if current_rev > REVISION_MAX {
             return Err(Error::Damaged { bucket: "key", what: "an implausibly large revision" });
         }
-        let compact_rev = finished_rev.unwrap_or(-1);
+        let compact_rev = finished_rev.unwrap_or(NEVER_COMPACTED);
         let shared = Arc::new(Shared::new(index, current_rev, compact_rev));
         let mut compactor = Compactor::new(scheduled_rev, finished_rev);
         if let Some(scheduled_rev) =

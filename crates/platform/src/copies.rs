@@ -7,8 +7,15 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
-/// Every version of a range that has been read, by the range's offset and length.
-type Contents = BTreeMap<(u64, usize), Vec<Arc<[u8]>>>;
+/// A range of bytes in a file.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct FileRange {
+    offset: u64,
+    len: usize,
+}
+
+/// Every version of each range that has been read.
+type Contents = BTreeMap<FileRange, Vec<Arc<[u8]>>>;
 
 /// Copies of parts of a file. They are immutable, and are only freed together. With `parking_lot`'s
 /// lock, the public map types would no longer be `RefUnwindSafe`.
@@ -27,7 +34,7 @@ impl Copies {
         // SAFETY: the caller vouches for the source; `bytes` is new, and has `len` bytes.
         unsafe { base.add(offset as usize).copy_to_nonoverlapping(bytes.as_mut_ptr(), len) };
         let mut contents = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let versions = contents.entry((offset, len)).or_default();
+        let versions = contents.entry(FileRange { offset, len }).or_default();
         let index = versions.iter().rposition(|copy| **copy == *bytes).unwrap_or_else(|| {
             versions.push(bytes.into());
             versions.len() - 1

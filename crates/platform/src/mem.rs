@@ -52,14 +52,23 @@ pub enum Operation {
 /// and a simulated member spends much of its time on names.
 type PathKey = OsString;
 
+/// A change of a directory entry.
+#[derive(Clone, Debug)]
+struct NameChange<N> {
+    /// The number of the operation.
+    operation: u64,
+    path: PathKey,
+    /// The new node, or `None` if the name was removed.
+    node: Option<N>,
+}
+
 #[derive(Debug, Default)]
 struct State {
     names: BTreeMap<PathKey, Node>,
     durable_names: BTreeMap<PathKey, Node>,
-    /// Changes of directory entries since the last fsync of their directory, oldest first: the
-    /// number of the operation, the name, and its new node, which is `None` if the name was
-    /// removed. The changes of one operation survive together or not at all.
-    name_changes: Vec<(u64, PathKey, Option<Node>)>,
+    /// Changes of directory entries since the last fsync of their directory, oldest first. The
+    /// changes of one operation survive together or not at all.
+    name_changes: Vec<NameChange<Node>>,
     fault: Option<Fault>,
     failing_operation: Option<(Operation, io::ErrorKind)>,
     /// The part of a failing write that is still done, in percent, rounded down to the end of a
@@ -214,7 +223,11 @@ impl State {
     }
 
     fn set_name(&mut self, name: PathKey, node: Option<Node>) -> Option<Node> {
-        self.name_changes.push((self.operations, name.clone(), node.clone()));
+        self.name_changes.push(NameChange {
+            operation: self.operations,
+            path: name.clone(),
+            node: node.clone(),
+        });
         match node {
             Some(node) => self.names.insert(name, node),
             None => self.names.remove(&name),
@@ -363,7 +376,7 @@ impl Disk for MemDisk {
         state.start_mutation(Operation::Sync)?;
         let State { durable_names, name_changes, .. } = &mut *state;
         // The durable names, with the changes since then, are the current names.
-        name_changes.retain(|(_, name, node)| {
+        name_changes.retain(|NameChange { path: name, node, .. }| {
             let is_child = Path::new(name).parent() == Some(path);
             match node {
                 Some(node) if is_child => drop(durable_names.insert(name.clone(), node.clone())),

@@ -70,7 +70,7 @@ mod linux {
         let seconds = |ticks| ticks as f64 / rustix::param::clock_ticks_per_second().max(1) as f64;
         let boot_time =
             number(text("/proc/stat").lines().find_map(|line| line.strip_prefix("btime ")));
-        let (received_bytes, sent_bytes) = network_bytes(&text("/proc/self/net/netstat"));
+        let network = network_bytes(&text("/proc/self/net/netstat"));
         Some(Usage {
             cpu_seconds: seconds(field(14) + field(15)),
             start_time: boot_time as f64 + seconds(field(22)),
@@ -78,21 +78,30 @@ mod linux {
             resident_bytes: field(24).saturating_mul(rustix::param::page_size() as u64),
             virtual_bytes: field(23),
             open_files: open_files("/proc/self/fd"),
-            received_bytes,
-            sent_bytes,
+            received_bytes: network.received,
+            sent_bytes: network.sent,
         })
+    }
+
+    /// The network traffic in bytes.
+    #[derive(Debug, Default, PartialEq, Eq)]
+    struct NetworkBytes {
+        received: u64,
+        sent: u64,
     }
 
     /// The received and the sent bytes in the text of `netstat`, where each protocol has a line of
     /// names and a line of numbers.
-    fn network_bytes(netstat: &str) -> (u64, u64) {
+    fn network_bytes(netstat: &str) -> NetworkBytes {
         let mut lines = netstat.lines().filter_map(|line| line.strip_prefix("IpExt: "));
-        let (Some(names), Some(numbers)) = (lines.next(), lines.next()) else { return (0, 0) };
+        let (Some(names), Some(numbers)) = (lines.next(), lines.next()) else {
+            return NetworkBytes::default();
+        };
         let counter = |counter_name: &str| {
             let mut pairs = names.split_ascii_whitespace().zip(numbers.split_ascii_whitespace());
             number(pairs.find(|(name, _)| *name == counter_name).map(|(_, text)| text))
         };
-        (counter("InOctets"), counter("OutOctets"))
+        NetworkBytes { received: counter("InOctets"), sent: counter("OutOctets") }
     }
 
     fn number(text: Option<&str>) -> u64 {
@@ -110,9 +119,9 @@ mod linux {
         #[test]
         fn bytes_of_the_network_are_found_by_name() {
             let text = "TcpExt: SyncookiesSent InOctets\nTcpExt: 1 2\nIpExt: InNoRoutes InOctets OutOctets\nIpExt: 3 4 5\n";
-            assert_eq!(network_bytes(text), (4, 5));
-            assert_eq!(network_bytes("IpExt: InOctets\n"), (0, 0));
-            assert_eq!(network_bytes(""), (0, 0));
+            assert_eq!(network_bytes(text), NetworkBytes { received: 4, sent: 5 });
+            assert_eq!(network_bytes("IpExt: InOctets\n"), NetworkBytes { received: 0, sent: 0 });
+            assert_eq!(network_bytes(""), NetworkBytes { received: 0, sent: 0 });
         }
     }
 }

@@ -22,7 +22,7 @@ use lease::Primary;
 use raft::Entry;
 
 use self::confirmations::LeadershipConfirmations;
-use self::unapplied::UnappliedLeaseEntries;
+use self::unapplied::{LeaseEntry, UnappliedLeaseEntries};
 use crate::Options;
 use crate::message::{LeaseAnswer, LeaseQuestion};
 
@@ -236,9 +236,9 @@ impl Leases {
         }
         self.should_retry_waiting |= applied > self.applied_index;
         self.applied_index = applied;
-        while let Some((index, id)) = self.unapplied.take_applied(applied) {
+        while let Some(LeaseEntry { index, lease_id }) = self.unapplied.take_applied(applied) {
             let from = if index <= self.inherited_index { self.extended_until } else { now };
-            self.primary.follow(id, &self.table.table(), from.max(now));
+            self.primary.follow(lease_id, &self.table.table(), from.max(now));
         }
         if matches!(self.batch, BatchState::Proposed(index) if index <= applied) {
             self.end_batch();

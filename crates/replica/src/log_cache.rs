@@ -171,7 +171,11 @@ impl LogCache {
         }
         let first = EntryId { term: self.term(index).ok()?, index };
         let next_term = self.term_starts.iter().find(|next| next.index > index);
-        let end = next_term.map_or(u64::MAX, |next| next.index).min(self.in_memory.first_index());
+        let first_in_memory = self.in_memory.first_index();
+        let end = match next_term {
+            Some(next) => next.index.min(first_in_memory),
+            None => first_in_memory,
+        };
         let bytes = self.bytes_max.clamp(EXCERPT_BYTES_MIN, EXCERPT_BYTES_MAX);
         let mut lookup = Lookup::new(first, end - 1, bytes);
         lookup.bookmark =

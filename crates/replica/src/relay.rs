@@ -131,11 +131,17 @@ impl RequestKind {
     }
 }
 
+/// Identifies a waiting request. Requests are ordered by client first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct RequestKey {
+    client: u64,
+    token: u64,
+}
+
 /// The requests of one kind that are not in flight.
 #[derive(Debug, Default)]
 struct Queue {
-    /// By client and token.
-    waiting: BTreeMap<(u64, u64), Question>,
+    waiting: BTreeMap<RequestKey, Question>,
     /// The client whose request was taken last.
     last_client: u64,
     /// How many attempts are in flight.
@@ -150,15 +156,16 @@ struct Queue {
 
 impl Queue {
     fn add(&mut self, request: Question) {
-        self.waiting.insert((request.client, request.token), request);
+        self.waiting.insert(RequestKey { client: request.client, token: request.token }, request);
     }
 
     /// Takes the oldest request of the next client, round robin.
     fn take(&mut self) -> Option<Question> {
-        let mut later = self.waiting.range((self.last_client.wrapping_add(1), 0)..);
-        let (&(client, token), _) = later.next().or_else(|| self.waiting.first_key_value())?;
-        self.last_client = client;
-        self.waiting.remove(&(client, token))
+        let next_client = RequestKey { client: self.last_client.wrapping_add(1), token: 0 };
+        let mut later = self.waiting.range(next_client..);
+        let (&key, _) = later.next().or_else(|| self.waiting.first_key_value())?;
+        self.last_client = key.client;
+        self.waiting.remove(&key)
     }
 
     fn pause_until(&mut self, time: Duration) {

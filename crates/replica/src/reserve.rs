@@ -19,6 +19,9 @@ use platform::{Call, Disk, File, Open};
 use crate::FILE_MODE;
 use crate::boot::Files;
 
+/// The free space if nothing limits it, or if it cannot be determined.
+const UNLIMITED_BYTES: u64 = u64::MAX;
+
 /// etcd ignores this name in the WAL's directory.
 const BALLAST_FILE: &str = "reserve.tmp";
 /// How long deleted files may take to free their space. Failed allocations say nothing about the
@@ -219,8 +222,9 @@ impl<D: Disk> Reserve<D> {
         if reported < 2 * self.segment_bytes {
             self.hidden_limit = None;
         }
-        let free_under_limit =
-            self.hidden_limit.map_or(u64::MAX, |limit| limit.saturating_sub(self.used_bytes()));
+        let free_under_limit = self
+            .hidden_limit
+            .map_or(UNLIMITED_BYTES, |limit| limit.saturating_sub(self.used_bytes()));
         let names = self.files.disk.list(&self.files.wal_dir).unwrap_or_default();
         DiskSpace {
             free: self.reported_free(&self.files.snap_dir()).min(free_under_limit),
@@ -250,7 +254,7 @@ impl<D: Disk> Reserve<D> {
     }
 
     fn reported_free(&self, dir: &Path) -> u64 {
-        self.files.disk.free_bytes(dir).unwrap_or(u64::MAX)
+        self.files.disk.free_bytes(dir).unwrap_or(UNLIMITED_BYTES)
     }
 
     fn used_bytes(&self) -> u64 {

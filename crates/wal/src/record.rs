@@ -81,10 +81,15 @@ impl Frame {
         Self { record_len: field & LENGTH_MASK, padding }
     }
 
-    fn encode(record: usize) -> (u64, usize) {
-        let padding = (8 - record % 8) % 8;
-        let flags = if padding == 0 { 0 } else { PADDING_FLAG | padding as u64 };
-        (record as u64 | flags << PADDING_SHIFT, padding)
+    /// The frame that pads a record to a multiple of 8 bytes.
+    fn for_record(record_len: u64) -> Self {
+        Self { record_len, padding: (8 - record_len % 8) % 8 }
+    }
+
+    /// Returns the length field.
+    fn encode(self) -> [u8; 8] {
+        let flags = if self.padding == 0 { 0 } else { PADDING_FLAG | self.padding };
+        (self.record_len | flags << PADDING_SHIFT).to_le_bytes()
     }
 
     /// The number of bytes after the length field. The sum cannot overflow, as both parts are below
@@ -155,9 +160,9 @@ impl Encoder {
             self.buf.truncate(self.buf.len() - excess);
         }
 
-        let (field, padding) = Frame::encode(self.buf.len() - record_start);
-        self.buf[frame_start..record_start].copy_from_slice(&field.to_le_bytes());
-        self.buf.extend_from_slice(&[0; 8][..padding]);
+        let frame = Frame::for_record((self.buf.len() - record_start) as u64);
+        self.buf[frame_start..record_start].copy_from_slice(&frame.encode());
+        self.buf.extend_from_slice(&[0; 8][..frame.padding as usize]);
     }
 }
 

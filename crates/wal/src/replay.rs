@@ -185,23 +185,33 @@ fn snapshot(data: &[u8]) -> Result<SnapshotRecord, Reason> {
     SnapshotRecord::decode(data).map_err(|_| Reason::Malformed("walpb.Snapshot"))
 }
 
+/// A segment that is open for reading.
+struct OpenSegment<F> {
+    name: SegmentName,
+    file: F,
+    len: u64,
+}
+
 /// Opens segments for reading, with their lengths.
 fn open_files<D: Disk>(
     disk: &D,
     dir: &Path,
     names: &[SegmentName],
-) -> Result<Vec<(SegmentName, D::File, u64)>, Error> {
+) -> Result<Vec<OpenSegment<D::File>>, Error> {
     let open = |&name: &SegmentName| {
         let path = dir.join(name.to_string());
         let file = disk.open(&path, Open::Read).context("open", &path)?;
         let len = platform::File::len(&file).context("stat", &path)?;
-        Ok((name, file, len))
+        Ok(OpenSegment { name, file, len })
     };
     names.iter().map(open).collect()
 }
 
-fn sources<F>(files: &[(SegmentName, F, u64)]) -> Vec<SegmentSource<'_, F>> {
-    files.iter().map(|(name, file, len)| SegmentSource { name: *name, file, len: *len }).collect()
+fn sources<F>(files: &[OpenSegment<F>]) -> Vec<SegmentSource<'_, F>> {
+    files
+        .iter()
+        .map(|OpenSegment { name, file, len }| SegmentSource { name: *name, file, len: *len })
+        .collect()
 }
 
 /// Reads a WAL that another process may be writing: takes no lock, changes nothing, and treats a

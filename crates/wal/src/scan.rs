@@ -30,6 +30,12 @@ pub struct Finding<'a> {
     pub damage: Option<Reason>,
 }
 
+/// An undecoded record, and where the next one begins.
+struct FramedRecord<'a> {
+    bytes: &'a [u8],
+    next_offset: usize,
+}
+
 /// An iterator over the findings of a segment.
 #[derive(Debug)]
 pub struct Scanner<'a> {
@@ -52,7 +58,7 @@ impl<'a> Scanner<'a> {
     }
 
     /// The bytes of the record at `offset`, and the offset of the next one.
-    fn frame_at(&self, offset: usize) -> Result<(&'a [u8], usize), Reason> {
+    fn frame_at(&self, offset: usize) -> Result<FramedRecord<'a>, Reason> {
         let rest = self.segment.get(offset..).unwrap_or_default();
         let (length, rest) = rest.split_first_chunk().ok_or(Reason::Torn)?;
         let frame = Frame::decode(*length);
@@ -64,15 +70,16 @@ impl<'a> Scanner<'a> {
             return Err(Reason::Malformed("record length"));
         }
         let record = rest.get(..frame.record_len as usize).unwrap_or_default();
-        Ok((record, offset + (FRAME_BYTES + frame.body_len()) as usize))
+        let next_offset = offset + (FRAME_BYTES + frame.body_len()) as usize;
+        Ok(FramedRecord { bytes: record, next_offset })
     }
 
     fn read(&mut self) -> Result<Record<'a>, Reason> {
-        let (bytes, next) = self.frame_at(self.offset)?;
+        let FramedRecord { bytes, next_offset } = self.frame_at(self.offset)?;
         let RawRecord { type_number, crc, data } =
             RawRecord::decode(bytes).map_err(|_| Reason::Malformed("walpb.Record"))?;
         let kind = RecordType::from_wire(type_number).ok_or(Reason::UnknownType(type_number))?;
-        self.offset = next;
+        self.offset = next_offset;
         Ok(Record { kind, crc, data })
     }
 
@@ -89,8 +96,9 @@ impl<'a> Scanner<'a> {
     /// Goes to the next frame whose length agrees with the fields of its record.
     fn skip_corruption(&mut self) {
         let is_record = |offset: &usize| {
-            self.frame_at(*offset)
-                .is_ok_and(|(bytes, _)| type_of(bytes, bytes.len() as u64).is_some())
+            self.frame_at(*offset).is_ok_and(|FramedRecord { bytes, .. }| {
+                type_of(bytes, bytes.len() as u64).is_some()
+            })
         };
         let end = self.segment.len();
         let mut offsets = (self.offset..end).step_by(FRAME_BYTES as usize).skip(1);

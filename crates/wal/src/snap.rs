@@ -316,7 +316,8 @@ pub fn read<D: Disk>(disk: &D, path: &Path) -> Result<Snapshot, Error> {
 }
 
 fn decode(bytes: &[u8]) -> Result<Snapshot, Reason> {
-    let (crc, data) = decode_envelope(bytes).map_err(|_| Reason::Malformed("snappb.Snapshot"))?;
+    let Envelope { crc, data } =
+        decode_envelope(bytes).map_err(|_| Reason::Malformed("snappb.Snapshot"))?;
     if data.is_empty() || crc == 0 {
         return Err(Reason::Empty);
     }
@@ -327,7 +328,13 @@ fn decode(bytes: &[u8]) -> Result<Snapshot, Reason> {
     Snapshot::decode(Bytes::copy_from_slice(data)).map_err(|_| Reason::Malformed("raftpb.Snapshot"))
 }
 
-fn decode_envelope(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
+/// etcd's `snappb.Snapshot`: an encoded snapshot with its checksum.
+struct Envelope<'a> {
+    crc: u32,
+    data: &'a [u8],
+}
+
+fn decode_envelope(bytes: &[u8]) -> Result<Envelope<'_>, Malformed> {
     let mut crc = 0;
     let mut data = &[][..];
     let mut fields = Fields::new(bytes);
@@ -338,5 +345,5 @@ fn decode_envelope(bytes: &[u8]) -> Result<(u32, &[u8]), Malformed> {
             _ => {}
         }
     }
-    Ok((crc, data))
+    Ok(Envelope { crc, data })
 }

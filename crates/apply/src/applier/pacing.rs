@@ -119,7 +119,10 @@ impl Applier {
     }
 
     fn check_interval_bytes(&self) -> u64 {
-        CHECK_BYTES_MAX.min(self.options.settings.quota.unwrap_or(u64::MAX) / QUOTA_DIVISOR)
+        match self.options.settings.quota {
+            Some(quota) => CHECK_BYTES_MAX.min(quota / QUOTA_DIVISOR),
+            None => CHECK_BYTES_MAX,
+        }
     }
 
     fn count_until_check(&self, entries: &[Entry]) -> usize {

@@ -150,12 +150,24 @@ impl Listing {
         local.map_or_else(|| hex(self.id), Seat::to_string)
     }
 
-    fn configuration(&self) -> BTreeSet<(u64, bool, BTreeSet<&String>)> {
+    fn configuration(&self) -> BTreeSet<MemberConfig<'_>> {
         let members = self.members.iter();
         members
-            .map(|member| (member.id, member.is_learner, member.peer_urls.iter().collect()))
+            .map(|member| MemberConfig {
+                id: member.id,
+                is_learner: member.is_learner,
+                peer_urls: member.peer_urls.iter().collect(),
+            })
             .collect()
     }
+}
+
+/// The properties of a member that count when member lists are compared.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct MemberConfig<'a> {
+    id: u64,
+    is_learner: bool,
+    peer_urls: BTreeSet<&'a String>,
 }
 
 /// What a member knows of the cluster that replaced its own in a failover.

@@ -18,6 +18,13 @@ const BYTES_MAX: usize = 4096;
 const GROWTH_BYTES: usize = 256;
 const GROWTH_KEYS: usize = 16;
 
+/// A key of a leaf, with its history.
+pub(super) struct Record<'a> {
+    /// The key without the leaf's prefix.
+    pub(super) suffix: &'a [u8],
+    pub(super) history: &'a [u8],
+}
+
 /// Keys in ascending order, each with its packed history.
 #[derive(Debug, Default)]
 pub(super) struct Leaf {
@@ -50,20 +57,20 @@ impl Leaf {
 
     /// The key at position `pos` without the prefix, and its history.
     #[inline]
-    pub(super) fn record(&self, pos: usize) -> (&[u8], &[u8]) {
+    pub(super) fn record(&self, pos: usize) -> Record<'_> {
         #[cfg(test)]
         crate::meter::step();
         let record = &self.bytes[self.start(pos)..self.start(pos + 1)];
         let (history, suffix) = record[1..].split_at(usize::from(record[0]));
-        (suffix, history)
+        Record { suffix, history }
     }
 
     pub(super) fn key(&self, pos: usize) -> Vec<u8> {
-        [self.prefix(), self.record(pos).0].concat()
+        [self.prefix(), self.record(pos).suffix].concat()
     }
 
     pub(super) fn history(&self, pos: usize) -> &[u8] {
-        self.record(pos).1
+        self.record(pos).history
     }
 
     /// Binary search: `Ok` with the position of `key`, or `Err` with its insertion point.
@@ -75,7 +82,7 @@ impl Leaf {
         let mut high = self.len();
         while low < high {
             let middle = low.midpoint(high);
-            match self.record(middle).0.cmp(suffix) {
+            match self.record(middle).suffix.cmp(suffix) {
                 Ordering::Less => low = middle + 1,
                 Ordering::Equal => return Ok(middle),
                 Ordering::Greater => high = middle,
@@ -158,7 +165,7 @@ impl Leaf {
     pub(super) fn slice(&self, range: Range<usize>) -> Self {
         let first = self.key(range.start);
         let shared_len =
-            common_prefix_len(self.record(range.start).0, self.record(range.end - 1).0);
+            common_prefix_len(self.record(range.start).suffix, self.record(range.end - 1).suffix);
         self.copy(range, &first[..self.start(0) + shared_len])
     }
 
@@ -204,7 +211,7 @@ impl Leaf {
     fn extend(&mut self, other: &Self, range: Range<usize>) {
         let extra_prefix = other.prefix().get(self.start(0)..).unwrap_or_default();
         let skipped_len = self.start(0).saturating_sub(other.start(0));
-        for (suffix, history) in range.map(|pos| other.record(pos)) {
+        for Record { suffix, history } in range.map(|pos| other.record(pos)) {
             self.push([extra_prefix, &suffix[skipped_len..]], history);
         }
     }

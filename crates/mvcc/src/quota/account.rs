@@ -243,7 +243,10 @@ impl Account {
     /// limits.
     pub(super) fn update_level_near_limit(&mut self, totals: &mut Totals) {
         let Usage { limits, bytes, written, .. } = self.usage;
-        let hard_limit = self.hard_limit.unwrap_or(u64::MAX).min(with_margin(bytes));
+        let hard_limit = match self.hard_limit {
+            Some(previous) => previous.min(with_margin(bytes)),
+            None => with_margin(bytes),
+        };
         let is_at_byte_limit = limits.bytes.is_some_and(|limit| bytes >= limit);
         self.hard_limit = if is_at_byte_limit { Some(hard_limit) } else { None };
         let is_reached = self.reaches_limit(|used| used);

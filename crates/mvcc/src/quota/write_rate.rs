@@ -24,11 +24,18 @@ pub(super) fn step_start(time: Duration, period: Duration) -> Duration {
     time - Duration::from_nanos((time.as_nanos() % (period / PERIOD_STEPS).as_nanos()) as u64)
 }
 
+/// Written bytes that leave the window at the same time.
+#[derive(Debug)]
+struct ExpiringBytes {
+    expires_at: Duration,
+    bytes: u64,
+}
+
 /// The written bytes of an account, without those since the last tick.
 #[derive(Debug, Default)]
 pub(super) struct SlidingWindow {
-    /// Expiry times with their byte counts, in ascending order.
-    expiring_bytes: VecDeque<(Duration, u64)>,
+    /// In ascending order of expiry.
+    expiring_bytes: VecDeque<ExpiringBytes>,
     pub(super) bytes: u64,
 }
 
@@ -36,18 +43,22 @@ impl SlidingWindow {
     pub(super) fn add(&mut self, expires_at: Duration, bytes: u64) {
         self.bytes += bytes;
         match self.expiring_bytes.back_mut() {
-            Some((last, sum)) if *last >= expires_at => *sum += bytes,
-            _ => self.expiring_bytes.push_back((expires_at, bytes)),
+            Some(last) if last.expires_at >= expires_at => last.bytes += bytes,
+            _ => self.expiring_bytes.push_back(ExpiringBytes { expires_at, bytes }),
         }
     }
 
     pub(super) fn change_period(&mut self, old: Duration, new: Duration) {
-        self.expiring_bytes.iter_mut().for_each(|(end, _)| *end = (*end + new).saturating_sub(old));
+        for step in &mut self.expiring_bytes {
+            step.expires_at = (step.expires_at + new).saturating_sub(old);
+        }
     }
 
     pub(super) fn expire(&mut self, now: Duration) {
-        while let Some(&(_, bytes)) = self.expiring_bytes.front().filter(|(end, _)| *end <= now) {
-            self.bytes -= bytes;
+        while let Some(oldest) = self.expiring_bytes.front()
+            && oldest.expires_at <= now
+        {
+            self.bytes -= oldest.bytes;
             self.expiring_bytes.pop_front();
         }
     }
@@ -130,8 +141,8 @@ impl Store {
             checkpoint.extend((account.prefix().len() as u64).to_be_bytes());
             checkpoint.extend(account.prefix());
             checkpoint.extend((account.write_window.expiring_bytes.len() as u64).to_be_bytes());
-            for (end, bytes) in &account.write_window.expiring_bytes {
-                checkpoint.extend(millis(end.saturating_sub(now)).to_be_bytes());
+            for ExpiringBytes { expires_at, bytes } in &account.write_window.expiring_bytes {
+                checkpoint.extend(millis(expires_at.saturating_sub(now)).to_be_bytes());
                 checkpoint.extend(bytes.to_be_bytes());
             }
         }

@@ -1,7 +1,7 @@
 //! Sorts a batch of [`IndexEntry`]s by key. Comparing whole keys would take most of the startup
 //! time, so they are sorted by eight-byte digits, most significant first.
 
-use super::run::{IndexEntry, SortedRun};
+use super::run::{IndexEntry, KeyedRecord, SortedRun};
 use crate::index::common_prefix_len;
 
 /// Records in revision order.
@@ -45,7 +45,8 @@ impl Batch {
         let run = SortedRun::new(self.key_refs.drain(..).map(|key_ref| {
             let start = key_ref.start as usize;
             let len = key_ref.len as usize;
-            (&self.records[start..start + len + usize::from(self.records[start - 1])], len)
+            let end = start + len + usize::from(self.records[start - 1]);
+            KeyedRecord { bytes: &self.records[start..end], key_len: len }
         }));
         self.records.clear();
         run

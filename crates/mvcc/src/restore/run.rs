@@ -44,13 +44,19 @@ pub(super) struct SortedRun {
     remaining_blocks: std::vec::IntoIter<Vec<u8>>,
 }
 
+/// An input item of a [`SortedRun`].
+pub(super) struct KeyedRecord<'a> {
+    /// A key followed by its packed record.
+    pub(super) bytes: &'a [u8],
+    pub(super) key_len: usize,
+}
+
 impl SortedRun {
-    /// Each item is a key followed by its packed record, and the length of the key.
-    pub(super) fn new<'a>(sorted: impl Iterator<Item = (&'a [u8], usize)>) -> Self {
+    pub(super) fn new<'a>(sorted: impl Iterator<Item = KeyedRecord<'a>>) -> Self {
         let mut blocks = Vec::new();
         let mut block = Vec::new();
         let mut previous: &[u8] = b"";
-        for (record, key_len) in sorted {
+        for KeyedRecord { bytes: record, key_len } in sorted {
             let key = &record[..key_len];
             let shared_len = common_prefix_len(previous, key);
             varint::put(&mut block, shared_len as u64);

@@ -34,6 +34,14 @@ struct Node<T> {
     right: Option<usize>,
 }
 
+/// The result of removing the least node from a subtree.
+struct RemovedMin {
+    /// The new root of the subtree.
+    rest: Option<usize>,
+    /// The removed node.
+    min: usize,
+}
+
 #[derive(Clone, Copy)]
 enum Side {
     Left,
@@ -170,7 +178,7 @@ impl<T: Default> IntervalMap<T> {
                 let (Some(_), Some(right)) = (left, right) else {
                     return left.or(right);
                 };
-                let (rest, min) = self.remove_min(right);
+                let RemovedMin { rest, min } = self.remove_min(right);
                 self.nodes[min].left = left;
                 self.nodes[min].right = rest;
                 return Some(self.balance(min));
@@ -179,15 +187,14 @@ impl<T: Default> IntervalMap<T> {
         Some(self.balance(root))
     }
 
-    /// Removes the least node from the subtree `root`; returns the new root of the subtree, and the
-    /// node.
-    fn remove_min(&mut self, root: usize) -> (Option<usize>, usize) {
+    /// Removes the least node from the subtree `root`.
+    fn remove_min(&mut self, root: usize) -> RemovedMin {
         let Some(left) = self.nodes[root].left else {
-            return (self.nodes[root].right, root);
+            return RemovedMin { rest: self.nodes[root].right, min: root };
         };
-        let (rest, min) = self.remove_min(left);
+        let RemovedMin { rest, min } = self.remove_min(left);
         self.nodes[root].left = rest;
-        (Some(self.balance(root)), min)
+        RemovedMin { rest: Some(self.balance(root)), min }
     }
 
     fn height(&self, index: Option<usize>) -> u8 {

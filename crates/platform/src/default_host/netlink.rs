@@ -27,6 +27,20 @@ const HEADER_LEN: usize = 16;
 const ROUTE_LEN: usize = 12;
 const ADDRESS_LEN: usize = 8;
 
+/// A netlink message, without the rest of its header.
+#[derive(Debug, PartialEq, Eq)]
+struct Message<'a> {
+    kind: u16,
+    body: &'a [u8],
+}
+
+/// An attribute of a route or an address.
+#[derive(Debug, PartialEq, Eq)]
+struct Attribute<'a> {
+    kind: u16,
+    value: &'a [u8],
+}
+
 /// Finds the address, with preference for IPv4.
 pub(super) fn find() -> Result<IpAddr, String> {
     let routes = dump(RTM_GETROUTE, RTM_NEWROUTE).map_err(|err| err.to_string())?;
@@ -82,7 +96,7 @@ fn dump(request: u16, response_type: u16) -> io::Result<Vec<Vec<u8>>> {
         if rest.is_empty() {
             return Err(io::ErrorKind::UnexpectedEof.into());
         }
-        while let Some((kind, body, next)) = split_message(rest) {
+        while let Some((Message { kind, body }, next)) = split_message(rest) {
             match kind {
                 NLMSG_DONE => return Ok(bodies),
                 NLMSG_ERROR => return Err(io::Error::other("the kernel refuses to list routes")),
@@ -96,29 +110,29 @@ fn dump(request: u16, response_type: u16) -> io::Result<Vec<Vec<u8>>> {
     }
 }
 
-/// Splits off the first message: its type, its body, and the remaining messages.
-fn split_message(bytes: &[u8]) -> Option<(u16, &[u8], &[u8])> {
+/// Splits off the first message from the remaining ones.
+fn split_message(bytes: &[u8]) -> Option<(Message<'_>, &[u8])> {
     let len = u32::from_ne_bytes(*bytes.first_chunk()?) as usize;
     let kind = u16::from_ne_bytes(bytes.get(4..6)?.try_into().ok()?);
     let body = bytes.get(HEADER_LEN..len)?;
-    Some((kind, body, bytes.get(len.next_multiple_of(4)..).unwrap_or_default()))
+    Some((Message { kind, body }, bytes.get(len.next_multiple_of(4)..).unwrap_or_default()))
 }
 
-/// The types and values of a message's attributes.
-fn attributes(body: &[u8], start: usize) -> Vec<(u16, &[u8])> {
+/// The attributes of a message.
+fn attributes(body: &[u8], start: usize) -> Vec<Attribute<'_>> {
     let mut attributes = Vec::new();
     let mut rest = body.get(start..).unwrap_or_default();
     while let [a, b, c, d, ..] = *rest {
         let len = usize::from(u16::from_ne_bytes([a, b]));
         let Some(value) = rest.get(4..len) else { break };
-        attributes.push((u16::from_ne_bytes([c, d]), value));
+        attributes.push(Attribute { kind: u16::from_ne_bytes([c, d]), value });
         rest = rest.get(len.next_multiple_of(4)..).unwrap_or_default();
     }
     attributes
 }
 
-fn attribute<'a>(attributes: &[(u16, &'a [u8])], kind: u16) -> Option<&'a [u8]> {
-    attributes.iter().find(|(attribute_kind, _)| *attribute_kind == kind).map(|(_, value)| *value)
+fn attribute<'a>(attributes: &[Attribute<'a>], kind: u16) -> Option<&'a [u8]> {
+    attributes.iter().find(|attribute| attribute.kind == kind).map(|attribute| attribute.value)
 }
 
 fn address(bytes: &[u8]) -> Option<IpAddr> {

@@ -7,7 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use super::content::{Change, Content, SECTOR_BYTES};
-use super::{MemDisk, Node, PathKey, State};
+use super::{MemDisk, NameChange, Node, PathKey, State};
 
 /// A crash point: the state of a disk between two operations. It shares the files' contents with
 /// the disk, so that it costs little to keep one for each operation.
@@ -15,7 +15,7 @@ use super::{MemDisk, Node, PathKey, State};
 pub struct Moment {
     operations: u64,
     durable_names: BTreeMap<PathKey, NodeRef>,
-    name_changes: Vec<(u64, PathKey, Option<NodeRef>)>,
+    name_changes: Vec<NameChange<NodeRef>>,
     files: Vec<FileState>,
 }
 
@@ -114,8 +114,10 @@ impl Moment {
         let name_changes = state
             .name_changes
             .iter()
-            .map(|(operation, path, node)| {
-                (*operation, path.clone(), node.as_ref().map(&mut node_ref))
+            .map(|change| NameChange {
+                operation: change.operation,
+                path: change.path.clone(),
+                node: change.node.as_ref().map(&mut node_ref),
             })
             .collect();
         Self { operations: state.operations, durable_names, name_changes, files }
@@ -131,7 +133,7 @@ impl Moment {
     #[must_use]
     pub fn unsynced(&self) -> Vec<Unsynced> {
         let names = self.name_changes.iter();
-        let names = names.map(|(operation, ..)| (*operation, Unsynced::name(*operation)));
+        let names = names.map(|change| (change.operation, Unsynced::name(change.operation)));
         let contents = self.files.iter().flat_map(|file| &file.unsynced_changes);
         let contents = contents.map(|(operation, change)| {
             let sectors = change.sectors();
@@ -147,7 +149,7 @@ impl Moment {
     pub fn crashed(&self, mut survives: impl FnMut(u64, u64) -> bool) -> MemDisk {
         let mut names = self.durable_names.clone();
         let mut last_outcome = None;
-        for (operation, path, node_ref) in &self.name_changes {
+        for NameChange { operation, path, node: node_ref } in &self.name_changes {
             let has_survived = match last_outcome {
                 Some((last_operation, has_survived)) if last_operation == *operation => {
                     has_survived

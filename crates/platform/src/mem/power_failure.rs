@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::content::Content;
-use super::{MemDisk, Node, PathKey};
+use super::{MemDisk, NameChange, Node};
 
 /// Which of the unsynced changes survive a power failure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,9 +41,9 @@ struct LossCounter {
 
 impl LossCounter {
     /// Counts changes of names that are lost.
-    fn count_names(&mut self, lost_changes: &[(u64, PathKey, Option<Node>)]) {
+    fn count_names(&mut self, lost_changes: &[NameChange<Node>]) {
         let mut last_operation = None;
-        for (operation, ..) in lost_changes {
+        for NameChange { operation, .. } in lost_changes {
             // A renamed directory is one change of many names.
             self.losses.names += u64::from(last_operation != Some(*operation));
             last_operation = Some(*operation);
@@ -95,14 +95,13 @@ impl MemDisk {
             Survival::Some => {
                 let cutoff = draw(state.name_changes.len() as u64 + 1) as usize;
                 let first_lost_operation =
-                    state.name_changes.get(cutoff).map(|(operation, ..)| *operation);
-                let survives = |(operation, ..): &&(u64, PathKey, Option<Node>)| {
-                    Some(*operation) != first_lost_operation
-                };
+                    state.name_changes.get(cutoff).map(|change| change.operation);
+                let survives =
+                    |change: &&NameChange<Node>| Some(change.operation) != first_lost_operation;
                 state.name_changes.iter().take(cutoff).take_while(survives).count()
             }
         };
-        for (_, path, node) in &state.name_changes[..surviving_changes] {
+        for NameChange { path, node, .. } in &state.name_changes[..surviving_changes] {
             match node {
                 Some(node) => drop(names.insert(path.clone(), node.clone())),
                 None => drop(names.remove(path)),

@@ -65,7 +65,14 @@ struct Schedule {
     /// The tags of each class's next quantum.
     tags_by_class: FxHashMap<u32, Tags>,
     /// The classes, ordered by finish tag.
-    by_finish_tag: BTreeSet<(u64, u32)>,
+    by_finish_tag: BTreeSet<ScheduledClass>,
+}
+
+/// A class in the schedule. Classes are ordered by finish tag first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct ScheduledClass {
+    finish: u64,
+    class: u32,
 }
 
 /// The virtual start and finish times of a quantum.
@@ -186,27 +193,27 @@ impl Client {
 
 impl Schedule {
     fn first(&self) -> Option<u32> {
-        self.by_finish_tag.first().map(|(_, class)| *class)
+        self.by_finish_tag.first().map(|scheduled| scheduled.class)
     }
 
     /// Sets the cost of a class's next quantum; `None` if it needs no more.
     fn set_cost(&mut self, class: u32, cost: Option<u64>) {
         let start = match self.tags_by_class.remove(&class) {
             Some(tags) => {
-                self.by_finish_tag.remove(&(tags.finish, class));
+                self.by_finish_tag.remove(&ScheduledClass { finish: tags.finish, class });
                 tags.start
             }
             None => self.virtual_time,
         };
         if let Some(finish) = cost.map(|cost| start.saturating_add(cost)) {
             self.tags_by_class.insert(class, Tags { start, finish });
-            self.by_finish_tag.insert((finish, class));
+            self.by_finish_tag.insert(ScheduledClass { finish, class });
         }
     }
 
     /// Charges the first class for its quantum. [`Schedule::set_cost`] must follow.
     fn serve_first(&mut self) {
-        if let Some(&(finish, class)) = self.by_finish_tag.first() {
+        if let Some(&ScheduledClass { finish, class }) = self.by_finish_tag.first() {
             self.virtual_time = self.virtual_time.max(finish);
             self.tags_by_class.insert(class, Tags { start: finish, finish });
         }

@@ -19,6 +19,9 @@ use super::local_data::{IntactWal, last_applied};
 use super::{Files, check_pages};
 use crate::{LogStep, LogWriter};
 
+/// The compact revision of a store that was never compacted, as in etcd.
+const NEVER_COMPACTED: i64 = -1;
+
 /// The revision at which other members are queried for the hash of a file; `None` if it cannot be
 /// read.
 #[must_use]
@@ -26,7 +29,7 @@ pub fn revision_to_compare(file: &bolt::ReadTx) -> Option<i64> {
     let reader = backend::Reader::of_file(file.clone());
     let revision = mvcc::stored_revision(&reader).ok()?.max(1);
     let compacted = mvcc::stored_compact_revision(&reader).ok()?;
-    Some(revision_to_ask(revision, compacted.unwrap_or(-1)))
+    Some(revision_to_ask(revision, compacted.unwrap_or(NEVER_COMPACTED)))
 }
 
 /// A copy whose pages are intact, and which continues a member's WAL.

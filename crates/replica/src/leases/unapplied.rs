@@ -12,9 +12,16 @@ use raft::Entry;
 /// The entries, by index and by lease.
 #[derive(Debug, Default)]
 pub(super) struct UnappliedLeaseEntries {
-    /// Index and lease, in the order of the log.
-    entries: VecDeque<(u64, i64)>,
+    /// In the order of the log.
+    entries: VecDeque<LeaseEntry>,
     leases: BTreeMap<i64, LastChanges>,
+}
+
+/// A log entry about a lease.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct LeaseEntry {
+    pub(super) index: u64,
+    pub(super) lease_id: i64,
 }
 
 /// The indexes of the last entries about a lease; 0 for none.
@@ -45,7 +52,7 @@ impl UnappliedLeaseEntries {
 
     fn add(&mut self, index: u64, change: LeaseChange, ids: Vec<i64>) {
         for id in ids {
-            self.entries.push_back((index, id));
+            self.entries.push_back(LeaseEntry { index, lease_id: id });
             let changes = self.leases.entry(id).or_default();
             changes.last_index = index;
             match change {
@@ -61,11 +68,14 @@ impl UnappliedLeaseEntries {
         }
     }
 
-    /// Takes the index and the lease of the next entry up to the index `applied`.
-    pub(super) fn take_applied(&mut self, applied: u64) -> Option<(u64, i64)> {
-        let &(index, id) = self.entries.front().filter(|(index, _)| *index <= applied)?;
+    /// Takes the next entry up to the index `applied`.
+    pub(super) fn take_applied(&mut self, applied: u64) -> Option<LeaseEntry> {
+        let &LeaseEntry { index, lease_id } = self.entries.front()?;
+        if index > applied {
+            return None;
+        }
         self.entries.pop_front();
-        if let Slot::Occupied(mut slot) = self.leases.entry(id) {
+        if let Slot::Occupied(mut slot) = self.leases.entry(lease_id) {
             let LastChanges { last_index, last_shortening, last_extension } = slot.get_mut();
             for last in [last_shortening, last_extension].into_iter().filter(|last| **last == index)
             {
@@ -75,7 +85,7 @@ impl UnappliedLeaseEntries {
                 slot.remove();
             }
         }
-        Some((index, id))
+        Some(LeaseEntry { index, lease_id })
     }
 
     /// The index that must be applied before a request about a lease is served. `exists` says

@@ -12,7 +12,10 @@ fn messages_and_attributes_are_parsed() {
     message.extend(RTM_NEWROUTE.to_ne_bytes());
     message.extend([0; 10]);
     message.extend(&route);
-    assert_eq!(split_message(&message), Some((RTM_NEWROUTE, &route[..], &[][..])));
+    assert_eq!(
+        split_message(&message),
+        Some((Message { kind: RTM_NEWROUTE, body: &route }, &[][..]))
+    );
     let attributes = attributes(&route, ROUTE_LEN);
     assert_eq!(attribute(&attributes, RTA_OIF), Some(&[3, 0, 0, 0][..]));
     let host = attribute(&attributes, RTA_PREFSRC).and_then(address);
