@@ -121,7 +121,7 @@ pub(crate) async fn run(requests: Arc<PeerRequests>, metrics: Arc<Metrics>) {
         let responses =
             query_releases(members_to_query.cloned().collect(), &responded, &requests).await;
         responded.extend(responses.keys().filter_map(|id| Some((*id, *connections.get(id)?))));
-        record_non_standby_peers(&requests, &responses, &connections);
+        record_ordinary_peers(&requests, &responses, &connections);
 
         // A member that does not respond keeps its last known release.
         let previous_releases = state.peer_releases().known();
@@ -187,7 +187,7 @@ async fn query_releases(
     in_flight.join_all().await.into_iter().flatten().collect()
 }
 
-fn record_non_standby_peers(
+fn record_ordinary_peers(
     requests: &PeerRequests,
     responses: &Responses,
     connections: &BTreeMap<u64, std::time::Instant>,
