@@ -1,6 +1,6 @@
 // Ranks the results of mdBook's search with BM25, and lists only the best section of each page.
 // If this script fails, mdBook's own ranking applies.
-(({ elasticlunr: lunr, console }) => {
+(({ elasticlunr: lunr, searchKeywords, console }) => {
   if (!lunr?.Index) return;
   const STOP_WORDS =
     /^(etcd(v?\d)?|quorate|question|issues?|problems?|using|work(ing)?|doesnt?|.)$/;
@@ -33,7 +33,7 @@
     return (query) => query.reduce(add, Array(docs.length).fill(0));
   }
 
-  /** Scores a page by its best section, its whole text and its title. Headings count four times. */
+  /** Scores a page by its best section, whole text, title and keywords. Headings count fourfold. */
   function ranker(docs, urls) {
     const sections = urls.map((url, ref) => ({ ref, doc: docs[ref], path: url.split('#')[0] }));
     const paths = [...new Set(sections.map((section) => section.path))];
@@ -43,13 +43,16 @@
     const complete = (term) => vocabulary.find((other) => other.startsWith(term)) ?? term;
     const pageTexts = pages.map((page) => page.map(text).join(' '));
     const titles = pages.map((page) => page[0].doc.title);
-    const fields = [bm25(sections.map(text)), bm25(pageTexts), bm25(titles)];
+    const keywords = paths.map(
+      (path) => searchKeywords[path.replace(/^docs\/|\.html$/g, '')] ?? '',
+    );
+    const fields = [sections.map(text), pageTexts, titles, keywords].map((texts) => bm25(texts));
     return (input) => {
       const query = terms(input).map((term) => (vocabulary.includes(term) ? term : complete(term)));
-      const [section, whole, title] = fields.map((score) => score([...new Set(query)]));
+      const [section, whole, title, keyword] = fields.map((score) => score([...new Set(query)]));
       const results = pages.map((page, i) => {
         const best = page.reduce((a, b) => (section[b.ref] > section[a.ref] ? b : a));
-        const score = section[best.ref] + 0.7 * whole[i] + 0.7 * title[i];
+        const score = section[best.ref] + 0.7 * whole[i] + 0.7 * title[i] + 1.5 * keyword[i];
         // Most questions are answered by a task or a tutorial, which links to the reference.
         return { ...best, score: best.path.includes('/reference/') ? 0.8 * score : score };
       });

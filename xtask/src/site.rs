@@ -12,7 +12,7 @@ use crate::tidy::{links, prose, resolve};
 
 const HOME: &str = "README.md";
 const INDEX: &str = "docs/README.md";
-const MDBOOK_FILES: [&str; 2] = ["book.toml", "search.js"];
+const MDBOOK_FILES: [&str; 3] = ["book.toml", "search.js", "search-keywords.js"];
 
 /// Builds the site. Returns whether all its links work.
 pub(crate) fn run(root: &Path) -> Result<bool, String> {
