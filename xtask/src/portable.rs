@@ -57,8 +57,9 @@ fn build_script_overrides(lock: &str) -> Result<[String; 4], String> {
     let aws_lc =
         format!("aws_lc_{}", version.ok_or("Cargo.lock has no aws-lc-sys")?.replace('.', "_"));
     Ok([
-        // Selects the bindings that come with the crate, as its build script does.
-        format!("{aws_lc}.rustc-cfg=['universal']"),
+        // Selects the bindings that come with the crate, and says what they declare, as its build
+        // script does.
+        format!("{aws_lc}.rustc-cfg=['universal','aws_lc_has_native_private_seed']"),
         // The build script of aws-lc-rs only checks that this value exists.
         format!("{aws_lc}.include=''"),
         "mimalloc.rustc-env.RUST_MIMALLOC_INCLUDE_DIR=''".to_owned(),
