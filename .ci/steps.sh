@@ -373,7 +373,12 @@ step known-bugs 30m 'clusters with etcd members find the known bugs' --needs bui
 step_known_bugs() { cargo xtask known-bugs etcd twins; }
 
 step release 30m 'the release build' --always --busy
-step_release() { cargo build --locked --release --bin={etcd,etcdctl,etcdutl,raftexample,cost}; }
+step_release() {
+    cargo build --locked --release --bin={etcd,etcdctl,raftexample,cost}
+    # etcdutl depends on a crate that is also a cdylib, which changes how cargo compiles shared dependencies for LTO. After
+    # a joint build, the suites would compile each of the other binaries again.
+    cargo build --locked --release --bin etcdutl
+}
 
 step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' \
     --ignores "$DOCUMENTS $(other_tests tests/cost)"
