@@ -77,7 +77,7 @@ module.exports = {
     await tab.reads(first('Busiest prefixes'), '/hot/');
     await tab.reads(first('Busiest clients'), '127.0.0.1');
     await tab.reads(tab.role('table', 'Slowest requests'), 'KV/Put');
-    await tab.reads(tab.page.getByRole('main'), String.raw`a range over all keys begins at \x00`);
+    await tab.reads(tab.page.getByRole('main'), String.raw`a range over all keys starts at \x00`);
     await tab.role('radio', 'Bytes').check();
     await tab.reads(first('Busiest keys'), '/big/a');
   },
