@@ -20,6 +20,11 @@ etcdctl user grant-role root root
 follow 'auth enable'
 expect 'permission denied' etcdctl get a
 
+# A fast member has committed only once so far, and a salvage would fall back to the commit before. A restart adds a commit.
+stop 1
+run 1
+up 1
+
 # The switch for authentication is damaged. Its bucket is so small that it is in the root page.
 stop 1
 overwrite "$(db 1)" authEnabled authXXXXXXX
