@@ -76,7 +76,8 @@ impl Load {
         }
     }
 
-    /// Ends the connection that keeps the largest buffers; `None` if there is none.
+    /// Revokes the largest buffer reservation, which closes its connection. Returns `None` if no
+    /// connection has a reservation.
     pub(super) fn revoke_largest_buffer(&mut self) -> Option<()> {
         let (&id, _) =
             self.buffer_reservations.iter().max_by_key(|(_, reservation)| reservation.bytes)?;
