@@ -134,7 +134,7 @@ impl Load {
             let must_evict_now = self.must_evict_now(limits);
             let is_next = if self.are_buffers_over_limit(limits) {
                 let has_largest = self.buffer_bytes >= self.other_reactors.buffer_bytes_max;
-                if (has_largest || must_evict_now) && self.revoke_largest_buffer().is_some() {
+                if (has_largest || must_evict_now) && self.revoke_largest_buffer() {
                     continue;
                 }
                 false

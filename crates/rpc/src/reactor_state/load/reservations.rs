@@ -76,16 +76,17 @@ impl Load {
         }
     }
 
-    /// Revokes the largest buffer reservation, which closes its connection. Returns `None` if no
-    /// connection has a reservation.
-    pub(super) fn revoke_largest_buffer(&mut self) -> Option<()> {
-        let (&id, _) =
-            self.buffer_reservations.iter().max_by_key(|(_, reservation)| reservation.bytes)?;
-        let reservation = self.buffer_reservations.remove(&id)?;
+    /// Revokes the largest buffer reservation, which closes its connection. Returns whether there
+    /// was one.
+    pub(super) fn revoke_largest_buffer(&mut self) -> bool {
+        let largest =
+            self.buffer_reservations.iter().max_by_key(|(_, reservation)| reservation.bytes);
+        let Some((&id, _)) = largest else { return false };
+        let Some(reservation) = self.buffer_reservations.remove(&id) else { return false };
         self.buffer_bytes -= reservation.bytes;
         self.incomplete_bytes -= reservation.bytes;
         reservation.handle.revoke();
-        Some(())
+        true
     }
 
     /// Aborts responses whose clients have stopped reading and hold more than their fair share,
