@@ -12,7 +12,8 @@ use crate::tidy::{links, prose, resolve};
 
 const HOME: &str = "README.md";
 const INDEX: &str = "docs/README.md";
-const MDBOOK_FILES: [&str; 3] = ["book.toml", "search.js", "search-keywords.js"];
+const KEYWORDS: &str = "search-keywords.js";
+const MDBOOK_FILES: [&str; 3] = ["book.toml", "search.js", KEYWORDS];
 
 /// Builds the site. Returns whether all its links work.
 pub(crate) fn run(root: &Path) -> Result<bool, String> {
@@ -41,6 +42,12 @@ pub(crate) fn run(root: &Path) -> Result<bool, String> {
         let path = page.replace(".md", ".html");
         for link in broken_links(&path, &read(&book.join(&path))?, load) {
             println!("{page}: on the site, this link is broken: {link}");
+            broken += 1;
+        }
+    }
+    for page in pages_with_keywords(&read(&site.join(KEYWORDS))?) {
+        if !pages.contains(&page) {
+            println!("docs/{KEYWORDS}: the site has no page {page}; rename or remove its entry");
             broken += 1;
         }
     }
@@ -109,6 +116,13 @@ fn broken_links<'a>(
     links.filter(|link| !link.contains("://") && !works(link)).collect()
 }
 
+/// The pages that the script with the search keywords names. They are the keys of its object, which
+/// Prettier indents by two spaces.
+fn pages_with_keywords(script: &str) -> Vec<String> {
+    let entries = script.lines().filter_map(|line| line.strip_prefix("  '")?.split_once("':"));
+    entries.map(|(page, _keywords)| format!("docs/{page}.md")).collect()
+}
+
 fn read(path: &Path) -> Result<String, String> {
     fs::read_to_string(path).map_err(|err| format!("{}: {err}", path.display()))
 }
@@ -121,7 +135,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), String> {
 
 #[cfg(test)]
 mod tests {
-    use super::broken_links;
+    use super::{broken_links, pages_with_keywords};
 
     #[test]
     fn missing_pages_anchors_and_images_are_found() {
@@ -129,5 +143,11 @@ mod tests {
             <a href="https://example.com/"> <img src="c.svg">"#;
         let load = |file: &str| (file == "b.html").then(|| r#"<h2 id="here">"#.to_owned());
         assert_eq!(broken_links("docs/a.html", html, load), ["../b.html#gone", "b.html", "c.svg"]);
+    }
+
+    #[test]
+    fn pages_are_told_from_their_keywords() {
+        let script = "words = {\n  'tasks/a': 'x',\n  'tasks/b':\n    'y, z',\n};\n";
+        assert_eq!(pages_with_keywords(script), ["docs/tasks/a.md", "docs/tasks/b.md"]);
     }
 }
