@@ -382,7 +382,7 @@ impl<'a> PrunePlan<'a> {
         };
         store.write(&id.path(ObjectName::PrunedTo(self.revision)), &object).await?;
         if is_v1_format {
-            // The previous release knows only this marker.
+            // A build that writes `etcdbak1` knows only this marker.
             store.write(&id.path(ObjectName::Pruned), &object).await?;
         }
         Ok(())

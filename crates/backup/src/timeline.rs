@@ -24,7 +24,7 @@ pub struct Timeline {
     pub(crate) head: Option<Head>,
     /// The revision up to which segments were removed on purpose.
     pub(crate) pruned_revision: i64,
-    /// Whether the head is in the first format, so that the previous release may still use the
+    /// Whether the head is in the first format, so that an older build may still use the
     /// timeline.
     pub(crate) is_v1_format: bool,
     pub(crate) objects: Arc<Listing>,
