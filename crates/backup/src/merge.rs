@@ -56,7 +56,7 @@ pub async fn merge(
     let timelines = Catalog::load_all(store, timeline).await?;
     let mut total = MergeStats::default();
     if timelines.last().is_some_and(|timeline| timeline.is_v1_format) {
-        // A backup process that knows only `etcdbak1` may be running, and could not read the result.
+        // A backup process of an older build may be running, and could not read the result.
         info!(
             "segments are not merged until a follower has continued the store in the format etcdbak2"
         );
