@@ -36,7 +36,10 @@ const FREQUENT_SNAPSHOTS: &[&str] =
 /// flush at the end of one.
 fn control(recorder: &mut Recorder<'_>) -> Result {
     recorder.start(&[])?;
-    recorder.cluster.restart(MEMBER_UNDER_TEST, &["--unsafe-no-fsync"])?;
+    // Backend commits are still fsynced. After one, the database would be ahead of the WAL, and the
+    // member would refuse to start instead of losing writes.
+    let flags = ["--unsafe-no-fsync", "--backend-batch-interval=1h"];
+    recorder.cluster.restart(MEMBER_UNDER_TEST, &flags)?;
     for _ in 0..5 {
         recorder.phase("writes", |recorder| recorder.write(5, SMALL))?;
     }
