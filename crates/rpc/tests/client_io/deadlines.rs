@@ -185,7 +185,9 @@ async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
     let (member, client) = Member::start_with_client().await;
     fill(&client).await;
     let mut late = 0;
-    while late == 0 {
+    // Ranges that were not read to their end count as failures, as in etcd. A deadline that passes
+    // after the read, or while the range waits for memory, leaves no such failure.
+    while sum(&member, FAILED) == 0.0 {
         let mut calls = tokio::task::JoinSet::new();
         for _ in 0..AT_ONCE {
             let client = client.clone();
@@ -205,11 +207,7 @@ async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
                 }
             }
         }
-    }
-    settle(&member).await;
-    // Ranges that were not read to their end count as failures, as in etcd.
-    while sum(&member, FAILED) == 0.0 {
-        tokio::task::yield_now().await;
+        settle(&member).await;
     }
     assert!(sum(&member, FAILED) <= f64::from(late));
     let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
