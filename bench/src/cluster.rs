@@ -8,11 +8,10 @@ use client::{Client, Config, Tls};
 use harness::certificates::Certificates;
 use harness::grpc::Address;
 use harness::network::UniformNetwork;
-use harness::process::KillOnDrop;
+use harness::process::{KillOnDrop, Signal};
 use harness::server::{Member, Server};
 use harness::usage::cpu_seconds;
 use harness::{Cluster, guard};
-use rustix::process::{Pid, Signal, kill_process};
 use workload::PATIENCE;
 
 use crate::Side;
@@ -115,7 +114,7 @@ impl MeasuredCluster {
     }
 
     pub(crate) fn len(&self) -> usize {
-        self.processes.nodes.len()
+        self.processes.size()
     }
 
     /// The highest term of any member.
@@ -164,12 +163,8 @@ impl MeasuredCluster {
         self.processes.servers().map(Server::pid).collect()
     }
 
-    /// Sends a signal directly. [`Server::signal`] starts a process for it, which takes too long
-    /// for short pauses.
     pub(crate) fn signal(&self, member: usize, signal: Signal) -> Result {
-        let pid = Pid::from_raw(self.processes.server(member)?.pid().cast_signed())
-            .ok_or("no process")?;
-        Ok(kill_process(pid, signal)?)
+        Ok(self.processes.try_server(member)?.signal(signal)?)
     }
 
     /// The CPU time that all members have used so far.
@@ -192,7 +187,7 @@ impl Drop for MeasuredCluster {
     fn drop(&mut self) {
         self.kill_all();
         for node in &self.processes.nodes {
-            let _ = fs::remove_dir_all(&node.member.dir);
+            let _ = fs::remove_dir_all(&node.plan.member.dir);
         }
     }
 }

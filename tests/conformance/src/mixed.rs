@@ -226,8 +226,8 @@ impl Fixture<'_> {
     fn set_kind(&mut self, index: usize, kind: Kind) {
         self.kinds[index] = kind;
         let node = &mut self.cluster.nodes[index];
-        node.binary = kind.binary(self.setup);
-        node.flags =
+        node.plan.binary = kind.binary(self.setup);
+        node.plan.flags =
             if kind.version() == "3.5" { Vec::new() } else { CATCH_UP.map(str::to_owned).into() };
     }
 
@@ -350,7 +350,7 @@ impl Fixture<'_> {
         let result = self.write_and_read("promoted");
         self.cases.add(&format!("{title}: it is promoted, writes and reads"), result);
 
-        self.cluster.nodes[index].member.peer_port = free_port();
+        self.cluster.nodes[index].plan.member.peer_port = free_port();
         let peers = format!("--peer-urls={}", self.cluster.member(index).peer_url());
         WAIT.until("update", || self.etcdctl(via, &["member", "update", &id, &peers]))?;
         self.cluster.restart(index, &[])?;
@@ -359,7 +359,7 @@ impl Fixture<'_> {
         self.check_hashes(&format!("{title}: updated"))?;
 
         WAIT.until("removal", || self.etcdctl(via, &["member", "remove", &id]))?;
-        let code = self.cluster.take(index)?.wait(TIMEOUT);
+        let code = self.cluster.try_take(index)?.wait(TIMEOUT);
         self.cluster.nodes.pop();
         self.kinds.pop();
         let result = match code {
@@ -376,7 +376,7 @@ impl Fixture<'_> {
         let kinds = [self.kinds[leader], self.kinds[lagging]];
         let title = format!("snapshot from {} to {}", kinds[0].name(), kinds[1].name());
         self.transfer_leadership(leader)?;
-        self.cluster.take(lagging)?.kill();
+        self.cluster.try_take(lagging)?.kill();
         let record = self.dir.join(format!("record-{leader}-{lagging}"));
         let record = record.display().to_string();
         let mut load = self.client_command("writer");
@@ -388,7 +388,7 @@ impl Fixture<'_> {
         self.cluster.start(lagging, &[])?;
         let result = self.verify(lagging, &record);
         self.cases.add(&format!("{title}: what was written meanwhile is there"), result);
-        let result = self.cluster.server(lagging)?.wait_for_log("applied snapshot");
+        let result = self.cluster.try_server(lagging)?.wait_for_log("applied snapshot");
         self.cases.add(&format!("{title}: it was sent"), result);
         self.check_hashes(&title)
     }
@@ -406,7 +406,7 @@ impl Fixture<'_> {
     fn freeze_leader(&mut self, leader: usize, via: usize) -> Result<(), String> {
         let title = format!("leader of {} frozen", self.kinds[leader].name());
         self.transfer_leadership(leader)?;
-        let server = self.cluster.server(leader)?;
+        let server = self.cluster.try_server(leader)?;
         server.signal(Signal::STOP)?;
         let written = self.etcdctl(via, &["put", "frozen", "v", "--command-timeout=10s"]);
         server.signal(Signal::CONT)?;
@@ -422,7 +422,7 @@ impl Fixture<'_> {
     fn kill_leader(&mut self, index: usize) -> Result<(), String> {
         let title = format!("leader of {} killed", self.kinds[index].name());
         self.transfer_leadership(index)?;
-        self.cluster.take(index)?.kill();
+        self.cluster.try_take(index)?.kill();
         let via = self.cluster.running();
         let result = via.iter().try_for_each(|via| {
             WAIT.until("write", || self.etcdctl(*via, &["put", "k", "v"])).map(drop)
@@ -484,7 +484,7 @@ impl Fixture<'_> {
         let title = format!("{name}, {}, becomes {}", before.name(), kind.name());
         let is_old = [before, kind].contains(&Kind::Etcd351);
         writers.wait_for_more()?;
-        let server = self.cluster.take(index)?;
+        let server = self.cluster.try_take(index)?;
         // Most members are stopped and one is killed, which 3.5.1 itself does not always survive.
         if index == 1 && !is_old {
             server.kill();

@@ -174,7 +174,7 @@ impl<'a> Scenario<'a> {
 
     fn kill_follower(&mut self) -> Result<(), String> {
         let leader = self.cluster.leader()?;
-        self.expect_leader_survives((leader + 1) % self.cluster.nodes.len())
+        self.expect_leader_survives((leader + 1) % self.cluster.size())
     }
 
     fn kill_leader(&mut self) -> Result<(), String> {
@@ -185,7 +185,7 @@ impl<'a> Scenario<'a> {
     /// Kills the member that has not been killed yet. After this step, each node has lost the
     /// member that it was using.
     fn kill_last_member(&mut self) -> Result<(), String> {
-        let last = (0..self.cluster.nodes.len()).find(|member| !self.killed.contains(member));
+        let last = (0..self.cluster.size()).find(|member| !self.killed.contains(member));
         last.map_or(Ok(()), |last| self.expect_leader_survives(last))
     }
 
@@ -197,7 +197,7 @@ impl<'a> Scenario<'a> {
         let started = self.nodes[primary].started()?;
         let before = self.remaining_ttl(&key.lease)?;
         let started_at = Instant::now();
-        self.cluster.take(member)?.kill();
+        self.cluster.try_take(member)?.kill();
         self.killed.insert(member);
         // Without keep-alives, the time left and the time passed would have a constant sum. The
         // election of a new leader among the members extends the lease once, by the duration of the

@@ -10,10 +10,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
 
-use harness::Outcome;
-use harness::process;
-use harness::server::two_free_ports;
 use harness::tools::Tools;
+use harness::{Outcome, Port, process};
 
 use super::Setup;
 
@@ -22,9 +20,9 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let protoc = build(tools, "protoc", "protoc", None)?;
     let client = build(tools, "rust", "rustclient", Some(&protoc))?;
     for (name, server) in [("real", tools.bin("etcd")), ("ours", quorate.to_path_buf())] {
-        let port = two_free_ports().to_string();
+        let ports = Port::reserve_pair();
         let mut command = Command::new(&client);
-        command.arg(server).arg(work.join(name)).arg(port);
+        command.arg(server).arg(work.join(name)).arg(ports[0].number().to_string());
         let output = process::run(&mut command, b"", Duration::from_secs(300))?;
         outcome.lines(&format!("rust, {name}"), &output);
     }

@@ -16,8 +16,7 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use harness::process::{self, Output};
-use harness::server::two_free_ports;
-use harness::{Outcome, run_both};
+use harness::{Outcome, Port, run_both};
 
 use super::Setup;
 
@@ -231,15 +230,13 @@ fn compare(
     outcome: &mut Outcome,
 ) -> Result<(), String> {
     let dir = work.join(language.name);
-    let check = |server: &Path, name: &str, port| {
-        let mut command = language.check(dirs, server, &dir.join(name), port);
+    let check = |server: &Path, name: &str| {
+        let ports = Port::reserve_pair();
+        let mut command = language.check(dirs, server, &dir.join(name), ports[0].number());
         process::run(&mut command, b"", CHECK_TIMEOUT)
     };
-    let etcd_ports = two_free_ports();
-    let quorate_ports = two_free_ports();
     let title = format!("zoo, {}", language.name);
-    let reference = || check(servers[0], "real", etcd_ports);
-    check_both(&title, reference, || check(servers[1], "ours", quorate_ports), outcome)
+    check_both(&title, || check(servers[0], "real"), || check(servers[1], "ours"), outcome)
 }
 
 /// Runs the same check with the real server and with ours, both at the same time, since it waits a

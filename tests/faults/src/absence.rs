@@ -57,7 +57,7 @@ pub(super) fn run(quorate: &Path, dir: &Path, absence: Absence) -> Result<String
     let leader = cluster.leader()?;
     let [absent, other] = [1, 2].map(|step| (leader + step) % 3);
     match absence {
-        Absence::Paused => cluster.server(absent)?.signal(Signal::STOP)?,
+        Absence::Paused => cluster.try_server(absent)?.signal(Signal::STOP)?,
         _ => cluster.kill(absent),
     }
     // An earlier transfer has left this database behind.
@@ -68,7 +68,7 @@ pub(super) fn run(quorate: &Path, dir: &Path, absence: Absence) -> Result<String
         let peaks = with_memory(&cluster, Box::pin(write_history(&live_members, absence))).await?;
         let usual_memory = peaks.into_iter().max().unwrap_or(0);
         match absence {
-            Absence::Paused => cluster.server(absent)?.signal(Signal::CONT)?,
+            Absence::Paused => cluster.try_server(absent)?.signal(Signal::CONT)?,
             // With the same quota, chance would decide whether its file reaches it.
             Absence::Alarm => {
                 let quota = format!("--quota-backend-bytes={}", QUOTA / 2);
@@ -84,7 +84,7 @@ pub(super) fn run(quorate: &Path, dir: &Path, absence: Absence) -> Result<String
             size >> 20,
             database_size(&live_members[0]).await? >> 20
         );
-        let log = cluster.server(absent)?.log();
+        let log = cluster.try_server(absent)?.log();
         if log.contains("applied snapshot") != (absence == Absence::Snapshot) {
             return Err(format!("the member has caught up in another way: {line}"));
         }
@@ -126,7 +126,13 @@ async fn write_history(live_members: &[Channel; 2], absence: Absence) -> Result<
 
 async fn raise_and_clear_alarm(live_members: &[Channel; 2]) -> Result<(), String> {
     let leader = &live_members[0];
-    while write(leader, &put("large".to_owned(), VALUE_BYTES)).await.is_ok() {}
+    let mut written = 0;
+    while write(leader, &put("large".to_owned(), VALUE_BYTES)).await.is_ok() {
+        written += VALUE_BYTES;
+        if written > 10 * QUOTA as usize {
+            return Err("ten times the quota was written without a failure".to_owned());
+        }
+    }
     compact(leader).await?;
     for channel in live_members {
         // After a linearizable read, the member knows the compaction.

@@ -52,7 +52,7 @@ impl FaultyCluster {
     }
 
     pub(super) fn members(&self) -> Vec<usize> {
-        (0..self.processes.nodes.len()).collect()
+        (0..self.processes.size()).collect()
     }
 
     /// All members except those in `excluded`.
@@ -78,26 +78,27 @@ impl FaultyCluster {
     }
 
     pub(super) fn pid(&self, member: usize) -> Option<u32> {
-        self.processes.nodes[member].server.as_ref().map(Server::pid)
+        self.processes.try_server(member).ok().map(Server::pid)
     }
 
     /// Runs the server of a member through `wrapper` from now on. The wrapper must replace itself
     /// by the server's process.
     pub(super) fn wrap(&mut self, member: usize, wrapper: PathBuf) {
-        self.processes.nodes[member].binary = wrapper;
+        self.processes.nodes[member].plan.binary = wrapper;
     }
 
     /// Gives a member another flag from its next start on.
     pub(super) fn add_flag(&mut self, member: usize, flag: &str) {
-        self.processes.nodes[member].flags.push(flag.to_owned());
+        self.processes.nodes[member].plan.flags.push(flag.to_owned());
     }
 
     /// Gives further flags to the members that run this cluster's binary, and so not to those of
     /// etcd.
     pub(super) fn add_quorate_flags(&mut self, flags: &[String]) {
+        let quorate = self.processes.binary.clone();
         for node in &mut self.processes.nodes {
-            if node.binary == self.processes.binary {
-                node.flags.extend_from_slice(flags);
+            if node.plan.binary == quorate {
+                node.plan.flags.extend_from_slice(flags);
             }
         }
     }
@@ -132,15 +133,14 @@ impl FaultyCluster {
     }
 
     pub(super) async fn wait_healthy(&mut self, member: usize) -> Result<(), String> {
-        let name = self.processes.member(member).name.clone();
-        let mut server = self.processes.take(member)?;
+        let mut server = self.processes.try_take(member)?;
         let waiting = tokio::task::spawn_blocking(move || {
             let result = server.wait_healthy(TIMEOUT);
             (server, result)
         });
         let (server, result) = waiting.await.map_err(|e| e.to_string())?;
         self.processes.nodes[member].server = Some(server);
-        result.map_err(|reason| format!("{name}: {reason}"))
+        result.map_err(|reason| format!("{}: {reason}", self.processes.member(member).name))
     }
 
     /// Kills a member with SIGKILL.
@@ -153,7 +153,7 @@ impl FaultyCluster {
 
     /// Waits until a member's process has exited by itself, and returns its exit code.
     pub(super) async fn wait_exit(&mut self, member: usize) -> Result<i32, String> {
-        let mut server = self.processes.take(member)?;
+        let mut server = self.processes.try_take(member)?;
         let waiting = tokio::task::spawn_blocking(move || server.wait(TIMEOUT));
         let code = waiting.await.map_err(|e| e.to_string())?;
         if let Some(network) = &mut self.network {

@@ -120,7 +120,7 @@ async fn run_flood(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, Strin
     let fault = format!("delay_enter={}", STALL.as_micros());
     let mut injections = Vec::new();
     for member in &stalled {
-        let pid = cluster.server(*member)?.pid();
+        let pid = cluster.try_server(*member)?.pid();
         injections.push(Injection::on_threads(
             pid,
             &["disk", "commit"],
@@ -151,7 +151,7 @@ async fn run_flood(cluster: &Cluster, disks: Disks) -> Result<Vec<String>, Strin
             report("has not stalled");
         }
         let has_rejected = flooded.contains(&member) || errors.contains(TOO_MANY_REQUESTS);
-        if has_rejected && !cluster.server(member)?.log().lines().any(logs_rejection_cause) {
+        if has_rejected && !cluster.try_server(member)?.log().lines().any(logs_rejection_cause) {
             report("has logged no cause of a refusal");
         }
         let channel = connect(cluster, member).await?;

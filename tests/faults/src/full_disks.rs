@@ -87,11 +87,11 @@ fn start_members(
     let mut cluster = Cluster::new(quorate, (0..VOTERS).map(member), TIMEOUT);
     cluster.flags = [&FLAGS.map(str::to_owned), chart_flags].concat();
     for (node, disk) in cluster.nodes.iter_mut().zip(disks) {
-        node.binary.clone_from(&disk.wrapper);
+        node.plan.binary.clone_from(&disk.wrapper);
     }
     cluster.start_all()?;
     let standby = cluster.add(member(VOTERS));
-    cluster.nodes[standby].binary.clone_from(&disks[standby].wrapper);
+    cluster.nodes[standby].plan.binary.clone_from(&disks[standby].wrapper);
     cluster.launch(standby, &["--standby", "--initial-cluster-state=existing"])?;
     WAIT.until("a put through the standby", || put(&cluster, standby, 0))?;
     Ok(cluster)

@@ -1,27 +1,34 @@
-//! A cluster of processes: its members, what each is started with, and which of them run.
+//! A `testkit::Cluster` of processes, each of which has its own binary and flags.
 
+use std::ops::{Deref, DerefMut};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::Wait;
-use crate::server::{Member, START_TIMEOUT, Server, http_get, initial_cluster};
+use testkit::{Node, Peer, initial_cluster};
 
-/// A member, what its next start uses, and its process.
+use crate::Wait;
+use crate::server::{Member, START_TIMEOUT, Server, http_get};
+
+/// A member, and what its next start uses.
 #[derive(Debug)]
-pub struct Node {
+pub struct Plan {
     pub member: Member,
     pub binary: PathBuf,
     /// Flags that only this member has. They override those of the cluster.
     pub flags: Vec<String>,
-    /// `None` while the member is down.
-    pub server: Option<Server>,
+}
+
+impl Peer for Plan {
+    fn name_and_url(&self) -> (String, String) {
+        self.member.name_and_url()
+    }
 }
 
 /// Members that are indexed from 0. Those that run are killed when this is dropped.
 #[derive(Debug)]
 pub struct Cluster {
     /// Each member that starts gets all of these in its `--initial-cluster`.
-    pub nodes: Vec<Node>,
+    table: testkit::Cluster<Server, Plan, ()>,
     /// The server of members that are added.
     pub binary: PathBuf,
     /// The flags of all members.
@@ -33,8 +40,8 @@ pub struct Cluster {
 impl Cluster {
     /// A cluster whose members do not run yet.
     pub fn new(binary: &Path, members: impl IntoIterator<Item = Member>, limit: Duration) -> Self {
-        let binary = binary.to_owned();
-        let mut cluster = Self { nodes: Vec::new(), binary, flags: Vec::new(), limit };
+        let table = testkit::Cluster::on(());
+        let mut cluster = Self { table, binary: binary.to_owned(), flags: Vec::new(), limit };
         for member in members {
             cluster.add(member);
         }
@@ -56,9 +63,9 @@ impl Cluster {
     /// Adds a member that does not run yet, and returns its index. The running members are not
     /// told about it.
     pub fn add(&mut self, member: Member) -> usize {
-        let binary = self.binary.clone();
-        self.nodes.push(Node { member, binary, flags: Vec::new(), server: None });
-        self.nodes.len() - 1
+        let plan = Plan { member, binary: self.binary.clone(), flags: Vec::new() };
+        self.nodes.push(Node { plan, server: None });
+        self.size() - 1
     }
 
     /// Starts a member without waiting, since it may never become healthy. `extra` overrides all
@@ -75,13 +82,12 @@ impl Cluster {
         variables: &[(&str, &str)],
     ) -> Result<&mut Server, String> {
         self.kill(index);
-        let list = initial_cluster(self.nodes.iter().map(|node| &node.member));
-        let node = &mut self.nodes[index];
+        let list = initial_cluster(self.nodes.iter().map(|node| &node.plan));
+        let Node { plan, server } = &mut self.table.nodes[index];
         let mut flags = vec!["--initial-cluster", &list];
-        flags.extend(self.flags.iter().chain(&node.flags).map(String::as_str));
+        flags.extend(self.flags.iter().chain(&plan.flags).map(String::as_str));
         flags.extend(extra);
-        let server = Server::launch_with(&node.binary, &node.member, &flags, variables)?;
-        Ok(node.server.insert(server))
+        Ok(server.insert(Server::launch_with(&plan.binary, &plan.member, &flags, variables)?))
     }
 
     /// Starts a member, and waits until it is healthy.
@@ -92,16 +98,15 @@ impl Cluster {
 
     /// Starts all members before it waits for any, since none is healthy without a quorum.
     pub fn start_all(&mut self) -> Result<(), String> {
-        for index in 0..self.nodes.len() {
+        for index in 0..self.size() {
             self.launch(index, &[])?;
         }
         self.wait_all_healthy()
     }
 
     pub fn wait_healthy(&mut self, index: usize) -> Result<(), String> {
-        let Node { member, server, .. } = &mut self.nodes[index];
-        let healthy = server.as_mut().ok_or_else(|| down(member))?.wait_healthy(self.limit);
-        healthy.map_err(|reason| format!("{}: {reason}", member.name))
+        let server = self.table.try_server_mut(index)?;
+        server.wait_healthy(self.limit).map_err(|why| format!("{}: {why}", server.member.name))
     }
 
     /// Waits until all running members are healthy.
@@ -109,15 +114,9 @@ impl Cluster {
         self.running().into_iter().try_for_each(|index| self.wait_healthy(index))
     }
 
-    /// Takes a running member's process out, for a caller that ends it in its own way.
-    pub fn take(&mut self, index: usize) -> Result<Server, String> {
-        let node = &mut self.nodes[index];
-        node.server.take().ok_or_else(|| down(&node.member))
-    }
-
     /// Stops a running member as [`Server::stop`] does.
     pub fn stop(&mut self, index: usize) -> Result<(), String> {
-        self.take(index)?.stop()
+        self.try_take(index)?.stop()
     }
 
     /// Kills a member with SIGKILL, if it runs.
@@ -132,21 +131,12 @@ impl Cluster {
     }
 
     pub fn member(&self, index: usize) -> &Member {
-        &self.nodes[index].member
-    }
-
-    pub fn server(&self, index: usize) -> Result<&Server, String> {
-        self.nodes[index].server.as_ref().ok_or_else(|| down(self.member(index)))
+        &self.nodes[index].plan.member
     }
 
     /// The processes of the running members.
     pub fn servers(&self) -> impl Iterator<Item = &Server> {
         self.nodes.iter().filter_map(|node| node.server.as_ref())
-    }
-
-    /// The indexes of the running members.
-    pub fn running(&self) -> Vec<usize> {
-        (0..self.nodes.len()).filter(|index| self.nodes[*index].server.is_some()).collect()
     }
 
     /// The address of a member for clients.
@@ -174,6 +164,16 @@ impl Cluster {
     }
 }
 
-fn down(member: &Member) -> String {
-    format!("{} is down", member.name)
+impl Deref for Cluster {
+    type Target = testkit::Cluster<Server, Plan, ()>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.table
+    }
+}
+
+impl DerefMut for Cluster {
+    fn deref_mut(&mut self) -> &mut Self::Target {
+        &mut self.table
+    }
 }

@@ -5,9 +5,9 @@
 //! builds or installs etcd's programs, and [`our_binary`] builds the server under test.
 //! [`server::Server`] runs one of them as a member, and [`Cluster`] several. [`network`] delays or
 //! cuts the links between them, and [`injection`] makes their disks slow or faulty. [`Wait`] waits
-//! for a condition. [`Outcome`] counts the cases, and decides the exit code. Processes, waits,
-//! fault injection, the making of certificates and the gRPC client come from `testkit`, where the
-//! tests of the crates use them too.
+//! for a condition. [`Outcome`] counts the cases, and decides the exit code. The table of a cluster's
+//! members, ports, processes, waits, fault injection, the making of certificates and the gRPC
+//! client come from `testkit`, where the tests of the crates use them too.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -32,7 +32,7 @@ pub mod usage;
 
 use std::process::ExitCode;
 
-pub use cluster::{Cluster, Node};
+pub use cluster::{Cluster, Plan};
 pub use guard::guard;
 pub use outcome::Outcome;
 pub use parallel::{run_both, run_parallel};
@@ -40,7 +40,7 @@ pub use proxy::GrpcProxy;
 pub use repository::{
     cargo, cargo_build, lock, our_binary, our_tool, root, server_with, target_dir,
 };
-pub use testkit::{Attempt, Wait, authority, injection, process, wait_for};
+pub use testkit::{Attempt, Port, Wait, authority, injection, process, wait_for};
 
 /// Runs a program: parses the arguments of this process, and exits with 0 if `run` returns true. An
 /// error in the arguments is printed with the usage. `--help` and `-h` print only the usage.

@@ -26,7 +26,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::server::free_port;
-use crate::{Cluster, Node};
+use crate::{Cluster, Plan, Wait};
 
 /// The maximum number of chunks in flight in one direction of a connection, like the buffers of a
 /// kernel.
@@ -37,6 +37,8 @@ const UNIFORM_CHUNKS_MAX: usize = 4096;
 const CHUNK_BYTES: usize = 16 << 10;
 /// The listen backlog. The kernel would delay further connections by a second.
 const BACKLOG: u32 = 4096;
+/// The wait for a port that a proxy which was just ended may still hold.
+const PORT_WAIT: Wait = Wait::new(testkit::PATIENCE).every(Duration::from_millis(5));
 
 /// The faults of the link from one member to another.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -95,7 +97,8 @@ impl Network {
     /// behind its proxy.
     pub fn before(cluster: &mut Cluster, seed: u64) -> Self {
         let mut ports = Vec::new();
-        for Node { member, flags, .. } in &mut cluster.nodes {
+        for node in &mut cluster.nodes {
+            let Plan { member, flags, .. } = &mut node.plan;
             let listen_port = free_port();
             flags.push(format!(
                 "--listen-peer-urls={}://127.0.0.1:{listen_port}",
@@ -112,16 +115,8 @@ impl Network {
             return Ok(());
         }
         let (advertised, listen_port) = self.ports[member];
-        // A proxy that was just ended may still hold the port.
-        let listener = loop {
-            match listen(advertised) {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
-                    tokio::time::sleep(Duration::from_millis(5)).await;
-                }
-                other => break other,
-            }
-        };
-        let listener = listener.map_err(|e| format!("port {advertised}: {e}"))?;
+        let try_listen = async || listen(advertised).map_err(|e| e.to_string());
+        let listener = PORT_WAIT.until_async(&format!("port {advertised}"), try_listen).await?;
         self.seed += 1;
         let proxy = Proxy {
             member,
@@ -202,7 +197,7 @@ impl UniformNetwork {
         let runtime = runtime.map_err(|e| e.to_string())?;
         let mut network = Network::before(cluster, 0);
         network.links.send_modify(|links| links.is_uniform = true);
-        for member in 0..cluster.nodes.len() {
+        for member in 0..cluster.size() {
             runtime.block_on(network.open(member))?;
         }
         Ok(Self { network, _runtime: runtime })

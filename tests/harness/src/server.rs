@@ -1,69 +1,36 @@
 //! Runs members of a cluster as processes: their ports, their flags, and plain HTTP requests to
 //! them.
 
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{Read, Write};
-use std::net::{SocketAddr, TcpListener, TcpStream, UdpSocket};
+use std::net::{SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
-use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
+pub use testkit::initial_cluster;
+use testkit::{Peer, Port};
+
+use crate::Wait;
 use crate::process::{KillOnDrop, Signal, last_lines, signal, wait_within};
-use crate::wait_for;
 
 /// How long a server may take to become healthy, unless its caller sets another timeout.
 pub(crate) const START_TIMEOUT: Duration = Duration::from_secs(40);
-/// How long a line may take to appear in a log.
-const LOG_TIMEOUT: Duration = Duration::from_secs(40);
-/// The number of ports in the block of a process.
-const BLOCK_PORTS: u16 = 300;
+/// The wait for what a healthy server does a little later.
+const WAIT: Wait = Wait::new(Duration::from_secs(40));
+/// How many of the latest free ports stay reserved. Each takes a file descriptor.
+const RESERVED_PORTS: usize = 300;
 
-/// A range of ports that no other process of this harness uses.
-struct PortBlock {
-    first_port: u16,
-    /// Reserves the block until this process exits. It is a UDP socket, so it conflicts with no
-    /// server.
-    _socket: UdpSocket,
-}
-
-static BLOCK: LazyLock<PortBlock> = LazyLock::new(|| {
-    const FIRST: u16 = 20_000;
-    const BLOCKS: u16 = 40;
-    // The search begins at different blocks, so that a process seldom gets the ports of one that
-    // has just ended.
-    let start = (std::process::id() % u32::from(BLOCKS)) as u16;
-    let mut firsts = (start..start + BLOCKS).map(|block| FIRST + block % BLOCKS * BLOCK_PORTS);
-    let take = |first: u16| {
-        Some(PortBlock { first_port: first, _socket: UdpSocket::bind(("127.0.0.1", first)).ok()? })
-    };
-    firsts.find_map(take).expect("fewer than 40 test programs run at the same time")
-});
-
-/// A free port of the loopback address. Nothing else takes it before the server binds it: it is
-/// below the ephemeral port range, and in this process's own block. Unlike a `testkit::Port` it is
-/// not kept bound, so it also suits other projects' programs, and the next port can be free as
-/// well.
+/// The number of a [`Port`], which stays reserved until [`RESERVED_PORTS`] others have followed.
 pub fn free_port() -> u16 {
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    loop {
-        let port = BLOCK.first_port + NEXT.fetch_add(1, Ordering::Relaxed) % BLOCK_PORTS;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
-    }
-}
-
-/// The first of two consecutive ports that are free.
-pub fn two_free_ports() -> u16 {
-    loop {
-        let first = free_port();
-        if free_port() == first + 1 {
-            return first;
-        }
-    }
+    static RESERVED: Mutex<VecDeque<Port>> = Mutex::new(VecDeque::new());
+    let mut reserved = RESERVED.lock().unwrap_or_else(PoisonError::into_inner);
+    reserved.truncate(RESERVED_PORTS - 1);
+    reserved.push_front(Port::reserve());
+    reserved[0].number()
 }
 
 /// The identity of a member: its name, its directory and its ports. These stay the same over
@@ -90,12 +57,11 @@ impl Member {
 
     pub fn named(name: &str, dir: PathBuf) -> Self {
         let client_port = free_port();
-        let peer_port = free_port();
         Self {
             name: name.to_owned(),
             dir,
             client_port,
-            peer_port,
+            peer_port: free_port(),
             peer_scheme: "http",
             client_scheme: "http",
             health_port: client_port,
@@ -145,10 +111,10 @@ impl Member {
     }
 }
 
-/// A value for `--initial-cluster`.
-pub fn initial_cluster<'a>(members: impl IntoIterator<Item = &'a Member>) -> String {
-    let entry = |member: &Member| format!("{}={}", member.name, member.peer_url());
-    members.into_iter().map(entry).collect::<Vec<_>>().join(",")
+impl Peer for Member {
+    fn name_and_url(&self) -> (String, String) {
+        (self.name.clone(), self.peer_url())
+    }
 }
 
 /// A running server. It is killed when it is dropped.
@@ -197,18 +163,10 @@ impl Server {
         if let Some(parent) = log.parent() {
             fs::create_dir_all(parent).map_err(|e| format!("{}: {e}", parent.display()))?;
         }
-        let file = File::options().create(true).append(true).open(&log);
-        let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
-        let log_from = file.metadata().map_or(0, |metadata| metadata.len() as usize);
-        let started_at = Instant::now();
+        let log_from = fs::metadata(&log).map_or(0, |metadata| metadata.len() as usize);
         let mut command = Command::new(binary);
-        command
-            .args(member.args())
-            .args(extra)
-            .envs(variables.iter().copied())
-            .stdin(Stdio::null())
-            .stdout(file.try_clone().map_err(|e| e.to_string())?)
-            .stderr(file);
+        log_to(&log, command.args(member.args()).args(extra).envs(variables.iter().copied()))?;
+        let started_at = Instant::now();
         let child = KillOnDrop::spawn(&mut command)?;
         let member = member.clone();
         Ok(Self { child, log, log_from, member, started_at, started_in: Duration::ZERO })
@@ -234,13 +192,10 @@ impl Server {
     /// cluster's is known.
     pub fn wait_version(&self, version: &str) -> Result<(), String> {
         let expected = format!("\"etcdcluster\":\"{version}\",\"storage\":\"{version}\"");
-        let mut last = String::new();
-        let has_version = || {
-            last = http_get(self.member.client_port, "/version").unwrap_or_default();
-            last.contains(&expected).then_some(())
-        };
-        wait_for(Duration::from_secs(40), Duration::from_millis(3), has_version)
-            .ok_or_else(|| format!("the server has not come to version {version}: {last}"))
+        WAIT.every(Duration::from_millis(3)).until(&format!("version {version}"), || {
+            let page = http_get(self.member.client_port, "/version").unwrap_or_default();
+            if page.contains(&expected) { Ok(()) } else { Err(page) }
+        })
     }
 
     pub fn log_tail(&self) -> String {
@@ -250,9 +205,8 @@ impl Server {
     /// Waits until the log contains a string. A line may appear later than the response that it
     /// belongs to.
     pub fn wait_for_log(&self, text: &str) -> Result<(), String> {
-        let poll = || self.log().contains(text).then_some(());
-        wait_for(LOG_TIMEOUT, Duration::from_millis(20), poll)
-            .ok_or_else(|| format!("the log lacks {text:?}: {}", self.log_tail()))
+        let poll = || self.log().contains(text).then_some(()).ok_or_else(|| self.log_tail());
+        WAIT.every(Duration::from_millis(20)).until(&format!("{text:?} in the log"), poll)
     }
 
     /// The log of this process.
@@ -297,6 +251,13 @@ impl Server {
     pub fn kill(self) {
         drop(self);
     }
+}
+
+/// Makes a command append its output to `log`, and gives it no input.
+pub fn log_to<'a>(log: &Path, command: &'a mut Command) -> Result<&'a mut Command, String> {
+    let describe = |error| format!("{}: {error}", log.display());
+    let file = File::options().create(true).append(true).open(log).map_err(describe)?;
+    Ok(command.stdin(Stdio::null()).stdout(file.try_clone().map_err(describe)?).stderr(file))
 }
 
 /// Sends a GET request to the loopback address, and returns the headers and body of the response.

@@ -50,7 +50,7 @@ fn objects(
         last = line.map_err(|e| e.to_string())?;
         println!("kube: {last}");
         let has_progressed = last.starts_with("created") || last.starts_with("updated");
-        if has_progressed && next < cluster.nodes.len() {
+        if has_progressed && next < cluster.size() {
             cluster.restart(next, &["--initial-cluster-state=existing"])?;
             println!("kube: {} was restarted", cluster.member(next).name);
             next += 1;

@@ -101,7 +101,7 @@ impl<'a> Recorder<'a> {
     pub(crate) fn add_peer(&mut self, name: &str) -> usize {
         let number = self.cluster.add(Member::named(name, self.setup.dir.join(name)));
         // A slow fsync here would hide an early acknowledgement of the member under test.
-        self.cluster.nodes[number].flags.push("--unsafe-no-fsync".to_owned());
+        self.cluster.nodes[number].plan.flags.push("--unsafe-no-fsync".to_owned());
         number
     }
 

@@ -118,7 +118,7 @@ fn follower(recorder: &mut Recorder<'_>) -> Result {
     recorder.cluster.kill(stale_peer);
     recorder.stale_peer = Some(recorder.cluster.member(stale_peer).clone());
     recorder.phase("snapshot", |recorder| recorder.start(&[]))?;
-    recorder.cluster.server(MEMBER_UNDER_TEST)?.wait_for_log("applied snapshot")?;
+    recorder.cluster.try_server(MEMBER_UNDER_TEST)?.wait_for_log("applied snapshot")?;
     recorder.phase("writes", |recorder| recorder.write(10, MIXED))
 }
 

@@ -51,7 +51,7 @@ impl Setup<'_> {
     /// A cluster of one member on this host, which does not run yet.
     pub(crate) fn cluster(&self, host: &Host, member: Member) -> Result<Cluster> {
         let mut cluster = Cluster::new(&host.wrap(&self.binaries.etcd)?, [member], TIMEOUT);
-        cluster.nodes[0].flags.extend(self.wal_flag());
+        cluster.nodes[0].plan.flags.extend(self.wal_flag());
         Ok(cluster)
     }
 }

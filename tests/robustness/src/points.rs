@@ -180,7 +180,7 @@ impl FailpointCluster {
     }
 
     fn wait_for_panic(&mut self, member: usize) -> Result<(), String> {
-        match self.cluster.take(member)?.wait(TIMEOUT) {
+        match self.cluster.try_take(member)?.wait(TIMEOUT) {
             Ok(EXIT_PANIC) => Ok(()),
             Ok(code) => Err(format!("the process ended with {code}")),
             Err(reason) => Err(format!("the point was not reached: {reason}")),

@@ -148,7 +148,7 @@ impl Members {
     }
 
     pub(crate) fn signal(&self, number: usize, signal: Signal) -> Result {
-        Ok(self.cluster.server(number)?.signal(signal)?)
+        Ok(self.cluster.try_server(number)?.signal(signal)?)
     }
 
     /// Waits until a member serves a linearizable read, and returns its revision.
@@ -218,7 +218,7 @@ impl Members {
         for running in self.cluster.running() {
             self.revision(running)?;
         }
-        self.cluster.nodes[number].flags = vec!["--initial-cluster-state=existing".to_owned()];
+        self.cluster.nodes[number].plan.flags = vec!["--initial-cluster-state=existing".to_owned()];
         self.launch(number)?;
         self.retry("the promotion of a learner", SURVIVOR, async |client| {
             let new = self.find_member(client, number).await?.ok_or("the learner is gone")?;

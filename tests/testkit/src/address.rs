@@ -12,6 +12,8 @@ use std::sync::Arc;
 
 use socket2::{Domain, Socket, Type};
 
+use crate::eventually;
+
 /// The ports of a [`Host`]: above the privileged ones and etcd's defaults, and below the ephemeral
 /// ones.
 const PORTS: Range<u16> = 4000..32768;
@@ -19,8 +21,8 @@ const PORTS: Range<u16> = 4000..32768;
 /// A port that is reserved on all addresses of this machine.
 ///
 /// It refuses connections unless a server listens on it. A server can do so if it sets
-/// `SO_REUSEADDR`, as all of ours and Rust's listeners do. The system gives the port to no socket
-/// that asks for just any port.
+/// `SO_REUSEADDR`, as ours, PostgreSQL and the listeners of Rust, Go and Node.js do. The system
+/// gives the port to no socket that asks for just any port.
 #[derive(Debug)]
 pub struct Port {
     _socket: Socket,
@@ -29,14 +31,24 @@ pub struct Port {
 
 impl Port {
     pub fn reserve() -> Self {
-        let socket = bind((Ipv6Addr::UNSPECIFIED, 0).into())
-            .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, 0).into()))
-            .expect("a port");
-        // The option is set after binding, so that the system has chosen a port that no other
-        // socket shares.
-        socket.set_reuse_address(true).expect("an option of TCP");
-        let address = socket.local_addr().expect("an address").as_socket();
-        Self { _socket: socket, number: address.expect("an address of IP").port() }
+        Self::at(0).expect("a port")
+    }
+
+    /// Two consecutive ports.
+    pub fn reserve_pair() -> [Self; 2] {
+        eventually("two consecutive free ports", || {
+            let first = Self::reserve();
+            Self::at(first.number.checked_add(1)?).ok().map(|second| [first, second])
+        })
+    }
+
+    fn at(number: u16) -> io::Result<Self> {
+        let socket = bind((Ipv6Addr::UNSPECIFIED, number).into())
+            .or_else(|_| bind((Ipv4Addr::UNSPECIFIED, number).into()))?;
+        // The option is set after binding, so that no other socket shares the port.
+        socket.set_reuse_address(true)?;
+        let address = socket.local_addr()?.as_socket();
+        Ok(Self { _socket: socket, number: address.expect("an address of IP").port() })
     }
 
     pub fn number(&self) -> u16 {

@@ -2,14 +2,26 @@
 
 use std::borrow::Borrow;
 use std::fmt;
+use std::ops::Deref;
 use std::path::PathBuf;
 use std::thread;
 
-use crate::{Host, Scratch};
+use crate::{Host, Scratch, must};
 
 /// The ports of the first member. Those of the others follow.
 const PEER_PORT: u16 = 22380;
 const CLIENT_PORT: u16 = 12380;
+
+/// A member as the other members know it.
+pub trait Peer {
+    fn name_and_url(&self) -> (String, String);
+}
+
+/// The value of `--initial-cluster`.
+pub fn initial_cluster<'a, P: Peer + 'a>(members: impl IntoIterator<Item = &'a P>) -> String {
+    let entries = members.into_iter().map(P::name_and_url);
+    entries.map(|(name, url)| format!("{name}={url}")).collect::<Vec<_>>().join(",")
+}
 
 /// The name, the directory and the addresses of a member. They stay the same over restarts.
 #[derive(Clone, Debug)]
@@ -53,6 +65,12 @@ impl Place {
     }
 }
 
+impl Peer for Place {
+    fn name_and_url(&self) -> (String, String) {
+        (self.name(), self.peer_url())
+    }
+}
+
 /// A running member of a [`Cluster`]. It must end when it is dropped.
 pub trait Member: Send + Sized + 'static {
     /// What all members of a cluster are started with.
@@ -76,14 +94,68 @@ pub trait Member: Send + Sized + 'static {
     fn stop(self);
 }
 
-/// Members on an address and in a directory of their own.
-pub struct Cluster<M: Member> {
-    /// By index; `None` for one that does not run. They are dropped before their address
-    /// and directory.
-    members: Vec<Option<M>>,
+/// A member, whether it runs or not.
+#[derive(Debug)]
+pub struct Node<M, P> {
+    /// What the member keeps over restarts.
+    pub plan: P,
+    /// `None` while the member is down.
+    pub server: Option<M>,
+}
+
+/// Members that are indexed from 0. Those that run end when this is dropped.
+///
+/// In a test, each member has a [`Place`] on the cluster's [`Site`]. `harness` plans its members
+/// itself, and has no site.
+pub struct Cluster<M, P = Place, S = Site<M>> {
+    /// They are dropped before their address and directory.
+    pub nodes: Vec<Node<M, P>>,
+    site: S,
+}
+
+/// The address and the directory that the members of a test have to themselves.
+#[expect(missing_debug_implementations, reason = "the settings need not have one")]
+pub struct Site<M: Member> {
     settings: <M::Settings as ToOwned>::Owned,
     pub host: Host,
     pub scratch: Scratch,
+}
+
+impl<M, P: Peer, S> Cluster<M, P, S> {
+    /// A cluster without members.
+    pub fn on(site: S) -> Self {
+        Self { nodes: Vec::new(), site }
+    }
+
+    /// The number of members, whether they run or not.
+    pub fn size(&self) -> usize {
+        self.nodes.len()
+    }
+
+    /// The indexes of the members that run.
+    pub fn running(&self) -> Vec<usize> {
+        (0..self.size()).filter(|index| self.nodes[*index].server.is_some()).collect()
+    }
+
+    /// Takes a running member out, for a caller that ends it in its own way.
+    pub fn try_take(&mut self, index: usize) -> Result<M, String> {
+        let Node { plan, server } = &mut self.nodes[index];
+        server.take().ok_or_else(|| down(plan))
+    }
+
+    pub fn try_server(&self, index: usize) -> Result<&M, String> {
+        let Node { plan, server } = &self.nodes[index];
+        server.as_ref().ok_or_else(|| down(plan))
+    }
+
+    pub fn try_server_mut(&mut self, index: usize) -> Result<&mut M, String> {
+        let Node { plan, server } = &mut self.nodes[index];
+        server.as_mut().ok_or_else(|| down(plan))
+    }
+}
+
+fn down(member: &impl Peer) -> String {
+    format!("{} is down", member.name_and_url().0)
 }
 
 impl<M: Member> Cluster<M> {
@@ -99,12 +171,9 @@ impl<M: Member> Cluster<M> {
         settings: &M::Settings,
         adjust: impl Fn(M::Launch) -> M::Launch,
     ) -> Self {
-        let mut cluster = Self {
-            members: Vec::new(),
-            settings: settings.to_owned(),
-            host: Host::reserve(),
-            scratch: Scratch::new(name),
-        };
+        let settings = settings.to_owned();
+        let mut cluster =
+            Self::on(Site { settings, host: Host::reserve(), scratch: Scratch::new(name) });
         cluster
             .start_together(0..size, |cluster, index| adjust(cluster.launch(index, size, "new")));
         cluster
@@ -130,7 +199,7 @@ impl<M: Member> Cluster<M> {
     /// [`Member::launch`].
     pub fn launch(&self, index: usize, size: usize, state: &str) -> M::Launch {
         let initial: Vec<Place> = (0..size).map(|index| self.place(index)).collect();
-        M::launch(self.settings.borrow(), self.place(index), &initial, state)
+        M::launch(self.site.settings.borrow(), self.place(index), &initial, state)
     }
 
     /// Starts a member of a cluster that exists and has `size` members: one that has stopped, or
@@ -148,35 +217,25 @@ impl<M: Member> Cluster<M> {
         self.take(index).stop();
     }
 
-    /// Takes a running member out, for a test that ends it in its own way.
     pub fn take(&mut self, index: usize) -> M {
-        self.members[index].take().expect("it runs")
+        must(self.try_take(index))
     }
 
     /// Puts in a member that the test has started itself.
     pub fn insert(&mut self, index: usize, member: M) {
-        if index >= self.members.len() {
-            self.members.resize_with(index + 1, || None);
+        for number in self.size()..=index {
+            let plan = self.place(number);
+            self.nodes.push(Node { plan, server: None });
         }
-        self.members[index] = Some(member);
+        self.nodes[index].server = Some(member);
     }
 
     pub fn server(&self, index: usize) -> &M {
-        self.members[index].as_ref().expect("it runs")
+        must(self.try_server(index))
     }
 
     pub fn server_mut(&mut self, index: usize) -> &mut M {
-        self.members[index].as_mut().expect("it runs")
-    }
-
-    /// The number of members, whether they run or not.
-    pub fn size(&self) -> usize {
-        self.members.len()
-    }
-
-    /// The indexes of the members that run.
-    pub fn running(&self) -> Vec<usize> {
-        (0..self.size()).filter(|index| self.members[*index].is_some()).collect()
+        must(self.try_server_mut(index))
     }
 
     /// The name, directory and addresses of any member, also of one that has never run.
@@ -206,8 +265,17 @@ impl<M: Member> Cluster<M> {
     }
 }
 
-impl<M: Member> fmt::Debug for Cluster<M> {
+impl<M: Member> Deref for Cluster<M> {
+    type Target = Site<M>;
+
+    fn deref(&self) -> &Site<M> {
+        &self.site
+    }
+}
+
+impl<M, P: Peer, S> fmt::Debug for Cluster<M, P, S> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(formatter, "members {:?} at {}", self.running(), self.host)
+        let all = initial_cluster(self.nodes.iter().map(|node| &node.plan));
+        write!(formatter, "members {:?} of {all}", self.running())
     }
 }

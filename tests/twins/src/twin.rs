@@ -198,7 +198,7 @@ impl Drop for Twin {
         self.slow_syncs.clear();
         for node in &mut self.cluster.nodes {
             node.server = None;
-            let _ = fs::remove_dir_all(&node.member.dir);
+            let _ = fs::remove_dir_all(&node.plan.member.dir);
         }
     }
 }

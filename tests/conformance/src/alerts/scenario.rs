@@ -88,7 +88,8 @@ impl Scenario {
         let changes = vec![cluster("etcdHighNumberOfLeaderChanges")];
         self.record_stable("the leader changes", 1, changes, Self::move_leader)?;
 
-        self.cluster.nodes.remove((self.leader()? + 1) % 3);
+        let follower = (self.leader()? + 1) % 3;
+        self.cluster.nodes.remove(follower);
         let mut alerts = vec![cluster("etcdMembersDown")];
         self.record_stable("a member is down", 0, alerts.clone(), Self::fail_to_send)?;
         self.repeat_without_up();
@@ -180,7 +181,7 @@ impl Scenario {
             self.record(name, alerts.clone(), &action)?;
             let has_expected_term =
                 |member| self.status(member).is_ok_and(|status| status.raft_term == term);
-            if (0..self.cluster.nodes.len()).all(has_expected_term) {
+            if (0..self.cluster.size()).all(has_expected_term) {
                 return Ok(());
             }
             self.conditions.pop();
@@ -239,7 +240,7 @@ impl Scenario {
 
     /// The member that leads, once all agree on it.
     fn leader(&self) -> Result<usize> {
-        let members = || 0..self.cluster.nodes.len();
+        let members = || 0..self.cluster.size();
         let follows = |member, leader| {
             self.status(member).ok().map(|status| status.leader) == self.id(leader)
         };
@@ -259,7 +260,7 @@ impl Scenario {
     /// the cluster.
     fn ordinary_requests(&self) -> Result {
         let range = pb::RangeRequest { key: "k".into(), ..Default::default() };
-        for member in 0..self.cluster.nodes.len() {
+        for member in 0..self.cluster.size() {
             self.call::<()>(member, "KV/Put", &put("k", 10)).map_err(|e| e.to_string())?;
             self.call::<()>(member, "KV/Range", &range).map_err(|e| e.to_string())?;
             let future = pb::RangeRequest { revision: 1 << 40, ..range.clone() };

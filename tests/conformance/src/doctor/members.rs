@@ -62,7 +62,7 @@ pub(super) fn versions(fixture: &mut Fixture) -> Result {
     fixture.expect_remedy_works(&finding)?;
 
     fixture.prepare(["old", "new", "newer"].map(|name| fixture.member(name)).to_vec(), Vec::new());
-    fixture.cluster.nodes[0].binary.clone_from(&fixture.previous);
+    fixture.cluster.nodes[0].plan.binary.clone_from(&fixture.previous);
     fixture.cluster.start_all()?;
     fixture.expect_finding("versions", "warning", "the voters run different releases").map(drop)
 }

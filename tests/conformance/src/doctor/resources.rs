@@ -58,18 +58,19 @@ pub(super) fn space(fixture: &mut Fixture) -> Result {
 /// Overwrites a key until the quota rejects it.
 fn fill(fixture: &Fixture) -> Result {
     fixture.call(0, async |client| {
-        loop {
+        for _ in 0..1000 {
             match client.put("written", vec![b'x'; 500_000]).await {
-                Err(error) if error.is(EtcdError::NoSpace) => return Ok(()),
+                Err(error) if error.is(EtcdError::NoSpace) => return Ok(Ok(())),
                 result => result?,
             };
         }
-    })
+        Ok(Err("500 MB of puts have not reached the quota".into()))
+    })?
 }
 
 pub(super) fn host(fixture: &mut Fixture) -> Result {
     fixture.start(&["a"], &[])?;
-    let pid = fixture.cluster.server(0)?.pid().to_string();
+    let pid = fixture.cluster.try_server(0)?.pid().to_string();
     let mut strace = Command::new("strace");
     strace.args(["-f", "-p", &pid, "-o", "/dev/null", "-e", "trace=fsync,fdatasync"]);
     strace.args(["-e", "inject=fsync,fdatasync:delay_enter=200000"]).stderr(Stdio::null());

@@ -116,11 +116,11 @@ impl Scenario {
 
     fn take(&mut self, index: usize) -> Result<Server, String> {
         self.scraper.remove(self.port(index));
-        self.cluster.take(index)
+        self.cluster.try_take(index)
     }
 
     fn signal(&self, index: usize, signal: Signal) -> Result<(), String> {
-        self.cluster.server(index)?.signal(signal)
+        self.cluster.try_server(index)?.signal(signal)
     }
 
     async fn channel(&self, index: usize) -> Result<Channel, String> {

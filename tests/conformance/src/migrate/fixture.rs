@@ -62,7 +62,7 @@ impl<'a> Fixture<'a> {
     /// Gives a further member its name and its ports.
     pub(super) fn add_node(&mut self, name: &str) -> &mut Member {
         let index = self.cluster.add(Member::named(name, self.dir.join(name)));
-        &mut self.cluster.nodes[index].member
+        &mut self.cluster.nodes[index].plan.member
     }
 
     /// Starts a new cluster with the members n1, n2 and so on.
@@ -76,7 +76,7 @@ impl<'a> Fixture<'a> {
     /// Starts all members with the initial members' server.
     pub(super) fn start_all(&mut self) -> Result<(), String> {
         for node in &mut self.cluster.nodes {
-            node.binary = self.kind.binary(self.setup);
+            node.plan.binary = self.kind.binary(self.setup);
         }
         self.cluster.start_all()?;
         WAIT.until("cluster version", || self.has_version(self.kind.version()))
@@ -88,7 +88,7 @@ impl<'a> Fixture<'a> {
         kind: Kind,
         extra: &[&str],
     ) -> Result<(), String> {
-        self.cluster.nodes[index].binary = kind.binary(self.setup);
+        self.cluster.nodes[index].plan.binary = kind.binary(self.setup);
         self.cluster.launch(index, extra).map(drop)
     }
 
@@ -109,7 +109,7 @@ impl<'a> Fixture<'a> {
     }
 
     pub(super) fn index_of(&self, name: &str) -> Result<usize, String> {
-        let position = self.cluster.nodes.iter().position(|node| node.member.name == name);
+        let position = self.cluster.nodes.iter().position(|node| node.plan.member.name == name);
         position.ok_or_else(|| format!("no member {name}"))
     }
 
@@ -216,7 +216,7 @@ impl<'a> Fixture<'a> {
         let members = self.members()?;
         let output = self.run_shadow(&[&["--write-out=json"], &SHORT_SHADOW[..], args].concat())?;
         let names: Vec<&str> =
-            self.cluster.nodes.iter().map(|node| node.member.name.as_str()).collect();
+            self.cluster.nodes.iter().map(|node| node.plan.member.name.as_str()).collect();
         expect(&output, 0, &[&format!("the same hash as {}", names.join(", "))])?;
         let report: Value = serde_json::from_slice(&output.stdout).map_err(|e| e.to_string())?;
         let usages = report["members"].as_array().map(Vec::as_slice).unwrap_or_default();

@@ -177,7 +177,7 @@ fn nested_transactions(fixture: &mut Fixture<'_>, plan_flags: &[&str]) -> Result
     let shadow = fixture.start_shadow()?;
     call(&url(fixture, Kind::Ours)?, nested_put).map_err(|e| e.to_string())?;
     shadow.wait_for_comparisons(3)?;
-    let log = fixture.cluster.server(running(fixture, Kind::Ours)?)?.log();
+    let log = fixture.cluster.try_server(running(fixture, Kind::Ours)?)?.log();
     let result = ensure(!log.contains(WARNING), || "it has warned".to_owned());
     fixture.case("a nested transaction through ours breaks no assumption", result);
 
@@ -198,14 +198,14 @@ async fn nested_put(client: &Client) -> client::Result<TxnResponse> {
 }
 
 fn has_warned(fixture: &Fixture<'_>, text: &str) -> Result<(), String> {
-    let server = fixture.cluster.server(running(fixture, Kind::Ours)?)?;
+    let server = fixture.cluster.try_server(running(fixture, Kind::Ours)?)?;
     WAIT.until("a warning", || ensure(server.log().contains(text), || server.log_tail()))
 }
 
 /// The index of the first member of this kind.
 fn running(fixture: &Fixture<'_>, kind: Kind) -> Result<usize, String> {
     let binary = kind.binary(fixture.setup);
-    let position = fixture.cluster.nodes.iter().position(|node| node.binary == binary);
+    let position = fixture.cluster.nodes.iter().position(|node| node.plan.binary == binary);
     position.ok_or_else(|| format!("no member runs {}", kind.name()))
 }
 

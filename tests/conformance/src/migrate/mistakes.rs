@@ -140,7 +140,7 @@ fn members_down(fixture: &mut Fixture<'_>, members: &str) -> Result<(), String> 
             .and(fixture.expect_unchanged(members));
     fixture.case("a member is down", result);
 
-    fixture.cluster.take(1)?.kill();
+    fixture.cluster.try_take(1)?.kill();
     let result = expect(&fixture.run_shadow(&[QUICK])?, 1, &["no quorum"]).and(expect(
         &fixture.run(&["migrate", "plan", QUICK])?,
         1,

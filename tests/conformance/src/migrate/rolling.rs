@@ -55,12 +55,12 @@ pub(super) fn migrate_and_roll_back(fixture: &mut Fixture<'_>) -> Result<(), Str
     fixture.case("etcd takes a database from our leader", result);
     follow_plan(fixture, &[&rollback_flag], old, &[], Some(&writers))?;
     drop(writers);
-    (0..fixture.cluster.nodes.len()).try_for_each(|index| fixture.cluster.stop(index))?;
+    (0..fixture.cluster.size()).try_for_each(|index| fixture.cluster.stop(index))?;
     fixture.start_all()?;
     let result = fixture.expect_unchanged(&members);
     fixture.case("etcd alone starts again, with the same members", result);
     fixture.succeed(&["migrate", "plan", &rollback_flag, "--wait=60s"])?;
-    for index in 0..fixture.cluster.nodes.len() {
+    for index in 0..fixture.cluster.size() {
         let member = fixture.cluster.member(index);
         let name = format!("{} has every acknowledged write", member.name);
         let mut verify = writer(fixture, "verify", &member.endpoint(), &record);
@@ -138,7 +138,7 @@ fn roll_back_by_snapshot(
     writers.wait_for_more()?;
     writers.wait_for_more()?;
     fixture.start(index, fixture.kind, &[])?;
-    let server = fixture.cluster.server(index)?;
+    let server = fixture.cluster.try_server(index)?;
     server.wait_for_log("applied snapshot")
 }
 

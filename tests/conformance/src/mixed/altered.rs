@@ -83,7 +83,7 @@ impl Fixture<'_> {
             })
         });
         self.cases.add(&format!("{title}: all list the alarm"), result);
-        let server = self.cluster.server(leader)?;
+        let server = self.cluster.try_server(leader)?;
         let result = server.wait_for_log(check.finding());
         self.cases.add(&format!("{title}: the leader has found it"), result);
         let result = self.cluster.running().into_iter().try_for_each(|via| {
@@ -124,7 +124,7 @@ impl Fixture<'_> {
 
     fn expect_startup_failure(&mut self, index: usize, id: u64) -> Result<(), String> {
         self.cluster.launch(index, &AT_START)?;
-        let mut server = self.cluster.take(index)?;
+        let mut server = self.cluster.try_take(index)?;
         let code = server.wait(TIMEOUT)?;
         let expected = format!("{id:x} found data inconsistency with peers");
         let has_failed = code == 1 && server.log().contains(&expected);

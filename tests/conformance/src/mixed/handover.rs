@@ -107,7 +107,7 @@ impl Fixture<'_> {
     /// Adds a case, or ends the scenario with the panic of the member, if it has one.
     fn step(&mut self, index: usize, name: &str, result: Result) -> Result {
         if let Err(reason) = result {
-            let log = self.cluster.server(index)?.log();
+            let log = self.cluster.try_server(index)?.log();
             let panic = log.lines().find(|line| line.starts_with("panic")).unwrap_or("no panic");
             return Err(format!("{name}: {reason} ({panic})").into());
         }
@@ -122,7 +122,7 @@ impl Fixture<'_> {
         let peers = format!("--peer-urls={}", member.peer_url());
         WAIT.until("addition", || self.etcdctl(leader, &["member", "add", &member.name, &peers]))?;
         self.cluster.start(index, &["--initial-cluster-state=existing"])?;
-        let server = self.cluster.server(index)?;
+        let server = self.cluster.try_server(index)?;
         WAIT.until("a snapshot", || {
             ensure(server.log().contains("applied snapshot"), || server.log_tail())
         })?;

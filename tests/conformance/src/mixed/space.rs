@@ -14,7 +14,7 @@ impl Fixture<'_> {
         self.new_node(etcd);
         for _ in 0..2 {
             let index = self.new_node(Kind::Ours);
-            self.cluster.nodes[index].flags.extend(FLAGS.map(str::to_owned));
+            self.cluster.nodes[index].plan.flags.extend(FLAGS.map(str::to_owned));
         }
         self.cluster.start_all()?;
         self.transfer_leadership(ETCD)?;

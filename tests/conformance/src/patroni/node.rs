@@ -1,6 +1,6 @@
 //! A node: a Patroni process, and the PostgreSQL server that it runs.
 
-use std::fs::{self, File};
+use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use harness::certificates::Certificates;
 use harness::process::{self, Signal};
-use harness::server::{free_port, http_get, http_post};
+use harness::server::{free_port, http_get, http_post, log_to};
 
 use super::{PATRONI, SCOPE, WAIT, run_command};
 
@@ -164,13 +164,9 @@ postgresql:
     }
 
     pub(super) fn start(&mut self, environment: &Environment) -> Result<(), String> {
-        let log = self.dir.join("patroni.log");
-        let file = File::options().create(true).append(true).open(&log);
-        let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
         let mut patroni = environment.command("python3");
         patroni.args(["-m", "patroni", "patroni.yml"]).current_dir(&self.dir);
-        patroni.stdin(Stdio::null()).stdout(file.try_clone().map_err(|e| e.to_string())?);
-        let child = patroni.stderr(file).process_group(0).spawn();
+        let child = log_to(&self.dir.join("patroni.log"), &mut patroni)?.process_group(0).spawn();
         self.patroni = Some(child.map_err(|e| format!("cannot run Patroni: {e}"))?);
         Ok(())
     }

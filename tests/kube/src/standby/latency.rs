@@ -28,7 +28,7 @@ pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
     let mut with = Sites::bootstrap(setup, &setup.quorate, &work.join("with"))?;
     with.add_standbys(&["--unsafe-no-fsync"])?;
     for number in SECONDARY {
-        lower_priority(with.cluster.server(number)?.pid())?;
+        lower_priority(with.cluster.try_server(number)?.pid())?;
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|e| e.to_string())?;

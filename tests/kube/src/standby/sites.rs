@@ -72,7 +72,7 @@ impl Sites {
         let (member, listen_port) = &self.members[index];
         self.cluster.add(member.clone());
         let listen = format!("--listen-peer-urls=http://127.0.0.1:{listen_port}");
-        self.cluster.nodes[index].flags =
+        self.cluster.nodes[index].plan.flags =
             flags.iter().map(ToString::to_string).chain([listen]).collect();
     }
 
