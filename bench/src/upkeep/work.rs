@@ -22,6 +22,7 @@ const MAX_IN_FLIGHT: usize = 32;
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// Long enough to attach all keys to their leases before the first lease expires.
 const LEASE_TTL: Duration = Duration::from_secs(6);
+const EXPIRY_TIMEOUT: Duration = Duration::from_secs(1800);
 
 /// What a member does while its latency is measured.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -115,8 +116,12 @@ impl Target<'_> {
                 // Counting all keys repeatedly would be a load of its own, so the last key is
                 // awaited first.
                 let last = format!("/leased/{:024}", self.leases() * 10 - 1);
+                let started_at = Instant::now();
                 for prefix in [last.as_str(), "/leased/"] {
                     while client.get(prefix).prefix().count_only().await?.count > 0 {
+                        if started_at.elapsed() > EXPIRY_TIMEOUT {
+                            return Err(format!("{prefix} has not expired in time").into());
+                        }
                         sleep(POLL_INTERVAL).await;
                     }
                 }

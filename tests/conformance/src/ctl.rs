@@ -10,16 +10,16 @@ mod additions;
 mod hints;
 
 use std::fs;
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::process::{Command, Stdio};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use harness::Outcome;
-use harness::process::{self, Signal};
-use harness::server::{Member, Server};
+use harness::process::{self, KillOnDrop, Signal};
+use harness::server::{Member, Server, log_to};
+use harness::{Outcome, Wait};
 
 use super::Setup;
 use super::cli::{self, Binaries};
@@ -232,29 +232,23 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
     let file = work.join("old.db");
     let part = work.join("old.db.part");
     fs::write(&file, "old").map_err(text)?;
-    let mut child = Command::new(etcdctl)
-        .args(["--endpoints", &start_stalling_proxy(&server.endpoint())?, "snapshot", "save"])
-        .arg(&file)
-        .stdin(Stdio::null())
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
-        .map_err(text)?;
-    let mut stderr = BufReader::new(child.stderr.take().ok_or("no stderr")?);
-    let mut line = String::new();
-    while !line.contains("fetching snapshot") {
-        line.clear();
-        if stderr.read_line(&mut line).map_err(text)? == 0 {
-            return Err("it ended before it had fetched anything".to_owned());
-        }
-    }
+    let log = work.join("old.db.log");
+    fs::write(&log, "").map_err(text)?;
+    let mut save = Command::new(etcdctl);
+    save.args(["--endpoints", &start_stalling_proxy(&server.endpoint())?, "snapshot", "save"]);
+    let mut child = KillOnDrop::spawn(log_to(&log, save.arg(&file))?)?;
+    Wait::new(Duration::from_secs(120)).until("etcdctl to fetch the snapshot", || {
+        let log = fs::read_to_string(&log).map_err(text)?;
+        if log.contains("fetching snapshot") { Ok(()) } else { Err(log) }
+    })?;
     if !part.exists() {
         return Err(format!("there is no {}", part.display()));
     }
-    process::signal(&child, Signal::INT)?;
-    let output = process::finish(child, Vec::new(), Duration::from_secs(20))?;
-    if output.code != 5 {
-        return Err(format!("exit {} and not 5", output.code));
+    process::signal(&child.0, Signal::INT)?;
+    let code =
+        process::wait_within(&mut child.0, Duration::from_secs(20), Duration::from_millis(2))?;
+    if code != Some(5) {
+        return Err(format!("exit {code:?} and not 5"));
     }
     if part.exists() || fs::read_to_string(&file).map_err(text)? != "old" {
         return Err("the part stayed, or the old file went".to_owned());

@@ -1,15 +1,15 @@
 //! Part `raftexample`: tests etcd's example and ours in one cluster, and with each other's files.
 
-use std::fs::{self, File};
+use std::fs;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::thread;
 use std::time::Duration;
 
 use harness::process::{KillOnDrop, last_lines};
-use harness::server::free_port;
+use harness::server::{free_port, log_to};
 use harness::{Outcome, wait_for};
 
 use super::Setup;
@@ -17,6 +17,8 @@ use super::Setup;
 const TIMEOUT: Duration = Duration::from_secs(90);
 /// The number of puts that are sent without waiting for responses.
 const PIPELINED_PUTS: usize = 1000;
+/// Five times the rounds of such puts that two snapshots take.
+const ROUNDS_MAX: usize = 100;
 
 /// The program that a member runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,39 +54,26 @@ struct Binaries {
 struct Cluster<'a> {
     binaries: &'a Binaries,
     dir: PathBuf,
-    ports: [Ports; 3],
-}
-
-/// The ports of one member.
-#[derive(Clone, Copy)]
-struct Ports {
-    peer: u16,
-    client: u16,
+    peer_ports: [u16; 3],
+    client_ports: [u16; 3],
 }
 
 impl<'a> Cluster<'a> {
     fn new(binaries: &'a Binaries, dir: PathBuf) -> Result<Self, String> {
         fs::create_dir_all(&dir).map_err(|e| format!("{}: {e}", dir.display()))?;
-        let ports = std::array::from_fn(|_| Ports { peer: free_port(), client: free_port() });
-        Ok(Self { binaries, dir, ports })
+        let ports = || std::array::from_fn(|_| free_port());
+        Ok(Self { binaries, dir, peer_ports: ports(), client_ports: ports() })
     }
 
     fn start(&self, index: usize, kind: Kind) -> Result<Member, String> {
         let binary = if kind == Go { &self.binaries.go } else { &self.binaries.quorate };
-        let urls = self.ports.map(|Ports { peer, .. }| format!("http://127.0.0.1:{peer}"));
+        let urls = self.peer_ports.map(|port| format!("http://127.0.0.1:{port}"));
         let log = self.dir.join(format!("{}.log", index + 1));
-        let file = File::options().create(true).append(true).open(&log);
-        let file = file.map_err(|e| format!("{}: {e}", log.display()))?;
-        let child = Command::new(binary)
-            .args(["--id", &(index + 1).to_string(), "--cluster", &urls.join(",")])
-            .args(["--port", &self.ports[index].client.to_string()])
-            .current_dir(&self.dir)
-            .stdin(Stdio::null())
-            .stdout(file.try_clone().map_err(|e| e.to_string())?)
-            .stderr(file)
-            .spawn()
-            .map_err(|e| format!("cannot run {}: {e}", binary.display()))?;
-        Ok(Member { _child: KillOnDrop(child), port: self.ports[index].client, log })
+        let port = self.client_ports[index];
+        let mut command = Command::new(binary);
+        command.args(["--id", &(index + 1).to_string(), "--cluster", &urls.join(",")]);
+        command.args(["--port", &port.to_string()]).current_dir(&self.dir);
+        Ok(Member { _child: KillOnDrop::spawn(log_to(&log, &mut command)?)?, port, log })
     }
 
     fn start_all(&self, kinds: [Kind; 3]) -> Result<Vec<Member>, String> {
@@ -120,6 +109,9 @@ impl<'a> Cluster<'a> {
         wait_for_replication(&members.iter().collect::<Vec<_>>(), "two")?;
         // After the second snapshot, the leader no longer has the entries that the member needs.
         for round in 0.. {
+            if round == ROUNDS_MAX {
+                return Err(format!("no second snapshot after {} puts", round * PIPELINED_PUTS));
+            }
             members[0].fill(round * PIPELINED_PUTS..(round + 1) * PIPELINED_PUTS)?;
             wait_for_replication(&members.iter().collect::<Vec<_>>(), &format!("round-{round}"))?;
             let log = fs::read_to_string(&members[0].log).map_err(|e| e.to_string())?;
