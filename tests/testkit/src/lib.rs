@@ -6,9 +6,10 @@
 //! embedded members. Tests without a cluster take a [`Host`] or a [`Port`] that no other test can
 //! get, and a [`Scratch`] directory. [`eventually`] waits for a condition.
 //!
-//! [`Wait`] and the modules [`process`], [`injection`], `authority` and `grpc` lie below both this
-//! cluster and that of `harness`. They return errors, because the programs that use `harness`
-//! report a failed case and go on. A test turns such an error into its failure with [`must`].
+//! `harness` builds on the same cluster and ports, on [`Wait`], and on the modules [`process`],
+//! [`injection`], `authority` and `grpc`. They return errors, because the programs that use
+//! `harness` report a failed case and go on. A test turns such an error into its failure with
+//! [`must`].
 
 mod address;
 mod allocator;
@@ -24,6 +25,7 @@ pub mod grpc;
 pub mod injection;
 pub mod process;
 mod request;
+#[cfg(feature = "scripts")]
 pub mod script;
 mod skip;
 pub mod txn;
@@ -31,12 +33,14 @@ mod wait;
 
 pub use address::{Host, Port};
 pub use allocator::{Allocated, CountingAllocator};
-pub use cluster::{Cluster, Member, Place};
+pub use cluster::{Cluster, Member, Node, Peer, Place, Site, initial_cluster};
 pub use files::{Scratch, copy_dir, program};
 pub use process::{End, KillOnDrop, Process};
 pub use request::{http, http_with};
 pub use skip::skip;
 pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for};
+#[cfg(feature = "tokio")]
+pub use wait::{eventually_async, in_time};
 
 /// Fails the test with the text of an error. Unlike `expect`, this keeps the lines of a log in the
 /// error apart.

@@ -3,25 +3,41 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crate::must;
+
 /// The default timeout. A longer wait means a hang, however busy the machine is.
 pub const PATIENCE: Duration = Duration::from_secs(120);
 /// The polling interval.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Calls `poll` until it returns something.
+/// Calls `poll` until it returns `true`, `Some` or `Ok`.
 #[track_caller]
-pub fn eventually<T>(what: &str, poll: impl FnMut() -> Option<T>) -> T {
+pub fn eventually<A: Attempt>(what: &str, poll: impl FnMut() -> A) -> A::Found {
     eventually_within(PATIENCE, what, poll)
 }
 
 /// Like [`eventually`], for a condition that a timeout of the product would also bring about after
 /// `timeout`.
 #[track_caller]
-pub fn eventually_within<T>(timeout: Duration, what: &str, poll: impl FnMut() -> Option<T>) -> T {
-    let Some(value) = wait_for(timeout, POLL_INTERVAL, poll) else {
-        panic!("waited in vain: {what}")
-    };
-    value
+pub fn eventually_within<A: Attempt>(
+    timeout: Duration,
+    what: &str,
+    poll: impl FnMut() -> A,
+) -> A::Found {
+    must(Wait::new(timeout).every(POLL_INTERVAL).until(what, poll))
+}
+
+/// Like [`eventually`], without blocking the thread.
+#[cfg(feature = "tokio")]
+pub async fn eventually_async<A: Attempt>(what: &str, poll: impl AsyncFnMut() -> A) -> A::Found {
+    must(Wait::new(PATIENCE).every(POLL_INTERVAL).until_async(what, poll).await)
+}
+
+/// Awaits `future`, and fails the test if that takes longer than [`PATIENCE`] on tokio's clock.
+#[cfg(feature = "tokio")]
+pub async fn in_time<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let result = tokio::time::timeout(PATIENCE, future).await;
+    must(result.map_err(|_| Wait::new(PATIENCE).failure(what, "")))
 }
 
 /// Calls `poll`, with pauses, until it returns something. After `timeout` the result is `None`.

@@ -1,4 +1,4 @@
-//! Runs the scripts `tests/scripts/*.txt` and compares the output. `UPDATE=1` rewrites the output.
+//! Runs the scripts `tests/scripts/*.snap` and compares the output.
 //!
 //! Each line is a request, which is committed and applied, or one of these commands: `lead`,
 //! `tick SECONDS`, `commit` (writes the frozen batch to the database file), `settle` (ticks and
@@ -255,7 +255,7 @@ fn op_text(op: &OpOutcome) -> String {
 
 #[test]
 fn scripts() {
-    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), 6, || {
+    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), || {
         let mut state = State::new();
         move |line: &str| state.run(line)
     });

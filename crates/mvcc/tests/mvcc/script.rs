@@ -1,9 +1,7 @@
-//! Runs the scripts in `testdata`: commands, `----`, and their expected output. `UPDATE=1` rewrites
-//! the output.
+//! Runs the scripts in `testdata`: commands, `----`, and their expected output.
 
 use std::collections::VecDeque;
 use std::fmt::Write;
-use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
@@ -15,22 +13,8 @@ use platform::MemDisk;
 use crate::harness::{Member, format_record, show_bytes, show_event};
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "the scripts are files, and UPDATE rewrites them")]
 fn scripts() {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata");
-    let entries = fs::read_dir(dir).expect("the folder is there");
-    let mut files: Vec<_> = entries.map(|entry| entry.expect("it is read").path()).collect();
-    files.sort();
-    assert!(files.len() >= 4);
-    for file in files {
-        let before = fs::read_to_string(&file).expect("the file is text");
-        let after = run(&before);
-        if std::env::var_os("UPDATE").is_some() {
-            fs::write(&file, after).expect("the file is written");
-        } else {
-            assert!(before == after, "{}:\n{after}", file.display());
-        }
-    }
+    testkit::script::check_all(&Path::new(env!("CARGO_MANIFEST_DIR")).join("testdata"), run);
 }
 
 /// Runs a script; returns it with the actual output of its commands.

@@ -1,5 +1,4 @@
-//! Runs the scripts `tests/scripts/*.txt` and compares the effects of their events. `UPDATE=1`
-//! rewrites the output.
+//! Runs the scripts `tests/scripts/*.snap` and compares the effects of their events.
 //!
 //! Each command is followed by `----` and its output, up to an empty line. `persist` and `apply`
 //! finish the oldest unfinished effect of their kind; no effect finishes by itself.
@@ -210,7 +209,7 @@ fn name(entry: &Entry) -> String {
 
 #[test]
 fn scripts() {
-    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), 4, || {
+    testkit::script::run_all(env!("CARGO_MANIFEST_DIR"), || {
         let mut member = Member::default();
         move |line: &str| member.run(line)
     });

@@ -13,33 +13,31 @@ fn text(name: &str) -> String {
     fs::read_to_string(dir().join(name)).expect("the history is there")
 }
 
-/// Small histories, each followed by the violations that the checker must find. `UPDATE=1` writes
-/// these anew.
+/// Small histories, each followed by the violations that the checker must find.
 #[test]
 fn small_histories_with_known_results() {
-    let before = text("small.txt");
-    let mut after = String::new();
+    testkit::script::check(&dir().join("small.snap"), with_violations);
+}
+
+/// Returns the histories of a script, each with the violations that the checker finds.
+fn with_violations(script: &str) -> String {
+    let mut replayed = String::new();
     let mut cases = 0;
-    for block in before.trim_end().split("\n\n") {
+    for block in script.trim_end().split("\n\n") {
         let history = block.split_once("\n----").map_or(block, |(history, _)| history);
-        let _ = writeln!(after, "{history}");
+        let _ = writeln!(replayed, "{history}");
         if history.starts_with("change") {
             cases += 1;
-            after.push_str("----\n");
+            replayed.push_str("----\n");
             let history = CallHistory::parse(history).expect("a history");
             for report in check_history(&history).violations {
-                let _ = writeln!(after, "{report}");
+                let _ = writeln!(replayed, "{report}");
             }
         }
-        after.push('\n');
+        replayed.push('\n');
     }
     assert!(cases >= 20, "{cases}");
-    let after = format!("{}\n", after.trim_end());
-    if std::env::var_os("UPDATE").is_some() {
-        fs::write(dir().join("small.txt"), after).expect("it is written");
-    } else {
-        assert_eq!(after, before);
-    }
+    replayed
 }
 
 /// The beginnings of two recorded scenarios: one in which the leader is killed, and one in which it
