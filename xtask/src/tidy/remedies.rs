@@ -1,6 +1,6 @@
-//! Each command in the product's messages has a test that runs it, or a reason why none does.
+//! Each file whose messages name commands has a test that runs them, or a reason why none does.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::source::Source;
 use super::{Finding, Text};
@@ -13,12 +13,13 @@ const TOOLS: [&str; 2] = ["etcdctl ", "etcdutl "];
 /// Compares the list with the files of the product.
 pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut Vec<Finding>) {
     let find = |path: &str| texts.iter().find(|text| text.path == path);
-    let mut counts = BTreeMap::new();
+    let mut unlisted = BTreeSet::new();
     for (text, source) in product {
         if let Some(path) = text.path.strip_prefix("crates/")
             && !path.starts_with("sim/")
+            && names_commands(text, source)
         {
-            counts.insert(path, count_commands(text, source));
+            unlisted.insert(path);
         }
     }
     let lines = find(LIST).map_or("", |text| &text.content).lines();
@@ -26,12 +27,9 @@ pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut
         let mut report = |message: String| findings.push(Finding::new(LIST, number, message));
         let (row, reason) = line.split_once(" # ").unwrap_or((line, ""));
         let words: Vec<&str> = row.split_whitespace().collect();
-        let [path, listed, tests @ ..] = &words[..] else { continue };
-        let count = counts.remove(path).unwrap_or_default();
-        if listed.parse() != Ok(count) {
-            report(format!(
-                "{path} has {count} commands now: test each new one or give a reason, and correct the number"
-            ));
+        let [path, tests @ ..] = &words[..] else { continue };
+        if !unlisted.remove(path) {
+            report(format!("{path} names no command: remove its row"));
         }
         if tests.is_empty() && reason.is_empty() {
             report(format!("{path} needs a test or a reason"));
@@ -44,16 +42,15 @@ pub(super) fn check(texts: &[Text], product: &[&(&Text, Source)], findings: &mut
             }
         }
     }
-    for (path, count) in counts.into_iter().filter(|(_, count)| *count > 0) {
-        let message =
-            format!("a message names a command: add `{path} {count}` with a test or a reason");
+    for path in unlisted {
+        let message = format!("a message names a command: add `{path}` with a test or a reason");
         findings.push(Finding::new(LIST, 1, message));
     }
 }
 
-/// Counts the calls of our tools in literals, other commands with arguments between backticks, and
+/// Looks for calls of our tools in literals, other commands with arguments between backticks, and
 /// the commands that the doctor builds.
-fn count_commands(text: &Text, source: &Source) -> usize {
+fn names_commands(text: &Text, source: &Source) -> bool {
     let content = text.content.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let in_literals = |part: &'static str| {
         content
@@ -61,20 +58,16 @@ fn count_commands(text: &Text, source: &Source) -> usize {
             .map(|(at, _)| at)
             .filter(|at| source.prose.as_bytes()[*at] == b' ')
     };
-    let is_other_command = |at: &usize| {
+    let is_other_command = |at: usize| {
         let rest = &content[at + 1..];
         let program = rest.split(' ').next().unwrap_or_default();
         rest.starts_with(|c: char| c.is_ascii_lowercase())
             && program.chars().all(|c| c.is_ascii_lowercase() || c == '-')
-            && !TOOLS.iter().any(|tool| rest.starts_with(tool))
     };
-    let mut count = TOOLS.into_iter().flat_map(in_literals).count();
-    count += in_literals("`").filter(is_other_command).count();
-    if text.path.starts_with("crates/doctor/") {
-        count +=
-            DOCTOR_CALLS.iter().map(|call| source.production.matches(call).count()).sum::<usize>();
-    }
-    count
+    let is_doctor = text.path.starts_with("crates/doctor/");
+    TOOLS.into_iter().any(|tool| in_literals(tool).next().is_some())
+        || in_literals("`").any(is_other_command)
+        || is_doctor && DOCTOR_CALLS.iter().any(|call| source.production.contains(call))
 }
 
 #[cfg(test)]
@@ -87,11 +80,11 @@ mod tests {
             "// `etcdctl get`\nconst A: &str = \"run `etcdctl defrag` or `df -h` for `key`\";";
         let file = Text { path: "crates/a.rs".to_owned(), content: content.to_owned() };
         for (row, expected) in [
-            ("a.rs 2 # It needs systemd.", None),
-            ("", Some("add `a.rs 2`")),
-            ("a.rs 1 # It needs systemd.", Some("has 2 commands now")),
-            ("a.rs 2", Some("needs a test or a reason")),
-            ("a.rs 2 gone", Some("there is no test gone")),
+            ("a.rs # It needs systemd.", None),
+            ("", Some("add `a.rs`")),
+            ("a.rs # It needs systemd.\nb.rs # It has moved.", Some("b.rs names no command")),
+            ("a.rs", Some("needs a test or a reason")),
+            ("a.rs gone", Some("there is no test gone")),
         ] {
             let list = Text { path: LIST.to_owned(), content: row.to_owned() };
             let mut findings = Vec::new();
