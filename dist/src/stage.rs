@@ -75,6 +75,7 @@ fn workspace_manifest() -> Result<Table> {
     let mut manifest = files::read_toml(&harness::root().join("Cargo.toml"))?;
     let workspace = section(&mut manifest, "workspace");
     set(workspace, "members", vec!["crates/*"]);
+    workspace.remove("default-members");
     rename_dependencies(section(workspace, "dependencies"));
     Ok(manifest)
 }

@@ -8,7 +8,7 @@ use std::process::Command;
 pub(crate) const QUICK_RELEASE: &[&str] =
     &["inherits=\"release\"", "lto=false", "codegen-units=16", "panic=\"unwind\""];
 
-/// The cargo command for a task with these arguments. `None` if no program has this name.
+/// The command for a task with these arguments. `None` if no program has this name.
 pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, String>> {
     let mut cargo = crate::cargo();
     cargo.arg("run");
@@ -24,16 +24,7 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
             cargo.args(["--release", "--package", task]);
             args
         }
-        "cost" => {
-            // The counts depend on these settings, so the environment must not change them. Without
-            // `--package`, the features are those of the release build, whose compiled crates are
-            // then reused.
-            cargo.args(["--release", "--bin", task]);
-            cargo.env("CARGO_INCREMENTAL", "0").env("CARGO_PROFILE_RELEASE_DEBUG", "0");
-            cargo.env("CARGO_PROFILE_RELEASE_LTO", "thin");
-            cargo.env("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16");
-            args
-        }
+        "cost" => return Some(cost(args)),
         "fuzz" => match args {
             [target, args @ ..] if target == "http2" => {
                 cargo.args(["--quiet", "--locked", "--package", "http2-fuzz"]);
@@ -48,6 +39,26 @@ pub(crate) fn command(task: &str, args: &[String]) -> Option<Result<Command, Str
     Some(Ok(cargo))
 }
 
+/// Builds `cost` with the features of the suites' release build, whose compiled crates are then
+/// reused. `cargo run` cannot do that.
+fn cost(args: &[String]) -> Result<Command, String> {
+    // The counts depend on these settings, so the environment must not change them.
+    const PROFILE: [(&str, &str); 4] = [
+        ("CARGO_INCREMENTAL", "0"),
+        ("CARGO_PROFILE_RELEASE_DEBUG", "0"),
+        ("CARGO_PROFILE_RELEASE_LTO", "thin"),
+        ("CARGO_PROFILE_RELEASE_CODEGEN_UNITS", "16"),
+    ];
+    let mut build = crate::cargo();
+    build.args(["build", "--release", "--workspace", "--bin", "cost"]).envs(PROFILE);
+    if !build.status().map_err(|err| format!("cargo: {err}"))?.success() {
+        return Err("cost can't be built".to_owned());
+    }
+    let mut cost = Command::new(crate::target_dir().join("release/cost"));
+    cost.args(args).envs(PROFILE);
+    Ok(cost)
+}
+
 /// Makes cargo build with a profile that Cargo.toml does not have.
 pub(crate) fn set_profile(cargo: &mut Command, name: &str, settings: &[&str]) {
     cargo.args(["--profile", name]);
@@ -59,7 +70,8 @@ pub(crate) fn set_profile(cargo: &mut Command, name: &str, settings: &[&str]) {
 /// Runs the command in place of this process, so signals and the exit code need no forwarding.
 /// Returns only if it can't be started.
 pub(crate) fn replace_this_process(mut command: Command) -> Result<bool, String> {
-    Err(format!("cargo: {}", command.exec()))
+    let error = command.exec();
+    Err(format!("{}: {error}", command.get_program().display()))
 }
 
 #[cfg(test)]

@@ -70,9 +70,10 @@ pub fn server_with(feature: &str, options: &[&str], dir: &str) -> Result<PathBuf
 }
 
 fn build_into(target: &Path, options: &[&str], dir: &str, name: &str) -> Result<PathBuf, String> {
-    eprintln!("conformance: cargo build {} --bin {name}", options.join(" "));
+    eprintln!("conformance: cargo build --workspace {} --bin {name}", options.join(" "));
     let mut cargo = cargo();
-    cargo.current_dir(root()).arg("build").args(options).args(["--bin", name]);
+    // With the features of the whole workspace, all binaries share their compiled dependencies.
+    cargo.current_dir(root()).args(["build", "--workspace"]).args(options).args(["--bin", name]);
     cargo.arg("--target-dir").arg(target);
     if target != target_dir() {
         cargo.env("CARGO_BUILD_BUILD_DIR", target_dir());
