@@ -6,8 +6,6 @@
 # - what `describe_machine` prints, such as the versions of the compilers;
 # - the seed, and the environment variables that configure a compiler or a test;
 # - the programs that the step has named to `uses_program`.
-#
-# .ci/floor is no input, because the recorded number of cases is compared with it anew.
 
 # Variables that the compilers, the servers and the libraries for tests read. Our own are found in the sources.
 readonly TOOL_VARIABLES='^(CARGO|RUST|GO|CGO_|ETCD|PROPTEST_|AWS_LC_|LD_|PYTHON|NODE_|JAVA_|MAVEN_|LC_)|^(CI|CC|CXX|CFLAGS|PATH|LANG|TZ|TMPDIR)$'
@@ -54,7 +52,7 @@ open_records() {
 # hash_inputs NAME INDEX
 hash_inputs() {
     local ignored
-    read -r -a ignored <<<".ci/floor ${ignores_of[$1]:-}"
+    read -r -a ignored <<<"${ignores_of[$1]:-}"
     {
         GIT_INDEX_FILE=$2 git ls-files --stage -- . "${ignored[@]/#/:!}"
         echo "$surroundings"
@@ -68,17 +66,17 @@ forget() {
     : >"$logs/$1.programs"
 }
 
-# record NAME CASES SECONDS: records that a step has passed, unless its files have changed since the run began. It may then have
+# record NAME CASES SECONDS RESULT: records that a step has passed, unless its files have changed since the run began. It may then have
 # tested a mixture, or programs that were built before the change.
 record() {
     local hash
     if ! $has_records; then return; fi
     list_files "$files_now"
     hash=$(hash_inputs "$1" "$files_at_start")
-    if [[ $hash == "$(hash_inputs "$1" "$files_now")" ]]; then echo "$hash $2 $3" >"$logs/$1.passed"; fi
+    if [[ $hash == "$(hash_inputs "$1" "$files_now")" ]]; then echo "$hash $2 $3 $4" >"$logs/$1.passed"; fi
 }
 
-# recall NAME INDEX: prints the cases and seconds of a step that has passed with these files, and fails if it has not.
+# recall NAME INDEX: prints the cases, seconds and result of a step that has passed with these files, and fails if it has not.
 recall() {
     local hash rest
     $has_records && [[ -f $logs/$1.passed && -f $logs/$1.programs && -f $logs/$1.log ]] &&

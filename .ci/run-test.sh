@@ -4,21 +4,22 @@ set -euo pipefail
 folder=$(mktemp -d)
 trap 'rm -rf "$folder"' EXIT
 mkdir "$folder/.ci"
-cp "$(dirname "$0")"/{run,records.sh,dependencies.sh} "$folder/.ci"
+cp "$(dirname "$0")"/{run,records.sh,hangs.sh,dependencies.sh} "$folder/.ci"
 cd "$folder"
 unset CI CI_MACHINE CARGO_TARGET_DIR "${!GIT_@}"
 
 mkfifo pipe
-printf '%s\n' 'counted 5' 'few 5' 'some-fail 0' >.ci/floor
+printf '%s\n' 'counted 5' 'few 5' >.ci/floor
 cat >.ci/steps.sh <<'STEPS'
 DEFAULT_MINUTES_MAX=30
+SLOW_TEST_SECONDS_MAX=2
 CHECKS=(check bad-check)
 QUICK=(check)
 DEFAULT=(check build partner counted beside)
 PARTS=(first second)
 PART_FIRST=(check bad)
 PART_SECOND=(counted)
-SEARCHES=(search)
+WEEKLY_PARTS=(search)
 PART_SEARCH=(seeded)
 describe_machine() { cat machine; }
 step beside 1m 'ends only if an earlier step runs meanwhile' --computes
@@ -60,6 +61,19 @@ step few 1m 'stays below its floor' --totals ''
 step_few() { echo '4 passed, 0 failed'; }
 step some-fail 1m 'has failed cases, but exits with 0' --totals ''
 step_some_fail() { echo '4 passed, 3 failed'; }
+step empty 1m 'runs no test' --totals ''
+step_empty() { echo '0 passed, 0 failed'; }
+step hanging 10m 'has a test that never ends, after slow ones that do'
+step_hanging() {
+    exec 3>lock
+    flock 3
+    printf '%s\n' \
+        'test earlier has been running for over 60 seconds' 'test result: FAILED.' \
+        'test a::slow has been running for over 60 seconds' 'test a::slow ... ok' \
+        'test a::panics has been running for over 60 seconds' 'test a::panics - should panic ... ok' \
+        'test a::hangs has been running for over 60 seconds' 'test a::hangs_not ... ok' | cat
+    sleep 600
+}
 step endless 1s 'never ends'
 step_endless() { sleep 600; }
 step untidy 1m 'leaves a child in another process group'
@@ -122,6 +136,7 @@ expect 'counted build' 0 '*== build*== counted*?6 passed, 0 failed'
 expect 'bad-check check' 1 '*has ended early*Still to run: check?0 passed, 1 failed'
 expect unbuilt 1 '*Still to run: unbuilt?0 passed, 1 failed'
 expect few 1 '*only 4 passed, the floor is 5*?4 passed, 1 failed'
+expect empty 1 '*FAILED: it has run no test*?0 passed, 1 failed'
 expect some-fail 1 '*?4 passed, 3 failed'
 expect 'check nothing' 2 'There is no step nothing.*'
 expect first 2 'first is a part, *'
@@ -134,6 +149,8 @@ CI=true CI_MACHINE=new expect skipping 1 '*FAILED: .ci/skips does not allow it t
 expect signals 0 '*'
 expect 'endless check' 1 '*not ended within 1s*?1 passed, 1 failed'
 # The processes of these steps hold a lock as long as they live.
+expect 'hanging check' 1 '*FAILED: the test a::hangs does not end*Still to run: check?0 passed, 1 failed'
+record 'a test that hangs is killed' flock --wait 120 lock true
 expect untidy 0 '*'
 record 'no process outlives its step' flock --wait 120 lock true
 expect interrupted 130 '*'
@@ -151,9 +168,9 @@ echo true >bin/tool
 chmod +x bin/tool
 touch prose/page.md src/committed.ignored
 PATH=$folder/bin:$PATH
-echo 'prose 2' >.ci/floor
 cat >.ci/steps.sh <<'STEPS'
 DEFAULT_MINUTES_MAX=30
+SLOW_TEST_SECONDS_MAX=2
 CHECKS=()
 DEFAULT=(code prose)
 PARTS=(only)
@@ -195,7 +212,7 @@ readonly EVERY='build code prose tool'
 expect --status 1 '*code *NOT PASSED*Still to run: build code prose tool?0 passed, 0 failed'
 repeats 'nothing has run' "$EVERY"
 repeats 'no change' build
-expect --all 0 "*Commit $(git rev-parse --short HEAD):*prose *2 passed, the floor is 2, in an earlier run*!! a warning?5 passed, 0 failed"
+expect --all 0 "*Commit $(git rev-parse --short HEAD):*prose *2 passed, in an earlier run*!! a warning?5 passed, 0 failed"
 expect --status 0 '?Commit *?5 passed, 0 failed'
 repeats 'no change, in the default run' 'build code prose' ''
 repeats 'no change, by name' prose prose
@@ -220,9 +237,6 @@ echo >>bin/tool && repeats 'another program' 'build tool'
 export RUSTFLAGS=--test && repeats 'a variable of a compiler' "$EVERY"
 export OWN_SEED=1 && repeats 'a variable that the sources name' "$EVERY"
 export OWN_SEED=2 && repeats 'another value of that variable' "$EVERY"
-echo 'prose 1' >.ci/floor && repeats 'a lower floor' build
-echo 'prose 3' >.ci/floor && expect --all 1 '*only 2 passed, the floor is 3*'
-echo 'prose 2' >.ci/floor && repeats 'a step has missed its floor' 'build prose'
 MISHAP=fail expect prose 1 '*'
 repeats 'a failure with the same inputs' 'build prose'
 echo >>src/code.rs

@@ -5,6 +5,8 @@
 # that begins with "!! " or "skipped: " is repeated at the end of the run. In CI, a skip fails its step unless .ci/skips lists it.
 
 readonly DEFAULT_MINUTES_MAX=25
+# With the first minute, this is twice the limit of a wait in a test, so a wait that fails can still say what it has waited for.
+readonly SLOW_TEST_SECONDS_MAX=180
 # The cheapest come first.
 readonly CHECKS=(toolchain fmt tidy site workflow deny)
 readonly QUICK=(toolchain fmt tidy clippy quick-tests)
@@ -25,10 +27,11 @@ readonly PART_CONFORMANCE=(conformance-{members,clients,programs,monitoring} cha
 readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies manual peers runner raft-scripts)
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
-# These parts search for hours, so only the weekly workflow has them.
-readonly SEARCHES=(soaking fuzzing)
+# These parts take too long for --all, so only the weekly workflow has them.
+readonly WEEKLY_PARTS=(soaking fuzzing optimised)
 readonly PART_SOAKING=(toolchain soak-long)
 readonly PART_FUZZING=(toolchain power-long fuzz-long fuzz-http2)
+readonly PART_OPTIMISED=(toolchain tests-optimised)
 
 # What some steps never read. Only `tidy`, `site` and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
@@ -53,11 +56,8 @@ export CARGO_TERM_COLOR=never
 export RUST_BACKTRACE=1
 # With huge pages for its allocator, rustc takes almost a tenth less time.
 export MALLOC_CONF=thp:always,metadata_thp:always
-# CI throws its builds away, so it leaves out what helps only later builds or debuggers.
-if [[ -n ${CI:-} ]]; then
-    export CARGO_INCREMENTAL=0
-    export CARGO_PROFILE_DEV_DEBUG=0
-fi
+# CI throws its builds away, so it leaves out what helps only later builds.
+if [[ -n ${CI:-} ]]; then export CARGO_INCREMENTAL=0; fi
 
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 readonly target
@@ -187,7 +187,7 @@ step_deny() {
     else
         echo 'skipped: the advisories, since their database cannot be fetched. Run ".ci/run deny" on a machine with a network.'
     fi
-    cargo-deny --locked check --hide-inclusion-graph "${checks[@]}"
+    cargo-deny --locked --workspace check --hide-inclusion-graph "${checks[@]}"
 }
 
 step lint 25m 'the code in Go, Python, JavaScript and shell' --computes --ignores '*.md *.rs'
@@ -202,8 +202,7 @@ step_clippy() { cargo clippy --locked --workspace --all-targets --all-features -
 step doc 10m 'rustdoc has no warnings' --computes --ignores "$BACKGROUND $CRATES_TESTS"
 step_doc() { RUSTDOCFLAGS='-D warnings' cargo doc --locked --workspace --no-deps; }
 
-step portable 15m 'clippy for macOS and Windows, without the features for tests' --totals 'portable: ' --computes \
-    --ignores "$BACKGROUND $(other_tests)"
+step portable 15m 'clippy for macOS and Windows, without the features for tests' --computes --ignores "$BACKGROUND $(other_tests)"
 step_portable() { cargo xtask portable; }
 
 step oldest-rust 20m 'the oldest Rust that Cargo.toml promises compiles everything' --computes --ignores "$BACKGROUND"
@@ -242,15 +241,23 @@ without_privileges() {
     if ((EUID == 0)); then unshare --map-user=1000 --map-group=1000 "$@"; else "$@"; fi
 }
 
-step tests 40m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
-step_tests() {
+# readme_tests: runs the README's test command as an ordinary user.
+readme_tests() {
     install_for_tests
     if ((seed != 1)); then export PROPTEST_RNG_SEED=$seed RAFT_FIRST_SEED=$seed; fi
-    # Many tests wait for elections and leases, so one thread for each processor would leave these idle half of the time.
-    RUST_TEST_THREADS=$((2 * $(nproc))) ETCD_FRONT_DOOR_THREADS=1 without_privileges cargo test --workspace --locked --no-fail-fast
+    without_privileges cargo test --workspace --locked --no-fail-fast
+}
+
+step tests 20m "the README's test command, without privileges" --needs build --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+step_tests() {
+    ETCD_FRONT_DOOR_THREADS=1 readme_tests
     # Only root can run this one.
     cargo test --workspace --locked --test etcdutl a_defragmentation_keeps_the_owner
 }
+
+# Optimised code stands for a much faster machine, on which a test that relies on slow work fails.
+step tests-optimised 120m "the README's test command with opt-level 3" --totals "$TEST_TOTALS" --busy --ignores "$BACKGROUND"
+step_tests_optimised() { CARGO_TARGET_DIR=$target/optimised CARGO_PROFILE_DEV_OPT_LEVEL=3 readme_tests; }
 
 step tests-threads 15m 'whole members with 32 front-door threads' --needs build --totals "$TEST_TOTALS" \
     --busy --ignores "$DOCUMENTS $(other_programs)"
@@ -374,10 +381,10 @@ step_known_bugs() { cargo xtask known-bugs etcd twins; }
 
 step release 30m 'the release build' --always --busy
 step_release() {
-    cargo build --locked --release --bin={etcd,etcdctl,raftexample,cost}
+    cargo build --locked --release --workspace --bin={etcd,etcdctl,raftexample,cost}
     # etcdutl depends on a crate that is also a cdylib, which changes how cargo compiles shared dependencies for LTO. After
     # a joint build, the suites would compile each of the other binaries again.
-    cargo build --locked --release --bin etcdutl
+    cargo build --locked --release --workspace --bin etcdutl
 }
 
 step cost 10m 'instructions, allocations, wake-ups and messages per request' --needs release --totals 'cost: ' \

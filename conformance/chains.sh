@@ -3,7 +3,7 @@
 # chains differently.
 #
 #   chains.sh [-seed N] [-count N]   generates 2,000 chains or N, and compares
-#   chains.sh -record                writes the sample that `cargo test` reads anew
+#   chains.sh -record                writes the sample that `cargo test -p x509` reads anew
 set -euo pipefail
 cd "$(dirname "$0")/.."
 

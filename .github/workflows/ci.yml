@@ -1,5 +1,5 @@
 # Calls .ci/run, which has all the logic. Changes get the default run. The long suites run each week and on request, with a job for
-# each part of `.ci/run --all` and for each long search. Each of these jobs draws a fresh seed, and prints the command that repeats it.
+# each name that `.ci/run --parts` prints. Each of these jobs draws a fresh seed, and prints the command that repeats it.
 name: CI
 
 on:

@@ -143,7 +143,7 @@ fn collect(root: &Path, dir: &Path, texts: &mut Vec<Text>) -> io::Result<()> {
         let path = item?.path();
         let name = path.file_name().and_then(|name| name.to_str()).unwrap_or_default();
         let is_project_dir =
-            !name.starts_with('.') || matches!(name, ".ci" | ".cargo" | ".gitignore");
+            !name.starts_with('.') || matches!(name, ".ci" | ".cargo" | ".config" | ".gitignore");
         if !is_project_dir || name == "target" || name.ends_with(".etcd") {
             continue;
         }
