@@ -7,7 +7,7 @@ use prost::Message;
 
 use crate::auth::{Users, put};
 use crate::client::{Client, PUT, RANGE, TXN, WATCH, frame};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 /// The responses of each method to four callers: one without a token, alice without a role, bob who
 /// may read and write all keys from `k` to `l`, and root. `.` means that the call is permitted, `E`
@@ -132,8 +132,8 @@ fn request(path: &str) -> Vec<u8> {
 
 /// Makes a call and returns `.`, `E` or `D`, or the message of another error about tokens.
 async fn send_request(client: &Client, method: &Method, token: Option<&str>) -> String {
-    let timeout = if method.name == "Observe" { "10m" } else { "10S" };
-    let mut headers = vec![("grpc-timeout", timeout)];
+    // Only its deadline ends the observation of an election without a leader.
+    let mut headers = Vec::from_iter((method.name == "Observe").then_some(("grpc-timeout", "10m")));
     headers.extend(token.map(|token| ("token", token)));
     let mut call = client.open(method.path, &headers).await;
     call.send_bytes(frame_of(&request(method.path)), method.kind == Kind::Unary);
@@ -168,12 +168,7 @@ async fn each_method_authorizes_each_user_as_etcd_does() {
             .iter()
             .find(|(name, _)| *name == path)
             .unwrap_or_else(|| panic!("{path}: say in this table whom it is for, as etcd says"));
-        let limits = rpc::Limits {
-            enable_reflection: true,
-            drain_timeout: std::time::Duration::ZERO,
-            ..Default::default()
-        };
-        let member = Member::with_limits(limits);
+        let member = Member::with_limits(rpc::Limits { enable_reflection: true, ..limits() });
         let users = Users::enabled(&member).await;
         let lease = pb::LeaseGrantRequest { ttl: 600, id: LEASE };
         users.root("/etcdserverpb.Lease/LeaseGrant", &lease).await;

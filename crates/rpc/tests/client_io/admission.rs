@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use rpc::Limits;
+use testkit::eventually_async;
 
 use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
 use crate::deadlines::{fill, get_all, settle, sum};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const ALARM: &str = "/etcdserverpb.Maintenance/Alarm";
 const REVOKE: &str = "/etcdserverpb.Lease/LeaseRevoke";
@@ -22,12 +23,11 @@ fn put(bytes: usize) -> pb::PutRequest {
 /// Limits that make a test independent of timing: no write times out, and the memory limit keeps
 /// the window from growing.
 fn no_timeout_limits() -> Limits {
-    let disk_timeout = Duration::from_secs(600);
-    Limits { disk_timeout, proposal_bytes_max: 8 << 20, ..Limits::default() }
+    Limits { proposal_bytes_max: 8 << 20, ..limits() }
 }
 
 /// Sends `count` equal requests, and returns when the member has handled them.
-async fn send(
+pub(crate) async fn send(
     member: &Member,
     client: &Client,
     path: &str,
@@ -42,9 +42,7 @@ async fn send(
         call.send_bytes(frame(request), true);
         calls.push(call);
     }
-    while received() < expected {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the member to receive the requests", async || received() >= expected).await;
     calls
 }
 
@@ -97,7 +95,8 @@ async fn large_writes_wait_for_the_file_and_small_ones_do_not() {
 
 #[tokio::test]
 async fn writes_with_ranges_are_charged_for_their_time() {
-    let member = Member::with_limits(no_timeout_limits());
+    // A reactor forgets the time of a connection's ranges ten seconds after the last one.
+    let member = Member::with_stopped_clock(no_timeout_limits());
     let client = Client::connect(member.address).await;
     fill(&client).await;
     // Both stay open, since a client that reconnects may inherit what its closed connection was
@@ -150,9 +149,7 @@ async fn the_window_grows_while_consensus_does_not_respond() {
     let client = Client::connect(member.address).await;
     member.mock.pause();
     let calls = send(&member, &client, PUT, &put(MEGABYTE), 10).await;
-    while in_flight(&member) < 10 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("all writes to be proposed", async || in_flight(&member) >= 10).await;
     member.mock.resume();
     revisions(calls).await;
 }

@@ -1,18 +1,18 @@
 //! Tests authentication, and the revocation of permissions.
 
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use api::authpb::permission::Type;
 use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
 use prost::Message;
-use rpc::{Limits, LoginOptions};
+use rpc::LoginOptions;
+use testkit::in_time;
 use tokio::task::JoinSet;
 
 use crate::client::{CallResult, Client, PUT, RANGE, frame};
 use crate::endpoints::response_to;
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 /// Tokens of three users: root, alice who has no role, and bob who may read and write all keys from
 /// `k` to `l`. Their passwords are their names.
@@ -217,8 +217,7 @@ pub(crate) fn member_with_signed_tokens(test: &str) -> Member {
         bcrypt_cost: 4,
         ..LoginOptions::default()
     };
-    let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
-    let member = Member::with_auth(limits, &options);
+    let member = Member::with_auth(limits(), &options);
     std::fs::remove_file(secret).expect("it was read");
     member
 }
@@ -241,8 +240,7 @@ async fn signed_tokens_carry_the_auth_revision_of_their_issue() {
 async fn concurrent_authentications_block_no_other_request() {
     // Checking a password takes some tenths of a second.
     let options = LoginOptions { bcrypt_cost: 12, ..LoginOptions::default() };
-    let limits = Limits { drain_timeout: Duration::ZERO, ..Limits::default() };
-    let member = Member::with_auth(limits, &options);
+    let member = Member::with_auth(limits(), &options);
     let users = Users::enabled(&member).await;
     let password = "x".repeat(64 << 10);
     let request = frame(&pb::AuthenticateRequest { name: "bob".to_owned(), password });
@@ -252,14 +250,17 @@ async fn concurrent_authentications_block_no_other_request() {
         let client = Client::connect(member.address).await;
         let mut calls = JoinSet::<String>::new();
         // The memory of the queue is bounded, so calls beyond it are answered at once.
-        while calls.try_join_next().is_none_or(|error| error.expect("no panic") != rejection) {
-            for _ in 0..8 {
-                let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
-                call.send_bytes(request.clone(), true);
-                calls.spawn(async move { call.result().await.error() });
+        let fill_queue = async {
+            while calls.try_join_next().is_none_or(|error| error.expect("no panic") != rejection) {
+                for _ in 0..8 {
+                    let mut call = client.open("/etcdserverpb.Auth/Authenticate", &[]).await;
+                    call.send_bytes(request.clone(), true);
+                    calls.spawn(async move { call.result().await.error() });
+                }
+                assert_eq!(get(&client, &users.bob, "k").await, "0 ");
             }
-            assert_eq!(get(&client, &users.bob, "k").await, "0 ");
-        }
+        };
+        in_time("the queue of passwords to be full", fill_queue).await;
         flood.push((client, calls));
     }
     // Clients are served round-robin, so another client is served long before the calls that wait

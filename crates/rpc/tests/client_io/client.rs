@@ -1,5 +1,5 @@
 //! The gRPC client of `testkit`, for tests in which only a status may end a call. Anything else
-//! fails the test.
+//! fails the test, and so does a response that does not arrive in time.
 
 use std::collections::BTreeMap;
 use std::io::Read;
@@ -10,6 +10,7 @@ use bytes::Bytes;
 use prost::Message;
 pub(crate) use testkit::grpc::frame;
 use testkit::grpc::{Connection, Encoded, Failure, Windows};
+use testkit::in_time;
 use tokio::net::TcpStream;
 
 pub(crate) const PUT: &str = "/etcdserverpb.KV/Put";
@@ -67,7 +68,13 @@ impl Client {
 
     /// Opens a call without sending anything.
     pub(crate) async fn open(&self, path: &str, headers: &[(&str, &str)]) -> Call {
-        Call(self.connection.open(path, headers).await.expect("the connection is open"))
+        let inner = self.connection.open(path, headers).await.expect("the connection is open");
+        Call { inner, awaited: format!("a response of {path}") }
+    }
+
+    /// Returns when the member has read the short requests that this client has sent before.
+    pub(crate) async fn catch_up(&self) {
+        assert_eq!(self.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
     }
 
     pub(crate) async fn call(&self, path: &str, message: &impl Message) -> CallResult {
@@ -115,7 +122,11 @@ pub(crate) fn raw_call(stream: u32, path: &str, message: &impl Message) -> Vec<u
 }
 
 /// A call that is open.
-pub(crate) struct Call(testkit::grpc::Call);
+pub(crate) struct Call {
+    inner: testkit::grpc::Call,
+    /// What a wait for this call says if it times out.
+    awaited: String,
+}
 
 /// How a call ended.
 #[derive(Debug, PartialEq, Eq)]
@@ -132,7 +143,7 @@ impl Call {
     pub(crate) fn send_bytes(&mut self, bytes: Bytes, end: bool) {
         // An error means that the server has already responded and reset the stream, which the
         // response shows.
-        let _ = self.0.send_bytes(bytes, end);
+        let _ = self.inner.send_bytes(bytes, end);
     }
 
     pub(crate) fn half_close(&mut self) {
@@ -140,17 +151,17 @@ impl Call {
     }
 
     pub(crate) fn reset(self) {
-        self.0.reset();
+        self.inner.reset();
     }
 
     /// The code of the reset that ended the call; `None` if there was a response.
     pub(crate) async fn ended(mut self) -> Option<h2::Reason> {
-        self.0.response().await.err().and_then(|err| err.reason())
+        in_time(&self.awaited, self.inner.response()).await.err().and_then(|err| err.reason())
     }
 
     /// Waits for the headers of a response that has messages.
     pub(crate) async fn head(&mut self) {
-        self.0.accepted().await.expect("an answer with messages");
+        in_time(&self.awaited, self.inner.accepted()).await.expect("an answer with messages");
     }
 
     /// The next message, or the end of the call.
@@ -159,7 +170,7 @@ impl Call {
     }
 
     pub(crate) async fn next_bytes(&mut self) -> Result<Bytes, End> {
-        match self.0.next_encoded().await {
+        match in_time(&self.awaited, self.inner.next_encoded()).await {
             Ok(Encoded { is_compressed: false, bytes }) => Ok(bytes),
             Ok(Encoded { is_compressed: true, bytes }) => {
                 let mut plain = Vec::new();
@@ -167,7 +178,7 @@ impl Call {
                 Ok(plain.into())
             }
             Err(Failure::Status(code, message)) => {
-                assert!(!self.0.has_unread_bytes(), "half a message");
+                assert!(!self.inner.has_unread_bytes(), "half a message");
                 Err(End { code, message: percent_decode(&message) })
             }
             Err(failure) => panic!("no status: {failure}"),
@@ -176,7 +187,7 @@ impl Call {
 
     /// Reads all messages and the end of the call.
     pub(crate) async fn result(mut self) -> CallResult {
-        let head = self.0.response().await.expect("an answer");
+        let head = in_time(&self.awaited, self.inner.response()).await.expect("an answer");
         let http_status = head.status().as_u16();
         let has_ended = head.headers().contains_key("grpc-status");
         let [content_type, encoding] = ["content-type", "grpc-encoding"].map(|name| {
@@ -184,7 +195,8 @@ impl Call {
         });
         let mut text_body = String::new();
         if has_ended {
-            text_body += std::str::from_utf8(&self.0.body().await.expect("data")).expect("UTF-8");
+            let body = in_time(&self.awaited, self.inner.body()).await.expect("data");
+            text_body += std::str::from_utf8(&body).expect("UTF-8");
         }
         let mut messages = Vec::new();
         let End { code, message } = loop {

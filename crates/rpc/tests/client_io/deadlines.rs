@@ -1,18 +1,26 @@
 //! Tests of RPCs that time out or are cancelled while in flight. Late results are not sent, and no
 //! state leaks.
 
+use std::sync::Arc;
+use std::time::Duration;
+
 use api::etcdserverpb as pb;
 use api::service::Rpc;
 use api::v3electionpb::{LeaderKey, ResignRequest};
 use pb::watch_request::RequestUnion;
+use testkit::eventually_async;
 
-use crate::client::{Client, End, PUT, RANGE, TXN, WATCH, frame, get, metrics};
+use crate::admission::send;
+use crate::client::{Call, Client, End, PUT, RANGE, TXN, WATCH, frame, get, metrics};
 use crate::endpoints::get_endpoint;
-use crate::member::Member;
+use crate::gated_store::{GATED_KEY_COUNT, Gate, gated_store};
+use crate::member::{Member, limits};
 
 const DEADLINE_EXCEEDED: &str = "4 context deadline exceeded";
 const TIMED_OUT: &str = "14 etcdserver: request timed out";
 pub(crate) const SHORT_TIMEOUT: [(&str, &str); 1] = [("grpc-timeout", "50m")];
+/// After this time, a reactor ends all calls with [`SHORT_TIMEOUT`]. It checks them once a second.
+const LATE: Duration = Duration::from_secs(1);
 
 /// The number of ranges that were not read to their end.
 const FAILED: &str = "etcd_server_range_duration_seconds_count{success=\"false\"}";
@@ -47,13 +55,11 @@ pub(crate) fn sum(member: &Member, name: &str) -> f64 {
 
 /// Waits until every call that the member has received has ended, and no proposal is pending.
 pub(crate) async fn settle(member: &Member) {
-    let is_settled = || {
+    eventually_async("all calls and proposals to end", async || {
         sum(member, "grpc_server_started_total") == sum(member, "grpc_server_handled_total")
             && sum(member, "etcd_server_proposals_pending") == 0.0
-    };
-    while !is_settled() {
-        tokio::task::yield_now().await;
-    }
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -88,10 +94,7 @@ async fn a_late_result_from_consensus_is_not_returned() {
 /// yet.
 #[tokio::test]
 async fn a_proposed_write_does_not_end_with_a_context_error() {
-    let limits =
-        rpc::Limits { disk_timeout: std::time::Duration::from_secs(3600), ..Default::default() };
-    let member = Member::with_limits(limits);
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::start_with_client().await;
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     // The first field of many requests is a key or a name, and that of others is a number.
     let named = frame(&put);
@@ -129,7 +132,8 @@ async fn a_proposed_write_does_not_end_with_a_context_error() {
 
 #[tokio::test]
 async fn a_stream_ends_at_its_deadline() {
-    let (member, client) = Member::start_with_client().await;
+    let member = Member::with_stopped_clock(limits());
+    let client = Client::connect(member.address).await;
     let create = pb::WatchCreateRequest { key: "k".into(), ..Default::default() };
     let create = pb::WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) };
     for path in [WATCH, "/etcdserverpb.Lease/LeaseKeepAlive", "/grpc.health.v1.Health/Watch"] {
@@ -143,14 +147,23 @@ async fn a_stream_ends_at_its_deadline() {
             let first: api::health::HealthCheckResponse = call.next().await.expect("a status");
             assert_eq!(first.status, 1);
         }
+        client.catch_up().await;
+        member.advance_clock(LATE).await;
         let end = call.next_bytes().await;
         let message = "context deadline exceeded".to_owned();
         assert_eq!(end, Err(End { code: 4, message }), "{path}");
     }
     settle(&member).await;
-    while member.mock.watch_streams() > 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("the watch stream to close", async || member.mock.watch_streams() == 0).await;
+}
+
+/// Starts a member with a stopped clock, which reads its keys through a gate.
+async fn start_gated() -> (Member, Client, Arc<Gate>) {
+    let member = Member::with_stopped_clock(limits());
+    let (store, gate) = gated_store();
+    member.read_from(store);
+    let client = Client::connect(member.address).await;
+    (member, client, gate)
 }
 
 /// As in etcd, a request's duration includes its time in queues, and a range's duration does not.
@@ -158,83 +171,75 @@ async fn a_stream_ends_at_its_deadline() {
 async fn the_request_duration_of_a_range_includes_its_wait() {
     /// More than there are workers, so that some large ranges must wait for others.
     const AT_ONCE: usize = 16;
-    for request in [get(), get_all()] {
-        let (member, client) = Member::start_with_client().await;
-        fill(&client).await;
-        let mut calls = tokio::task::JoinSet::new();
-        for _ in 0..AT_ONCE {
-            let client = client.clone();
-            let request = pb::RangeRequest { serializable: false, ..request.clone() };
-            calls.spawn(async move { client.call(RANGE, &request).await.code });
+    const SECOND: Duration = Duration::from_secs(1);
+    for is_large in [false, true] {
+        let (member, client, gate) = start_gated().await;
+        let request = if is_large { get_all() } else { get() };
+        let request = pb::RangeRequest { serializable: false, ..request };
+        // Each request waits a second for consensus.
+        member.mock.pause();
+        let calls = send(&member, &client, RANGE, &request, AT_ONCE).await;
+        member.advance_clock(SECOND).await;
+        if is_large {
+            gate.close();
         }
-        assert_eq!(calls.join_all().await, [0; AT_ONCE]);
-        let in_store = sum(&member, "etcd_server_range_duration_seconds_sum");
+        member.mock.resume();
+        if is_large {
+            // A few ranges spend another second in the store, and the others wait for them.
+            gate.wait_for_read().await;
+            member.advance_clock(SECOND).await;
+            gate.open();
+        }
+        let results: tokio::task::JoinSet<_> = calls.into_iter().map(Call::result).collect();
+        assert!(results.join_all().await.iter().all(|result| result.code == 0));
+        let in_store = sum(&member, "etcd_server_range_duration_seconds_sum") as usize;
         let total = sum(
             &member,
             "etcd_server_request_duration_seconds_sum{success=\"true\",type=\"Range\"}",
         );
-        assert!(total > in_store, "{total} s in total, {in_store} s in the store");
+        let (seconds, expected_in_store) = if is_large { (2, 1..AT_ONCE) } else { (1, 0..1) };
+        assert_eq!(total, (seconds * AT_ONCE) as f64, "large: {is_large}");
+        assert!(expected_in_store.contains(&in_store), "{in_store} s of {total} s in the store");
     }
 }
 
-/// Large ranges are read on a few other threads, so sooner or later one of them misses its
-/// deadline.
+/// Holds up a large range at its first page until `end_call` has ended its call, and checks that
+/// the rest of it is not read.
+async fn assert_read_no_further(
+    headers: &[(&str, &str)],
+    end_call: impl AsyncFnOnce(&Member, Call),
+) {
+    let (member, client, gate) = start_gated().await;
+    gate.close();
+    let mut call = client.open(RANGE, headers).await;
+    call.send_bytes(frame(&get_all()), true);
+    gate.wait_for_read().await;
+    end_call(&member, call).await;
+    settle(&member).await;
+    gate.open();
+    let ranges = || sum(&member, "etcd_server_range_duration_seconds_count");
+    eventually_async("the worker to end", async || ranges() == 1.0).await;
+    // Ranges that were not read to their end count as failures, as in etcd.
+    assert_eq!(sum(&member, FAILED), 1.0);
+    let partial_reads = gate.reads();
+
+    let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
+    assert_eq!(complete.kvs.len(), GATED_KEY_COUNT);
+    let complete_reads = gate.reads() - partial_reads;
+    assert!(partial_reads < complete_reads / 4, "{partial_reads} of {complete_reads} reads");
+}
+
 #[tokio::test]
 async fn a_large_range_ends_at_its_deadline_and_is_read_no_further() {
-    const AT_ONCE: usize = 8;
-    let (member, client) = Member::start_with_client().await;
-    fill(&client).await;
-    let mut late = 0;
-    // Ranges that were not read to their end count as failures, as in etcd. A deadline that passes
-    // after the read, or while the range waits for memory, leaves no such failure.
-    while sum(&member, FAILED) == 0.0 {
-        let mut calls = tokio::task::JoinSet::new();
-        for _ in 0..AT_ONCE {
-            let client = client.clone();
-            calls.spawn(
-                async move { client.call_with(RANGE, &SHORT_TIMEOUT, frame(&get_all())).await },
-            );
-        }
-        for response in calls.join_all().await {
-            match response.code {
-                0 => assert_eq!(response.ok::<pb::RangeResponse>().kvs.len(), KEY_COUNT),
-                _ => {
-                    late += 1;
-                    assert_eq!(
-                        (response.error().as_str(), response.messages.len()),
-                        (DEADLINE_EXCEEDED, 0)
-                    );
-                }
-            }
-        }
-        settle(&member).await;
-    }
-    assert!(sum(&member, FAILED) <= f64::from(late));
-    let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
-    assert_eq!(complete.kvs.len(), KEY_COUNT);
+    assert_read_no_further(&SHORT_TIMEOUT, async |member, call| {
+        member.advance_clock(LATE).await;
+        let response = call.result().await;
+        assert_eq!((response.error().as_str(), response.messages.len()), (DEADLINE_EXCEEDED, 0));
+    })
+    .await;
 }
 
 #[tokio::test]
 async fn a_large_range_that_is_cancelled_is_read_no_further() {
-    const AT_ONCE: usize = 8;
-    let (member, client) = Member::start_with_client().await;
-    fill(&client).await;
-    let requested = || sum(&member, "grpc_server_msg_received_total");
-    // Repeated until a range was given up before it was read.
-    while sum(&member, FAILED) == 0.0 {
-        let before = requested();
-        let mut calls = Vec::new();
-        for _ in 0..AT_ONCE {
-            let mut call = client.open(RANGE, &[]).await;
-            call.send(&get_all());
-            calls.push(call);
-        }
-        while requested() < before + AT_ONCE as f64 {
-            tokio::task::yield_now().await;
-        }
-        calls.into_iter().for_each(crate::client::Call::reset);
-        settle(&member).await;
-    }
-    let complete: pb::RangeResponse = client.call(RANGE, &get_all()).await.ok();
-    assert_eq!(complete.kvs.len(), KEY_COUNT);
+    assert_read_no_further(&[], async |_, call| call.reset()).await;
 }

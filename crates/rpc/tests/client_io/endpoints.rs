@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use api::etcdserverpb as pb;
 
 use crate::client::{Client, PUT, metrics};
-use crate::member::Member;
+use crate::member::{Member, read_until_closed};
 
 /// Sends an HTTP request, and returns status line, headers and body.
 pub(crate) fn get_endpoint(member: &Member, method: &str, path: &str) -> (String, String, String) {
@@ -140,10 +140,8 @@ fn a_client_with_an_unknown_protocol_is_disconnected() {
     for text in ["INVALID CONNECTION PREFACE\r\n\r\n", "hello\n", "GET / HTTP/2.0\r\n\r\n", &long] {
         let mut socket = member.connect();
         socket.write_all(text.as_bytes()).expect("open");
-        let mut response = Vec::new();
         // The connection may end with a reset, because the server has not read everything.
-        let _ = socket.read_to_end(&mut response);
-        assert_eq!(String::from_utf8_lossy(&response), "", "{text}");
+        assert_eq!(String::from_utf8_lossy(&read_until_closed(socket)), "", "{text}");
     }
     assert_eq!(body(&member, "/health"), r#"200 {"health":"true","reason":""}"#);
 }

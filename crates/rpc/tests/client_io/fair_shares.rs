@@ -8,16 +8,13 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
+use testkit::{eventually, eventually_async};
 
 use crate::client::{Call, Client, PREFACE, PUT, RANGE, frame, raw_call};
-use crate::member::Member;
+use crate::member::{Member, limits, read_until_closed};
 
 fn get() -> pb::RangeRequest {
     pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() }
-}
-
-fn limits() -> Limits {
-    Limits { drain_timeout: Duration::ZERO, ..Limits::default() }
 }
 
 async fn put(client: &Client, bytes: usize) {
@@ -53,14 +50,11 @@ fn a_client_that_sends_no_request_is_disconnected() {
             socket
         })
         .collect();
-    for mut socket in sockets {
-        let mut text = Vec::new();
-        let _ = socket.read_to_end(&mut text);
+    for socket in sockets {
+        read_until_closed(socket);
     }
     // The slot of a connection is free only after its socket has closed.
-    while member.connections() > 0 {
-        std::thread::yield_now();
-    }
+    eventually("the slots of all connections to be free", || member.connections() == 0);
 }
 
 #[test]
@@ -78,19 +72,20 @@ fn trickling_bytes_does_not_extend_the_timeout() {
         socket.write_all(&prefix[..prefix.len() - 1]).expect("open");
         socket.set_read_timeout(Some(Duration::from_millis(50))).expect("a timeout");
         // Each of these bytes arrives in time.
-        for _ in 0.. {
+        eventually("the member to close the connection", || {
             let _ = socket.write_all(&prefix[prefix.len() - 1..]);
             match socket.read(&mut [0; 1024]) {
-                Ok(0) => break,
+                Ok(0) => return true,
                 Err(err) if err.kind() == std::io::ErrorKind::WouldBlock => {}
                 Ok(_) => {}
-                Err(_) => break,
+                Err(_) => return true,
             }
             if prefix[0] == b'P' {
                 // Any bytes after the preface would be garbage.
                 let _ = socket.read_to_end(&mut Vec::new());
             }
-        }
+            false
+        });
     }
 }
 
@@ -135,9 +130,9 @@ async fn with_too_many_calls_each_connection_has_its_share() {
     assert_eq!(partial_call(&honest, 1).await.ended().await, Some(h2::Reason::REFUSED_STREAM));
     // The client may send headers before earlier resets.
     of_honest.pop().expect("fifty").reset();
-    while is_rejected(&honest).await {}
+    wait_until_accepted(&honest).await;
     open_calls.into_iter().for_each(Call::reset);
-    while is_rejected(&hostile).await {}
+    wait_until_accepted(&hostile).await;
     assert_eq!(hostile.call(RANGE, &get()).await.code, 0);
 }
 
@@ -173,10 +168,10 @@ async fn the_calls_of_all_reactors_count_against_one_limit() {
     for _ in 0..20 {
         open_calls.push(partial_call(&second, 1).await);
     }
-    while !is_rejected(&first).await {}
+    eventually_async("a call to be rejected", async || is_rejected(&first).await).await;
     assert!(!is_rejected(&second).await, "it has less than its share");
     open_calls.drain(90..).for_each(Call::reset);
-    while is_rejected(&first).await {}
+    wait_until_accepted(&first).await;
 }
 
 #[tokio::test]
@@ -212,6 +207,10 @@ async fn is_rejected(client: &Client) -> bool {
     call.ended().await.is_some()
 }
 
+async fn wait_until_accepted(client: &Client) {
+    eventually_async("a call to be accepted", async || !is_rejected(client).await).await;
+}
+
 #[tokio::test]
 async fn unread_responses_are_evicted_for_others() {
     let member = Member::with_limits(Limits {
@@ -223,19 +222,16 @@ async fn unread_responses_are_evicted_for_others() {
     put(&honest, 1 << 20).await;
     // This client has small windows and reads nothing.
     let mut non_reading = member.connect();
-    non_reading.write_all(PREFACE).expect("open");
-    for stream in (1..200).step_by(2) {
-        non_reading.write_all(&raw_call(stream, RANGE, &get())).expect("open");
-    }
+    // After the first few calls, the member may close the connection at any time.
+    let calls = (1..200).step_by(2).flat_map(|stream| raw_call(stream, RANGE, &get()));
+    non_reading.write_all(&Vec::from_iter(PREFACE.iter().copied().chain(calls))).expect("open");
     for _ in 0..20 {
         let response: pb::RangeResponse = honest.call(RANGE, &get()).await.ok();
         assert_eq!(response.kvs[0].value.len(), 1 << 20);
     }
     // The unread responses exceed the limit, so its connection is closed and the memory is free
     // again.
-    let mut text = Vec::new();
-    let _ = non_reading.read_to_end(&mut text);
-    assert!(text.len() < 1 << 20);
+    assert!(read_until_closed(non_reading).len() < 1 << 20);
     assert_eq!(honest.call(RANGE, &get()).await.code, 0);
 }
 

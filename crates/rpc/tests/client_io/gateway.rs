@@ -2,6 +2,8 @@
 
 use std::io::{BufRead as _, BufReader, ErrorKind, Read as _, Write as _};
 
+use testkit::eventually;
+
 use crate::member::Member;
 
 fn post(path: &str, headers: &str, body: &str) -> String {
@@ -114,9 +116,7 @@ fn a_watch_ends_with_its_client() {
     drop(watch);
     assert_eq!(member.mock.watch_streams(), 1);
     drop(socket);
-    while member.mock.watch_streams() > 0 {
-        std::thread::yield_now();
-    }
+    eventually("the watch stream to close", || member.mock.watch_streams() == 0);
 }
 
 #[test]
@@ -152,9 +152,9 @@ fn a_lock_is_cancelled_with_its_client() {
     assert!(held.contains(r#""key":"bC8x""#), "{held}");
     let count = |want: &str| {
         let range = r#"{"key":"bC8=","range_end":"bDA=","count_only":true}"#;
-        while !send_request(&member, "/v3/kv/range", range)
-            .contains(&format!(r#""count":"{want}""#))
-        {}
+        eventually(&format!("{want} keys of the lock"), || {
+            send_request(&member, "/v3/kv/range", range).contains(&format!(r#""count":"{want}""#))
+        });
     };
     let mut waiter = member.connect();
     let request = post("/v3/lock/lock", "", r#"{"name":"bA==","lease":2}"#);

@@ -8,7 +8,7 @@ use pb::health_check_response::ServingStatus::{self, NotServing, ServiceUnknown,
 use rpc::Limits;
 
 use crate::client::{Call, Client};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const CHECK: &str = "/grpc.health.v1.Health/Check";
 const LIST: &str = "/grpc.health.v1.Health/List";
@@ -20,9 +20,7 @@ fn service(name: &str) -> pb::HealthCheckRequest {
 
 /// A member with the feature gate `StopGRPCServiceOnDefrag`.
 fn gated() -> Member {
-    let drain_timeout = std::time::Duration::ZERO;
-    let stop_grpc_service_on_defrag = true;
-    Member::with_limits(Limits { stop_grpc_service_on_defrag, drain_timeout, ..Limits::default() })
+    Member::with_limits(Limits { stop_grpc_service_on_defrag: true, ..limits() })
 }
 
 fn defragment(member: &Member, is_in_progress: bool) {

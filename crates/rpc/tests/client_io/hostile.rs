@@ -1,11 +1,10 @@
 use std::io::{Read as _, Write as _};
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::client::{Client, PUT, RANGE, WATCH, frame};
-use crate::member::Member;
+use crate::member::{Member, NEVER, limits, read_until_closed};
 
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const SETTINGS: &[u8] = b"\0\0\0\x04\0\0\0\0\0";
@@ -61,8 +60,7 @@ async fn garbage_ends_its_connection_only() {
         let mut socket = member.connect();
         socket.write_all(garbage).expect("open");
         socket.shutdown(std::net::Shutdown::Write).expect("open");
-        let mut bytes = Vec::new();
-        let _ = socket.read_to_end(&mut bytes);
+        read_until_closed(socket);
     }
     let mut socket = member.connect();
     socket.write_all(&[PREFACE, b"\xff\xff\xff\0\0\0\0\0\0garbage"].concat()).expect("open");
@@ -111,8 +109,7 @@ async fn streams_that_are_opened_and_left() {
 
 #[tokio::test]
 async fn the_number_of_streams_is_limited() {
-    let limits = rpc::Limits { max_concurrent_streams: 10, ..rpc::Limits::default() };
-    let member = Member::with_limits(limits);
+    let member = Member::with_limits(rpc::Limits { max_concurrent_streams: 10, ..limits() });
     let client = Client::connect(member.address).await;
     assert_eq!(client.call(RANGE, &get()).await.code, 0);
     let mut open = Vec::new();
@@ -183,8 +180,7 @@ async fn rapid_resets_are_survived() {
 
 #[tokio::test]
 async fn a_connection_that_vanishes_leaves_nothing_behind() {
-    let drain_timeout = Duration::from_secs(3600);
-    let member = Member::with_limits(rpc::Limits { drain_timeout, ..rpc::Limits::default() });
+    let member = Member::with_limits(rpc::Limits { drain_timeout: NEVER, ..limits() });
     member.mock.pause();
     for _ in 0..10 {
         let client = Client::connect(member.address).await;
@@ -196,11 +192,5 @@ async fn a_connection_that_vanishes_leaves_nothing_behind() {
     member.mock.resume();
     assert_serves(&member).await;
     // Without open calls the reactor ends at once, without waiting for the drain timeout.
-    let (sender, stopped) = tokio::sync::oneshot::channel();
-    std::thread::spawn(move || {
-        member.join();
-        sender.send(())
-    });
-    let stopped = tokio::time::timeout(Duration::from_secs(120), stopped).await;
-    stopped.expect("it does not wait").expect("no panic");
+    member.join().await;
 }

@@ -32,7 +32,7 @@ async fn send_all(client: &Client, headers: &[(&str, &str)]) -> Vec<Call> {
         call.send_bytes(body, true);
         calls.push(call);
     }
-    assert_eq!(client.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
+    client.catch_up().await;
     calls
 }
 
@@ -75,7 +75,7 @@ async fn a_request_counts_once_with_its_key_however_its_call_ends() {
 
     member.mock.pause();
     send_all(&client, &[]).await.into_iter().for_each(Call::reset);
-    assert_eq!(client.call("/grpc.health.v1.Health/Check", &()).await.code, 0);
+    client.catch_up().await;
     member.mock.resume();
     assert_counted(&member, 4, "cancelled").await;
 }

@@ -8,12 +8,13 @@ use api::etcdserverpb as pb;
 use bytes::Bytes;
 use h2::client::{ResponseFuture, SendRequest};
 use rpc::Limits;
+use testkit::{eventually_async, in_time};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 
 use crate::client::{Client, PUT, RANGE, get};
-use crate::member::Member;
+use crate::member::{Member, NEVER, limits};
 
 /// Four of the eight incomplete requests of a test fit into the limit.
 const INCOMPLETE_MAX: usize = 1 << 20;
@@ -22,10 +23,6 @@ const REJECTION: &str = "too many incomplete requests";
 const UPGRADE: &str = "GET /v3/watch HTTP/1.1\r\nHost: a\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\
     Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
 const LIST: &str = r#"{"key":"AA==","range_end":"AA==","serializable":true}"#;
-
-fn start(limits: Limits) -> Member {
-    Member::with_limits(Limits { drain_timeout: Duration::ZERO, ..limits })
-}
 
 fn partial_value() -> String {
     format!(r#"{{"key":"{}"#, "A".repeat(REQUEST_BYTES))
@@ -46,12 +43,15 @@ fn websocket(first: u8, len: usize, payload: &str) -> Vec<u8> {
 /// [`REJECTION`].
 async fn exchange(address: SocketAddr, request: Vec<u8>) -> String {
     let mut socket = TcpStream::connect(address).await.expect("the member listens");
-    // The member may end the request before it is written.
-    let _ = socket.write_all(&request).await;
     let mut response = Vec::new();
-    while !String::from_utf8_lossy(&response).contains(REJECTION)
-        && socket.read_buf(&mut response).await.is_ok_and(|read| read > 0)
-    {}
+    in_time("the member to end an HTTP request", async {
+        // The member may end the request before it is written.
+        let _ = socket.write_all(&request).await;
+        while !String::from_utf8_lossy(&response).contains(REJECTION)
+            && socket.read_buf(&mut response).await.is_ok_and(|read| read > 0)
+        {}
+    })
+    .await;
     String::from_utf8_lossy(&response).into_owned()
 }
 
@@ -79,7 +79,8 @@ async fn incomplete_requests_of_http1_give_way_to_others() {
         ("a fragment", websocket(0x01, value.len(), &value), REJECTION),
         ("a message", websocket(0x81, open_object.len(), &open_object), REJECTION),
     ] {
-        let member = start(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..Limits::default() });
+        let member =
+            Member::with_limits(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..limits() });
         let mut clients: JoinSet<_> =
             (0..8).map(|_| exchange(member.address, request.clone())).collect();
         for _ in 0..4 {
@@ -94,7 +95,8 @@ async fn incomplete_requests_of_http1_give_way_to_others() {
 
 #[tokio::test]
 async fn grpc_and_the_gateway_share_one_limit() {
-    let member = start(Limits { incomplete_bytes_max: REQUEST_BYTES + 1000, ..Limits::default() });
+    let member =
+        Member::with_limits(Limits { incomplete_bytes_max: REQUEST_BYTES + 1000, ..limits() });
     let client = Client::connect(member.address).await;
     let mut older = client.open(PUT, &[]).await;
     older.send_bytes([b"\0\0\x1f\xff\xff", &[b'x'; 16_000][..]].concat().into(), false);
@@ -120,26 +122,31 @@ async fn send_http2(
     end: bool,
 ) -> (ResponseFuture, h2::SendStream<Bytes>) {
     let request = http::Request::post(format!("https://a{path}")).body(()).expect("a request");
-    let mut client = client.clone().ready().await.expect("open");
+    let mut client = in_time("a free stream", client.clone().ready()).await.expect("open");
     let (response, mut stream) = client.send_request(request, false).expect("a stream");
     stream.send_data(body.into(), end).expect("open");
     (response, stream)
 }
 
+/// Waits for the headers of a response.
+async fn head(response: ResponseFuture) -> http::Response<h2::RecvStream> {
+    in_time("the headers of a response", response).await.expect("an answer")
+}
+
 #[tokio::test]
 async fn incomplete_requests_of_http2_give_way_to_others() {
-    let member = start(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..Limits::default() });
+    let member = Member::with_limits(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..limits() });
     let client = connect_http2(&member).await;
     let mut requests = JoinSet::new();
     for path in ["/v3/kv/put", "/v3/watch"].repeat(4) {
         let (response, stream) = send_http2(&client, path, partial_value(), false).await;
-        requests.spawn(async move { (response.await.expect("an answer").status(), stream) });
+        requests.spawn(async move { (head(response).await.status(), stream) });
     }
     for _ in 0..4 {
         assert_eq!(requests.join_next().await.expect("eight").expect("no panic").0, 429);
     }
     let (response, _) = send_http2(&client, "/v3/kv/put", partial_value() + "\"}", true).await;
-    assert_eq!(response.await.expect("an answer").status(), 200);
+    assert_eq!(head(response).await.status(), 200);
 }
 
 async fn fill(member: &Member, rows: usize) {
@@ -153,44 +160,45 @@ async fn fill(member: &Member, rows: usize) {
 
 #[tokio::test]
 async fn a_response_that_is_not_read_is_cancelled_when_memory_is_short() {
-    let member = start(Limits {
+    let member = Member::with_stopped_clock(Limits {
         unwritten_bytes_max: 512 << 10,
         stall_timeout: Duration::ZERO,
-        ..Limits::default()
+        ..limits()
     });
     fill(&member, 1).await;
     let (response, _) =
         send_http2(&connect_http2(&member).await, "/v3/kv/range", LIST.into(), true).await;
     // The client opens its window no further. The member ends the stream, or the whole connection.
-    let mut body = response.await.expect("an answer").into_body();
-    while body.data().await.expect("the response is not complete").is_ok() {}
+    let mut body = head(response).await.into_body();
+    // With a running clock, the member could have done so before it has sent the headers.
+    member.start_clock().await;
+    while in_time("a reset", body.data()).await.expect("the response is not complete").is_ok() {}
     drop(body);
 
-    let member = start(Limits {
+    let member = Member::with_stopped_clock(Limits {
         unwritten_bytes_max: 512 << 10,
         stall_timeout: Duration::ZERO,
-        ..Limits::default()
+        ..limits()
     });
     fill(&member, 1).await;
     let mut socket = member.connect_unix();
     socket.write_all(&post("/v3/kv/range", LIST.len(), LIST)).await.expect("open");
-    socket.read_exact(&mut [0; 4]).await.expect("an answer");
+    in_time("a response", socket.read_exact(&mut [0; 4])).await.expect("open");
+    member.start_clock().await;
     // The connection that has filled the store closes, too.
-    while member.connections() > 0 {
-        tokio::task::yield_now().await;
-    }
+    eventually_async("all connections to close", async || member.connections() == 0).await;
     let mut reply = Vec::new();
-    let _ = socket.read_to_end(&mut reply).await;
+    let _ = in_time("the end of the response", socket.read_to_end(&mut reply)).await;
     assert!(reply.len() < 1 << 20, "{} bytes", reply.len());
 }
 
 #[tokio::test]
 async fn events_delayed_by_backpressure_arrive_in_order() {
-    let member = start(Limits::default());
+    let member = Member::start();
     let watch = r#"{"create_request":{"key":"aw==","range_end":"bA=="}}"#;
     let mut socket = member.connect_unix();
     socket.write_all(&post("/v3/watch", watch.len(), watch)).await.expect("open");
-    socket.read_exact(&mut [0; 4]).await.expect("the watch is created");
+    in_time("the watch to be created", socket.read_exact(&mut [0; 4])).await.expect("open");
     let client = Client::connect(member.address).await;
     let put =
         pb::PutRequest { key: "k".into(), value: vec![0; 50_000].into(), ..Default::default() };
@@ -200,7 +208,7 @@ async fn events_delayed_by_backpressure_arrive_in_order() {
     let mut lines = BufReader::new(socket).lines();
     let mut versions = Vec::new();
     while versions.len() < 40 {
-        let line = lines.next_line().await.expect("open").expect("a line");
+        let line = in_time("an event", lines.next_line()).await.expect("open").expect("a line");
         let found = line.split(r#""version":""#).skip(1).filter_map(|rest| rest.split('"').next());
         versions.extend(found.map(|version| version.parse::<usize>().expect("a number")));
     }
@@ -209,20 +217,20 @@ async fn events_delayed_by_backpressure_arrive_in_order() {
 
 #[tokio::test]
 async fn many_reads_on_one_connection_of_http2_share_its_permits() {
-    let member = start(Limits::default());
+    let member = Member::start();
     let client = connect_http2(&member).await;
     let mut responses = Vec::new();
     for _ in 0..100 {
         responses.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
     }
     for response in responses {
-        assert_eq!(response.await.expect("an answer").status(), 200);
+        assert_eq!(head(response).await.status(), 200);
     }
 }
 
 #[tokio::test]
 async fn a_client_may_wait_for_all_headers_before_it_reads_a_body() {
-    let member = start(Limits::default());
+    let member = Member::start();
     let value = vec![b'x'; 400 << 10].into();
     let put = pb::PutRequest { key: "k".into(), value, ..Default::default() };
     assert_eq!(Client::connect(member.address).await.call(PUT, &put).await.code, 0);
@@ -233,7 +241,7 @@ async fn a_client_may_wait_for_all_headers_before_it_reads_a_body() {
         responses.push(send_http2(&client, "/v3/kv/range", LIST.into(), true).await.0);
     }
     for response in responses {
-        unread.push(response.await.expect("an answer"));
+        unread.push(head(response).await);
     }
     assert!(unread.iter().all(|response| response.status() == 200));
 }
@@ -249,10 +257,10 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
         (1, 200_000, linearizable.as_str()),
         (200, 1000, linearizable.as_str()),
     ] {
-        let member = start(Limits {
+        let member = Member::with_limits(Limits {
             unwritten_bytes_max: 512 << 10,
-            stall_timeout: Duration::from_secs(3600),
-            ..Limits::default()
+            stall_timeout: NEVER,
+            ..limits()
         });
         let writer = Client::connect(member.address).await;
         for row in 0..rows {
@@ -270,7 +278,7 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
         let txn = format!(r#"{{"success":[{{"request_range":{keys}}}]}}"#);
         for (path, body) in [("/v3/kv/range", keys), ("/v3/kv/txn", txn)] {
             let (response, _) = send_http2(&client, path, body, true).await;
-            assert_eq!(response.await.expect("an answer").status(), 200);
+            assert_eq!(head(response).await.status(), 200);
         }
         let readers: JoinSet<_> = lists.into_iter().map(body_bytes).collect();
         assert!(readers.join_all().await.iter().all(|bytes| *bytes > rows * row_bytes));
@@ -279,9 +287,9 @@ async fn small_reads_and_transactions_do_not_wait_behind_large_lists() {
 
 /// Reads a response, and returns the length of its body.
 async fn body_bytes(response: ResponseFuture) -> usize {
-    let mut body = response.await.expect("an answer").into_body();
+    let mut body = head(response).await.into_body();
     let mut bytes = 0;
-    while let Some(data) = body.data().await {
+    while let Some(data) = in_time("the body of a response", body.data()).await {
         let len = data.expect("data").len();
         body.flow_control().release_capacity(len).expect("open");
         bytes += len;
@@ -291,7 +299,7 @@ async fn body_bytes(response: ResponseFuture) -> usize {
 
 #[tokio::test]
 async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
-    let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
+    let member = Member::start();
     member.mock.pause();
     let client = connect_http2(&member).await;
     let mut waiting = Vec::new();
@@ -302,13 +310,13 @@ async fn serializable_reads_do_not_wait_behind_requests_that_need_a_quorum() {
     let read = format!(r#"{{"success":[{{"request_range":{LIST}}}]}}"#);
     for (path, body) in [("/v3/kv/range", LIST), ("/v3/kv/txn", &read)] {
         let (response, _) = send_http2(&client, path, body.into(), true).await;
-        assert_eq!(response.await.expect("an answer").status(), 200);
+        assert_eq!(head(response).await.status(), 200);
     }
 }
 
 #[tokio::test]
 async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
-    let member = start(Limits { disk_timeout: Duration::from_secs(3600), ..Limits::default() });
+    let member = Member::start();
     member.mock.pause();
     // With a smaller window, `h2` takes many small unread responses for a flood.
     let mut builder = h2::client::Builder::new();
@@ -327,7 +335,7 @@ async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
     // A range without a key reaches its handler after all the others, although consensus has
     // answered none of them.
     let (last, _) = send_http2(&client, "/v3/kv/range", "{}".into(), true).await;
-    assert_eq!(last.await.expect("an answer").status(), 400);
+    assert_eq!(head(last).await.status(), 400);
     member.mock.resume();
     let readers: JoinSet<_> = responses.into_iter().map(body_bytes).collect();
     assert!(readers.join_all().await.iter().all(|bytes| *bytes > 0));
@@ -338,14 +346,14 @@ async fn a_burst_on_one_connection_of_http2_waits_for_consensus_together() {
 async fn expect_text(socket: &mut TcpStream, text: &str) {
     let mut response = Vec::new();
     while !String::from_utf8_lossy(&response).contains(text) {
-        let read = socket.read_buf(&mut response).await.expect("open");
+        let read = in_time(text, socket.read_buf(&mut response)).await.expect("open");
         assert!(read > 0, "{}", String::from_utf8_lossy(&response));
     }
 }
 
 #[tokio::test]
 async fn a_websocket_that_only_keeps_buffers_outlasts_incomplete_requests() {
-    let member = start(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..Limits::default() });
+    let member = Member::with_limits(Limits { incomplete_bytes_max: INCOMPLETE_MAX, ..limits() });
     let watch = format!(r#"{{"create_request":{}{{"key":"aw=="}}}}"#, " ".repeat(70_000));
     let mut socket = TcpStream::connect(member.address).await.expect("the member listens");
     socket.write_all(&websocket(0x81, watch.len(), &watch)).await.expect("open");

@@ -2,6 +2,7 @@
 //! this member's state.
 
 use api::etcdserverpb as pb;
+use testkit::eventually_async;
 
 use crate::auth::{Users, put};
 use crate::client::{Call, Client, PUT, frame};
@@ -39,10 +40,11 @@ async fn only_memory_limits_in_flight_keep_alives_and_a_flood_leaves_others_thei
     let (member, client) = Member::start_with_client().await;
     let wait_for = async |id: i64, count: usize| {
         let mut requested = Vec::new();
-        while requested.len() < count {
+        eventually_async(&format!("{count} keep-alives at the leader"), async || {
             requested.extend(member.mock.leader_requests());
-            tokio::task::yield_now().await;
-        }
+            requested.len() >= count
+        })
+        .await;
         assert!(
             requested == vec![rpc::LeaderRequest::LeaseRenew(id); count],
             "{}",
@@ -76,9 +78,8 @@ async fn a_response_has_the_revision_from_before_the_keep_alive() {
     member.mock.reverse_responses(2);
     let mut stream = client.open(KEEP_ALIVE, &[]).await;
     stream.send(&pb::LeaseKeepAliveRequest { id: 1 });
-    while member.mock.leader_requests().is_empty() {
-        tokio::task::yield_now().await;
-    }
+    let has_arrived = async || !member.mock.leader_requests().is_empty();
+    eventually_async("the keep-alive at the leader", has_arrived).await;
     let _: pb::PutResponse = client.call(PUT, &put("k")).await.ok();
     stream.send(&pb::LeaseKeepAliveRequest { id: 2 });
     assert_eq!(next(&mut stream).await, (1, 0, Some(1)));

@@ -7,10 +7,11 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use rpc::Limits;
+use testkit::eventually_async;
 
 use crate::client::{CallResult, Client, PUT, RANGE, TXN, WATCH, frame};
 use crate::deadlines::{SHORT_TIMEOUT, settle, sum};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const COMPACT: &str = "/etcdserverpb.KV/Compact";
 const MEMBER_REMOVE: &str = "/etcdserverpb.Cluster/MemberRemove";
@@ -20,16 +21,19 @@ const NOT_DONE: &str = "4 context deadline exceeded";
 const UNKNOWN: &str = "14 etcdserver: request timed out";
 const NO_LEADER: &str = "14 etcdserver: no leader";
 
-/// A member whose consensus never responds, with a request timeout of at most a second.
+/// A member whose consensus does not respond. Its requests wait as long as their clients.
 fn start(leader: u64) -> Member {
-    start_waiting(leader, Duration::from_secs(1))
+    unresponsive(Member::with_limits(limits()), leader)
 }
 
-fn start_waiting(leader: u64, disk_timeout: Duration) -> Member {
-    let election_timeout = Duration::ZERO;
-    let drain_timeout = Duration::ZERO;
-    let limits = Limits { election_timeout, disk_timeout, drain_timeout, ..Limits::default() };
-    let member = Member::with_limits(limits);
+/// The same with a request timeout of a second, and a stopped clock.
+fn start_with_timeout(leader: u64) -> Member {
+    let disk_timeout = Duration::from_secs(1);
+    let limits = Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() };
+    unresponsive(Member::with_stopped_clock(limits), leader)
+}
+
+fn unresponsive(member: Member, leader: u64) -> Member {
     member.state.leader.store(leader, Ordering::Relaxed);
     member.mock.pause();
     member
@@ -83,36 +87,33 @@ fn calls() -> Vec<(&'static str, Bytes, &'static str, &'static str)> {
     ]
 }
 
-async fn end_all(member: &Member) -> Vec<String> {
+async fn assert_ends(leader: u64) {
+    let member = start_with_timeout(leader);
     let client = Client::connect(member.address).await;
-    let mut tasks = Vec::new();
-    for (path, request, ..) in calls() {
-        let client = client.clone();
-        tasks.push(tokio::spawn(async move { client.call_with(path, &[], request).await.error() }));
+    let mut failing = Vec::new();
+    for (path, request, without_leader, with_leader) in calls() {
+        let mut call = client.open(path, &[]).await;
+        call.send_bytes(request, true);
+        match if leader == 0 { without_leader } else { with_leader } {
+            "0 " => assert_eq!(call.result().await.error(), "0 ", "{path}, leader {leader}"),
+            error => failing.push((path, call, error)),
+        }
     }
-    let mut ends = Vec::new();
-    for task in tasks {
-        ends.push(task.await.expect("an end"));
+    member.start_clock().await;
+    for (path, call, error) in failing {
+        assert_eq!(call.result().await.error(), error, "{path}, leader {leader}");
     }
-    ends
 }
 
 #[tokio::test]
 async fn each_kind_of_call_ends_as_in_etcd() {
-    let without_leader = start(0);
-    let with_unresponsive_leader = start(1);
-    let (without, with) =
-        tokio::join!(end_all(&without_leader), end_all(&with_unresponsive_leader));
-    for (((path, _, expected, expected_with), without), with) in
-        calls().iter().zip(without).zip(with)
-    {
-        assert_eq!((&*without, &*with), (*expected, *expected_with), "{path}");
-    }
+    tokio::join!(assert_ends(0), assert_ends(1));
 }
 
 #[tokio::test]
 async fn an_unreachable_leader_is_named_as_the_reason() {
-    let member = start(2);
+    let member = start_with_timeout(2);
+    member.start_clock().await;
     let client = Client::connect(member.address).await;
     let lost = "14 etcdserver: request timed out, possibly due to connection lost";
     assert_eq!(client.call(PUT, &put("k")).await.error(), lost);
@@ -132,7 +133,7 @@ async fn calls_that_require_a_leader_do_not_wait_for_one() {
 /// When there is a leader again, only the changes whose callers still wait are made.
 #[tokio::test]
 async fn a_write_waits_for_a_leader_as_long_as_its_client() {
-    let member = start_waiting(0, Duration::from_secs(3600));
+    let member = start(0);
     member.mock.resume();
     let client = Client::connect(member.address).await;
     let soon = [("grpc-timeout", "100m")];
@@ -159,7 +160,7 @@ async fn a_write_waits_for_a_leader_as_long_as_its_client() {
 
 #[tokio::test]
 async fn a_write_that_a_leader_has_lost_is_repeated_only_while_its_client_waits() {
-    let member = start_waiting(1, Duration::from_secs(3600));
+    let member = start(1);
     member.mock.lose(4);
     let client = Client::connect(member.address).await;
     assert_ne!(client.call_with(PUT, &SHORT_TIMEOUT, frame(&put("late"))).await.code, 0);
@@ -220,19 +221,20 @@ async fn each_write_that_is_cancelled_counts_as_one_failed_proposal() {
 
 #[tokio::test]
 async fn a_compaction_is_waited_for_as_long_as_it_takes() {
-    let member = start(1);
+    let member = start_with_timeout(1);
     member.mock.resume();
     let client = Client::connect(member.address).await;
     for _ in 0..3 {
-        // On a busy machine, a put may outlast the short timeout.
-        while client.call(PUT, &put("k")).await.error() == UNKNOWN {}
+        assert_eq!(client.call(PUT, &put("k")).await.code, 0);
     }
     member.mock.set_idle(true);
     let mut compaction = client.open(COMPACT, &[]).await;
     compaction.send(&pb::CompactionRequest { revision: 3, physical: true });
-    // A later call gives up, so the compaction has waited longer than other calls may.
     let compacted = pb::RangeRequest { revision: 2, ..get(true) };
-    while client.call(RANGE, &compacted).await.code == 0 {}
+    let has_started = async || client.call(RANGE, &compacted).await.code != 0;
+    eventually_async("the compaction to start", has_started).await;
+    member.start_clock().await;
+    // A later call gives up, so the compaction has waited longer than other calls may.
     member.mock.pause();
     assert_eq!(client.call(PUT, &put("k")).await.error(), UNKNOWN);
     member.mock.resume();

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use rpc::Limits;
 
 use crate::client::{Client, PREFACE, PUT, RANGE, WATCH, frame, get, raw_call};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 type Headers = &'static [(&'static str, &'static str)];
 
@@ -113,11 +113,7 @@ async fn bodies_that_end_early() {
 
 #[tokio::test]
 async fn calls_time_out() {
-    let election_timeout = Duration::ZERO;
-    let disk_timeout = Duration::from_secs(1);
-    let member =
-        Member::with_limits(Limits { election_timeout, disk_timeout, ..Limits::default() });
-    let client = Client::connect(member.address).await;
+    let (member, client) = Member::start_with_client().await;
     member.mock.pause();
     let short = [("grpc-timeout", "50m")];
     let (put, range) = tokio::join!(
@@ -127,6 +123,11 @@ async fn calls_time_out() {
     assert_eq!(put.error(), "14 etcdserver: request timed out");
     assert_eq!(range.error(), "4 context deadline exceeded");
     // Without a client's deadline, the member's own limit counts.
+    let disk_timeout = Duration::from_millis(50);
+    let member =
+        Member::with_limits(Limits { election_timeout: Duration::ZERO, disk_timeout, ..limits() });
+    let client = Client::connect(member.address).await;
+    member.mock.pause();
     let one = self::put(1);
     let key = get();
     let (put, range) = tokio::join!(client.call(PUT, &one), client.call(RANGE, &key));

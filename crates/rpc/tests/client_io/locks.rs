@@ -4,6 +4,7 @@ use api::etcdserverpb as pb;
 use api::v3electionpb::{CampaignRequest, CampaignResponse, LeaderRequest, LeaderResponse};
 use api::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 use prost::Message;
+use testkit::eventually_async;
 
 use crate::auth::{Users, member_with_signed_tokens};
 use crate::client::{Call, Client, RANGE, frame};
@@ -36,12 +37,10 @@ async fn queue(client: &Client, prefix: &str, len: i64) {
         count_only: true,
         ..Default::default()
     };
-    loop {
-        let found: pb::RangeResponse = client.call(RANGE, &request).await.ok();
-        if found.count == len {
-            return;
-        }
-    }
+    eventually_async(&format!("{len} keys below {prefix}"), async || {
+        client.call(RANGE, &request).await.ok::<pb::RangeResponse>().count == len
+    })
+    .await;
 }
 
 #[tokio::test]
@@ -131,21 +130,19 @@ impl WaitQueue {
     }
 
     async fn wait_for_watches(&self, count: usize) {
-        while self.member.mock.watch_streams() < count {
-            tokio::task::yield_now().await;
-        }
+        let are_open = async || self.member.mock.watch_streams() >= count;
+        eventually_async(&format!("{count} watch streams"), are_open).await;
     }
 
     async fn wait_for_keys(&self, count: i64) {
         let range =
             pb::RangeRequest { key: "k/".into(), range_end: "k0".into(), ..Default::default() };
         let headers = [("token", self.users.root.as_str())];
-        loop {
+        eventually_async(&format!("{count} keys below k/"), async || {
             let found = self.users.client.call_with(RANGE, &headers, frame(&range)).await;
-            if found.ok::<pb::RangeResponse>().count == count {
-                return;
-            }
-        }
+            found.ok::<pb::RangeResponse>().count == count
+        })
+        .await;
     }
 
     async fn revoke(&self, id: i64) {

@@ -8,6 +8,7 @@ mod client;
 mod deadlines;
 mod endpoints;
 mod fair_shares;
+mod gated_store;
 mod gateway;
 mod health;
 mod hostile;

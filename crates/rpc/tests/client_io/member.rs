@@ -1,6 +1,7 @@
 //! A single-member cluster with a counter instead of a Raft log: proposals are applied at once, in
 //! order.
 
+use std::io::{ErrorKind, Read as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
@@ -22,6 +23,8 @@ use rpc::{
     Metrics, Port, Reactor, ReactorMessage, RequestIds, Socket, State, WatchInput,
 };
 use rustix::net::{AddressFamily, SocketFlags, SocketType};
+use testkit::{PATIENCE, eventually, eventually_async, in_time};
+use tokio::runtime::Handle;
 
 use crate::client::Client;
 
@@ -34,6 +37,8 @@ pub(crate) struct Member {
     connections: ConnectionPermit,
     inbox: Arc<Inbox>,
     reactor: Option<JoinHandle<()>>,
+    /// The runtime of the reactor, if the test controls its clock.
+    runtime: Option<Handle>,
     link: Link,
     other_reactors: Vec<Arc<Inbox>>,
 }
@@ -77,12 +82,25 @@ struct Inner {
 const QUEUE_MAX: usize = 1024;
 /// The capacity of the queue to the leader.
 pub(crate) const LEADER_REQUESTS_MAX: usize = 1 << 14;
+/// A timeout that no test reaches.
+pub(crate) const NEVER: Duration = Duration::from_secs(3600);
+
+/// The default limits, except that no request times out on a slow machine, and that the member does
+/// not wait for its clients when it is dropped.
+pub(crate) fn limits() -> Limits {
+    Limits { disk_timeout: NEVER, drain_timeout: Duration::ZERO, ..Limits::default() }
+}
+
+/// How the clock of a reactor starts.
+#[derive(Clone, Copy)]
+enum ReactorClock {
+    Running,
+    Stopped,
+}
 
 impl Member {
-    /// Starts a member that does not wait for its clients when it is dropped.
     pub(crate) fn start() -> Self {
-        let drain_timeout = Duration::ZERO;
-        Self::with_limits(Limits { drain_timeout, ..Limits::default() })
+        Self::with_limits(limits())
     }
 
     /// Starts a member, and connects a client.
@@ -99,17 +117,25 @@ impl Member {
     pub(crate) fn with_auth(limits: Limits, options: &LoginOptions) -> Self {
         let mut state = State::new(7, 1, "3.7.5");
         state.login = options.read().expect("good options");
-        Self::with_state(limits, state)
+        Self::with_state(limits, state, ReactorClock::Running)
+    }
+
+    /// Starts a member for whose reactor no time passes, except through [`Member::advance_clock`]
+    /// or after [`Member::start_clock`].
+    pub(crate) fn with_stopped_clock(limits: Limits) -> Self {
+        Self::with_state(limits, State::new(7, 1, "3.7.5"), ReactorClock::Stopped)
     }
 
     /// Starts a member whose large ranges share this many bytes.
     pub(crate) fn with_range_memory(bytes: usize) -> Self {
         let mut state = State::new(7, 1, "3.7.5");
         state.range_memory = Some(rpc::RangeMemory::new(bytes));
-        Self::with_state(Limits { drain_timeout: Duration::ZERO, ..Limits::default() }, state)
+        Self::with_state(limits(), state, ReactorClock::Running)
     }
 
-    fn with_state(limits: Limits, state: State) -> Self {
+    fn with_state(limits: Limits, state: State, clock: ReactorClock) -> Self {
+        // The tests that run at once have more connections than the usual limit allows.
+        platform::raise_descriptor_limit();
         let state = Arc::new(state);
         let mock = Arc::new(MockBackend::new(Arc::clone(&state)));
         state.leader.store(1, std::sync::atomic::Ordering::Relaxed);
@@ -160,7 +186,15 @@ impl Member {
         });
         let ids = RequestIds::new(1, 0, OsClock::new().unix_time());
         let reactor = Reactor::new(link.clone(), ids, Arc::clone(&inbox));
-        let reactor = Some(std::thread::spawn(move || reactor.run().expect("a runtime")));
+        let (reactor, runtime) = match clock {
+            ReactorClock::Running => {
+                (std::thread::spawn(move || reactor.run().expect("a runtime")), None)
+            }
+            ReactorClock::Stopped => {
+                let (thread, runtime) = run_with_stopped_clock(reactor);
+                (thread, Some(runtime))
+            }
+        };
         Self {
             address,
             state,
@@ -168,10 +202,30 @@ impl Member {
             metrics,
             connections,
             inbox,
-            reactor,
+            reactor: Some(reactor),
+            runtime,
             link,
             other_reactors: Vec::new(),
         }
+    }
+
+    pub(crate) async fn advance_clock(&self, duration: Duration) {
+        self.on_runtime(tokio::time::advance(duration)).await;
+    }
+
+    /// Lets the stopped clock run in real time.
+    pub(crate) async fn start_clock(&self) {
+        self.on_runtime(async { tokio::time::resume() }).await;
+    }
+
+    async fn on_runtime(&self, change: impl Future<Output = ()> + Send + 'static) {
+        let task = self.runtime.as_ref().expect("a stopped clock").spawn(change);
+        in_time("the reactor to change its clock", task).await.expect("no panic");
+    }
+
+    /// Serves all further reads from this store.
+    pub(crate) fn read_from(&self, store: mvcc::Reader) {
+        self.inbox.push(ReactorMessage::Restored(store));
     }
 
     /// Starts another reactor, and connects a client to it. That reactor gets no replies, so it
@@ -212,7 +266,10 @@ impl Member {
         let (local, remote) = pair.expect("descriptors");
         let socket = Socket::Unix(remote.into());
         self.inbox.push(ReactorMessage::Socket(socket, self.connections.clone(), Port::Client));
-        local.into()
+        let local = UnixStream::from(local);
+        local.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        local.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        local
     }
 
     /// Opens a Unix socket, whose buffers are small.
@@ -248,13 +305,16 @@ impl Member {
         let mut options = tls::Options::default();
         options.insecure_skip_verify = true;
         let connector = tls::Connector::new(&options, &["h2"]).expect("valid options");
-        let stream = connector.connect("a", local).await.expect("a handshake");
+        let stream = in_time("TLS", connector.connect("a", local)).await.expect("a handshake");
         std::fs::remove_file(file).expect("removed");
         stream
     }
 
     pub(crate) fn connect(&self) -> TcpStream {
-        TcpStream::connect(self.address).expect("the member listens")
+        let socket = TcpStream::connect(self.address).expect("the member listens");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        socket.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        socket
     }
 
     /// Adds a member that has been connected for this many seconds, or is not connected.
@@ -274,9 +334,11 @@ impl Member {
     }
 
     /// Ends the reactor, and waits for it.
-    pub(crate) fn join(mut self) {
+    pub(crate) async fn join(mut self) {
         self.start_shutdown();
-        self.reactor.take().expect("running").join().expect("the reactor did not panic");
+        let reactor = self.reactor.take().expect("running");
+        eventually_async("the reactor to end", async || reactor.is_finished()).await;
+        reactor.join().expect("the reactor did not panic");
     }
 }
 
@@ -284,11 +346,36 @@ impl Drop for Member {
     fn drop(&mut self) {
         self.mock.resume();
         self.start_shutdown();
-        if let Some(reactor) = self.reactor.take() {
-            let ended = reactor.join();
-            assert!(ended.is_ok() || std::thread::panicking(), "the reactor panicked");
+        if let Some(reactor) = self.reactor.take()
+            && !std::thread::panicking()
+        {
+            eventually("the reactor to end", || reactor.is_finished());
+            reactor.join().expect("the reactor did not panic");
         }
     }
+}
+
+fn run_with_stopped_clock(reactor: Reactor) -> (JoinHandle<()>, Handle) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    let runtime = builder.enable_all().start_paused(true).build().expect("a runtime");
+    // An idle runtime would advance its paused clock, but not while it has a blocking task.
+    let (running, ended) = sync_channel::<()>(0);
+    runtime.spawn_blocking(move || ended.recv());
+    let handle = runtime.handle().clone();
+    let thread = std::thread::spawn(move || {
+        runtime.block_on(reactor.serve());
+        drop(running);
+        runtime.shutdown_background();
+    });
+    (thread, handle)
+}
+
+/// Reads until the member closes or resets the connection.
+pub(crate) fn read_until_closed(mut socket: TcpStream) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    let is_open = socket.read_to_end(&mut bytes).is_err_and(|e| e.kind() == ErrorKind::WouldBlock);
+    assert!(!is_open, "waited in vain for the member to close the connection");
+    bytes
 }
 
 fn socket_pair() -> (tokio::net::UnixStream, Socket) {
@@ -443,6 +530,9 @@ impl MockBackend {
                             inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
                         }
                     }
+                }
+                (Event::ProposeConfChange(proposal), Some(error)) => {
+                    inbox.push(ReactorMessage::Refused(vec![proposal.change.id], error));
                 }
                 (Event::TransferLeader(target), None) => inner.transfers.push(target),
                 (other, _) => panic!("unexpected {other:?}"),

@@ -2,14 +2,16 @@
 //! leader.
 
 use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
 
 use api::error::Error;
 use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::{LeaderAnswer, LeaderRequest, Limits};
+use testkit::eventually_async;
 
 use crate::client::{CallResult, Client};
-use crate::member::Member;
+use crate::member::{Member, NEVER, limits};
 
 /// A member that leads a cluster of this many started voters, and a client of it. All voters have
 /// been connected for long.
@@ -125,8 +127,12 @@ async fn a_second_voter_must_have_started_before_the_third() {
     );
 }
 
-fn long_ago() -> std::time::Instant {
-    std::time::Instant::now().checked_sub(std::time::Duration::from_secs(60)).expect("not at boot")
+fn long_ago() -> Instant {
+    ago(60)
+}
+
+fn ago(seconds: u64) -> Instant {
+    Instant::now().checked_sub(Duration::from_secs(seconds)).expect("not at boot")
 }
 
 #[tokio::test]
@@ -134,7 +140,9 @@ async fn voters_must_be_connected_for_a_while() {
     let member = Member::start();
     member.add(&voter(1, "n1"), None);
     member.add(&voter(2, "n2"), Some(60));
-    member.add(&voter(3, "n3"), Some(4));
+    member.add(&voter(3, "n3"), None);
+    // This connection stays new, however long the test takes.
+    member.state.active_since.write().insert(3, Instant::now() + NEVER);
     let client = Client::connect(member.address).await;
     assert_eq!(add(&client, &["http://a:1"], false).await.error(), UNHEALTHY);
     // A learner needs only a majority, but that must have been connected for as long.
@@ -152,6 +160,12 @@ async fn voters_must_be_connected_for_a_while() {
     );
     assert_eq!(remove(&client, 3).await.error(), NOT_FOUND);
     assert_eq!(remove(&client, 9).await.error(), NOT_FOUND);
+
+    // A voter is not added until the others have been connected for five seconds.
+    let since = ago(4);
+    member.state.active_since.write().insert(2, since);
+    let error = add(&client, &["http://a:1"], false).await.error();
+    assert!(error == UNHEALTHY || since.elapsed() > Duration::from_secs(5), "{error}");
 }
 
 #[tokio::test]
@@ -165,7 +179,7 @@ async fn only_a_learner_is_added_while_one_of_three_voters_is_down() {
 
 #[tokio::test]
 async fn the_urls_of_a_change_that_waits_for_a_read_count_against_the_memory_limit() {
-    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..Limits::default() });
+    let member = Member::with_limits(Limits { proposal_bytes_max: 40_000, ..limits() });
     member.add(&voter(1, "n1"), None);
     member.add(&learner(2, "n2"), None);
     let client = Client::connect(member.address).await;
@@ -183,11 +197,7 @@ async fn the_last_member_stays() {
 
 #[tokio::test]
 async fn without_the_checks_all_is_proposed() {
-    let member = Member::with_limits(Limits {
-        strict_reconfig_check: false,
-        drain_timeout: std::time::Duration::ZERO,
-        ..Limits::default()
-    });
+    let member = Member::with_limits(Limits { strict_reconfig_check: false, ..limits() });
     member.add(&voter(1, "n1"), None);
     let client = Client::connect(member.address).await;
     assert_eq!(add(&client, &["http://a:1"], false).await.code, 0);
@@ -296,9 +306,7 @@ async fn leadership_is_moved_to_a_voter() {
     assert_eq!(move_leader(&client, 9).await.error(), bad);
     let moving = move_leader(&client, 2);
     let moved = async {
-        while member.mock.transfers() != [2] {
-            tokio::task::yield_now().await;
-        }
+        eventually_async("the transfer to start", async || member.mock.transfers() == [2]).await;
         member.state.leader.store(2, Ordering::Relaxed);
     };
     let (response, ()) = tokio::join!(moving, moved);
@@ -308,10 +316,7 @@ async fn leadership_is_moved_to_a_voter() {
 
 #[tokio::test]
 async fn leadership_that_nobody_takes_stays() {
-    let member = Member::with_limits(Limits {
-        drain_timeout: std::time::Duration::ZERO,
-        ..Limits::default()
-    });
+    let member = Member::start();
     member.add(&voter(1, "n1"), None);
     member.add(&voter(2, "n2"), None);
     let client = Client::connect(member.address).await;

@@ -6,21 +6,18 @@ use std::os::unix::net::UnixStream;
 use api::etcdserverpb as pb;
 
 use crate::client::{PREFACE, PUT, raw_call};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
 const ACK: u8 = 1;
-/// Ping and request are mostly answered in one write. A stalled thread may cause two, but not in
-/// every try.
-const TRIES: u32 = 100;
 
 /// A ping and a complete put in one write, as grpc-go sends them.
-fn ping_and_put(stream: u32) -> Vec<u8> {
+fn ping_and_put() -> Vec<u8> {
     let put = pb::PutRequest { key: "k".into(), ..Default::default() };
     let mut bytes = vec![0, 0, 8, PING, 0, 0, 0, 0, 0, 7, 7, 7, 7, 7, 7, 7, 7];
-    bytes.extend(raw_call(stream, PUT, &put));
+    bytes.extend(raw_call(1, PUT, &put));
     bytes
 }
 
@@ -56,23 +53,14 @@ fn kinds(mut bytes: &[u8]) -> Vec<(u8, u8)> {
 
 #[test]
 fn a_ping_is_answered_with_the_request_beside_it() {
-    let member = Member::start();
+    // The acknowledgement would not wait for the response beyond the reactor's next tick.
+    let member = Member::with_stopped_clock(limits());
     let mut socket = open(&member);
-    for number in 0..TRIES {
-        socket.write_all(&ping_and_put(2 * number + 1)).expect("open");
-        let mut bytes = Vec::new();
-        read(&mut socket, &mut bytes);
-        let first = kinds(&bytes);
-        assert_eq!(first[0], (PING, ACK));
-        if first.len() > 1 {
-            return;
-        }
-        // Reads the rest of the response, which ends with trailers.
-        while kinds(&bytes).iter().filter(|kind| kind.0 == HEADERS).count() < 2 {
-            read(&mut socket, &mut bytes);
-        }
-    }
-    panic!("two writes for each of {TRIES}");
+    socket.write_all(&ping_and_put()).expect("open");
+    let mut bytes = Vec::new();
+    read(&mut socket, &mut bytes);
+    let kinds = kinds(&bytes);
+    assert!(matches!(kinds[..], [(PING, ACK), (HEADERS, _), ..]), "{kinds:?}");
 }
 
 #[test]
@@ -80,7 +68,7 @@ fn a_ping_is_answered_though_the_request_beside_it_waits() {
     let member = Member::start();
     let mut socket = open(&member);
     member.mock.pause();
-    socket.write_all(&ping_and_put(1)).expect("open");
+    socket.write_all(&ping_and_put()).expect("open");
     let mut bytes = Vec::new();
     read(&mut socket, &mut bytes);
     assert_eq!(kinds(&bytes), [(PING, ACK)]);

@@ -10,12 +10,10 @@ use rpc::Limits;
 
 use crate::client::{Call, Client, PUT, RANGE, TXN, frame, get};
 use crate::deadlines::{settle, sum};
-use crate::member::Member;
+use crate::member::{Member, NEVER, limits};
 
 const FULL: &str = "8 etcdserver: mvcc: database space exceeded";
 const REJECTED: &str = "grpc_server_handled_total{grpc_code=\"ResourceExhausted\"";
-/// A timeout that no test reaches.
-const NEVER: Duration = Duration::from_secs(3600);
 
 /// The part of the member that rejects a write: the RPC layer before it proposes, or apply
 /// afterwards.
@@ -37,9 +35,8 @@ async fn full_member(stage: Stage, disk_timeout: Duration) -> (Member, Client) {
     let member = Member::with_limits(Limits {
         quota_bytes: if stage == Stage::ClientIo { 1000 } else { 0 },
         election_timeout: Duration::ZERO,
-        drain_timeout: Duration::ZERO,
         disk_timeout,
-        ..Limits::default()
+        ..limits()
     });
     match stage {
         Stage::ClientIo => member.state.db_size.store(1000, Ordering::Relaxed),
@@ -237,8 +234,7 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
     let member = Member::with_limits(Limits {
         unwritten_bytes_max: 256 << 10,
         stall_timeout: NEVER,
-        drain_timeout: Duration::ZERO,
-        ..Limits::default()
+        ..limits()
     });
     let non_reading = Client::connect(member.address).await;
     let other = Client::connect(member.address).await;
@@ -271,9 +267,7 @@ async fn a_prepared_write_releases_its_reservation_although_its_client_does_not_
 
 #[tokio::test]
 async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
-    let limits =
-        Limits { quota_bytes: 1 << 20, drain_timeout: Duration::ZERO, ..Limits::default() };
-    let member = Member::with_limits(limits);
+    let member = Member::with_limits(Limits { quota_bytes: 1 << 20, ..limits() });
     let client = Client::connect(member.address).await;
     member.mock.set_prefix_quota("t/* keys=1");
     assert_eq!(client.call(PUT, &put_of("t/a/1".to_owned())).await.code, 0);
@@ -291,7 +285,7 @@ async fn a_write_that_a_prefix_rejects_raises_no_alarm() {
 
 #[tokio::test]
 async fn a_stop_without_a_leader_ends_the_writes_that_wait_for_their_prefix() {
-    let member = Member::with_limits(Limits::default());
+    let member = Member::with_limits(Limits { drain_timeout: NEVER, ..limits() });
     let client = Client::connect(member.address).await;
     member.mock.set_prefix_quota("t/* keys=1");
     member.state.leader.store(0, Ordering::Relaxed);
@@ -304,4 +298,5 @@ async fn a_stop_without_a_leader_ends_the_writes_that_wait_for_their_prefix() {
     for call in calls {
         assert_eq!(call.result().await.error(), "14 etcdserver: server stopped");
     }
+    member.join().await;
 }

@@ -4,14 +4,13 @@ use pb::server_reflection_response::MessageResponse;
 use rpc::Limits;
 
 use crate::client::{Call, Client, End};
-use crate::member::Member;
+use crate::member::{Member, limits};
 
 const V1: &str = "/grpc.reflection.v1.ServerReflection/ServerReflectionInfo";
 const V1_ALPHA: &str = "/grpc.reflection.v1alpha.ServerReflection/ServerReflectionInfo";
 
 fn member() -> Member {
-    let drain_timeout = std::time::Duration::ZERO;
-    Member::with_limits(Limits { enable_reflection: true, drain_timeout, ..Limits::default() })
+    Member::with_limits(Limits { enable_reflection: true, ..limits() })
 }
 
 /// Sends a request, and returns the response as text, with names instead of file descriptors.

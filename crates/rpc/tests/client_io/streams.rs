@@ -7,7 +7,7 @@ use pb::watch_request::RequestUnion;
 use sha2::{Digest, Sha256};
 
 use crate::client::{Call, Client, End, PUT, RANGE, WATCH, frame, get};
-use crate::member::Member;
+use crate::member::{Member, NEVER, limits};
 
 const KEEP_ALIVE: &str = "/etcdserverpb.Lease/LeaseKeepAlive";
 
@@ -166,8 +166,7 @@ async fn a_watch_catches_up_and_is_notified_of_compactions() {
 
 #[tokio::test]
 async fn big_responses_are_fragmented_on_request() {
-    let limits = rpc::Limits { max_request_bytes: 1 << 20, ..rpc::Limits::default() };
-    let member = Member::with_limits(limits);
+    let member = Member::with_limits(rpc::Limits { max_request_bytes: 1 << 20, ..limits() });
     let client = Client::connect(member.address).await;
     let value = "x".repeat(900 << 10);
     for key in ["a", "b", "c"] {
@@ -336,9 +335,8 @@ async fn a_burst_of_keep_alives_overflows_no_queue() {
 async fn keep_alives_are_served_on_a_connection_without_capacity_for_calls() {
     let member = Member::with_limits(rpc::Limits {
         unwritten_bytes_max: 100_000,
-        stall_timeout: Duration::from_secs(3600),
-        drain_timeout: Duration::ZERO,
-        ..rpc::Limits::default()
+        stall_timeout: NEVER,
+        ..limits()
     });
     let client = Client::connect(member.address).await;
     put(&client, "k", &"v".repeat(1_000_000)).await;
@@ -473,7 +471,7 @@ async fn a_snapshot_is_the_backend_and_its_hash() {
 
 #[tokio::test]
 async fn streams_that_need_a_leader_end_without_one() {
-    let limits = rpc::Limits { election_timeout: Duration::from_millis(10), ..Default::default() };
+    let limits = rpc::Limits { election_timeout: Duration::from_millis(10), ..limits() };
     let member = Member::with_limits(limits);
     let client = Client::connect(member.address).await;
     let mut needs = client.open(WATCH, &[("hasleader", "true")]).await;
@@ -492,7 +490,7 @@ async fn streams_that_need_a_leader_end_without_one() {
 
 #[tokio::test]
 async fn a_shutdown_ends_streams_and_lets_calls_finish() {
-    let member = Member::with_limits(rpc::Limits::default());
+    let member = Member::with_limits(rpc::Limits { drain_timeout: NEVER, ..limits() });
     let client = Client::connect(member.address).await;
     let mut watch = watch_a(&client).await;
     member.mock.pause();
@@ -510,5 +508,5 @@ async fn a_shutdown_ends_streams_and_lets_calls_finish() {
     member.mock.resume();
     assert_eq!(waiting.await.expect("no panic"), 2);
     drop(client);
-    member.join();
+    member.join().await;
 }
