@@ -1,12 +1,12 @@
 //! Tests of gofail's HTTP interface over a socket, of the points that it sets, and of a point that
 //! ends the process.
 
-use std::io::{Read, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use failpoints::{Value, points};
-use testkit::Port;
+use testkit::{PATIENCE, Port, must};
 
 /// The environment variable that tells the child process of [`a_panic_ends_the_process`] that it is
 /// the child.
@@ -25,14 +25,21 @@ fn start(list: &str) -> (String, Vec<String>) {
     (address, warnings.expect("started"))
 }
 
+fn connect(address: &str) -> TcpStream {
+    let stream = TcpStream::connect(address).expect("connect");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+    stream
+}
+
 /// Sends a request; returns the status line and the body.
 fn call(address: &str, request: &str, body: &str) -> (String, String) {
-    let mut stream = TcpStream::connect(address).expect("connect");
+    let mut stream = connect(address);
     let len = body.len();
     write!(stream, "{request} HTTP/1.1\r\nHost: x\r\nContent-Length: {len}\r\n\r\n{body}")
         .expect("write");
     let mut response = String::new();
-    stream.read_to_string(&mut response).expect("read");
+    stream.read_to_string(&mut response).expect("a response");
     let (head, body) = response.split_once("\r\n\r\n").expect("an answer");
     (head.lines().next().unwrap_or_default().to_owned(), body.to_owned())
 }
@@ -92,11 +99,12 @@ fn malformed_requests_are_rejected() {
     let requests =
         ["\0\0\0\r\n\r\n", "PUT / HTTP/1.1\r\nContent-Length: 99999999999\r\n\r\n", &long];
     for request in requests {
-        let mut stream = TcpStream::connect(&address).expect("connect");
+        let mut stream = connect(&address);
         // The server may reject the request and close the connection before all of it is sent.
         let _ = stream.write_all(request.as_bytes());
         let mut response = Vec::new();
-        let _ = stream.read_to_end(&mut response);
+        let end = stream.read_to_end(&mut response).map_err(|error| error.kind());
+        assert_ne!(end, Err(ErrorKind::WouldBlock), "waited in vain for the connection to close");
         let text = String::from_utf8_lossy(&response);
         assert!(response.is_empty() || text.starts_with("HTTP/1.1 400"), "{text}");
     }
@@ -112,14 +120,10 @@ fn a_panic_ends_the_process() {
         std::process::exit(1);
     }
     let binary = std::env::current_exe().expect("this test");
-    let child = Command::new(binary)
-        .args(["--exact", "a_panic_ends_the_process", "--nocapture"])
-        .env(CHILD, "1")
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .output()
-        .expect("a child");
-    assert_eq!(child.status.code(), Some(2), "the code of a Go program that panicked");
+    let mut command = Command::new(binary);
+    command.args(["--exact", "a_panic_ends_the_process", "--nocapture"]).env(CHILD, "1");
+    let child = must(testkit::process::run(&mut command, b"", PATIENCE));
+    assert_eq!(child.code, 2, "the code of a Go program that panicked");
     let stderr = String::from_utf8_lossy(&child.stderr);
     assert!(stderr.contains("panic: failpoint panic: beforeCommit"), "{stderr}");
 }

@@ -33,7 +33,7 @@ impl Pair {
     /// events as text.
     fn run_until_idle(&mut self) -> Vec<String> {
         let mut received = Vec::new();
-        loop {
+        for _ in 0..1_000_000 {
             let to_server = take_bytes(self.client.output(), self.chunk_len);
             let mut input = &to_server[..];
             while let Some(event) = self.server.receive(0, &mut input).expect("we keep the rules") {
@@ -55,6 +55,7 @@ impl Pair {
                 return received;
             }
         }
+        panic!("the client and the server never stop sending");
     }
 
     fn start(&mut self, kind: Kind) -> (CallId, StreamId) {

@@ -3,14 +3,17 @@ use std::io::{BufRead as _, BufReader, Read as _};
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::process::Command;
 use std::sync::atomic::Ordering;
+use std::sync::mpsc::channel;
 use std::thread;
+use std::time::Instant;
+
+use testkit::{PATIENCE, must};
 
 use super::queue::{Line, QUEUE_BYTES_MAX};
 use super::sink::Sink;
 use super::*;
 
-const HOUR: Duration = Duration::from_secs(3600);
-pub(super) const LONG_TIMEOUTS: Timeouts = Timeouts { stall: HOUR, total: None };
+pub(super) const LONG_TIMEOUTS: Timeouts = Timeouts { stall: PATIENCE, total: None };
 
 pub(super) fn flush_with(timeouts: Timeouts) {
     with_log(|log| log.writers.flush(timeouts)).expect("a log");
@@ -31,13 +34,21 @@ impl TempPath {
 
     fn fifo(name: &str) -> Self {
         let path = Self::new(name);
-        assert!(Command::new("mkfifo").arg(&path.0).status().expect("mkfifo").success());
+        must(testkit::process::succeed(Command::new("mkfifo").arg(&path.0), PATIENCE));
         path
     }
 
     /// Opens a FIFO without waiting for its other end.
     fn open(&self) -> BufReader<File> {
         BufReader::new(File::options().read(true).write(true).open(&self.0).expect("a FIFO"))
+    }
+
+    /// The lines that arrive in a FIFO. They have no end.
+    fn lines(&self) -> impl Iterator<Item = String> + use<> {
+        let mut lines = self.open().lines();
+        let (sender, receiver) = channel();
+        thread::spawn(move || lines.try_for_each(|line| sender.send(line.expect("text"))));
+        std::iter::repeat_with(move || receiver.recv_timeout(PATIENCE).expect("a line in the FIFO"))
     }
 }
 
@@ -55,7 +66,7 @@ fn line(level: &'static str, text: &str) -> Line {
 fn stuck_outputs_hold_up_neither_the_caller_nor_another_output_nor_a_flush() {
     let [unread, rotated, read] = ["unread", "unread-rotated", "read"].map(TempPath::fifo);
     let _idle_readers = [unread.open(), rotated.open()];
-    let mut lines = read.open().lines();
+    let mut lines = read.lines();
     let socket = TempPath::new("stuck-journal");
     let journald = UnixDatagram::bind(&socket.0).expect("a socket");
     let outputs = vec![
@@ -69,7 +80,7 @@ fn stuck_outputs_hold_up_neither_the_caller_nor_another_output_nor_a_flush() {
     for number in 0..2 * QUEUE_BYTES_MAX / 16_000 {
         let text = format!("{number}{}", " ".repeat(16_000));
         log.writers.push(line("info", &text));
-        assert_eq!(lines.next().expect("a line").expect("text"), text);
+        assert_eq!(lines.next(), Some(text));
     }
     assert!(log.writers.dropped.load(Ordering::Relaxed) > 0);
     log.writers.flush(Timeouts { stall: Duration::from_millis(1), ..LONG_TIMEOUTS });
@@ -86,10 +97,11 @@ fn a_late_reader_gets_a_whole_queue_in_order_and_the_fatal_line_and_the_rest_is_
     (0..QUEUED_LINES + 7).for_each(|number| log.writers.push(line("info", &text(number))));
     log.writers.push(line("fatal", "why"));
     log.writers.flush(Timeouts { total: Some(Duration::ZERO), ..LONG_TIMEOUTS });
-    // The output is known to be stalled, so this does not wait.
+    let started_at = Instant::now();
     log.writers.flush(LONG_TIMEOUTS);
+    assert!(started_at.elapsed() < PATIENCE, "it has waited for an output that is known to stall");
 
-    let lines = fifo.open().lines().take(QUEUED_LINES + 1).map(|line| line.expect("text"));
+    let lines = fifo.lines().take(QUEUED_LINES + 1);
     assert!(lines.eq((0..QUEUED_LINES).map(text).chain(["why".to_owned()])));
     assert_eq!(log.writers.dropped.load(Ordering::Relaxed), 7);
 }
@@ -112,6 +124,7 @@ fn after_a_flush_all_outputs_have_a_burst_of_several_threads_in_the_same_order()
 #[test]
 fn a_non_blocking_output_loses_nothing() {
     let (mut reader, writer) = UnixStream::pair().expect("sockets");
+    reader.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     writer.set_nonblocking(true).expect("non-blocking");
     let lines = vec![Line::plain(&"x".repeat(1023)); 4096];
     let writing = thread::spawn(move || Sink::stream(writer).write(&lines));

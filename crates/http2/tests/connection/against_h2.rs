@@ -416,8 +416,7 @@ async fn run_scenario(scenario: Scenario) {
 }
 
 fn run(scenario: Scenario) {
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    runtime.block_on(run_scenario(scenario));
+    crate::run_without_deadlock(run_scenario(scenario));
 }
 
 proptest! {

@@ -211,7 +211,6 @@ proptest! {
 
     #[test]
     fn random_calls(scenario in any_scenario()) {
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-        runtime.block_on(run_scenario(scenario));
+        crate::run_without_deadlock(run_scenario(scenario));
     }
 }

@@ -1,8 +1,9 @@
 use std::future::poll_fn;
-use std::sync::mpsc::{Receiver, channel};
+use std::sync::mpsc::{Receiver, RecvTimeoutError, channel};
 use std::task::Poll;
 use std::thread::{self, JoinHandle, ThreadId};
 
+use testkit::{PATIENCE, eventually};
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
 
 use super::shared_task::{SharedTask, Visit};
@@ -28,12 +29,22 @@ fn echo() -> (impl Future<Output = ()>, UnboundedSender<u32>, Receiver<(u32, Thr
 }
 
 fn acquire_when_parked(task: &SharedTask) -> Visit {
-    loop {
-        match task.visit() {
-            Some(inline_guard) => return inline_guard,
-            None => thread::yield_now(),
-        }
-    }
+    eventually("the task to be parked", || task.visit())
+}
+
+fn join(home: JoinHandle<()>) {
+    eventually("the home thread to end", || home.is_finished());
+    home.join().expect("no panic");
+}
+
+/// What a task reports until it ends.
+fn reports<T>(queue: &Receiver<T>) -> Vec<T> {
+    let next = || match queue.recv_timeout(PATIENCE) {
+        Ok(report) => Some(report),
+        Err(RecvTimeoutError::Disconnected) => None,
+        Err(RecvTimeoutError::Timeout) => panic!("waited in vain for the task to end"),
+    };
+    std::iter::from_fn(next).collect()
 }
 
 #[test]
@@ -47,12 +58,13 @@ fn the_guard_holder_polls_inline_and_others_wake_the_home_thread() {
     drop(inline_guard);
     assert_eq!(responses.try_recv(), Ok((1, thread::current().id())));
     queue.send(2).expect("the task runs");
-    assert_eq!(responses.recv(), Ok((2, home.thread().id())));
+    assert_eq!(responses.recv_timeout(PATIENCE), Ok((2, home.thread().id())));
 
     let inline_guard = acquire_when_parked(&task);
     drop(queue);
     drop(inline_guard);
-    home.join().expect("the home learns that the task has ended on another thread");
+    // The home thread learns that the task has ended on another thread.
+    join(home);
     assert!(task.visit().is_none());
 }
 
@@ -74,7 +86,7 @@ fn the_guard_holder_polls_once_and_leaves_the_rest_to_the_home_thread() {
     drop(inline_guard);
     let at_home = home.thread().id();
     let here = thread::current().id();
-    assert_eq!(polls.iter().collect::<Vec<_>>(), [at_home, here, at_home, at_home]);
+    assert_eq!(reports(&polls), [at_home, here, at_home, at_home]);
 }
 
 #[test]
@@ -89,23 +101,20 @@ fn no_wake_up_is_lost_among_many_inline_pollers() {
     });
     let submit = |sender: u32| {
         let (response, responses) = channel();
-        let responded = (0..ROUNDS).filter(|round| {
+        for round in 0..ROUNDS {
             let inline_guard = (round % SENDERS != sender).then(|| task.visit());
             queue.send(response.clone()).expect("the task runs");
             drop(inline_guard);
-            responses.recv().is_ok()
-        });
-        responded.count()
+            responses.recv_timeout(PATIENCE).expect("a response, unless a wake-up is lost");
+        }
     };
     thread::scope(|scope| {
-        let senders: Vec<_> =
-            (0..SENDERS).map(|sender| scope.spawn(move || submit(sender))).collect();
-        for sender in senders {
-            assert_eq!(sender.join().expect("no panic"), ROUNDS as usize);
+        for sender in 0..SENDERS {
+            scope.spawn(move || submit(sender));
         }
     });
     drop(queue);
-    home.join().expect("the task ends");
+    join(home);
 }
 
 #[test]
@@ -140,5 +149,5 @@ fn a_task_knows_whether_it_is_polled_inline() {
     task.wake();
     drop(inline_guard);
     task.wake();
-    assert_eq!(polls.iter().collect::<Vec<_>>(), [false, true, false]);
+    assert_eq!(reports(&polls), [false, true, false]);
 }

@@ -188,7 +188,8 @@ mod tests {
     /// Runs a test on a runtime with one worker thread.
     fn run(test: impl Future<Output = ()>) {
         let mut builder = Builder::new_current_thread();
-        builder.max_blocking_threads(1).build().expect("a runtime").block_on(test);
+        let runtime = builder.max_blocking_threads(1).enable_time().build().expect("a runtime");
+        runtime.block_on(testkit::in_time("the results of the jobs", test));
     }
 
     fn call(stream: u32) -> CallInfo {

@@ -47,8 +47,14 @@ mod tests {
         let tls = Tls::new(&tls::Options::default()).expect("TLS").connecting_from(Some(source));
         let call =
             Call::get(url.expect("a URL"), "/", Duration::from_secs(60)).with_tls(Some(&tls));
-        std::thread::spawn(move || call.send_blocking().is_ok());
-        assert_eq!(peer.accept().expect("a connection").1.ip(), source);
+        let (accepted, addresses) = std::sync::mpsc::channel();
+        std::thread::spawn(move || {
+            let (_connection, address) = peer.accept().expect("a connection");
+            accepted.send(address.ip())
+        });
+        // The call ends when the peer closes the connection, or else at its timeout.
+        let _ = call.send_blocking();
+        assert_eq!(addresses.try_recv(), Ok(source), "the address of the accepted connection");
     }
 
     #[test]

@@ -187,6 +187,7 @@ mod tests {
     fn fill(limit: &ConnectionLimit) -> Vec<(ConnectionPermit, Option<ConnectionPermit>)> {
         let mut open = Vec::new();
         while !limit.is_reached() {
+            assert!(open.len() < 1 << 16, "the limit is never reached");
             let permit = limit.acquire();
             open.push((
                 permit,

@@ -23,6 +23,21 @@ fn entry(index: u64) -> Input {
     Input::Entries(vec![Entry { term: 1, index, ..Entry::default() }])
 }
 
+/// Closes the state, and returns whether a commit is still in flight.
+fn close_in_time(
+    mut applier: Applier,
+    inputs: Receiver<Input>,
+    to_file: Sender<CommitInput>,
+    mut out: Output,
+) -> bool {
+    let (ended, end) = channel();
+    thread::spawn(move || {
+        close(&mut applier, &inputs, &to_file, &OsClock::new(), &mut out);
+        let _ = ended.send(applier.is_committing());
+    });
+    end.recv_timeout(Duration::from_secs(120)).expect("the shutdown completes")
+}
+
 /// Enough entries arrive during each commit to trigger another snapshot.
 #[test]
 fn snapshots_are_saved_while_writes_outrun_the_file() {
@@ -82,13 +97,7 @@ fn shutdown_completes_with_a_pending_snapshot() {
         }
         written
     });
-    let (ended, end) = channel();
-    thread::spawn(move || {
-        close(&mut applier, &inputs, &to_file, &OsClock::new(), &mut out);
-        let _ = ended.send(applier.is_committing());
-    });
-    let is_committing = end.recv_timeout(Duration::from_secs(30)).expect("it ends");
-    assert!(!is_committing);
+    assert!(!close_in_time(applier, inputs, to_file, out));
     assert_eq!(writer.join().expect("all is written"), 2);
     let options = backend::Options::default();
     let (backend, _committer) =
@@ -104,6 +113,5 @@ fn shutdown_completes_without_a_commit_thread() {
     applier.handle(entry(1), Duration::ZERO, &mut out);
     commit(&to_file, &mut out);
     let (_, inputs) = channel();
-    close(&mut applier, &inputs, &to_file, &OsClock::new(), &mut out);
-    assert!(applier.is_committing());
+    assert!(close_in_time(applier, inputs, to_file, out));
 }

@@ -63,10 +63,11 @@ mod tests {
                 take();
             }
         }
-        while !outbox.is_empty() {
+        for _ in 1..=7 {
             outbox.retry();
             take();
         }
+        assert!(outbox.is_empty());
         assert_eq!(terms, [1, 2, 3, 4, 5, 6, 7]);
     }
 }

@@ -107,9 +107,11 @@ mod tests {
         let (_gateway, responses) = mpsc::channel(1);
         let mut to_client = Vec::new();
         let io = tokio::io::join(input, &mut to_client);
-        let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+        let mut builder = tokio::runtime::Builder::new_current_thread();
+        let runtime = builder.enable_time().build().expect("a runtime");
         let buffers = Buffers::new(&mpsc::unbounded_channel().0);
-        let result = runtime.block_on(run(io, max, &buffers, requests, responses));
+        let relaying = run(io, max, &buffers, requests, responses);
+        let result = runtime.block_on(testkit::in_time("the relay to end", relaying));
         let to_gateway = std::iter::from_fn(|| lines.try_recv().ok()).collect();
         Relayed { result, to_gateway, to_client }
     }
