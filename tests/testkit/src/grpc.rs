@@ -2,6 +2,8 @@
 //!
 //! A [`Connection`] opens a [`Call`], which sends and receives messages. A test can also send bytes
 //! that are no message, and requests that are not gRPC.
+//!
+//! No wait here has a timeout, because only the caller knows how long a stream may be silent.
 
 use std::fmt;
 

@@ -4,8 +4,11 @@ use std::ffi::OsStr;
 use std::io::{BufRead, BufReader};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 
-use crate::process::{Signal, signal};
+use crate::PATIENCE;
+use crate::process::{Signal, signal, wait_within};
+use crate::wait::POLL_INTERVAL;
 
 /// Why system calls can't be made to fail on this machine; `None` if they can.
 pub fn missing() -> Option<String> {
@@ -61,14 +64,16 @@ impl Injection {
             .stderr(Stdio::piped())
             .spawn()
             .map_err(|e| format!("cannot run strace: {e}"))?;
-        // strace prints a line when it has attached.
-        let stderr = strace.stderr.take().ok_or("no stderr")?;
-        let mut stderr = BufReader::new(stderr);
-        let mut line = String::new();
-        stderr.read_line(&mut line).map_err(|e| format!("strace: {e}"))?;
-        // The rest of its output is read, so that strace does not block at a full pipe.
-        std::thread::spawn(move || stderr.lines().for_each(drop));
+        let stderr = BufReader::new(strace.stderr.take().ok_or("no stderr")?);
         let injection = Self { strace };
+        // strace prints a line when it has attached. The rest of its output is read, so that it
+        // does not block at a full pipe.
+        let (sender, lines) = mpsc::channel();
+        std::thread::spawn(move || {
+            stderr.lines().map_while(Result::ok).for_each(|line| drop(sender.send(line)));
+        });
+        let line = lines.recv_timeout(PATIENCE);
+        let line = line.map_err(|e| format!("waited in vain for strace to attach: {e}"))?;
         if line.contains("attached") { Ok(injection) } else { Err(format!("strace: {line}")) }
     }
 }
@@ -77,6 +82,8 @@ impl Drop for Injection {
     fn drop(&mut self) {
         // At SIGINT, strace detaches from the process before it ends.
         let _ = signal(&self.strace, Signal::INT);
+        let _ = wait_within(&mut self.strace, PATIENCE, POLL_INTERVAL);
+        let _ = self.strace.kill();
         let _ = self.strace.wait();
     }
 }

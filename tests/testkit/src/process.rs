@@ -19,11 +19,30 @@ use rustix::process::{Pid, kill_process};
 pub use self::run::{
     Output, finish, last_lines, run, run_closed, run_interrupted, run_lines, succeed,
 };
-use crate::{PATIENCE, wait_for};
+use crate::{PATIENCE, Wait, wait_for};
+
+/// The polling interval for the end of a process or a thread, which is usually about to come.
+const END_INTERVAL: Duration = Duration::from_millis(1);
 
 fn spawn(command: &mut Command) -> Result<Child, String> {
     let child = command.spawn();
     child.map_err(|e| format!("cannot run {}: {e}", command.get_program().display()))
+}
+
+/// Waits for a thread that reads the output of a process which has exited. A child of that process
+/// may still hold the pipe.
+fn join_reader<T>(reader: JoinHandle<io::Result<T>>, output: &str) -> Result<T, String> {
+    let what = format!("the end of {output}");
+    Wait::new(PATIENCE).every(END_INTERVAL).until(&what, || reader.is_finished())?;
+    reader.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())
+}
+
+/// Reads a pipe to its end in another thread.
+fn read_in_background(mut pipe: impl Read + Send + 'static) -> JoinHandle<io::Result<Vec<u8>>> {
+    thread::spawn(move || {
+        let mut bytes = Vec::new();
+        pipe.read_to_end(&mut bytes).map(|_| bytes)
+    })
 }
 
 /// Sends a signal to a child. It is no error if the child has already exited.
@@ -79,7 +98,7 @@ pub struct Process {
     child: KillOnDrop,
     unread: Receiver<String>,
     read: Vec<String>,
-    stdout: Option<JoinHandle<String>>,
+    stdout: Option<JoinHandle<io::Result<Vec<u8>>>>,
 }
 
 impl Process {
@@ -87,15 +106,10 @@ impl Process {
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let mut child = KillOnDrop::spawn(command)?;
         let stderr = BufReader::new(child.0.stderr.take().ok_or("no stderr")?);
-        let mut stdout = child.0.stdout.take().ok_or("no stdout")?;
+        let stdout = read_in_background(child.0.stdout.take().ok_or("no stdout")?);
         let (sender, unread) = mpsc::channel();
         thread::spawn(move || {
             stderr.lines().map_while(Result::ok).try_for_each(|line| sender.send(line))
-        });
-        let stdout = thread::spawn(move || {
-            let mut text = String::new();
-            let _ = stdout.read_to_string(&mut text);
-            text
         });
         Ok(Self { child, unread, read: Vec::new(), stdout: Some(stdout) })
     }
@@ -110,6 +124,15 @@ impl Process {
         &mut self,
         is_match: impl Fn(&str) -> bool,
     ) -> Result<Option<&str>, String> {
+        self.read_until("a line of the log", is_match)
+    }
+
+    /// Like [`Process::wait_for_line`]. The error says that it has waited for `what`.
+    pub fn read_until(
+        &mut self,
+        what: &str,
+        is_match: impl Fn(&str) -> bool,
+    ) -> Result<Option<&str>, String> {
         let deadline = Instant::now() + PATIENCE;
         loop {
             match self.unread.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
@@ -121,7 +144,9 @@ impl Process {
                     }
                 }
                 Err(RecvTimeoutError::Disconnected) => return Ok(None),
-                Err(RecvTimeoutError::Timeout) => return Err(format!("hangs:\n{}", self.log())),
+                Err(RecvTimeoutError::Timeout) => {
+                    return Err(format!("waited {PATIENCE:?} in vain for {what}:\n{}", self.log()));
+                }
             }
         }
     }
@@ -138,10 +163,13 @@ impl Process {
 
     /// Waits until the process has exited.
     pub fn finish(&mut self) -> Result<End, String> {
-        self.wait_for_line(|_| false)?;
-        let status = self.child.0.wait().map_err(|e| e.to_string())?;
-        let stdout = self.stdout.take().map(JoinHandle::join).transpose();
-        let stdout = stdout.map_err(|_| "reader panicked")?.unwrap_or_default();
+        let what = "the end of the process";
+        self.read_until(what, |_| false)?;
+        let wait = Wait::new(PATIENCE).every(END_INTERVAL);
+        let status = wait.until(what, || self.child.0.try_wait().transpose())?;
+        let status = status.map_err(|e| e.to_string())?;
+        let stdout = self.stdout.take().map(|reader| join_reader(reader, "stdout")).transpose()?;
+        let stdout = String::from_utf8_lossy(&stdout.unwrap_or_default()).into_owned();
         Ok(End { status, lines: std::mem::take(&mut self.read), stdout })
     }
 }

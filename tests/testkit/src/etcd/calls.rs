@@ -32,12 +32,30 @@ impl<M: Serves> Cluster<M> {
     pub fn leader(&self) -> usize {
         eventually("a leader", || {
             let running = self.running();
-            let leaders: Vec<u64> =
-                running.iter().map(|index| self.connect(*index).status().leader).collect();
-            let leader = *leaders.first()?;
-            let is_agreed = leaders.iter().all(|other| *other == leader);
-            running.into_iter().find(|index| is_agreed && self.id(*index) == leader)
+            let statuses: Vec<_> =
+                running.iter().map(|index| self.connect(*index).status()).collect();
+            let leaders: Vec<u64> = statuses.iter().map(|status| status.leader).collect();
+            let leads = |status: &pb::StatusResponse| {
+                let id = status.header.as_ref().expect("a header").member_id;
+                leaders.iter().all(|leader| *leader == id)
+            };
+            let position = statuses.iter().position(leads);
+            position.map(|at| running[at]).ok_or_else(|| format!("{running:?} follow {leaders:x?}"))
         })
+    }
+
+    /// Transfers leadership to a member, and returns when all running servers know of it.
+    pub fn make_leader(&self, index: usize) {
+        let request = pb::MoveLeaderRequest { target_id: self.id(index) };
+        eventually("a transfer of leadership", || {
+            let leader = self.leader();
+            if leader == index {
+                return Ok(());
+            }
+            let moved: Result<pb::MoveLeaderResponse, Failure> =
+                self.connect(leader).call("Maintenance/MoveLeader", &request);
+            Err(format!("member {leader} has led, and has answered {moved:?}"))
+        });
     }
 
     pub fn follower(&self) -> usize {
@@ -89,12 +107,12 @@ impl<M: Serves> Cluster<M> {
         request: &impl Message,
     ) -> A {
         eventually(method, || match self.connect(via).call(method, request) {
-            Ok(response) => Some(response),
-            Err(Failure::Status(UNAVAILABLE, text)) if text == UNHEALTHY => None,
+            Ok(response) => Ok(response),
+            Err(Failure::Status(UNAVAILABLE, text)) if text == UNHEALTHY => Err(text),
             Err(Failure::Status(FAILED_PRECONDITION, text))
                 if text.ends_with("in sync with leader") =>
             {
-                None
+                Err(text)
             }
             Err(failure) => panic!("{method}: {failure:?}"),
         })
@@ -102,6 +120,8 @@ impl<M: Serves> Cluster<M> {
 
     /// Writes through a server, and tries again until the write is acknowledged.
     pub fn put(&self, via: usize, key: &str) {
-        eventually("a write", || self.connect(via).put(key.as_bytes(), b"v").ok());
+        eventually(&format!("a write of {key} through member {via}"), || {
+            self.connect(via).put(key.as_bytes(), b"v").map_err(|failure| failure.to_string())
+        });
     }
 }

@@ -11,11 +11,13 @@ use tokio::net::TcpStream;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::grpc::{Call, Connection, Failure, Windows};
+use crate::in_time;
 
 /// The largest range response that the tests expect.
 const WINDOW_BYTES: u32 = 64 << 20;
 
-/// A client with one connection. A response that breaks the rules of gRPC fails the test.
+/// A client with one connection. A response that breaks the rules of gRPC fails the test, and so
+/// does one that does not come within [`PATIENCE`](crate::PATIENCE).
 #[derive(Debug)]
 pub struct Client {
     runtime: Runtime,
@@ -28,13 +30,17 @@ pub struct Client {
 #[derive(Debug)]
 pub struct Stream<'a> {
     client: &'a Client,
+    method: String,
     call: Call,
 }
 
 impl Client {
     pub fn connect(address: &str) -> Self {
-        Self::over(async { Ok(TcpStream::connect(address).await.expect("connect")) })
-            .expect("no handshake")
+        let open = async {
+            let socket = TcpStream::connect(address).await.expect("connect");
+            socket.set_nodelay(true).map(|()| socket)
+        };
+        Self::over(open).expect("no handshake")
     }
 
     /// Speaks HTTP/2 on the connection that `open` opens, or returns the error of `open`.
@@ -44,15 +50,19 @@ impl Client {
     {
         let runtime = Builder::new_current_thread().enable_all().build().expect("runtime");
         let windows = Windows { stream: Some(WINDOW_BYTES), connection: WINDOW_BYTES };
-        let (connection, _) = runtime.block_on(async {
+        let (connection, _) = runtime.block_on(in_time("a connection", async {
             let connected = Connection::over(open.await?, windows).await;
             connected.map_err(|failure| io::Error::other(failure.to_string()))
-        })?;
+        }))?;
         Ok(Self { runtime, connection, metadata: BTreeMap::new() })
     }
 
-    fn wait<T>(&self, step: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        match self.runtime.block_on(step) {
+    fn wait<T>(
+        &self,
+        method: &str,
+        step: impl Future<Output = Result<T, Failure>>,
+    ) -> Result<T, Failure> {
+        match self.runtime.block_on(in_time(&format!("a response to {method}"), step)) {
             Err(Failure::Invalid(reason)) => panic!("an invalid call: {reason}"),
             result => result,
         }
@@ -60,7 +70,8 @@ impl Client {
 
     /// Sends a request that is not gRPC, and returns status and body of the response.
     pub fn page(&self, request: http::Request<()>, body: &str) -> (u16, String) {
-        let response = self.wait(async {
+        let path = request.uri().path().to_owned();
+        let response = self.wait(&path, async {
             let mut call = self.connection.request(request).await?;
             call.send_bytes(Bytes::copy_from_slice(body.as_bytes()), true)?;
             let status = call.response().await?.status().as_u16();
@@ -86,27 +97,28 @@ impl Client {
         method: &str,
         request: &impl Message,
     ) -> Result<A, Failure> {
-        self.wait(self.send(method, request, true)?.answer())
+        self.wait(method, self.send(method, request, true)?.answer())
     }
 
     /// Opens a call with one request and many responses. The request stays open, as a watch needs
     /// it.
     pub fn stream(&self, method: &str, request: &impl Message) -> Stream<'_> {
         let sent = self.send(method, request, false);
-        sent.and_then(|call| self.receive(call)).expect("a stream")
+        sent.and_then(|call| self.receive(method, call)).expect("a stream")
     }
 
     fn send(&self, method: &str, request: &impl Message, is_last: bool) -> Result<Call, Failure> {
         let path = format!("/etcdserverpb.{method}");
         let metadata = self.metadata.iter().map(|(name, value)| (*name, value.as_str()));
-        let mut call = self.wait(self.connection.open(&path, &metadata.collect::<Vec<_>>()))?;
+        let metadata: Vec<_> = metadata.collect();
+        let mut call = self.wait(method, self.connection.open(&path, &metadata))?;
         call.send(request, is_last)?;
         Ok(call)
     }
 
-    fn receive(&self, mut call: Call) -> Result<Stream<'_>, Failure> {
-        self.wait(call.accepted())?;
-        Ok(Stream { client: self, call })
+    fn receive(&self, method: &str, mut call: Call) -> Result<Stream<'_>, Failure> {
+        self.wait(method, call.accepted())?;
+        Ok(Stream { client: self, method: method.to_owned(), call })
     }
 
     /// Sends puts with values of this size side by side, so that all are incomplete at once.
@@ -118,7 +130,8 @@ impl Client {
         // large enough for all streams.
         self.status();
         let sent: Vec<_> = (0..count).map(|_| self.send("KV/Put", &put, true)).collect();
-        sent.into_iter().filter_map(|sent| sent.and_then(|call| self.receive(call)).err()).collect()
+        let receive = |call| self.receive("KV/Put", call);
+        sent.into_iter().filter_map(|sent| sent.and_then(receive).err()).collect()
     }
 
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<i64, Failure> {
@@ -165,7 +178,7 @@ impl Stream<'_> {
         reason = "the caller chooses the type of each message"
     )]
     pub fn next<A: Message + Default>(&mut self) -> Result<A, Failure> {
-        self.client.wait(self.call.next())
+        self.client.wait(&self.method, self.call.next())
     }
 }
 

@@ -98,10 +98,11 @@ impl Launch {
     pub fn run(&self) -> Outcome {
         let mut process = self.spawn();
         let is_ready = |line: &Value| line["msg"] == "ready to serve client requests";
-        if wait_for_entry(&mut process, is_ready).is_none() {
+        if wait_for_entry(&mut process, "the start of the server", is_ready).is_none() {
             return Outcome::Ended(must(process.finish()));
         }
-        match wait_for_entry(&mut process, |line| !line["traffic"].is_null()) {
+        match wait_for_entry(&mut process, "the client address", |line| !line["traffic"].is_null())
+        {
             None => Outcome::Ended(must(process.finish())),
             Some(line) => {
                 let address = line["address"].as_str().expect("an address").to_owned();
@@ -126,7 +127,7 @@ impl Launch {
     /// Runs the server, and sends it a signal as soon as it has logged its first line.
     pub fn start_and_signal(&self, signal: Signal) -> End {
         let mut process = self.spawn();
-        must(process.wait_for_line(|_| true)).expect("a line");
+        must(process.read_until("the first line of the log", |_| true)).expect("a line");
         must(process.signal(signal));
         must(process.finish())
     }
@@ -196,13 +197,13 @@ impl Server {
 
     /// Waits for a message in the log.
     pub fn wait_for(&mut self, message: &str) {
-        let result = wait_for_entry(&mut self.process, |line| line["msg"] == message);
+        let result = wait_for_entry(&mut self.process, message, |line| line["msg"] == message);
         assert!(result.is_some(), "ended without {message:?}:\n{}", self.process.log());
     }
 
     /// Waits for a line that has this text in any of its fields.
     pub fn wait_for_text(&mut self, text: &str) {
-        let entry = wait_for_entry(&mut self.process, |line| line.to_string().contains(text));
+        let entry = wait_for_entry(&mut self.process, text, |line| line.to_string().contains(text));
         assert!(entry.is_some(), "ended without {text:?}:\n{}", self.process.log());
     }
 
@@ -261,9 +262,13 @@ impl Serves for Server {
 }
 
 /// Waits for a line of the log, which `is_match` gets as JSON; `None` if the log ends before.
-fn wait_for_entry(process: &mut Process, is_match: impl Fn(&Value) -> bool) -> Option<Value> {
+fn wait_for_entry(
+    process: &mut Process,
+    what: &str,
+    is_match: impl Fn(&Value) -> bool,
+) -> Option<Value> {
     let parse = |line: &str| -> Value { serde_json::from_str(line).unwrap_or_default() };
-    must(process.wait_for_line(|line| is_match(&parse(line)))).map(parse)
+    must(process.read_until(what, |line| is_match(&parse(line)))).map(parse)
 }
 
 impl End {

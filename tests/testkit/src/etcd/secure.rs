@@ -9,8 +9,8 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use super::{Client, Launch};
-use crate::Scratch;
 use crate::authority::{self, PemFolder};
+use crate::{Scratch, in_time};
 
 /// A certificate authority with its files: `ca.crt`, and the certificates and keys that it has
 /// made, by name.
@@ -101,7 +101,8 @@ impl TlsClient {
     /// The response to a request over HTTP/1.1, or the error.
     pub fn get(&self, address: &str, path: &str) -> Result<String, String> {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        let response = runtime.expect("a runtime").block_on(async {
+        let what = format!("the response to GET {path}");
+        let response = runtime.expect("a runtime").block_on(in_time(&what, async {
             let socket = TcpStream::connect(address).await?;
             let mut stream = self.0.connect("127.0.0.1", socket).await?;
             let request = format!("GET {path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n");
@@ -109,7 +110,7 @@ impl TlsClient {
             let mut response = String::new();
             stream.read_to_string(&mut response).await?;
             Ok::<_, io::Error>(response)
-        });
+        }));
         response.map_err(|error| error.to_string())
     }
 

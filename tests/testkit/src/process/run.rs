@@ -2,10 +2,11 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::process::{Child, Command, Stdio};
+use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use super::{Signal, exit_code, signal, spawn, wait_within};
+use super::{Signal, exit_code, join_reader, read_in_background, signal, spawn, wait_within};
 
 /// The result of a finished command.
 #[derive(Debug, Clone, Default)]
@@ -27,7 +28,11 @@ impl Output {
             return Ok(self.text());
         }
         let stderr = String::from_utf8_lossy(&self.stderr);
-        Err(format!("{what}: exit {}: {}", self.code, last_lines(&stderr, 5)))
+        let end = match self.code {
+            -1 => "killed at its timeout".to_owned(),
+            code => format!("exit {code}"),
+        };
+        Err(format!("{what}: {end}: {}", last_lines(&stderr, 5)))
     }
 }
 
@@ -53,7 +58,7 @@ pub fn run_lines(
         spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let mut input = child.stdin.take().ok_or("no stdin")?;
     let stdout = child.stdout.take().ok_or("no stdout")?;
-    let mut stderr = child.stderr.take().ok_or("no stderr")?;
+    let errors = read_in_background(child.stderr.take().ok_or("no stderr")?);
     let stdin = stdin.to_vec();
     // A command may exit without reading its input, which breaks the pipe.
     let feeder = thread::spawn(move || {
@@ -61,10 +66,6 @@ pub fn run_lines(
         // If only some lines are expected, the input stays open, because a command may end when its
         // input does.
         lines.map(|_| input)
-    });
-    let errors = thread::spawn(move || {
-        let mut bytes = Vec::new();
-        stderr.read_to_end(&mut bytes).map(|_| bytes)
     });
     let reader = thread::spawn(move || read_up_to(stdout, lines));
 
@@ -83,9 +84,10 @@ pub fn run_lines(
         }
         thread::sleep(Duration::from_millis(2));
     };
-    let stdout = reader.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
-    let stderr = errors.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
-    let _ = feeder.join();
+    let name = command.get_program().display();
+    let stdout = join_reader(reader, &format!("the stdout of {name}"))?;
+    let stderr = join_reader(errors, &format!("the stderr of {name}"))?;
+    drop(feeder);
     // A command that has written all expected lines may have been killed, or have failed at the
     // closed pipe.
     let complete = lines == Some(stdout.iter().filter(|&&byte| byte == b'\n').count());
@@ -112,21 +114,26 @@ pub fn run_interrupted(command: &mut Command, timeout: Duration) -> Result<Outpu
     let mut child =
         spawn(command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped()))?;
     let mut stdout = BufReader::new(child.stdout.take().ok_or("no stdout")?);
-    let mut bytes = Vec::new();
-    stdout.read_until(b'\n', &mut bytes).map_err(|e| e.to_string())?;
-    signal(&child, Signal::INT)?;
-    let rest = thread::spawn(move || {
-        let mut rest = Vec::new();
-        stdout.read_to_end(&mut rest).map(|_| rest)
+    let (has_line, first_line) = mpsc::channel();
+    let reader = thread::spawn(move || -> std::io::Result<Vec<u8>> {
+        let mut bytes = Vec::new();
+        stdout.read_until(b'\n', &mut bytes)?;
+        let _ = has_line.send(());
+        stdout.read_to_end(&mut bytes).map(|_| bytes)
     });
-    let mut output = finish(child, bytes, timeout)?;
-    let rest = rest.join().map_err(|_| "reader panicked")?.map_err(|e| e.to_string())?;
-    output.stdout.extend(rest);
-    Ok(output)
+    // A command that prints no line is killed at its timeout.
+    let mut grace = Duration::ZERO;
+    if first_line.recv_timeout(timeout).is_ok() {
+        signal(&child, Signal::INT)?;
+        grace = timeout;
+    }
+    let output = finish(child, Vec::new(), grace)?;
+    Ok(Output { stdout: join_reader(reader, "stdout")?, ..output })
 }
 
-/// Waits for a process to end, and reads its standard error, which must fit into the pipe.
+/// Waits for a process to end, and reads its standard error.
 pub fn finish(mut child: Child, stdout: Vec<u8>, timeout: Duration) -> Result<Output, String> {
+    let errors = child.stderr.take().map(read_in_background);
     let code = match wait_within(&mut child, timeout, Duration::from_millis(2))? {
         Some(code) => code,
         None => {
@@ -135,11 +142,8 @@ pub fn finish(mut child: Child, stdout: Vec<u8>, timeout: Duration) -> Result<Ou
             -1
         }
     };
-    let mut stderr = Vec::new();
-    if let Some(mut errors) = child.stderr.take() {
-        errors.read_to_end(&mut stderr).map_err(|e| e.to_string())?;
-    }
-    Ok(Output { stdout, stderr, code })
+    let stderr = errors.map(|reader| join_reader(reader, "stderr")).transpose()?;
+    Ok(Output { stdout, stderr: stderr.unwrap_or_default(), code })
 }
 
 fn read_up_to(stdout: impl Read, lines: Option<usize>) -> std::io::Result<Vec<u8>> {
