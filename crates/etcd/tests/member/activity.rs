@@ -11,6 +11,7 @@ use testkit::etcd::{Authority, Cluster, Launch, Server, with};
 use testkit::{Host, Scratch, eventually, http, http_with};
 
 use crate::auth::{PASSWORD, add_users, enable, login};
+use crate::support::{freeze, with_one_leader};
 
 const HOSTILE_KEY: &[u8] = b"/a/b/\n\x1b[2J\"\xff";
 const HOSTILE_TEXT: &str = r#"/a/b/\n\x1b[2J\"\xff"#;
@@ -141,19 +142,13 @@ fn reads_are_logged_on_request_with_the_name_in_the_certificate() {
 #[test]
 fn a_write_whose_client_has_left_or_run_out_of_time_is_logged_with_its_revision() {
     let scratch = Scratch::new("access-log-late");
-    let mut cluster = Cluster::start("access-log-late", 2, &[]);
-    drop(cluster.take(0).kill());
     // The leader keeps its role, and so the write, while the other member is stopped.
-    let launch =
-        logging(cluster.launch(0, 2, "existing"), &scratch).flags(&["--election-timeout=10000"]);
-    cluster.insert(0, launch.start());
-    if cluster.leader() != 0 {
-        let transfer = pb::MoveLeaderRequest { target_id: cluster.id(0) };
-        let _: pb::MoveLeaderResponse =
-            cluster.server(1).client().call("Maintenance/MoveLeader", &transfer).expect("moved");
-    }
+    let mut cluster = with_one_leader("access-log-late", 2, &[]);
+    cluster.stop(0);
+    cluster.insert(0, logging(cluster.launch(0, 2, "existing"), &scratch).start());
+    cluster.make_leader(0);
     cluster.put(0, "early");
-    cluster.server(1).send(Signal::STOP);
+    freeze(cluster.server(1));
     let mut stream = TcpStream::connect(&cluster.server(0).address).expect("connect");
     let body = r#"{"key":"bGF0ZQ=="}"#;
     let head = format!("POST /v3/kv/put HTTP/1.1\r\nHost: etcd\r\nContent-Length: {}", body.len());

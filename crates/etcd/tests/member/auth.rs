@@ -8,6 +8,8 @@ use api::etcdserverpb::alarm_request::AlarmAction;
 use testkit::etcd::{Authority, Client, Cluster, Failure, Launch, Server, with};
 use testkit::{Scratch, eventually, http};
 
+use crate::support::{NO_HEALTH_CHECK, add_learner, with_one_leader};
+
 pub(crate) const PASSWORD: &str = "correct-horse-battery-staple";
 /// Passwords are hashed quickly, and everything that can be logged is logged.
 const FLAGS: [&str; 2] = ["--bcrypt-cost=4", "--log-level=debug"];
@@ -135,7 +137,7 @@ fn a_member_that_caught_up_enforces_permissions() {
     let flags = ["--bcrypt-cost=4", "--snapshot-count=10", "--snapshot-catchup-entries=5"];
     let mut cluster = Cluster::start("behind-users", 3, &flags);
     let leader = cluster.leader();
-    let lagging = cluster.follower();
+    let lagging = (leader + 1) % 3;
     cluster.put(leader, "secret");
     add_users(&cluster.server(leader).client());
     drop(cluster.take(lagging).kill());
@@ -160,12 +162,10 @@ fn a_member_that_caught_up_enforces_permissions() {
 
 #[test]
 fn promotion_requires_root_on_every_member() {
-    let mut cluster = Cluster::start("promote-users", 3, &FLAGS);
+    let mut cluster = with_one_leader("promote-users", 3, &[FLAGS[0], FLAGS[1], NO_HEALTH_CHECK]);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    let add = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &add);
-    let id = added.member.expect("a member").id;
+    let id = add_learner(&cluster, leader, 3);
     cluster.run(3, 4);
     add_users(&cluster.server(leader).client());
     enable(&cluster.server(leader).client());
@@ -246,7 +246,8 @@ fn a_signed_token_outlives_the_member() {
 
 #[test]
 fn a_follower_promotes_for_a_user_with_a_certificate() {
-    let mut cluster = Cluster::start("promote-by-certificate", 3, &FLAGS);
+    let mut cluster =
+        with_one_leader("promote-by-certificate", 3, &[FLAGS[0], FLAGS[1], NO_HEALTH_CHECK]);
     let authority = Authority::new(&cluster.scratch);
     for (serial, name) in (1..).zip(["server", "root", "alice"]) {
         authority.sign(name, serial);
@@ -258,9 +259,7 @@ fn a_follower_promotes_for_a_user_with_a_certificate() {
     let urls = format!("--listen-client-urls={},https://{secure}", cluster.endpoint(0));
     let launch = with(cluster.launch(0, 3, "existing"), &authority.flags(""));
     cluster.insert(0, launch.flags(&[&urls]).start());
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(1, "Cluster/MemberAdd", &request);
-    let id = added.member.expect("the member").id;
+    let id = add_learner(&cluster, 1, 3);
     let client = cluster.server(0).client();
     add_users(&client);
     enable(&client);

@@ -3,6 +3,8 @@
 use api::etcdserverpb as pb;
 use testkit::etcd::Cluster;
 
+use crate::support::{NO_HEALTH_CHECK, add_learner};
+
 #[test]
 fn a_start_without_a_quorum_says_what_it_waits_for() {
     let mut cluster = Cluster::start("causes-quorum", 2, &[]);
@@ -31,9 +33,8 @@ fn a_rejected_change_names_the_voter_that_is_missing() {
 
 #[test]
 fn a_new_member_with_the_name_of_another_gets_advice() {
-    let cluster = Cluster::start("causes-name", 2, &["--strict-reconfig-check=false"]);
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(2)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
+    let cluster = Cluster::start("causes-name", 2, &[NO_HEALTH_CHECK]);
+    add_learner(&cluster, 0, 2);
     let [first, duplicate_name] = [0, 1].map(|number| cluster.place(number).name());
     let urls = [0, 1, 2].map(|number| cluster.peer_url(number));
     let list =

@@ -11,6 +11,8 @@ use prost::Message as _;
 use testkit::etcd::{Cluster, Failure};
 use testkit::eventually;
 
+use crate::support::with_one_leader;
+
 pub(crate) const CORRUPT: i32 = pb::AlarmType::Corrupt as i32;
 const COMPACTIONS: [&str; 2] =
     ["--feature-gates=CompactHashCheck=true", "--compact-hash-check-time=200ms"];
@@ -40,18 +42,13 @@ pub(crate) fn alter(data: &Path) {
     tx.commit().expect("commit");
 }
 
-/// Starts a cluster with some keys, stops one member, and changes its database.
-fn altered(
-    name: &str,
-    flags: &[&'static str],
-    which: impl Fn(&Cluster) -> usize,
-) -> (Cluster, usize) {
-    let mut cluster = Cluster::start(name, 3, flags);
+/// Writes some keys, stops a follower, and changes its database.
+fn altered(mut cluster: Cluster) -> (Cluster, usize) {
     for number in 0..10 {
         cluster.put(number % 3, &format!("k{number}"));
     }
     assert_eq!(cluster.agree(), 10);
-    let altered = which(&cluster);
+    let altered = cluster.follower();
     let end = cluster.take(altered).terminate();
     assert_eq!(end.signal(), Some(15), "{}", end.log());
     alter(&cluster.data(altered));
@@ -83,7 +80,7 @@ fn corrupt(cluster: &Cluster, id: u64) {
 #[test]
 fn a_member_with_other_data_does_not_start() {
     let gate = ["--feature-gates=InitialCorruptCheck=true"];
-    let (mut cluster, altered) = altered("corrupt-start", &gate, Cluster::follower);
+    let (mut cluster, altered) = altered(Cluster::start("corrupt-start", 3, &gate));
     let other = cluster.running()[0];
     let id = eventually("id", || {
         let list = cluster.list(other);
@@ -111,8 +108,8 @@ fn a_member_with_other_data_does_not_start() {
 
 #[test]
 fn the_periodic_check_finds_a_diverged_member() {
-    let flags = ["--corrupt-check-time=200ms", crate::ONE_LEADER];
-    let (mut cluster, altered) = altered("corrupt-periodic", &flags, Cluster::follower);
+    let flags = ["--corrupt-check-time=200ms"];
+    let (mut cluster, altered) = altered(with_one_leader("corrupt-periodic", 3, &flags));
     cluster.run(altered, 3);
     let id = cluster.id(altered);
     corrupt(&cluster, id);
@@ -128,8 +125,8 @@ fn the_periodic_check_finds_a_diverged_member() {
 fn the_compaction_hash_check_finds_a_diverged_member() {
     // The altered member is found even if it leads, because most members have the right hash.
     for leads in [false, true] {
-        let flags = [COMPACTIONS[0], COMPACTIONS[1], crate::ONE_LEADER];
-        let (mut cluster, altered) = altered("corrupt-compaction", &flags, Cluster::follower);
+        let (mut cluster, altered) =
+            altered(with_one_leader("corrupt-compaction", 3, &COMPACTIONS));
         // The healthy members finish first. With only two hashes there is no majority, and the
         // alarm names no member.
         let request = pb::CompactionRequest { revision: 5, physical: true };
@@ -141,11 +138,7 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
         cluster.run(altered, 3);
         let id = cluster.id(altered);
         if leads {
-            let request = pb::MoveLeaderRequest { target_id: id };
-            let moved: Result<pb::MoveLeaderResponse, _> =
-                leader.call("Maintenance/MoveLeader", &request);
-            moved.expect("another leader");
-            assert_eq!(cluster.leader(), altered);
+            cluster.make_leader(altered);
         }
         corrupt(&cluster, id);
         let request = pb::AlarmRequest {
@@ -166,8 +159,8 @@ fn the_compaction_hash_check_finds_a_diverged_member() {
 
 #[test]
 fn equal_members_are_found_equal() {
-    let flags = ["--corrupt-check-time=100ms", COMPACTIONS[0], COMPACTIONS[1], crate::ONE_LEADER];
-    let cluster = Cluster::start("not-corrupt", 3, &flags);
+    let flags = ["--corrupt-check-time=100ms", COMPACTIONS[0], COMPACTIONS[1]];
+    let mut cluster = with_one_leader("not-corrupt", 3, &flags);
     // The checks run during writes and compactions, when some members have not applied all of them.
     let mut revision = 0;
     for number in 0..200 {
@@ -183,7 +176,6 @@ fn equal_members_are_found_equal() {
     let client = cluster.server(0).client();
     let _: pb::CompactionResponse = client.call("KV/Compact", &request).expect("compacted");
     let leader = cluster.leader();
-    let mut cluster = cluster;
     let server = cluster.server_mut(leader);
     server.wait_for("successfully checked hash on whole cluster");
     server.wait_for("finished peer corruption check");

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::mpsc;
 use std::thread;
+use std::time::Instant;
 
 use api::etcdserverpb as pb;
 use api::mvccpb::KeyValue;
@@ -161,6 +162,7 @@ fn leases_and_compaction_survive_a_kill() {
     let launch = Launch::new(&scratch.data());
     let server = launch.start();
     let client = server.client();
+    let before_grant = Instant::now();
     let grant = pb::LeaseGrantRequest { ttl: 600, id: 7 };
     client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant).expect("grant");
     let put = pb::PutRequest { key: Bytes::from_static(b"k"), lease: 7, ..Default::default() };
@@ -176,7 +178,9 @@ fn leases_and_compaction_survive_a_kill() {
     let lease: pb::LeaseTimeToLiveResponse =
         client.call("Lease/LeaseTimeToLive", &ttl_request).expect("time to live");
     assert_eq!((lease.granted_ttl, lease.keys), (600, vec![Bytes::from_static(b"k")]));
-    assert!((595..=600).contains(&lease.ttl), "{}", lease.ttl);
+    // The time to live is rounded down.
+    let least = 599 - before_grant.elapsed().as_secs().cast_signed();
+    assert!((least..=600).contains(&lease.ttl), "{} is not from {least} to 600", lease.ttl);
     let old = pb::RangeRequest {
         key: Bytes::from_static(b"k"),
         revision: revision - 1,

@@ -8,9 +8,10 @@ use api::etcdserverpb as pb;
 use rustix::process::Signal;
 use server::{Config, DebugPages, Member, MemberNotice, Url};
 use testkit::etcd::{Authority, Cluster, Launch, with};
-use testkit::{Host, Scratch, http, http_with};
+use testkit::{Host, PATIENCE, Scratch, http, http_with};
 
 use crate::auth::{add_users, enable, login};
+use crate::support::with_timeout;
 
 const ENDPOINTS: [&str; 3] = ["/debug/busy", "/debug/settings", "/debug/self-heal"];
 const POST: &str = "POST /debug/settings";
@@ -107,11 +108,12 @@ fn rights_count_as_they_are_when_the_request_is_complete() {
     let server = Launch::new(&scratch.data()).flags(&[&jwt, "--bcrypt-cost=4"]).start();
     // The member sends "100 Continue" when it has checked the headers, and waits for the body.
     let mut early_connection = TcpStream::connect(&server.address).expect("connected");
+    early_connection.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let head = format!("Host: etcd\r\nExpect: 100-continue\r\nContent-Length: {}", SET_LEVEL.len());
     let mut exchange = |text: &str, expected: &str| {
         early_connection.write_all(text.as_bytes()).expect("sent");
         let mut response = vec![0; expected.len()];
-        early_connection.read_exact(&mut response).expect("an answer");
+        early_connection.read_exact(&mut response).expect(expected);
         assert_eq!(String::from_utf8_lossy(&response), expected);
     };
     add_users(&server.client());
@@ -147,6 +149,10 @@ fn a_client_of_a_learner_cannot_lower_its_quota() {
 
 #[test]
 fn an_application_that_embeds_a_member_has_the_same_guards() {
+    with_timeout("two embedded members to start and stop", check_embedded_guards);
+}
+
+fn check_embedded_guards() {
     let scratch = Scratch::new("pages-embedded");
     let any_port = || vec![Url::parse("http://127.0.0.1:0").expect("a URL")];
     let config = Config {

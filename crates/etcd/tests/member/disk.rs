@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use bytes::Bytes;
 use testkit::etcd::{Client, Launch, Outcome};
 use testkit::{End, Scratch, copy_dir};
+
+use crate::support::works;
 
 const SEGMENT: &str = "member/wal/0000000000000000-0000000000000000.wal";
 const DB: &str = "member/snap/db";
@@ -368,7 +370,10 @@ fn a_corrupted_page_of_the_database_never_crashes_the_member() {
                 }
                 Outcome::Serving(server) => {
                     let client = server.client();
-                    if client.all().is_ok() && client.put(b"after", b"damage").is_ok() {
+                    let serves = client.all().is_ok() && client.put(b"after", b"damage").is_ok();
+                    // A graceful stop waits for a second or two for a client that does not read.
+                    drop(client);
+                    if serves {
                         let end = server.terminate();
                         if end.signal() != Some(15) {
                             assert_names(&end, DB, &what);
@@ -395,6 +400,7 @@ fn with_snapshots(scratch: &Scratch) -> (WriteHistory, Vec<String>) {
         assert!(writes < 3_000, "{:?}", snapshots(scratch));
         history.extend(&client, writes, 30);
     }
+    drop(client);
     server.terminate();
     let snaps = snapshots(scratch);
     (history, snaps)
@@ -475,9 +481,7 @@ fn missing_files_are_rebuilt_or_rejected() {
 
 /// Whether strace is available to make system calls fail.
 fn has_strace() -> bool {
-    let mut strace = Command::new("strace");
-    strace.args(["-e", "trace=none", "true"]).stdout(Stdio::null()).stderr(Stdio::null());
-    strace.status().is_ok_and(|status| status.success())
+    works(Command::new("strace").args(["-e", "trace=none", "true"]))
 }
 
 #[test]
@@ -517,7 +521,9 @@ fn fail(call: &str, error: &str, when: usize) {
         trace.to_str().expect("UTF-8"),
     ]);
     let what = format!("{call} {when} {error}");
+    let read_trace = || fs::read_to_string(&trace).expect("read");
     let mut acknowledged = 0;
+    let mut is_killed = false;
     let end = match launch.run() {
         Outcome::Ended(end) => end,
         Outcome::Serving(server) => {
@@ -527,12 +533,17 @@ fn fail(call: &str, error: &str, when: usize) {
             {
                 acknowledged += 1;
             }
-            if acknowledged < 60 { server.wait() } else { server.kill() }
+            // A background thread may meet the fault at any time. The member must end by itself if
+            // that was before now, and may lack the time for it otherwise.
+            is_killed = acknowledged == 60 && !read_trace().contains("(INJECTED)");
+            if is_killed { server.kill() } else { server.wait() }
         }
     };
-    let trace = fs::read_to_string(&trace).expect("read");
+    let trace = read_trace();
     let failed = trace.lines().position(|line| line.contains("(INJECTED)"));
-    if let Some(failed) = failed {
+    if let Some(failed) = failed
+        && !is_killed
+    {
         // A failed fsync must not be tried again, and nothing may be acknowledged after it.
         assert_eq!(end.code(), 1, "{what}");
         assert!(end.log().contains("\"level\":\"fatal\""), "{what}: {}", end.log());

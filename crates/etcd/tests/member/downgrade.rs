@@ -6,6 +6,8 @@ use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable
 use testkit::etcd::{Cluster, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
+use crate::support::{NO_ELECTIONS, NO_SLOW_TRANSFER};
+
 /// The cluster version in the response, or the code and message of the error.
 fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
     let request = pb::DowngradeRequest { action: action.into(), version: version.to_owned() };
@@ -76,12 +78,12 @@ fn a_downgrade_waits_for_a_member_that_is_down_and_can_be_cancelled() {
 
 #[test]
 fn one_member_holds_the_version_under_a_leader_without_the_setting() {
-    let mut cluster = Cluster::start("hold", 0, &[]);
+    let mut cluster = Cluster::start("hold", 0, &[NO_SLOW_TRANSFER]);
     cluster.start_together(0..3, |cluster, number| {
         let launch = cluster.launch(number, 3, "new");
         match number {
             // It does not campaign before the others have a leader.
-            0 => launch.flags(&["--max-cluster-version=3.6", "--election-timeout=50000"]),
+            0 => launch.flags(&["--max-cluster-version=3.6"]).flags(&NO_ELECTIONS),
             _ => launch,
         }
     });

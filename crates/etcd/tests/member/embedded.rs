@@ -7,9 +7,15 @@ use server::{Config, Member, Url};
 use testkit::Scratch;
 use testkit::etcd::Client;
 
+use crate::support::with_timeout;
+
 /// The member can be restarted at once, because nothing of the first one still reads the database.
 #[test]
 fn a_member_restarts_in_the_same_process() {
+    with_timeout("the restarts of an embedded member", restart_repeatedly);
+}
+
+fn restart_repeatedly() {
     let scratch = Scratch::new("embedded");
     let url = |text: &str| vec![Url::parse(text).expect("a URL")];
     let config = Config {

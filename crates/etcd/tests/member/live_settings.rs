@@ -2,9 +2,9 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::Command;
 
 use api::etcdserverpb as pb;
+use rustix::fs::{CWD, Mode, mkfifoat};
 use rustix::process::Signal;
 use serde_json::{Value, json};
 use testkit::etcd::{Authority, Launch, Server, with};
@@ -28,7 +28,7 @@ fn value(server: &Server, name: &str) -> Value {
 }
 
 fn make_pipe(path: &Path) {
-    assert!(Command::new("mkfifo").arg(path).status().expect("mkfifo").success());
+    mkfifoat(CWD, path, Mode::RUSR | Mode::WUSR).expect("a named pipe");
 }
 
 #[test]

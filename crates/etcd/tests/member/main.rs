@@ -47,11 +47,8 @@ mod space;
 mod stall;
 mod standby;
 mod stuck_outputs;
+mod support;
 mod tls_ports;
 mod tls_rotation;
 mod traces;
 mod watches;
-
-/// The flag for a test that counts on one leader. With the default, a second's stall of the machine
-/// causes an election.
-const ONE_LEADER: &str = "--election-timeout=10000";

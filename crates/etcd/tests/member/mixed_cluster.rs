@@ -8,11 +8,12 @@ use std::{fs, thread};
 use api::Error;
 use api::etcdserverpb as pb;
 use api::etcdserverpb::downgrade_request::DowngradeAction;
-use testkit::etcd::{Client, Cluster, Failure, Launch};
+use testkit::etcd::{Client, Failure, Launch};
 use testkit::{Scratch, eventually};
 
-const TWO_LEARNERS: [&str; 3] =
-    ["--max-learners=2", "--strict-reconfig-check=false", crate::ONE_LEADER];
+use crate::support::{NO_HEALTH_CHECK, with_one_leader};
+
+const TWO_LEARNERS: [&str; 2] = ["--max-learners=2", NO_HEALTH_CHECK];
 const UNSAFE_PEERS: &str = "etcd_server_unsafe_peers";
 
 fn add_learner(client: &Client, url: String) -> Result<u64, Failure> {
@@ -52,7 +53,7 @@ fn mock_etcd(url: &str, release: &'static str) {
 
 #[test]
 fn a_second_learner_is_accepted_until_a_member_is_etcd() {
-    let mut cluster = Cluster::start("second-learner", 3, &TWO_LEARNERS);
+    let mut cluster = with_one_leader("second-learner", 3, &TWO_LEARNERS);
     let leader = cluster.leader();
     let client = cluster.server(leader).client();
     add_learner(&client, cluster.peer_url(3)).expect("a first learner");
@@ -72,7 +73,7 @@ fn a_second_learner_is_accepted_until_a_member_is_etcd() {
 #[test]
 fn authentication_stays_off_with_a_release_that_is_safe_only_without_it() {
     let flags = [&TWO_LEARNERS[..], &["--max-cluster-version=3.6"]].concat();
-    let mut cluster = Cluster::start("no-users", 3, &flags);
+    let mut cluster = with_one_leader("no-users", 3, &flags);
     let leader = cluster.leader();
     let client = cluster.server(leader).client();
     let enable = || {
@@ -98,7 +99,7 @@ fn authentication_stays_off_with_a_release_that_is_safe_only_without_it() {
 #[test]
 fn a_member_at_version_3_5_proposes_nothing_that_stops_etcd() {
     let scratch = Scratch::new("held-changes");
-    let launch = Launch::new(&scratch.data()).flags(&TWO_LEARNERS[..2]);
+    let launch = Launch::new(&scratch.data()).flags(&TWO_LEARNERS);
     let server = launch.flags(&["--max-cluster-version=3.5"]).start();
     let client = server.client();
     let voter = client.status().leader;

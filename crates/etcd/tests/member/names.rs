@@ -5,7 +5,9 @@ use std::process::Command;
 
 use rustix::net::{self, AddressFamily, SocketType};
 use testkit::etcd::{Authority, Client, Launch, with};
-use testkit::{Scratch, eventually};
+use testkit::{PATIENCE, Scratch, eventually, must, process};
+
+use crate::support::works;
 
 /// Set once the test runs in its namespaces.
 const IS_INSIDE: &str = "NAMES_TEST_IN_NAMESPACES";
@@ -27,13 +29,15 @@ fn run_in_namespaces(test: &str) {
         command.current_dir(scratch.path()).env(IS_INSIDE, "1");
         command
     };
-    if !inside().arg("true").output().is_ok_and(|trial| trial.status.success()) {
+    if !works(inside().arg("true")) {
         return testkit::skip("this user can't make a network with `unshare` and `ip`");
     }
     let binary = std::env::current_exe().expect("the path of the tests");
-    let output = inside().arg(binary).args(["--exact", test]).output().expect("the test runs");
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+    // The waits of the inner test end first, and say what they have waited for.
+    let output =
+        must(process::run(inside().arg(binary).args(["--exact", test]), b"", 2 * PATIENCE));
+    let report = output.text();
+    assert!(output.code == 0 && report.contains(" 1 passed"), "exit {}: {report}", output.code);
 }
 
 /// Makes a port of `::1` drop packets as a firewall does: the queue of its listener is full.

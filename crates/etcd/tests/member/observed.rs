@@ -6,10 +6,10 @@ use std::time::Duration;
 use api::etcdserverpb as pb;
 use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, Server};
-use testkit::process::{Signal, signal_id};
+use testkit::process::Signal;
 use testkit::{End, Scratch, eventually};
 
-use crate::ONE_LEADER;
+use crate::support::{NO_HEALTH_CHECK, NO_SLOW_TRANSFER, freeze, with_one_leader};
 
 /// Warnings that etcd also logs during a normal startup, and those that a slow machine causes.
 const USUAL_WARNINGS: [&str; 8] = [
@@ -80,8 +80,11 @@ fn a_start_logs_no_unexpected_warning() {
 
 #[test]
 fn members_that_start_together_log_no_unexpected_warning() {
-    let mut cluster = Cluster::start("quiet-three", 3, &[ONE_LEADER]);
+    // All members start alike. With the default, a second's stall of one would cause an election.
+    let flags = ["--election-timeout=10000", NO_SLOW_TRANSFER];
+    let mut cluster = Cluster::start("quiet-three", 0, &flags);
     for start in ["first", "second"] {
+        cluster.start_together(0..3, |cluster, number| cluster.launch(number, 3, "new"));
         cluster.leader();
         for number in 0..3 {
             cluster.server(number).client().put(b"k", b"v").expect("put");
@@ -92,7 +95,6 @@ fn members_that_start_together_log_no_unexpected_warning() {
             servers.into_iter().map(|server| thread::spawn(|| server.terminate())).collect();
         let ends: Vec<End> = ends.into_iter().map(|end| end.join().expect("an end")).collect();
         assert_eq!(unexpected_warnings(&ends), [""; 0], "{start} start");
-        cluster.start_together(0..3, |cluster, number| cluster.launch(number, 3, "new"));
     }
 }
 
@@ -103,17 +105,17 @@ fn value(server: &Server, sample: &str) -> f64 {
 
 #[test]
 fn heartbeats_that_leave_late_are_counted_and_logged() {
-    let mut cluster = Cluster::start("late", 3, &[]);
-    let leader = eventually("a late heartbeat", || {
-        let leader = cluster.leader();
-        let server = cluster.server(leader);
-        let pid = server.pid();
-        // This is longer than two heartbeats, and shorter than an election timeout.
-        signal_id(pid, Signal::STOP).expect("stop");
-        thread::sleep(Duration::from_millis(500));
-        signal_id(pid, Signal::CONT).expect("go on");
-        eventually("a leader", || (value(server, "etcd_server_has_leader") > 0.0).then_some(()));
-        (value(server, "etcd_server_heartbeat_send_failures_total") > 0.0).then_some(leader)
+    let mut cluster = with_one_leader("late", 3, &[]);
+    let leader = cluster.leader();
+    let server = cluster.server(leader);
+    // The leader confirms a read with heartbeats, from which the next ones are timed.
+    server.client().get(b"k").expect("a read");
+    freeze(server);
+    // This pause is the fault. It is longer than two heartbeats.
+    thread::sleep(Duration::from_millis(500));
+    server.send(Signal::CONT);
+    eventually("a late heartbeat", || {
+        value(server, "etcd_server_heartbeat_send_failures_total") > 0.0
     });
     let end = cluster.take(leader).terminate();
     let text = "leader failed to send out heartbeat on time; took too long, leader is overloaded likely from slow disk";
@@ -147,9 +149,9 @@ fn reads_that_the_leader_does_not_confirm_are_counted_and_logged() {
 
 #[test]
 fn all_members_are_known_peers_until_they_are_removed() {
-    let mut cluster = Cluster::start("known", 3, &[]);
+    let mut cluster = Cluster::start("known", 3, &[NO_HEALTH_CHECK]);
     let leader = cluster.leader();
-    let removed = cluster.follower();
+    let removed = (leader + 1) % 3;
     let local = cluster.id(leader);
     let remote = cluster.id(removed);
     let sample = |remote: u64| {

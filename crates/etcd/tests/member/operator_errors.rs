@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use testkit::etcd::{Cluster, Launch, Outcome, refused};
 use testkit::{Scratch, eventually};
 
-use crate::ONE_LEADER;
+use crate::support::with_one_leader;
 
 /// A member that bootstraps a cluster, with its name, its advertised URLs and its list of members.
 fn initial_member(scratch: &Scratch, name: &str, advertised: &str, initial: &str) -> Launch {
@@ -72,7 +72,7 @@ fn the_list_of_members_must_fit_the_member() {
 
 #[test]
 fn a_wiped_member_rejoining_with_its_old_id_exits_and_the_others_continue() {
-    let mut cluster = Cluster::start("lost", 3, &[ONE_LEADER]);
+    let mut cluster = with_one_leader("lost", 3, &[]);
     let lost = cluster.follower();
     for number in 0..20 {
         cluster.put(number % 3, &format!("k{number}"));
@@ -216,10 +216,12 @@ fn two_members_of_one_name_are_distinguished_by_their_ids() {
 
 #[test]
 fn a_second_process_with_the_id_of_a_member_ends_and_the_others_go_on() {
-    let cluster = Cluster::start("one-id", 3, &[ONE_LEADER]);
+    let cluster = with_one_leader("one-id", 3, &[]);
     let duplicated = cluster.follower();
     let id = cluster.id(duplicated);
     cluster.put(duplicated, "before");
+    // The new process may query any member, so all must know that this one has started.
+    cluster.agree();
     // Everything is like the running member's, except for the directory and the sockets.
     let data = cluster.data(7);
     let data = data.to_str().expect("a path in UTF-8");
@@ -281,7 +283,7 @@ fn a_member_waits_while_its_directory_is_in_use() {
 
 #[test]
 fn a_change_waits_for_a_leader() {
-    let mut cluster = Cluster::start("change-waits", 3, &[]);
+    let mut cluster = with_one_leader("change-waits", 3, &[]);
     let ids = [0, 1, 2].map(|number| cluster.id(number));
     let peer_urls = vec![cluster.peer_url(2), "http://127.0.0.1:1".to_owned()];
     let request = pb::MemberUpdateRequest { id: ids[2], peer_urls: peer_urls.clone() };
@@ -296,7 +298,8 @@ fn a_change_waits_for_a_leader() {
         let client = testkit::etcd::Client::connect(&address);
         client.call::<pb::MemberUpdateResponse>("Cluster/MemberUpdate", &request)
     });
-    cluster.run(1, 3);
+    // The change has a long timeout, and this member soon calls an election.
+    cluster.insert(1, cluster.launch(1, 3, "existing").flags(&["--election-timeout=1000"]).start());
     let updated = waiting.join().expect("an answer").expect("a change");
     let member = updated.members.into_iter().find(|member| member.id == ids[2]);
     assert_eq!(member.expect("the member").peer_urls, peer_urls);

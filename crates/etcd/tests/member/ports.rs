@@ -1,20 +1,21 @@
 //! Tests what each of the server's ports serves, and when. All of it is as in etcd 3.7.5.
 
-use std::io::{Read as _, Write as _};
+use std::io::{ErrorKind, Read as _, Write as _};
 use std::net::TcpStream;
-use std::time::Duration;
 
 use testkit::etcd::{Client, Failure, Launch, Server};
-use testkit::{Host, Scratch, eventually, http};
+use testkit::{Host, PATIENCE, Scratch, eventually, http};
 
 /// Sends a request, and returns everything that comes back until the server closes the connection.
 fn response(address: &str, request: &[u8]) -> String {
     let mut socket = TcpStream::connect(address).expect("connect");
-    socket.set_read_timeout(Some(Duration::from_secs(30))).expect("a timeout");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.write_all(request).expect("send");
     let mut bytes = Vec::new();
     // If the server closes the connection before it has read everything, the connection is reset.
-    let _ = socket.read_to_end(&mut bytes);
+    let end = socket.read_to_end(&mut bytes);
+    let is_open = end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+    assert!(!is_open, "waited in vain for {address} to close the connection");
     String::from_utf8_lossy(&bytes).into_owned()
 }
 

@@ -71,6 +71,7 @@ fn a_rejection_shows_another_user_nothing_about_the_keys() {
     let scratch = Scratch::new("prefix-quotas-users");
     let flags = ["--prefix-quotas=/a/ keys=1", "--bcrypt-cost=4"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
+    wait_for_count(&server);
     let client = server.client();
     client.put(b"/a/1", b"").expect("a put");
     add_users(&client);
@@ -129,6 +130,7 @@ fn a_full_tenant_gets_no_lease_until_it_has_space() {
     let scratch = Scratch::new("prefix-quotas-leases");
     let flags = ["--prefix-quotas=a keys=1", "--bcrypt-cost=4"];
     let server = Launch::new(&scratch.data()).flags(&flags).start();
+    wait_for_count(&server);
     add_users(&server.client());
     enable(&server.client());
     let [alice, root] = ["alice", "root"].map(|user| server.client().with(&login(&server, user)));

@@ -6,12 +6,11 @@ use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixDatagram, UnixStream};
 use std::path::Path;
-use std::time::Duration;
 
 use rustix::process::Signal;
 use serde_json::Value;
 use testkit::etcd::Launch;
-use testkit::{End, Port, Scratch};
+use testkit::{End, PATIENCE, Port, Scratch, eventually};
 
 fn bare(scratch: &Scratch, flags: &[&str]) -> End {
     Launch::bare(scratch.path()).flags(flags).end()
@@ -204,6 +203,7 @@ fn the_directory_is_laid_out_as_etcds() {
         "-rw------- member/wal/0.tmp",
         "-rw------- member/wal/0000000000000000-0000000000000000.wal",
     ];
+    eventually("the spare segment", || scratch.data().join("member/wal/0.tmp").exists());
     assert_eq!(layout(&scratch.data()), running);
     let segment = "member/wal/0000000000000000-0000000000000000.wal";
     let len = fs::metadata(scratch.data().join(segment)).expect("stat").len();
@@ -274,13 +274,13 @@ impl Systemd {
     fn supervise(scratch: &Scratch, launch: Launch) -> (Self, Launch) {
         let path = scratch.join("notify");
         let socket = UnixDatagram::bind(&path).expect("bind");
-        socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a time limit");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a time limit");
         (Self(socket), launch.env("NOTIFY_SOCKET", path.to_str().expect("UTF-8")))
     }
 
     fn receive(&self) -> String {
         let mut message = [0; 4096];
-        let len = self.0.recv(&mut message).expect("a datagram");
+        let len = self.0.recv(&mut message).expect("a notification in time");
         String::from_utf8_lossy(&message[..len]).into_owned()
     }
 
@@ -308,7 +308,7 @@ fn systemd_gives_a_start_more_time_and_is_notified_when_it_serves_and_when_it_st
     let server = launch.start_waiting();
     systemd.wait_for("STATUS=reading the data directory\nEXTEND_TIMEOUT_USEC=");
     drop(database);
-    while systemd.wait_for("STATUS=") != "STATUS=" {}
+    eventually("the end of the start", || systemd.wait_for("STATUS=") == "STATUS=");
     assert_eq!(systemd.receive(), "READY=1");
     server.terminate();
     assert_eq!(systemd.receive(), "STOPPING=1");
@@ -454,10 +454,11 @@ fn clients_may_come_through_a_socket_file() {
 fn get_over_socket(path: &Path, url_path: &str) -> String {
     use std::io::Read;
     let mut stream = UnixStream::connect(path).expect("connect");
+    stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     write!(stream, "GET {url_path} HTTP/1.1\r\nHost: etcd\r\nConnection: close\r\n\r\n")
         .expect("send");
     let mut text = String::new();
-    stream.read_to_string(&mut text).expect("receive");
+    stream.read_to_string(&mut text).expect("a response in time");
     text
 }
 

@@ -1,9 +1,10 @@
 //! Tests `/readyz?include=redundancy`, by which a rolling restart waits until the cluster can lose
 //! the next member.
 
-use api::etcdserverpb as pb;
 use testkit::etcd::{Cluster, Launch, Server};
 use testkit::{Scratch, eventually, http};
+
+use crate::support::{NO_HEALTH_CHECK, add_learner};
 
 const PROBE: &str = "/readyz?include=redundancy";
 
@@ -60,10 +61,8 @@ fn one_of_two_members_that_both_wait_takes_the_clients() {
 
 #[test]
 fn a_standby_waits_for_a_voter_that_is_down() {
-    let mut cluster = Cluster::start("redundancy-standby", 3, &["--strict-reconfig-check=false"]);
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let _: pb::MemberAddResponse = cluster.change(0, "Cluster/MemberAdd", &request);
-    (0..3).for_each(|number| cluster.put(number, "applied"));
+    let mut cluster = Cluster::start("redundancy-standby", 3, &[NO_HEALTH_CHECK]);
+    add_learner(&cluster, 0, 3);
     cluster.insert(3, cluster.launch(3, 4, "existing").flags(&["--standby"]).start());
     cluster.stop(0);
     let down = cluster.place(0).name();

@@ -8,7 +8,8 @@ use std::{fs, thread};
 use api::etcdserverpb as pb;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::etcd::{Cluster, Launch, refused};
-use testkit::{KillOnDrop, Scratch, eventually, must, program};
+use testkit::process::{self, Output};
+use testkit::{KillOnDrop, PATIENCE, Scratch, eventually, must, program};
 
 const SECRET: &str =
     "a-key-for-tokens-that-is-long-enough-for-any-method-and-that-no-other-process-sees";
@@ -34,9 +35,12 @@ fn failover_command(cluster: &Cluster) -> Command {
     command
 }
 
+fn try_failover(cluster: &Cluster) -> Output {
+    must(process::run(&mut failover_command(cluster), b"", PATIENCE))
+}
+
 fn fail_over(cluster: &Cluster) {
-    let output = failover_command(cluster).output().expect("etcdctl runs");
-    assert!(output.status.success(), "{output:?}");
+    must(try_failover(cluster).success("a failover"));
     assert_eq!(cluster.server(1).client().get(b"kept"), Ok(Some("v".into())));
 }
 
@@ -114,9 +118,13 @@ fn a_standby_whose_data_directory_was_exchanged_rejects_a_failover() {
     cluster.take(0).kill();
     fs::rename(cluster.data(1), cluster.scratch.join("original")).expect("moved");
     fs::rename(cluster.data(0), cluster.data(1)).expect("moved");
-    let output = failover_command(&cluster).output().expect("etcdctl runs");
+    let output = try_failover(&cluster);
     let text = String::from_utf8_lossy(&output.stderr);
-    assert!(text.contains("is not the database that the member runs on"), "{output:?}");
+    assert!(
+        text.contains("is not the database that the member runs on"),
+        "exit {}: {text}",
+        output.code
+    );
     assert!(!cluster.data(1).join("member/takeover").exists());
 }
 

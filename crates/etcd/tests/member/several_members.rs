@@ -1,13 +1,13 @@
 //! Tests of multi-member clusters: RPCs through any member, failures, and membership changes.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
 use testkit::{Scratch, eventually, eventually_within, http};
 
-use crate::ONE_LEADER;
+use crate::support::{NO_HEALTH_CHECK, add_learner, wait_until_known, with_one_leader};
 
 #[test]
 fn a_cluster_of_three_survives_the_loss_of_any_member() {
@@ -41,44 +41,13 @@ fn a_cluster_of_three_survives_the_loss_of_any_member() {
     assert_eq!(cluster.agree(), 9);
 }
 
-/// The flags of a member that waits as long as possible before an election.
-const NO_ELECTIONS: [&str; 2] =
-    ["--election-timeout=50000", "--initial-election-tick-advance=false"];
-/// A cluster that has no leader after this time is waiting for that timeout.
+/// A cluster of [`with_one_leader`] that has no leader after this time is waiting for its election
+/// timeout.
 const BEFORE_ELECTIONS: Duration = Duration::from_secs(45);
-
-fn restart_without_elections(cluster: &mut Cluster, number: usize) {
-    cluster.insert(number, cluster.launch(number, 3, "existing").flags(&NO_ELECTIONS).start());
-}
-
-/// Starts three members with [`NO_ELECTIONS`]. They elect their first leader with the usual
-/// timeout, and then restart.
-fn start_without_elections(name: &str) -> Cluster {
-    let mut cluster = Cluster::start(name, 3, &[]);
-    let first = cluster.follower();
-    cluster.stop(first);
-    restart_without_elections(&mut cluster, first);
-    // A leader with the usual timeout could step down on a busy machine, and the others would not
-    // replace it.
-    let request = pb::MoveLeaderRequest { target_id: cluster.id(first) };
-    eventually("the restarted member leads", || {
-        let leader = cluster.leader();
-        if leader != first {
-            let client = cluster.server(leader).client();
-            let _ = client.call::<pb::MoveLeaderResponse>("Maintenance/MoveLeader", &request);
-        }
-        (leader == first).then_some(())
-    });
-    for number in (0..3).filter(|number| *number != first) {
-        cluster.stop(number);
-        restart_without_elections(&mut cluster, number);
-    }
-    cluster
-}
 
 #[test]
 fn a_leader_that_stops_transfers_leadership() {
-    let mut cluster = start_without_elections("hand-over");
+    let mut cluster = with_one_leader("hand-over", 3, &[]);
     let leader = cluster.leader();
     let id = cluster.id(leader);
     let term = cluster.server(leader).client().status().raft_term;
@@ -93,7 +62,7 @@ fn a_leader_that_stops_transfers_leadership() {
 
 #[test]
 fn members_do_not_wait_for_a_leader_that_is_gone() {
-    let mut cluster = start_without_elections("gone");
+    let mut cluster = with_one_leader("gone", 3, &[]);
     for round in 0..2 {
         let leader = cluster.leader();
         let id = cluster.id(leader);
@@ -106,14 +75,14 @@ fn members_do_not_wait_for_a_leader_that_is_gone() {
         let next = cluster.leader();
         cluster.server_mut(next).wait_for_text(&format!("forgetting leader {id:x}"));
         cluster.put(next, &format!("k{round}"));
-        restart_without_elections(&mut cluster, leader);
+        cluster.run(leader, 3);
     }
     assert_eq!(cluster.agree(), 2);
 }
 
 #[test]
 fn leadership_moves() {
-    let cluster = Cluster::start("move", 3, &[ONE_LEADER]);
+    let cluster = with_one_leader("move", 3, &[]);
     let leader = cluster.leader();
     let follower = cluster.follower();
     let request = pb::MoveLeaderRequest { target_id: cluster.id(follower) };
@@ -137,6 +106,7 @@ fn members_come_and_go() {
     let added: pb::MemberAddResponse = cluster.change(follower, "Cluster/MemberAdd", &request);
     assert_eq!(added.members.len(), 4);
     let id = added.member.expect("the member").id;
+    wait_until_known(&cluster, id);
 
     cluster.run(3, 4);
     assert_eq!(cluster.id(3), id);
@@ -175,12 +145,10 @@ fn members_come_and_go() {
 
 #[test]
 fn any_member_accepts_a_promotion() {
-    let mut cluster = Cluster::start("promotion", 3, &[ONE_LEADER]);
+    let mut cluster = with_one_leader("promotion", 3, &[NO_HEALTH_CHECK]);
     let leader = cluster.leader();
     let follower = cluster.follower();
-    let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: true };
-    let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
-    let learner = added.member.expect("the new member").id;
+    let learner = add_learner(&cluster, leader, 3);
     let promote = |cluster: &Cluster, id: u64| {
         let address = cluster.peer_url(follower).replace("http://", "");
         http(address, &format!("POST /members/promote/{id}"))
@@ -256,21 +224,21 @@ fn leases_work_through_any_member() {
 
     // The other lease has aged meanwhile. Renewing it through the follower gives it more time at
     // the leader.
-    let aged = eventually("an older lease", || {
-        Some(time_to_live(leader, long).ttl).filter(|ttl| *ttl < TTL - 1)
-    });
-    eventually("a renewal", || {
-        let renewed = renew(long);
-        assert_eq!((renewed.id, renewed.ttl), (long, TTL));
-        (time_to_live(leader, long).ttl > aged).then_some(())
-    });
+    eventually("an older lease", || time_to_live(leader, long).ttl < TTL - 1);
+    let before_renewal = Instant::now();
+    let renewed = renew(long);
+    assert_eq!((renewed.id, renewed.ttl), (long, TTL));
+    let ttl = time_to_live(leader, long).ttl;
+    // The time to live is rounded down.
+    let least = TTL - 1 - before_renewal.elapsed().as_secs().cast_signed();
+    assert!(ttl >= least, "{ttl} is less than {least}");
     assert!(client.get(b"long").expect("a read").is_some());
 }
 
 #[test]
 fn a_lagging_member_gets_a_snapshot() {
-    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5"];
-    let mut cluster = Cluster::start("behind", 3, &flags);
+    let flags = ["--snapshot-count=10", "--snapshot-catchup-entries=5", NO_HEALTH_CHECK];
+    let mut cluster = with_one_leader("behind", 3, &flags);
     let leader = cluster.leader();
     let lagging = cluster.follower();
     drop(cluster.take(lagging).kill());
@@ -280,7 +248,8 @@ fn a_lagging_member_gets_a_snapshot() {
     cluster.run(lagging, 3);
     assert_eq!(cluster.agree(), 100);
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(3)], is_learner: false };
-    let _: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
+    let added: pb::MemberAddResponse = cluster.change(leader, "Cluster/MemberAdd", &request);
+    wait_until_known(&cluster, added.member.expect("the new member").id);
     cluster.run(3, 4);
     cluster.put(3, "k100");
     assert_eq!(cluster.agree(), 101);
@@ -301,7 +270,7 @@ fn a_lagging_member_gets_a_snapshot() {
 /// The leader has only the last few megabytes of these entries in memory.
 #[test]
 fn a_lagging_member_gets_large_entries_from_the_wal() {
-    let mut cluster = Cluster::start("files", 3, &[ONE_LEADER]);
+    let mut cluster = with_one_leader("files", 3, &[]);
     let leader = cluster.leader();
     let lagging = cluster.follower();
     drop(cluster.take(lagging).kill());
@@ -367,6 +336,8 @@ fn a_non_member_is_rejected() {
     assert!(text.contains("PeerURLs: no match found for existing member ("), "{text}");
 
     let id = cluster.id(2);
+    // The new process may query any member, so all must know that this one has started.
+    cluster.agree();
     drop(cluster.take(2).kill());
     std::fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
     let text = refused(&cluster.launch(2, 3, "new").end());
@@ -395,7 +366,7 @@ fn a_member_that_waits_for_others_can_be_stopped() {
 
 #[test]
 fn a_client_sees_one_cluster() {
-    let cluster = Cluster::start("one", 3, &[ONE_LEADER]);
+    let cluster = with_one_leader("one", 3, &[]);
     let headers: Vec<pb::ResponseHeader> = (0..3)
         .map(|number| cluster.server(number).client().status().header.expect("a header"))
         .collect();

@@ -4,10 +4,10 @@ use std::thread;
 
 use api::etcdserverpb as pb;
 use serde_json::{Value, json};
-use testkit::etcd::{Cluster, Failure, Launch};
+use testkit::etcd::{Failure, Launch};
 use testkit::{Scratch, eventually};
 
-use crate::ONE_LEADER;
+use crate::support::with_one_leader;
 
 fn range(key: &'static str, revision: i64, serializable: bool) -> pb::RangeRequest {
     pb::RangeRequest { key: key.into(), revision, serializable, ..Default::default() }
@@ -94,7 +94,8 @@ fn slow_requests_are_logged_with_their_contents() {
 
 #[test]
 fn requests_that_wait_for_a_quorum_are_logged_with_that_step() {
-    let mut cluster = Cluster::start("slow-steps", 3, &[ONE_LEADER]);
+    // A read is retried after half of the election timeout.
+    let mut cluster = with_one_leader("slow-steps", 3, &["--election-timeout=10000"]);
     let leader = cluster.leader();
     let others = [(leader + 1) % 3, (leader + 2) % 3];
     for number in others {

@@ -8,6 +8,8 @@ use serde_json::{Value, json};
 use testkit::etcd::{Client, Cluster, Failure, Launch};
 use testkit::{Scratch, eventually, http, http_with};
 
+use crate::support::{with_one_leader, works};
+
 const FINISHED: &str = "finished defragmenting directory";
 
 /// Follows etcd's manual without pauses: compact, defragment, disarm. The compaction request does
@@ -61,11 +63,11 @@ fn a_member_defragments_itself_after_a_compaction() {
     let compaction = pb::CompactionRequest { revision, physical: true };
     let _: pb::CompactionResponse = client.call("KV/Compact", &compaction).expect("compacted");
     let mut puts = 0_u32;
-    while client.status().db_size > 8 << 20 {
+    eventually("a small database", || {
         puts += 1;
-        assert!(puts < 20_000, "the database keeps its size");
         client.put(&puts.to_be_bytes(), b"").expect("a put meanwhile");
-    }
+        client.status().db_size <= 8 << 20
+    });
     server.wait_for(FINISHED);
     let all = client.all().expect("all keys");
     assert_eq!(all.1.len(), puts as usize + 1);
@@ -95,10 +97,9 @@ fn members_take_slots_with_the_leader_last() {
     let log = scratch.join("log");
     let outputs = format!("--log-outputs=stderr,{}", log.display()).leak();
     let flags = ["--auto-defrag-ratio=50%", "--unsafe-no-fsync", outputs];
-    let cluster = Cluster::start("turns", 3, &flags);
+    let cluster = with_one_leader("turns", 3, &flags);
     fragment(&cluster, &[0, 1, 2]);
     let leader = cluster.leader();
-    let term = cluster.server(0).client().status().raft_term;
     compact_until_defragmented(&cluster, &[0, 1, 2]);
 
     let log = eventually("the lines of all members", || {
@@ -123,8 +124,7 @@ fn members_take_slots_with_the_leader_last() {
     for slot in events.chunks(2) {
         assert_eq!(slot, [(slot[0].0, false), (slot[0].0, true)], "{events:?}");
     }
-    let has_same_leader = cluster.server(0).client().status().raft_term == term;
-    assert!(events[5].0 == leader || !has_same_leader, "{leader} leads: {events:?}");
+    assert_eq!(events[5].0, leader, "{events:?}");
 }
 
 #[test]
@@ -232,8 +232,7 @@ pub(crate) fn with_small_disk(launch: Launch, dir: &Path, mib: u64) -> Option<La
     let data = dir.display().to_string();
     let mount = format!(r#"mount -t tmpfs -o size={mib}m,mode=700 tmpfs "$0" && exec "$@""#);
     let wrapper = ["unshare", "--map-root-user", "--mount", "sh", "-c", &mount, &data];
-    let trial = std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true").status();
-    if !trial.is_ok_and(|status| status.success()) {
+    if !works(std::process::Command::new(wrapper[0]).args(&wrapper[1..]).arg("true")) {
         testkit::skip("this user can't mount a small file system");
         return None;
     }

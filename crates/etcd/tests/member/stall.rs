@@ -1,8 +1,9 @@
 //! Tests a member whose disk stalls.
 
-use testkit::etcd::Cluster;
 use testkit::eventually;
 use testkit::injection::{self, Injection};
+
+use crate::support::led_by_first;
 
 /// Makes each fsync of a process take an hour, until the result is dropped.
 fn stall_syncs(pid: u32) -> Result<Injection, String> {
@@ -14,7 +15,8 @@ fn a_leader_whose_disk_stalls_steps_down() {
     if let Some(reason) = injection::missing() {
         return testkit::skip(&format!("a stalled disk, since strace cannot attach: {reason}"));
     }
-    let mut cluster = Cluster::start("stall", 3, &[]);
+    // Only the leader itself can bring about another leader.
+    let mut cluster = led_by_first("stall", 3, &[]);
     cluster.put(0, "before");
     let leader = cluster.leader();
     let id = cluster.id(leader);

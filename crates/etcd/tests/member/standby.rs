@@ -12,9 +12,14 @@ use std::process::{Command, Stdio};
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Cluster, Launch, Stream};
-use testkit::eventually;
+use testkit::{PATIENCE, eventually, must, process};
+
+use crate::support::wait_until_known;
 
 const FLAGS: [&str; 3] = ["--max-learners=4", "--strict-reconfig-check=false", "--bcrypt-cost=4"];
+
+/// The tests look for no finding that needs a long observation.
+const DOCTOR: &str = "doctor --observe=1s";
 
 /// A cluster whose first members vote, and whose others are standbys.
 fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> Cluster {
@@ -33,7 +38,9 @@ fn add_learner(cluster: &Cluster, number: usize) -> u64 {
         pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(number)], is_learner: true };
     let add = || cluster.server(0).client().call("Cluster/MemberAdd", &request).ok();
     let added: pb::MemberAddResponse = eventually("room for a learner", add);
-    added.member.expect("the member").id
+    let id = added.member.expect("the member").id;
+    wait_until_known(cluster, id);
+    id
 }
 
 /// The command line of a standby, which is the same at each startup.
@@ -43,23 +50,24 @@ fn standby(cluster: &Cluster, number: usize) -> Launch {
 
 fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
     let endpoints: Vec<String> = members.map(|number| cluster.endpoint(number)).collect();
-    let binary = testkit::program("etcdctl");
-    assert!(binary.exists(), "these tests need `cargo build --bin etcdctl`");
-    let mut command = Command::new(binary);
+    let mut command = Command::new(testkit::program("etcdctl"));
     command.env_clear().stdin(Stdio::null()).args(["--endpoints", &endpoints.join(",")]);
-    command.args(["--command-timeout=30s", "--dial-timeout=30s"]).args(line.split(' '));
+    // Some commands wait out these timeouts for a member that is down. They are longer than the
+    // request timeout of a member, so on a slow machine they are not the first to expire.
+    command.args(["--command-timeout=10s", "--dial-timeout=10s"]).args(line.split(' '));
     command
 }
 
 /// Runs a command, and returns what it has printed: as an error if it has failed.
 fn run(cluster: &Cluster, members: Range<usize>, line: &str) -> Result<String, String> {
-    outcome(etcdctl(cluster, members, line))
+    outcome(etcdctl(cluster, members, line), "")
 }
 
-fn outcome(mut command: Command) -> Result<String, String> {
-    let output = command.output().expect("etcdctl runs");
+fn outcome(mut command: Command, input: &str) -> Result<String, String> {
+    let output = must(process::run(&mut command, input.as_bytes(), PATIENCE));
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    if output.status.success() { Ok(text) } else { Err(text) }
+    assert_ne!(output.code, -1, "waited in vain for the end of {command:?}:\n{text}");
+    if output.code == 0 { Ok(text) } else { Err(text) }
 }
 
 #[track_caller]

@@ -3,14 +3,23 @@
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::thread;
-use std::time::Duration;
 
 use testkit::etcd::{Authority, Client, Launch, with};
-use testkit::{Host, Scratch, http};
+use testkit::{Host, PATIENCE, Scratch, http};
 
 fn request(method: &str, path: &str) -> http::Request<()> {
     let request = http::Request::builder().method(method).uri(format!("https://127.0.0.1{path}"));
     request.header("content-type", "application/json").body(()).expect("a request")
+}
+
+/// What the server sends before it closes or resets the connection.
+fn read_until_closed(mut socket: TcpStream) -> Vec<u8> {
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let mut bytes = Vec::new();
+    let end = socket.read_to_end(&mut bytes);
+    let is_open = end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock);
+    assert!(!is_open, "waited in vain for the server to close the connection");
+    bytes
 }
 
 #[test]
@@ -45,7 +54,7 @@ fn one_port_serves_calls_endpoints_and_the_gateway() {
     server.wait_for("rejected connection on client endpoint");
     let mut plain = TcpStream::connect(&address).expect("connect");
     plain.write_all(b"GET /health HTTP/1.1\r\nHost: etcd\r\n\r\n").expect("sent");
-    assert_eq!(plain.read_to_end(&mut Vec::new()).unwrap_or(0), 0);
+    assert_eq!(read_until_closed(plain), b"");
     server.wait_for("rejected connection on client endpoint");
     let end = server.terminate();
     for part in [
@@ -128,7 +137,7 @@ fn members_of_a_cluster_speak_tls_to_each_other() {
     for client in &clients {
         client.put(b"a", b"b").expect("a write");
     }
-    for client in &clients {
+    for client in clients {
         let (_, keys) = client.all().expect("a read");
         assert_eq!(keys[0].version, 3);
     }
@@ -182,11 +191,7 @@ fn stalled_handshakes_do_not_affect_other_clients() {
         authority.client(Some("server"), "h2").connect(&server.address).expect("served");
     client.put(b"a", b"b").expect("a write");
     // The server closes all of them.
-    for mut socket in stalled {
-        socket.set_read_timeout(Some(Duration::from_secs(60))).expect("a timeout");
-        let end = socket.read_to_end(&mut Vec::new());
-        assert!(!end.is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock));
-    }
+    stalled.into_iter().for_each(|socket| drop(read_until_closed(socket)));
     client.put(b"a", b"c").expect("a write");
     server.terminate();
 }

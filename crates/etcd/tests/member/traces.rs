@@ -3,7 +3,6 @@
 use std::net::TcpListener;
 use std::sync::mpsc::{self, Receiver, Sender};
 use std::thread;
-use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use api::otlp::{
@@ -14,7 +13,7 @@ use bytes::{Bytes, BytesMut};
 use h2::server::SendResponse;
 use prost::Message as _;
 use testkit::etcd::{Launch, Server};
-use testkit::{Port, Scratch};
+use testkit::{PATIENCE, Port, Scratch};
 
 /// A batch with this key is a partial success.
 const REJECTED: &[u8] = b"rejected";
@@ -44,7 +43,8 @@ impl Collector {
             if let Some(at) = self.spans.iter().position(|span| span.name == name) {
                 return self.spans.remove(at);
             }
-            let batch = self.batches.recv_timeout(Duration::from_secs(60)).expect(name);
+            let batch = self.batches.recv_timeout(PATIENCE);
+            let batch = batch.unwrap_or_else(|_| panic!("waited in vain for the span {name}"));
             self.resource = show(&batch.resource.attributes);
             self.spans.extend(batch.scope_spans.into_iter().flat_map(|scope| scope.spans));
         }

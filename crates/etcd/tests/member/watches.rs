@@ -40,7 +40,7 @@ fn a_first_watcher_gets_earlier_and_later_writes_once() {
 #[test]
 fn the_watch_of_a_deleted_user_ends_before_the_next_event() {
     let scratch = Scratch::new("deleted-watcher");
-    let server = Launch::new(&scratch.data()).start();
+    let server = Launch::new(&scratch.data()).flags(&["--bcrypt-cost=4"]).start();
     add_users(&server.client());
     enable(&server.client());
     let root = server.client().with(&login(&server, "root"));

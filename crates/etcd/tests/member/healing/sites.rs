@@ -8,6 +8,7 @@ use testkit::etcd::{Cluster, Launch, refused};
 use testkit::eventually;
 
 use super::empty;
+use crate::support::freeze;
 
 const FLAGS: [&str; 3] = ["--self-heal", "--max-learners=4", "--strict-reconfig-check=false"];
 
@@ -63,7 +64,7 @@ fn an_emptied_standby_returns_only_if_the_other_is_not_in_a_second_cluster() {
     let alone = ["--self-heal=false", "--initial-cluster", &initial[2]];
     // A cluster that has not served clients yet does not count as a conflict, so the standby must
     // not query it until then.
-    waiting.send(Signal::STOP);
+    freeze(&waiting);
     let other = cluster.launch(2, 3, "new").flags(&alone).start();
     waiting.send(Signal::CONT);
     waiting.wait_for_text("its peers are in two clusters");

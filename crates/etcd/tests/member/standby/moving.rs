@@ -1,8 +1,11 @@
 //! `etcdctl standby move`.
 
 use std::io::{BufRead, BufReader};
+use std::sync::mpsc;
+use std::thread;
 
-use testkit::KillOnDrop;
+use serde_json::{Value, json};
+use testkit::{KillOnDrop, http_with};
 
 use super::*;
 
@@ -17,7 +20,12 @@ fn move_one_step(cluster: &Cluster) -> bool {
             .iter()
             .any(|prefix| line.starts_with(prefix))
     };
-    output.lines().map_while(Result::ok).find(is_progress).expect("a step").contains("complete")
+    let (sender, step) = mpsc::channel();
+    thread::spawn(move || {
+        let lines = output.lines().map_while(Result::ok);
+        lines.filter(is_progress).try_for_each(|line| sender.send(line))
+    });
+    step.recv_timeout(PATIENCE).expect("a step of the move").contains("complete")
 }
 
 #[test]
@@ -30,6 +38,7 @@ fn a_move_that_is_interrupted_at_each_step_loses_no_write_and_no_event() {
     while !move_one_step(&cluster) {
         cluster.put(3, &format!("key{keys}"));
         keys += 1;
+        assert!(keys < 20, "the move repeats its steps");
     }
     (0..3).for_each(|number| assert_eq!(cluster.take(number).wait().code(), 0));
     assert_eq!(voters(&cluster, 3), ["n3", "n4", "n5"]);
@@ -112,15 +121,32 @@ fn a_move_back_to_a_member_with_its_old_data_is_rejected() {
     assert_rejected(run(&cluster, 1..2, "standby status"), "different clusters");
 }
 
+/// Simulates a move to standbys 3 to 5 that is interrupted after its first promotion. The real
+/// command would take further steps before a signal reaches it.
+fn start_move(cluster: &Cluster, promoted: usize) {
+    cluster.agree();
+    let report: Value = serde_json::from_str(&cluster.server(3).page("/standby")).expect("JSON");
+    let members = report["members"].as_array().expect("a list");
+    let (staying, leaving): (Vec<_>, Vec<_>) =
+        members.iter().partition(|member| member["is_learner"] == true);
+    let announcement =
+        json!({"cluster_id": report["cluster_id"], "staying": staying, "leaving": leaving});
+    let body = json!({ "announcement": announcement }).to_string();
+    for number in 3..6 {
+        let headers = "Content-Type: application/json\r\n";
+        let (status, text) = http_with(cluster.address(number), "POST /standby", headers, &body);
+        assert!(status == 200 && text.contains("Ok"), "{status} {text}");
+    }
+    let request = pb::MemberPromoteRequest { id: cluster.id(promoted) };
+    let _: pb::MemberPromoteResponse = cluster.change(0, "Cluster/MemberPromote", &request);
+}
+
 #[test]
 fn a_promoted_standby_that_a_failover_has_left_out_serves_no_client() {
     let mut cluster = sites("standby-move-left-out", 3, 3, &[]);
-    assert!(!move_one_step(&cluster));
+    let [left_out, source, third] = [3, 4, 5];
+    start_move(&cluster, left_out);
     cluster.agree();
-    let left_out = (3..6).find(|index| voters(&cluster, 0).contains(&format!("n{index}")));
-    let left_out = left_out.expect("a promoted standby");
-    let source = if left_out == 3 { 4 } else { 3 };
-    let third = (3..6).find(|index| ![left_out, source].contains(index)).expect("a third standby");
     for number in [0, 1, 2, third] {
         drop(cluster.take(number).kill());
     }

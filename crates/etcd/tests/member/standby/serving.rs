@@ -8,6 +8,7 @@ use testkit::etcd::{Failure, refused};
 
 use super::*;
 use crate::auth::{add_users, enable};
+use crate::support::freeze;
 
 const SUCCESSOR_KNOWN: &str = "etcd_server_standby_successor_known";
 
@@ -42,7 +43,7 @@ fn a_standby_serves_clients_and_keeps_those_that_sync_their_endpoints() {
     assert!(list(true).is_err());
     assert_eq!(list(false).expect("a list").members.len(), 2);
     assert_contains(&run(&cluster, 1..2, "standby status").expect("a status"), "n1, standby");
-    let (Ok(report) | Err(report)) = run(&cluster, 1..2, "doctor");
+    let (Ok(report) | Err(report)) = run(&cluster, 1..2, DOCTOR);
     assert_contains(&report, "the standby n1 is");
     run(&cluster, 1..2, "usage").expect("a scan");
     cluster.server(0).page_with("/standby", 404);
@@ -58,7 +59,7 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
     let watcher = cluster.server(2).client().with_metadata("hasleader", "true");
     let mut events = watch(&watcher, 0);
 
-    cluster.server(0).send(Signal::STOP);
+    freeze(cluster.server(0));
     let no_leader = Failure::Status(14, "etcdserver: no leader".to_owned());
     assert_eq!(events.next::<pb::WatchResponse>(), Err(no_leader));
     let rejection = stale_read(&strict).expect_err("a refusal");
@@ -77,38 +78,39 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
 #[test]
 fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns() {
     const REASON: &str = "another cluster has taken over";
-    let mut cluster = sites("standby-left-out", 1, 3, &["--standby-max-staleness=1h"]);
+    // Each step of the failover waits for the frozen standby, and one other needs the fewest steps.
+    let mut cluster = sites("standby-left-out", 1, 2, &["--standby-max-staleness=1h"]);
     cluster.agree();
-    let client = cluster.server(3).client();
+    let client = cluster.server(2).client();
     let mut events = watch(&client, 0);
-    cluster.server(3).send(Signal::STOP);
+    freeze(cluster.server(2));
     cluster.take(0).kill();
-    run(&cluster, 1..3, "standby takeover --yes --without=n3").expect("a takeover");
+    run(&cluster, 1..2, "standby takeover --yes --without=n2").expect("a takeover");
     cluster.restart(0);
-    cluster.server(3).send(Signal::CONT);
+    cluster.server(2).send(Signal::CONT);
 
-    assert!(cluster.server(3).client().put(b"late", b"v").is_err());
+    assert!(cluster.server(2).client().put(b"late", b"v").is_err());
     assert!(is_unavailable(events.next::<pb::WatchResponse>(), REASON));
     assert!(is_unavailable(stale_read(&client), REASON));
     assert!(client.status().errors.iter().any(|error| error.contains(REASON)));
     for page in ["/readyz", "/health", "/health?serializable=true"] {
-        assert_contains(&cluster.server(3).page_with(page, 503), REASON);
+        assert_contains(&cluster.server(2).page_with(page, 503), REASON);
     }
-    cluster.server(3).page("/livez");
-    for number in [0, 3] {
+    cluster.server(2).page("/livez");
+    for number in [0, 2] {
         let is_known = || cluster.server(number).metrics().get(SUCCESSOR_KNOWN) == Some(&1.0);
         eventually("the news", || is_known().then_some(()));
-        assert_rejected(run(&cluster, number..number + 1, "doctor"), REASON);
+        assert_rejected(run(&cluster, number..number + 1, DOCTOR), REASON);
     }
     cluster.server_mut(0).wait_for_text(REASON);
     assert_eq!(cluster.server(0).client().get(b"late"), Ok(None));
-    assert_alerts_find_their_metrics(&cluster.server(3).page("/metrics"));
+    assert_alerts_find_their_metrics(&cluster.server(2).page("/metrics"));
 
     // No other member is left that could tell it again.
-    (0..4).for_each(|number| drop(cluster.take(number).kill()));
-    cluster.insert(3, standby(&cluster, 3).start());
-    assert!(is_unavailable(cluster.server(3).client().put(b"late", b"v"), REASON));
-    cluster.server(3).page("/standby");
+    (0..3).for_each(|number| drop(cluster.take(number).kill()));
+    cluster.insert(2, standby(&cluster, 2).start());
+    assert!(is_unavailable(cluster.server(2).client().put(b"late", b"v"), REASON));
+    cluster.server(2).page("/standby");
 }
 
 fn assert_alerts_find_their_metrics(page: &str) {

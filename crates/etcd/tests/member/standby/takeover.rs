@@ -45,8 +45,8 @@ fn the_most_recent_standby_fails_over_and_the_old_member_stays_apart() {
     let mut returned = cluster.launch(0, 1, "new").start_waiting();
     returned.wait_for_text("cluster ID mismatch");
     assert_lost_writes(&cluster, old);
-    assert_rejected(run(&cluster, 0..1, "doctor"), "n1 has left for another cluster");
-    assert_rejected(run(&cluster, 0..4, "doctor"), "If there was no takeover");
+    assert_rejected(run(&cluster, 0..1, DOCTOR), "n1 has left for another cluster");
+    assert_rejected(run(&cluster, 0..4, DOCTOR), "If there was no takeover");
     (1..4).for_each(|number| drop(cluster.take(number).kill()));
     cluster.start_together(1..4, standby);
     cluster.put(1, "new");
@@ -104,7 +104,7 @@ fn two_failovers_at_once_make_one_cluster() {
     cluster.agree();
     cluster.take(0).kill();
     let commands = [(); 2].map(|()| etcdctl(&cluster, 1..4, TAKEOVER));
-    let running = commands.map(|command| thread::spawn(|| outcome(command)));
+    let running = commands.map(|command| thread::spawn(|| outcome(command, "")));
     let results = running.map(|thread| thread.join().expect("a result"));
     assert!(results.iter().any(Result::is_ok), "{results:?}");
     for text in results.into_iter().filter_map(Result::err) {
@@ -131,15 +131,12 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     assert!(metrics["etcd_server_standby_lag_seconds"] >= DAY.as_secs_f64());
     assert!(metrics["etcd_server_standby_lag_revisions"].is_infinite());
     assert_rejected(run(&cluster, 1..2, "standby status"), "n1 is not current");
-    assert_rejected(run(&cluster, 1..2, "doctor"), "no voter answers");
+    assert_rejected(run(&cluster, 1..2, DOCTOR), "no voter answers");
     assert_rejected(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
     assert_eq!(header(&cluster, 1).cluster_id, old);
 
-    let response = cluster.scratch.join("answer");
-    fs::write(&response, "yes\n").expect("a file");
-    let mut command = etcdctl(&cluster, 1..2, "standby takeover");
-    command.stdin(fs::File::open(response).expect("a file"));
-    assert_contains(&outcome(command).expect("a takeover"), "fewer than three voters");
+    let command = etcdctl(&cluster, 1..2, "standby takeover");
+    assert_contains(&outcome(command, "yes\n").expect("a takeover"), "fewer than three voters");
     assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
 }
 
@@ -209,6 +206,7 @@ fn start_failover(cluster: &Cluster, numbers: &[usize]) {
 
 fn post(address: &str, json: &str) {
     let mut socket = TcpStream::connect(address).expect("a connection");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     let head = format!(
         "Host: {address}\r\nContent-Type: application/json\r\nContent-Length: {}",
         json.len()

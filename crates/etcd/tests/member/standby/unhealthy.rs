@@ -58,7 +58,7 @@ fn a_standby_waits_on_a_full_disk_and_then_catches_up() {
     cluster.insert(1, server);
     cluster.put(0, "meanwhile");
     eventually("the finding", || {
-        run(&cluster, 0..1, "doctor").err().filter(|text| text.contains("n1 has no space"))
+        run(&cluster, 0..1, DOCTOR).err().filter(|text| text.contains("n1 has no space"))
     });
 
     drop(other);
@@ -90,7 +90,7 @@ fn a_move_is_rejected_until_the_standby_with_other_data_is_removed() {
     };
     assert_no_move();
     eventually("the finding", || {
-        run(&cluster, 0..1, "doctor").err().filter(|text| text.contains("the data of n2 differs"))
+        run(&cluster, 0..1, DOCTOR).err().filter(|text| text.contains("the data of n2 differs"))
     });
     cluster.put(0, "second");
     let compact = format!("compaction {}", header(&cluster, 0).revision);
