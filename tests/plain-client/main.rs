@@ -4,7 +4,7 @@
 use std::process::Command;
 
 use client::{Client, Config, Error, Tls, http_get};
-use testkit::{PATIENCE, Port, Process, Scratch, program};
+use testkit::{PATIENCE, Port, Process, Scratch, in_time, program};
 
 #[tokio::test]
 async fn a_member_is_reached_by_its_name() {
@@ -25,9 +25,11 @@ async fn a_member_is_reached_by_its_name() {
     assert_eq!(client.get("k").await.expect("get").count, 0);
     let mut watcher = client.watch("k").await.expect("a watcher");
     client.put("k", "v").await.expect("put");
-    let events = watcher.next().await.expect("a response").expect("an event").events;
+    let response = in_time("the event", watcher.next()).await;
+    let events = response.expect("a response").expect("an event").events;
     assert_eq!(events[0].kv.as_ref().expect("a key").value, "v");
-    assert_eq!(http_get(&endpoint, "/version", &Tls::new()).await.expect("a page").status, 200);
+    let page = in_time("the HTTP response", http_get(&endpoint, "/version", &Tls::new())).await;
+    assert_eq!(page.expect("a page").status, 200);
 }
 
 #[tokio::test]
@@ -41,9 +43,9 @@ async fn an_endpoint_that_needs_tls_is_refused_at_once() {
         // The client must not fall back to plain text.
         Client::connect(Config::new([&address]).tls(Tls::new())).await.map(drop),
         plain.set_endpoints([&secure]),
-        plain.status(&secure).await.map(drop),
-        plain.http(&secure, "/version", None).await.map(drop),
-        http_get(&secure, "/version", &Tls::new()).await.map(drop),
+        in_time("the status", plain.status(&secure)).await.map(drop),
+        in_time("the page", plain.http(&secure, "/version", None)).await.map(drop),
+        in_time("the page", http_get(&secure, "/version", &Tls::new())).await.map(drop),
     ] {
         let Err(Error::Tls(text)) = result else { panic!("{result:?}") };
         assert!(text.contains("feature `tls`"), "{text}");

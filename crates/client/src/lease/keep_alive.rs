@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use api::etcdserverpb::LeaseKeepAliveRequest;
 use api::{Code, Status};
+#[cfg(not(test))]
 use platform::uptime;
+#[cfg(test)]
+use tests::uptime;
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tracing::debug;

@@ -1,6 +1,7 @@
 use super::PendingChanges;
 use bytes::Bytes;
 use std::task::{Context, Poll, Waker};
+use testkit::in_time;
 use tokio::sync::oneshot;
 
 #[tokio::test]
@@ -18,19 +19,20 @@ async fn a_change_continues_and_others_wait_for_it() {
     assert!(!pending_changes.any(|_| true), "somebody waits for it");
     drop(change);
     assert!(pending_changes.any(|pending_key| *pending_key == key));
-    pending_changes.wait(|pending_key| *pending_key == "b").await;
+    in_time("a key without changes", pending_changes.wait(|pending_key| *pending_key == "b")).await;
     let mut waiting = Box::pin(pending_changes.wait(|pending_key| *pending_key == key));
     assert!(waiting.as_mut().poll(&mut context).is_pending());
     end.send(()).expect("the change goes on");
-    receiver.await.expect("the change goes on");
-    waiting.await;
+    in_time("the end of the change", receiver).await.expect("the change goes on");
+    in_time("the waiter to wake up", waiting).await;
     assert!(!pending_changes.any(|_| true));
 }
 
 #[tokio::test]
 async fn a_change_that_is_awaited_marks_nothing() {
     let pending_changes = PendingChanges::default();
-    let result = pending_changes.run_to_completion(&Bytes::from("a"), async { 7 }).await;
+    let key = Bytes::from("a");
+    let result = in_time("the change", pending_changes.run_to_completion(&key, async { 7 })).await;
     assert_eq!(result.expect("the runtime goes on"), 7);
     assert!(!pending_changes.any(|_| true));
     let mark = pending_changes.mark(Bytes::from("a"));

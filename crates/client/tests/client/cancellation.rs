@@ -8,11 +8,12 @@ use std::task::Poll;
 use client::concurrency::{DoubleBarrier, Election, Mutex, PriorityQueue, Queue, RwMutex};
 use client::leasing::Leasing;
 use client::{Client, Compare, Comparison, Config, Error, Put};
+use testkit::eventually_async;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
 
-use crate::support::{count, eventually, run, session, with_member};
+use crate::support::{count, run, session, with_member};
 
 /// The numbers of scheduler turns after which futures are dropped, so that they are interrupted at
 /// different steps.
@@ -119,7 +120,7 @@ fn an_attempt_that_is_cancelled_takes_nothing_from_others_of_its_session() {
             waits.lock().await.expect("lock");
             waits
         });
-        eventually(async || (count(&client, "lock/").await == 2).then_some(())).await;
+        eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
         for polls in POLL_COUNTS {
             assert!(poll_at_most(polls, Mutex::new(&same, "lock").lock()).await.is_none());
             poll_at_most(polls, Mutex::new(&two, "lock").try_lock()).await;
@@ -263,7 +264,7 @@ fn a_write_through_leasing_that_is_dropped_leaves_no_old_value() {
             poll_at_most(polls, leasing.put(key.as_str(), "new").into_future()).await;
             // A dropped write may still take effect. This transaction comes after it.
             client.txn().then(Put::new("barrier", "")).await.expect("txn");
-            let stored = eventually(async || {
+            let stored = eventually_async("the cache to agree with the cluster", async || {
                 let stored = client.get(key.as_str()).await.expect("get").kvs.remove(0);
                 let reported = leasing.get(key.as_str()).await.expect("get").kvs.remove(0);
                 (stored.value == reported.value).then_some(stored)
@@ -311,6 +312,7 @@ fn a_server_that_does_not_read_keeps_no_connection() {
         calls.shutdown().await;
         drop(client);
         let metrics = tokio::runtime::Handle::current().metrics();
-        eventually(async || (metrics.num_alive_tasks() == 0).then_some(())).await;
+        eventually_async("the client's tasks to end", async || metrics.num_alive_tasks() == 0)
+            .await;
     });
 }

@@ -5,8 +5,9 @@ use client::concurrency::{
     Barrier, DoubleBarrier, Election, Isolation, Mutex, PriorityQueue, Queue, RwMutex, Stm,
 };
 use client::{Client, Error, Put};
+use testkit::{eventually_async, in_time};
 
-use crate::support::{count, eventually, session, unless_expired, with_member};
+use crate::support::{FaultProxy, LONG_TTL, count, run, session, single_member, with_member};
 
 async fn value(client: &Client, key: &str) -> String {
     let kvs = client.get(key).await.expect("get").kvs;
@@ -70,20 +71,23 @@ fn a_lock_is_tried_given_up_and_lost() {
         {
             let waiting = other.lock();
             let mut waiting = std::pin::pin!(waiting);
-            let seen = client.clone();
+            let is_queued = async || count(&client, "lock/").await == 2;
             tokio::select! {
                 result = &mut waiting => panic!("{result:?}"),
-                () = eventually(async || (count(&seen, "lock/").await == 2).then_some(())) => {}
+                () = eventually_async("the waiter's key", is_queued) => {}
             }
         }
-        eventually(async || (count(&client, "lock/").await == 1).then_some(())).await;
+        eventually_async("the waiter's key to be deleted", async || {
+            count(&client, "lock/").await == 1
+        })
+        .await;
 
         // The session that waits gets the lock when the holder's session ends.
         let waiting = tokio::spawn(async move {
             other.lock().await.expect("lock");
             other
         });
-        eventually(async || (count(&client, "lock/").await == 2).then_some(())).await;
+        eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
         first.close().await.expect("close");
         let mut other = waiting.await.expect("a task");
         assert!(!client.txn().when(holder.is_owner()).await.expect("txn").succeeded);
@@ -94,28 +98,21 @@ fn a_lock_is_tried_given_up_and_lost() {
 
 #[test]
 fn a_waiter_is_notified_when_its_session_ends() {
-    with_member(async |client| {
-        let first = session(&client).await;
+    run(async {
+        let (cluster, direct) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+        let first = session(&direct).await;
         Mutex::new(&first, "lock").lock().await.expect("lock");
-        let attempt = async || {
-            let second = client.session().ttl(2).await.expect("a session");
-            let mut waiting = Mutex::new(&second, "lock");
-            let lease = second.lease();
-            let waits_or_has_expired = async || {
-                let remaining = client.lease_time_to_live(lease, true).await.expect("lease");
-                (!remaining.keys.is_empty() || remaining.ttl == -1).then_some(())
-            };
-            let revoke = async {
-                eventually(waits_or_has_expired).await;
-                client.lease_revoke(lease).await
-            };
-            let (result, revoked) = tokio::join!(waiting.lock(), revoke);
-            unless_expired(revoked)?;
-            assert!(matches!(result, Err(Error::SessionExpired)), "{result:?}");
-            second.done().await;
-            Some(())
+        let second = client.session().ttl(LONG_TTL).await.expect("a session");
+        let mut waiting = Mutex::new(&second, "lock");
+        let revoke = async {
+            eventually_async("the waiter's key", async || count(&client, "lock/").await == 2).await;
+            client.lease_revoke(second.lease()).await.expect("revoke");
+            proxy.cut();
         };
-        eventually(attempt).await;
+        let (result, ()) = tokio::join!(waiting.lock(), revoke);
+        assert!(matches!(result, Err(Error::SessionExpired)), "{result:?}");
+        in_time("the end of the session", second.done()).await;
     });
 }
 
@@ -150,7 +147,8 @@ fn an_election_has_one_leader() {
             two.campaign("two").await.expect("campaign");
             two
         });
-        eventually(async || (count(&client, "lead/").await == 2).then_some(())).await;
+        eventually_async("the second candidate's key", async || count(&client, "lead/").await == 2)
+            .await;
         resumed.resign().await.expect("resign");
         let two = waiting.await.expect("a task");
         assert_eq!(observer.next().await.expect("a leader").value, "two");
@@ -163,12 +161,16 @@ fn an_election_has_one_leader() {
         {
             let campaign = one.campaign("one");
             let mut campaign = std::pin::pin!(campaign);
+            let is_queued = async || count(&client, "lead/").await == 2;
             tokio::select! {
                 result = &mut campaign => panic!("{result:?}"),
-                () = eventually(async || (count(&client, "lead/").await == 2).then_some(())) => {}
+                () = eventually_async("the second candidate's key", is_queued) => {}
             }
         }
-        eventually(async || (count(&client, "lead/").await == 1).then_some(())).await;
+        eventually_async("the second candidate's key to be deleted", async || {
+            count(&client, "lead/").await == 1
+        })
+        .await;
     });
 }
 
@@ -398,12 +400,13 @@ fn readers_share_and_writers_do_not() {
             writer.lock().await.expect("write");
             writer
         });
-        eventually(async || (count(&client, "rw/write").await == 1).then_some(())).await;
+        eventually_async("the writer's key", async || count(&client, "rw/write").await == 1).await;
         let reading = tokio::spawn(async move {
             reader.read_lock().await.expect("read");
             reader
         });
-        eventually(async || (count(&client, "rw/read").await == 3).then_some(())).await;
+        eventually_async("the third reader's key", async || count(&client, "rw/read").await == 3)
+            .await;
         first.unlock().await.expect("unlock");
         assert!(!writing.is_finished());
         second.unlock().await.expect("unlock");
@@ -418,7 +421,9 @@ fn readers_share_and_writers_do_not() {
 
 #[test]
 fn sessions_end_with_their_leases() {
-    with_member(async |client| {
+    run(async {
+        let (cluster, _) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
         let lease = client.lease_grant(60).await.expect("grant").id;
         let holder = client.session().lease(lease).await.expect("a session");
         assert_eq!(holder.lease(), lease);
@@ -427,11 +432,9 @@ fn sessions_end_with_their_leases() {
         assert!(client.lease_time_to_live(lease, false).await.expect("lease").ttl > 0);
         holder.close().await.expect("close");
         assert_eq!(client.lease_time_to_live(lease, false).await.expect("lease").ttl, -1);
-        let revoked = eventually(async || {
-            let short = client.session().ttl(2).await.expect("a session");
-            unless_expired(client.lease_revoke(short.lease()).await).map(|_| short)
-        })
-        .await;
-        revoked.done().await;
+        let revoked = client.session().ttl(LONG_TTL).await.expect("a session");
+        client.lease_revoke(revoked.lease()).await.expect("revoke");
+        proxy.cut();
+        in_time("the end of the session", revoked.done()).await;
     });
 }

@@ -4,14 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use client::{Client, Config, ConnectError, ConnectErrorKind, Error};
-use testkit::{Port, Scratch};
+use testkit::{Port, Scratch, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::listener::Listener;
-use crate::support::{
-    FaultProxy, SHORT_TIMEOUT, eventually, run, single_member, with_fast_reconnect,
-};
+use crate::support::{FaultProxy, SHORT_TIMEOUT, run, single_member, with_fast_reconnect};
 
 /// Reads until a request fails because of a connection error. Returns that error and the request's
 /// error message.
@@ -19,7 +17,7 @@ async fn failure(config: Config) -> (ConnectError, String) {
     let config = with_fast_reconnect(config).first_connection_timeout(Duration::from_millis(20));
     let client = Client::connect(config).await.expect("a client");
     assert!(client.last_connect_error().is_none());
-    eventually(async || {
+    eventually_async("a connection attempt to fail", async || {
         let error = client.get("k").await.expect_err("no server");
         let Error::Unreachable { reason } = error else { panic!("{error:?}") };
         Some((client.last_connect_error()?, reason))
@@ -81,7 +79,7 @@ fn an_attempt_to_connect_ends_at_its_timeout() {
             Config::new([&unresponsive.endpoint]).connect_timeout(Duration::from_millis(50));
         let client = Client::connect(with_fast_reconnect(config)).await.expect("a client");
         let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
-        eventually(async || {
+        eventually_async("a connection attempt to time out", async || {
             short_timeout_client.get("k").await.expect_err("no answer");
             client.last_connect_error().filter(|error| error.kind() == ConnectErrorKind::TimedOut)
         })
@@ -98,7 +96,7 @@ fn the_last_failure_belongs_to_the_last_call_that_timed_out() {
         let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
         let closed = Port::reserve();
         // This call has a connection of its own.
-        let error = eventually(async || {
+        let error = eventually_async("a connection attempt to fail", async || {
             short_timeout_client.status(&closed.address()).await.expect_err("nothing listens");
             client.last_connect_error()
         })

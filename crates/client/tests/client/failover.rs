@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use client::{Client, Code, Config};
+use testkit::{PATIENCE, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    Cluster, FaultProxy, SHORT_TIMEOUT, config_for, connect_to, eventually, run, single_member,
+    Cluster, FaultProxy, SHORT_TIMEOUT, advance_clock, config_for, connect_to, run, single_member,
     start, start_with, timeout_with_reason, with_fast_reconnect,
 };
 
@@ -25,7 +26,10 @@ fn a_cluster_stays_available_while_a_member_restarts() {
             cluster.stop_async(number).await;
             // If this member was the leader, a write may fail even though it has taken effect.
             let put = async || client.put("k", number.to_string()).await.ok();
-            let header = eventually(put).await.header.expect("a header");
+            let header = eventually_async("a write without the stopped member", put)
+                .await
+                .header
+                .expect("a header");
             for _ in 0..3 {
                 let kv = client.get("k").await.expect("get").kvs.remove(0);
                 assert_eq!(
@@ -45,12 +49,12 @@ fn a_cluster_stays_available_while_a_member_restarts() {
         let all = client.get("k").await.expect("get").kvs.remove(0);
         assert!(received.iter().copied().eq(all.create_revision..=last), "{received:?}");
         let mut members = Vec::new();
-        eventually(async || {
+        eventually_async("a response from each member", async || {
             let header = client.get("k").serializable().await.expect("get").header;
             members.push(header.expect("a header").member_id);
             members.sort_unstable();
             members.dedup();
-            (members.len() == 3).then_some(())
+            members.len() == 3
         })
         .await;
     });
@@ -97,7 +101,8 @@ fn a_write_that_may_have_happened_is_not_repeated() {
         proxy.drop_responses(true);
         let get = tokio::spawn(client.get("k").into_future());
         let forwarded_bytes = proxy.forwarded_bytes();
-        eventually(async || (proxy.forwarded_bytes() > forwarded_bytes).then_some(())).await;
+        eventually_async("the read to be sent", async || proxy.forwarded_bytes() > forwarded_bytes)
+            .await;
         proxy.drop_responses(false);
         proxy.cut();
         assert_eq!(get.await.expect("a task").expect("get").kvs[0].version, 1);
@@ -115,7 +120,7 @@ fn an_unsent_write_is_retried() {
             tokio::task::yield_now().await;
             // A write that was sent before the client notices is not retried, which is correct.
             let put = async || client.put("k", round.to_string()).await.ok();
-            eventually(put).await;
+            eventually_async("a write on a new connection", put).await;
         }
         let kv = client.get("k").await.expect("get").kvs.remove(0);
         assert_eq!((&*kv.value, kv.version), (&b"5"[..], 5));
@@ -233,9 +238,9 @@ fn a_graceful_member_shutdown_loses_no_write() {
                 client.get("k").await.expect("get").kvs.first().map_or(0, |kv| kv.version);
             cluster.stop_async(0).await;
             cluster.restart_async(0).await;
-            eventually(async || {
+            eventually_async("writes after the restart", async || {
                 let kvs = client.get("k").await.expect("get").kvs;
-                (kvs.first()?.version > version + 8).then_some(())
+                kvs.first().is_some_and(|kv| kv.version > version + 8)
             })
             .await;
         }
@@ -257,16 +262,24 @@ fn a_server_that_is_unresponsive_is_disconnected() {
         };
         let cluster = start_with(1, often).await;
         let proxy = FaultProxy::to(cluster.address(0)).await;
-        let config = with_fast_reconnect(Config::new([proxy.endpoint()]))
-            .keep_alive(SHORT_TIMEOUT, SHORT_TIMEOUT);
+        let second = Duration::from_secs(1);
+        let config =
+            with_fast_reconnect(Config::new([proxy.endpoint()])).keep_alive(second, 60 * second);
         let client = Client::connect(config).await.expect("a client");
-        // On a busy machine, a ping may be late even now.
-        eventually(async || client.put("k", "1").await.ok()).await;
+        client.put("k", "1").await.expect("put");
         proxy.drop_responses(true);
         let get = tokio::spawn(client.get("k").into_future());
         // The response is lost. Only the pings can show that the connection is useless.
-        eventually(async || (proxy.dropped_bytes() > 0).then_some(())).await;
+        eventually_async("the response to be dropped", async || proxy.dropped_bytes() > 0).await;
+        // The clock moves in small steps, because the client does not count its own pauses.
+        eventually_async("a new connection", async || {
+            advance_clock(second).await;
+            proxy.connections() > 1
+        })
+        .await;
+        // The new connection may have lost data, too.
         proxy.drop_responses(false);
+        proxy.cut();
         assert_eq!(get.await.expect("a task").expect("get").kvs[0].value, "1");
     });
 }
@@ -306,7 +319,7 @@ fn a_non_grpc_server_is_reported() {
 
 async fn endpoints_come_from(cluster: &Cluster) {
     let client = connect_to(cluster, 0).await;
-    eventually(async || client.sync().await.ok()).await;
+    eventually_async("the list of members", async || client.sync().await.ok()).await;
     let mut actual = client.endpoints();
     actual.sort();
     let mut expected = cluster.endpoints();
@@ -315,7 +328,8 @@ async fn endpoints_come_from(cluster: &Cluster) {
     let config = Config::new([cluster.endpoint(0)]);
     let config = config.auto_sync_interval(Duration::from_millis(5)).reject_old_cluster();
     let client = Client::connect(config).await.expect("a client");
-    eventually(async || (client.endpoints().len() == 3).then_some(())).await;
+    eventually_async("the automatic sync of the endpoints", async || client.endpoints().len() == 3)
+        .await;
     client.set_endpoints(["unix:"]).expect_err("no path");
 }
 
@@ -327,11 +341,14 @@ fn a_leaderless_member_rejects_calls_that_require_a_leader() {
         let mut cluster = start_with(3, fast_elections).await;
         endpoints_come_from(&cluster).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
-        eventually(async || client.get("k").await.ok()).await;
+        eventually_async("a leader", async || client.get("k").await.ok()).await;
         cluster.stop_async(1).await;
         cluster.stop_async(2).await;
-        let none = client.with_timeout(Duration::from_secs(30));
-        let error = eventually(async || none.get("k").serializable().await.err()).await;
+        let none = client.with_timeout(PATIENCE);
+        let error = eventually_async("the loss of the leader", async || {
+            none.get("k").serializable().await.err()
+        })
+        .await;
         assert!(error.is(client::EtcdError::NoLeader), "{error}");
         client.with_timeout(SHORT_TIMEOUT).get("k").serializable().await.expect_err("no leader");
     });

@@ -6,8 +6,9 @@ use client::leasing::Leasing;
 use client::mirror::Syncer;
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Compare, Comparison, Get, Put};
+use testkit::eventually_async;
 
-use crate::support::{connect, eventually, run, single_member, start, with_member};
+use crate::support::{connect, run, single_member, start, with_member, with_stable_leader};
 
 async fn value(leasing: &Leasing, key: &str) -> String {
     let kvs = leasing.get(key).await.expect("get").kvs;
@@ -16,10 +17,10 @@ async fn value(leasing: &Leasing, key: &str) -> String {
 
 /// Reads a key until there is a lease on it.
 async fn acquire_lease(leasing: &Leasing, client: &Client, key: &str) {
-    eventually(async || {
+    eventually_async("a lease on the key", async || {
         leasing.get(key).await.expect("get");
         let lease = client.get(format!("leases/{key}")).await.expect("get");
-        (lease.count == 1).then_some(())
+        lease.count == 1
     })
     .await;
 }
@@ -93,9 +94,8 @@ fn no_read_is_older_than_a_write_elsewhere() {
 
 #[test]
 fn ordered_reads_never_return_an_older_revision() {
-    run(async {
-        let cluster = start(3).await;
-        let client = connect(&cluster).await;
+    with_stable_leader(async |cluster| {
+        let client = connect(cluster).await;
         let ordered = client.with_ordering();
         let mut highest_seen = 0;
         for number in 0..30 {

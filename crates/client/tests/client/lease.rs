@@ -1,8 +1,9 @@
-//! Leases.
+//! Leases. The tests of when keep-alives are sent are unit tests, which can move that clock.
 
-use client::{Client, Config, EtcdError};
+use client::EtcdError;
+use testkit::in_time;
 
-use crate::support::{FaultProxy, eventually, run, single_member, unless_expired, with_member};
+use crate::support::{FaultProxy, LONG_TTL, run, single_member, with_member};
 
 #[test]
 fn leases_are_granted_and_revoked() {
@@ -29,66 +30,27 @@ fn leases_are_granted_and_revoked() {
 
 #[test]
 fn a_lease_is_renewed_until_its_keep_alive_is_dropped() {
-    with_member(async |client| {
-        let attempt = async || {
-            let lease = client.lease_grant(2).await.expect("grant").id;
-            assert_eq!(unless_expired(client.lease_keep_alive_once(lease).await)?.ttl, 2);
-            let mut first = client.lease_keep_alive(lease);
-            let mut second = client.lease_keep_alive(lease);
-            assert_eq!(unless_expired(first.next().await.expect("a renewal"))?.ttl, 2);
-            assert_eq!(first.id(), lease);
-            drop(first);
-            unless_expired(client.lease_revoke(lease).await)?;
-            loop {
-                match second.next().await.expect("an end") {
-                    Ok(keep_alive_response) => assert_eq!(keep_alive_response.ttl, 2),
-                    Err(error) if error.is(EtcdError::LeaseNotFound) => break,
-                    Err(error) => return unless_expired(Err(error)),
-                }
+    run(async {
+        let (cluster, _) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+        let lease = client.lease_grant(LONG_TTL).await.expect("grant").id;
+        assert_eq!(client.lease_keep_alive_once(lease).await.expect("a renewal").ttl, LONG_TTL);
+        let mut first = client.lease_keep_alive(lease);
+        let mut second = client.lease_keep_alive(lease);
+        assert_eq!(first.next().await.expect("a response").expect("a renewal").ttl, LONG_TTL);
+        assert_eq!(first.id(), lease);
+        drop(first);
+        client.lease_revoke(lease).await.expect("revoke");
+        proxy.cut();
+        let error = loop {
+            match in_time("the end of the lease", second.next()).await.expect("an end") {
+                Ok(keep_alive_response) => assert_eq!(keep_alive_response.ttl, LONG_TTL),
+                Err(error) => break error,
             }
-            assert!(second.next().await.is_none());
-            Some(lease)
         };
-        let lease = eventually(attempt).await;
+        assert!(error.is(EtcdError::LeaseNotFound), "{error}");
+        assert!(second.next().await.is_none());
         let error = client.lease_keep_alive_once(lease).await.expect_err("gone");
         assert!(error.is(EtcdError::LeaseNotFound));
-    });
-}
-
-#[test]
-fn keep_alives_come_after_a_third_and_survive_a_break() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let (proxy, client) = FaultProxy::with_client(&cluster).await;
-        let attempt = async || {
-            // The shortest TTL that the server grants if its election timeout is one second.
-            let lease = client.lease_grant(2).await.expect("grant");
-            let mut keep_alives = client.lease_keep_alive(lease.id);
-            unless_expired(keep_alives.next().await.expect("a renewal"))?;
-            proxy.cut();
-            for _ in 0..2 {
-                unless_expired(keep_alives.next().await.expect("a renewal"))?;
-            }
-            (direct.lease_time_to_live(lease.id, false).await.expect("lease").ttl > 0).then_some(())
-        };
-        eventually(attempt).await;
-    });
-}
-
-#[test]
-fn keep_alives_move_away_from_an_endpoint_that_hangs() {
-    run(async {
-        let (cluster, direct) = single_member().await;
-        let attempt = async || {
-            let proxy = FaultProxy::to(cluster.address(0)).await;
-            let client = Client::connect(Config::new([proxy.endpoint()])).await.expect("a client");
-            let lease = direct.lease_grant(4).await.expect("grant");
-            let mut keep_alives = client.lease_keep_alive(lease.id);
-            unless_expired(keep_alives.next().await.expect("a renewal"))?;
-            proxy.drop_responses(true);
-            client.set_endpoints([proxy.endpoint(), cluster.endpoint(0)]).expect("endpoints");
-            unless_expired(keep_alives.next().await.expect("a renewal"))
-        };
-        eventually(attempt).await;
     });
 }

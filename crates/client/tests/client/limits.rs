@@ -8,11 +8,11 @@ use std::time::Duration;
 use client::concurrency::{Election, Mutex, Observer};
 use client::naming::{Endpoint, Manager, Update};
 use client::{Client, Code, Config, Error, EtcdError, Get, OpResponse, Put};
-use testkit::Port;
+use testkit::{Port, eventually_async};
 
 use crate::support::{
-    FaultProxy, SHORT_TIMEOUT, advance_clock, connect_to, eventually, run, single_member,
-    start_with, timeout_with_reason, with_fast_reconnect, with_member,
+    FaultProxy, SHORT_TIMEOUT, advance_clock, connect_to, run, single_member, start_with,
+    timeout_with_reason, with_fast_reconnect, with_member,
 };
 
 #[test]
@@ -50,9 +50,12 @@ fn a_write_without_a_response_may_have_happened() {
         let (proxy, client) = FaultProxy::with_client(&cluster).await;
         client.get("k").await.expect("get");
         proxy.drop_responses(true);
-        let timeout = Duration::from_secs(30);
+        let timeout = Duration::from_secs(3600);
         let put = tokio::spawn(client.with_timeout(timeout).put("k", "v").into_future());
-        eventually(async || (direct.get("k").await.expect("get").count == 1).then_some(())).await;
+        eventually_async("the write to take effect", async || {
+            direct.get("k").await.expect("get").count == 1
+        })
+        .await;
         advance_clock(timeout).await;
         let error = put.await.expect("a task").expect_err("no answer");
         assert!(error.may_have_taken_effect(), "{error}");
@@ -67,10 +70,10 @@ fn the_reason_of_attempts_that_failed_is_reported() {
             |config| server::Config { heartbeat_ms: 20, election_ms: 200, ..config };
         let mut cluster = start_with(3, fast_elections).await;
         let client = connect_to(&cluster, 0).await.with_require_leader();
-        eventually(async || client.get("k").await.ok()).await;
+        eventually_async("a leader", async || client.get("k").await.ok()).await;
         cluster.stop_async(1).await;
         cluster.stop_async(2).await;
-        let error = eventually(async || {
+        let error = eventually_async("the loss of the leader", async || {
             let error = client.with_timeout(SHORT_TIMEOUT).get("k").serializable().await.err()?;
             error.to_string().contains("no leader").then_some(error)
         })
@@ -82,7 +85,10 @@ fn the_reason_of_attempts_that_failed_is_reported() {
 /// Runs a test with a clock that jumps to the next timer whenever all tasks wait.
 fn run_with_paused_clock(test: impl Future<Output = ()>) {
     let mut runtime = tokio::runtime::Builder::new_current_thread();
-    runtime.enable_all().start_paused(true).build().expect("a runtime").block_on(test);
+    let runtime = runtime.enable_all().start_paused(true).build().expect("a runtime");
+    let ended =
+        runtime.block_on(async { tokio::time::timeout(Duration::from_secs(7200), test).await });
+    ended.expect("waited in vain for the end of the test");
 }
 
 /// Applications that start before their server depend on this.
@@ -167,20 +173,20 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         lock.lock().await.expect("lock");
         let count = async |count: i64| {
             let there = client.get("l").prefix().count_only().await.expect("get").count;
-            (there == count).then_some(())
+            there == count
         };
         let mut second = Election::new(&two, "lead");
         let campaign = tokio::spawn(async move {
             second.campaign("two").await.expect("campaign");
             second
         });
-        eventually(async || count(3).await).await;
+        eventually_async("the second candidate's key", async || count(3).await).await;
         let mut waiting = Mutex::new(&two, "lock");
         let locking = tokio::spawn(async move {
             waiting.lock().await.expect("lock");
             waiting
         });
-        eventually(async || count(4).await).await;
+        eventually_async("the waiter's key", async || count(4).await).await;
         let manager = Manager::new(&client, "service").expect("a name");
         for key in ["service/1", "service/2"] {
             manager.add_endpoint(key, Endpoint::new("host:1"), 0).await.expect("add");
@@ -190,7 +196,7 @@ fn candidates_and_observers_outlast_a_restart_and_a_compaction() {
         // Later candidates must not overtake earlier ones.
         let later =
             tokio::spawn(async move { Election::new(&three, "lead").campaign("three").await });
-        eventually(async || count(5).await).await;
+        eventually_async("the third candidate's key", async || count(5).await).await;
         // All watches have to begin again, and find that their history was compacted.
         proxy.drop_responses(true);
         let put = async || direct.put("x", "y").await.expect("put").header.expect("a header");
@@ -228,7 +234,7 @@ fn a_candidate_whose_lease_was_revoked_does_not_lead() {
         let campaign =
             tokio::spawn(async move { Election::new(&two, "lead").campaign("two").await });
         let count = async || client.get("lead/").prefix().count_only().await.expect("get").count;
-        eventually(async || (count().await == 2).then_some(())).await;
+        eventually_async("the second candidate's key", async || count().await == 2).await;
         client.lease_revoke(lease).await.expect("revoke");
         first.resign().await.expect("resign");
         let result = campaign.await.expect("a task");

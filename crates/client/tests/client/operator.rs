@@ -7,10 +7,10 @@ use client::auth::{KeyRange, PermissionType};
 use client::maintenance::{AlarmMember, AlarmType};
 use client::{Client, EtcdError};
 use sha2::{Digest as _, Sha256};
+use testkit::{Port, eventually_async};
 
 use crate::support::{
-    Cluster, FaultProxy, connect, connect_to, eventually, run, single_member, start_with,
-    with_member,
+    Cluster, FaultProxy, connect, connect_to, run, single_member, with_member, with_stable_leader,
 };
 
 #[test]
@@ -21,12 +21,12 @@ fn members_are_listed_and_changed() {
         assert_eq!(members.len(), 1);
         assert_eq!(members[0].name, "n0");
         assert_eq!(client.member_list_serializable().await.expect("members").members, members);
-        let learner = client.member_add_as_learner(["http://127.0.0.1:1"]).await.expect("add");
+        let learner = client.member_add_as_learner([cluster.peer_url(1)]).await.expect("add");
         let learner = learner.member.expect("a member");
         assert!(learner.is_learner);
         let error = client.member_promote(learner.id).await.expect_err("it is behind");
         assert!(error.is(EtcdError::LearnerNotReady), "{error}");
-        client.member_update(learner.id, ["http://127.0.0.1:2"]).await.expect("update");
+        client.member_update(learner.id, [cluster.peer_url(2)]).await.expect("update");
         let remaining = client.member_remove(learner.id).await.expect("remove").members;
         assert_eq!(remaining, members);
         let error = client.member_remove(learner.id).await.expect_err("gone");
@@ -40,17 +40,14 @@ fn members_are_listed_and_changed() {
 
 #[test]
 fn maintenance_targets_one_member_and_leadership_is_transferred() {
-    run(async {
-        // No election may change the leader while the test looks at it.
-        let cluster =
-            start_with(3, |config| server::Config { election_ms: 10_000, ..config }).await;
-        let client = connect(&cluster).await;
+    with_stable_leader(async |cluster| {
+        let client = connect(cluster).await;
         let put = client.put("k", "v").await.expect("put").header.expect("a header");
         let mut hashes = Vec::new();
         for number in 0..3 {
             let endpoint = cluster.endpoint(number);
             // A linearizable read brings the member up to date.
-            connect_to(&cluster, number).await.get("k").await.expect("get");
+            connect_to(cluster, number).await.get("k").await.expect("get");
             client.defragment(&endpoint).await.expect("defragment");
             client.hash(&endpoint).await.expect("hash");
             hashes.push(client.hash_kv(&endpoint, put.revision).await.expect("hash").hash);
@@ -58,7 +55,7 @@ fn maintenance_targets_one_member_and_leadership_is_transferred() {
         assert!(hashes.iter().all(|hash| *hash == hashes[0]), "{hashes:?}");
         assert_eq!(client.alarm_list().await.expect("alarms").alarms, []);
         assert_eq!(client.alarm_disarm(AlarmMember::default()).await.expect("none").alarms, []);
-        transfer_leadership(&cluster, &client).await;
+        transfer_leadership(cluster, &client).await;
     });
 }
 
@@ -84,7 +81,7 @@ async fn transfer_leadership(cluster: &Cluster, client: &Client) {
     let at_leader = Client::connect(at_leader).await.expect("a client");
     at_leader.move_leader(next.id).await.expect("move");
     // The old leader may learn of the change before the new one shows it.
-    let leader_id = eventually(async || {
+    let leader_id = eventually_async("the new leader", async || {
         let leader_id = at_leader.status(&next.client_urls[0]).await.expect("status").leader;
         (leader_id != 0 && leader_id != leader.id).then_some(leader_id)
     });
@@ -184,14 +181,15 @@ fn a_client_with_tls_queries_members_only_with_tls() {
             client_urls: urls.map(str::to_owned).into(),
             ..Default::default()
         };
-        for (endpoints, expected) in [
-            (&["https://127.0.0.1:1"][..], &[urls[1]][..]),
-            (&["http://127.0.0.1:1"], &urls[..2]),
-            (&["unix:none"], &[urls[0], urls[2], urls[1]]),
+        let closed = Port::reserve();
+        for (endpoint, expected) in [
+            (format!("https://{}", closed.address()), &[urls[1]][..]),
+            (format!("http://{}", closed.address()), &urls[..2]),
+            ("unix:none".to_owned(), &[urls[0], urls[2], urls[1]]),
         ] {
-            let config = client::Config::new(endpoints.iter().copied());
+            let config = client::Config::new([&endpoint]);
             let client = Client::connect(config).await.expect("a client");
-            assert_eq!(client.urls_of(&member), expected, "{endpoints:?}");
+            assert_eq!(client.urls_of(&member), expected, "{endpoint}");
         }
     });
 }

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use client::{Client, Config, Error, Tls, TlsFailure};
 use rcgen::date_time_ymd;
-use testkit::Scratch;
 use testkit::authority::{Authority, params};
+use testkit::{Port, Scratch, eventually_async};
 use tls::{Acceptor, Options};
 use tokio::io::copy_bidirectional;
 use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::task::JoinHandle;
 
 use crate::support::{
-    SHORT_TIMEOUT, eventually, run, single_member, start, timeout_with_reason, with_fast_reconnect,
+    SHORT_TIMEOUT, run, single_member, start, timeout_with_reason, with_fast_reconnect,
 };
 
 /// Makes a certificate for these names. Returns the files with the certificate and its key.
@@ -264,13 +264,14 @@ fn unusable_tls_files_are_reported_immediately() {
         let other = Authority::new("CA");
         let (cert, _) = sign(&scratch, &authority, &["ann"]);
         let (_, key) = sign(&scratch, &other, &["bob"]);
+        let closed = Port::reserve();
         let nowhere = scratch.join("none");
         for (tls, expected) in [
             (Tls::new().authorities(&nowhere), "no such file or directory"),
             (Tls::new().certificate(&cert, ""), "KeyFile and CertFile must both be present"),
             (Tls::new().certificate(&cert, &key), "private key does not match public key"),
         ] {
-            let config = Config::new(["https://127.0.0.1:1"]).tls(tls);
+            let config = Config::new([format!("https://{}", closed.address())]).tls(tls);
             let error = Client::connect(config).await.expect_err("a file of no use");
             assert!(matches!(error, Error::Tls(_)), "{error:?}");
             assert!(error.to_string().contains(expected), "{error}");
@@ -295,12 +296,15 @@ fn certificates_are_replaced_while_the_client_lives() {
         let new = TlsProxy::new(sign(scratch, &after, &["127.0.0.1"]), None, target).await;
         client.set_endpoints([new.endpoint()]).expect("an endpoint");
         let short_timeout_client = client.with_timeout(SHORT_TIMEOUT);
-        eventually(async || {
+        eventually_async("the new certificate to be rejected", async || {
             let error = short_timeout_client.get("k").await.expect_err("a stranger").to_string();
-            error.contains("unknown authority").then_some(())
+            error.contains("unknown authority")
         })
         .await;
         fs::write(&trusted, &after.pem).expect("a file");
-        eventually(async || client.with_timeout(Duration::from_secs(5)).get("k").await.ok()).await;
+        eventually_async("the new CA to be trusted", async || {
+            client.with_timeout(Duration::from_secs(5)).get("k").await.ok()
+        })
+        .await;
     });
 }

@@ -11,8 +11,9 @@ use client::{
     Client, Config, Error, EtcdError, LeaseKeepAlive, Put, RangeStream, Snapshot, Watcher, relay,
 };
 use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
+use testkit::eventually_async;
 
-use crate::support::{FaultProxy, eventually, run, session, single_member, with_member};
+use crate::support::{FaultProxy, run, session, single_member, with_member};
 
 const _: () = {
     const fn is_stream<S: Stream + Send + Sync + Unpin>() {}
@@ -131,7 +132,7 @@ fn endpoints_are_read_again_after_a_compaction() {
         assert_eq!(item(&mut updates).await.len(), 1);
         proxy.drop_responses(true);
         manager.delete_endpoint("svc/1").await.expect("delete");
-        eventually(async || (proxy.dropped_bytes() > 0).then_some(())).await;
+        eventually_async("the event to be dropped", async || proxy.dropped_bytes() > 0).await;
         let header = direct.put("other", "").await.expect("put").header.expect("a header");
         direct.compact(header.revision, true).await.expect("compact");
         proxy.cut();

@@ -7,11 +7,16 @@ use std::time::Duration;
 use client::concurrency::Session;
 use client::{Client, Config};
 use testkit::etcd::embedded;
-pub(crate) use testkit::etcd::embedded::{Cluster, eventually, run};
+pub(crate) use testkit::etcd::embedded::{Cluster, run};
+use testkit::{PATIENCE, eventually_async};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 
 use crate::listener::Listener;
+
+/// A TTL in seconds with which no keep-alive becomes due before a test has timed out. The client
+/// renews all leases at once if its connection is cut.
+pub(crate) const LONG_TTL: i64 = 6000;
 
 /// A short timeout, for calls that are expected to fail.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -27,9 +32,40 @@ pub(crate) async fn start_with(
     Cluster::start_async("client", size, change(embedded::config())).await
 }
 
+/// Runs a test with three members whose leader does not change by itself.
+pub(crate) fn with_stable_leader(test: impl AsyncFnOnce(&Cluster)) {
+    let settings =
+        server::Config { strict_reconfig_check: false, ..embedded::stable_leader_config() };
+    // The first member wins the first election quickly. It hands the leadership over when it stops,
+    // and then has the same election timeout as the others.
+    let mut cluster = Cluster::start_with("client", 3, &settings, |(config, place)| {
+        let election_ms = if place.number == 0 { 500 } else { config.election_ms };
+        (server::Config { election_ms, ..config }, place)
+    });
+    cluster.stop(0);
+    cluster.restart(0);
+    run(test(&cluster));
+    // A leader that stops after its followers would wait for a successor for an election timeout.
+    let leader = cluster.leader();
+    let followers =
+        Vec::from_iter((0..3).filter(|&number| number != leader).map(|number| cluster.id(number)));
+    run(async {
+        let client = connect_to(&cluster, leader).await;
+        for id in followers {
+            client.member_remove(id).await.expect("remove");
+        }
+    });
+}
+
+/// The configuration of a client of these endpoints. Without the dial timeout, it would give a
+/// lease up if the first keep-alive takes five seconds.
+pub(crate) fn patient_config(endpoints: Vec<String>) -> Config {
+    Config::new(endpoints).dial_timeout(PATIENCE)
+}
+
 /// The configuration of a client of all members.
 pub(crate) fn config_for(cluster: &Cluster) -> Config {
-    Config::new(cluster.endpoints())
+    patient_config(cluster.endpoints())
 }
 
 /// A client of all members.
@@ -68,22 +104,11 @@ pub(crate) async fn advance_clock(time: Duration) {
 /// Retries a read that times out until a connection attempt fails within the timeout, so that the
 /// error has a reason.
 pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
-    eventually(async || {
+    eventually_async("a connection attempt to fail", async || {
         let error = client.with_timeout(SHORT_TIMEOUT).get("k").await.expect_err("no server");
         (!error.to_string().contains("no connection yet")).then_some(error)
     })
     .await
-}
-
-/// `None` if a lease of a few seconds has expired, as it may on a busy machine. The test then
-/// begins again.
-pub(crate) fn unless_expired<T>(result: client::Result<T>) -> Option<T> {
-    match result {
-        Ok(value) => Some(value),
-        Err(client::Error::KeepAliveHalted) => None,
-        Err(error) if error.is(client::EtcdError::LeaseNotFound) => None,
-        Err(error) => panic!("{error}"),
-    }
 }
 
 /// Makes a client try again soon after a connection has failed.
@@ -110,6 +135,8 @@ pub(crate) struct FaultProxy {
 #[derive(Debug)]
 struct Shared {
     target: String,
+    /// The number of connections that were accepted.
+    connections: AtomicUsize,
     /// Whether data from the server is dropped.
     is_dropping_responses: AtomicBool,
     /// The number of bytes that were forwarded to the server.
@@ -122,6 +149,7 @@ impl FaultProxy {
     pub(crate) async fn to(target: String) -> Self {
         let shared = Arc::new(Shared {
             target,
+            connections: AtomicUsize::new(0),
             is_dropping_responses: AtomicBool::new(false),
             forwarded_bytes: AtomicUsize::new(0),
             dropped_bytes: AtomicUsize::new(0),
@@ -136,8 +164,13 @@ impl FaultProxy {
     /// Creates a proxy to the first member, and a client that uses it.
     pub(crate) async fn with_client(cluster: &Cluster) -> (Self, Client) {
         let proxy = Self::to(cluster.address(0)).await;
-        let client = Client::connect(with_fast_reconnect(Config::new([proxy.endpoint()]))).await;
-        (proxy, client.expect("a client"))
+        let config = with_fast_reconnect(patient_config(vec![proxy.endpoint()]));
+        (proxy, Client::connect(config).await.expect("a client"))
+    }
+
+    /// The number of connections that were accepted.
+    pub(crate) fn connections(&self) -> usize {
+        self.shared.connections.load(Ordering::Relaxed)
     }
 
     /// Ends all connections.
@@ -162,6 +195,7 @@ impl FaultProxy {
 }
 
 async fn forward(client: TcpStream, shared: Arc<Shared>) {
+    shared.connections.fetch_add(1, Ordering::Relaxed);
     let Ok(server) = TcpStream::connect(&shared.target).await else { return };
     let (mut from_client, mut to_client) = client.into_split();
     let (mut from_server, mut to_server) = server.into_split();

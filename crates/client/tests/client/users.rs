@@ -6,10 +6,10 @@ use std::future::IntoFuture as _;
 use client::{Client, Code, Config, EtcdError};
 
 use crate::mock_auth_server::MockAuthServer;
-use crate::support::{run, with_fast_reconnect};
+use crate::support::{patient_config, run, with_fast_reconnect};
 
 fn config(auth_server: &MockAuthServer) -> Config {
-    with_fast_reconnect(Config::new([auth_server.endpoint()]).user("ann", "secret"))
+    with_fast_reconnect(patient_config(vec![auth_server.endpoint()]).user("ann", "secret"))
 }
 
 /// Makes many calls at once, and returns their results.

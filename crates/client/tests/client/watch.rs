@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use client::{Client, Error, EtcdError, EventType, Watcher};
+use testkit::eventually_async;
 
 use crate::support::{FaultProxy, run, single_member, with_member};
 
@@ -39,9 +40,6 @@ fn watchers_get_what_they_requested() {
         let response = created.next().await.expect("a response").expect("created");
         assert!(response.created && !response.is_progress_notify());
         client.put("a", "1").await.expect("put");
-        client.put("b/1", "x").await.expect("put");
-        client.delete("b/1").await.expect("delete");
-        client.put("b/2", "y").await.expect("put");
         assert_eq!(events(&mut one).await, "a=1<a=0");
         assert_eq!(events(&mut created).await, "a=1");
         let mut received = events(&mut past).await;
@@ -49,11 +47,15 @@ fn watchers_get_what_they_requested() {
             received = format!("a=0 {}", events(&mut past).await);
         }
         assert_eq!(received, "a=0 a=1");
+        // Each event is read before the next write, because a response may have several.
+        client.put("b/1", "x").await.expect("put");
         assert_eq!(events(&mut prefix).await, "b/1=x");
-        assert_eq!(events(&mut prefix).await, "b/2=y");
-        assert_eq!(events(&mut behind).await, "b/1!");
         assert_eq!(events(&mut named).await, "1=x");
+        client.delete("b/1").await.expect("delete");
+        assert_eq!(events(&mut behind).await, "b/1!");
         assert_eq!(events(&mut named).await, "1!<1=x");
+        client.put("b/2", "y").await.expect("put");
+        assert_eq!(events(&mut prefix).await, "b/2=y");
     });
 }
 
@@ -122,18 +124,17 @@ fn progress_is_reported_when_it_is_requested() {
     with_member(async |client| {
         let mut watcher = client.watch("k").await.expect("a watcher");
         let header = client.put("other", "v").await.expect("put").header.expect("a header");
-        loop {
+        eventually_async("progress up to the write", async || {
             // The server does not respond while a watcher has not caught up, so this may have to be
             // retried.
             client.request_progress();
             let next = tokio::time::timeout(Duration::from_millis(200), watcher.next()).await;
-            let Ok(response) = next else { continue };
+            let Ok(response) = next else { return false };
             let response = response.expect("a response").expect("progress");
             assert!(response.is_progress_notify());
-            if response.header.revision >= header.revision {
-                break;
-            }
-        }
+            response.header.revision >= header.revision
+        })
+        .await;
     });
 }
 

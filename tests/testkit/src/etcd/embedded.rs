@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::mem::ManuallyDrop;
+use std::sync::mpsc;
 use std::thread;
 
 use server::{Config, Url};
@@ -9,7 +10,6 @@ use tokio::runtime::{Builder, Handle};
 use tokio::task::spawn_blocking;
 
 use super::{Serves, initial_cluster};
-use crate::wait::POLL_INTERVAL;
 use crate::{Member, PATIENCE, Place};
 
 /// A cluster of embedded members. Its settings are a configuration, usually made from [`config`].
@@ -26,23 +26,32 @@ pub fn config() -> Config {
     Config { unsafe_no_fsync: true, front_door_threads: 1, bcrypt_cost: 4, ..Config::default() }
 }
 
-/// Runs an async test, which fails if it hangs. Then stops the members that it has started.
-pub fn run(test: impl Future<Output = ()>) {
-    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
-    let test = Box::pin(test);
-    runtime.block_on(async { tokio::time::timeout(PATIENCE, test).await.expect("the test hangs") });
-    drop(runtime);
-    DROPPED.take().into_iter().for_each(Running::stop);
+/// Like [`config`], for a cluster whose test must not see a change of the leader. Its first
+/// election takes a few seconds.
+pub fn stable_leader_config() -> Config {
+    Config { election_ms: 10_000, ..config() }
 }
 
-/// Polls until there is a result. [`run`] enforces the timeout.
-pub async fn eventually<T>(mut poll: impl AsyncFnMut() -> Option<T>) -> T {
-    loop {
-        match poll().await {
-            Some(response) => return response,
-            None => tokio::time::sleep(POLL_INTERVAL).await,
+/// Runs an async test, which fails if it hangs. Then stops the members that it has started.
+///
+/// The test may pause and advance tokio's clock. The time limit is in real time, and a paused clock
+/// does not advance by itself, because the limit is a blocking task.
+pub fn run(test: impl Future<Output = ()>) {
+    // A wait within the test must time out first, because it says what it waited for.
+    let limit = 2 * PATIENCE;
+    let runtime = Builder::new_current_thread().enable_all().build().expect("a runtime");
+    let test = Box::pin(test);
+    runtime.block_on(async {
+        let (_running, ended) = mpsc::channel::<()>();
+        tokio::select! {
+            () = test => {}
+            _ = spawn_blocking(move || ended.recv_timeout(limit)) => {
+                panic!("waited {limit:?} in vain for the end of the test");
+            }
         }
-    }
+    });
+    drop(runtime);
+    DROPPED.take().into_iter().for_each(Running::stop);
 }
 
 /// A member in this process.

@@ -1,12 +1,26 @@
+use std::cell::Cell;
 use std::collections::VecDeque;
 
 use super::{
     Command, Deadline, Duration, LeaseKeepAliveResponse, Leases, Listener, assumed_ttl, back_off,
-    uptime,
 };
 use crate::error::Error;
+use crate::{Client, Config, LeaseKeepAlive};
 use api::Error::PermissionDenied;
+use testkit::etcd::embedded::{self, Cluster};
+use testkit::{PATIENCE, eventually_async, in_time};
+use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
+
+thread_local! {
+    /// How far the test of this thread has moved its clock forward.
+    static SKIPPED: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// The clock of keep-alives in the unit tests.
+pub(super) fn uptime() -> Duration {
+    platform::uptime() + SKIPPED.get()
+}
 
 #[test]
 fn a_lease_ends_while_the_machine_is_suspended() {
@@ -127,4 +141,90 @@ async fn a_lease_expires_during_the_backoff_between_streams() {
         () = back_off(&mut leases) => panic!("the pause has ended first"),
         end = ends.recv() => assert!(matches!(end, Some(Error::KeepAliveHalted))),
     }
+}
+
+/// No keep-alive becomes due in real time before a test has timed out.
+const TTL: Duration = Duration::from_secs(6000);
+const LEASE: i64 = 7;
+
+/// Starts a single member that has the lease [`LEASE`].
+async fn member_with_lease() -> (Cluster, Client) {
+    let cluster = Cluster::start_async("keep-alive", 1, embedded::config()).await;
+    let client = Client::connect(Config::new(cluster.endpoints())).await.expect("a client");
+    client.lease_grant(TTL.as_secs().cast_signed()).id(LEASE).await.expect("grant");
+    (cluster, client)
+}
+
+enum Fault {
+    Cut,
+    Hang,
+}
+
+/// A client whose only endpoint is a proxy to `target`, and the sender for the proxy's faults.
+async fn client_behind_proxy(target: String) -> (Client, mpsc::UnboundedSender<Fault>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let config = Config::new([listener.local_addr().expect("an address").to_string()])
+        .dial_timeout(PATIENCE)
+        .reconnect_wait(Duration::from_millis(5), Duration::from_millis(50));
+    let (sender, mut faults) = mpsc::unbounded_channel();
+    tokio::spawn(async move {
+        while let Ok((mut client, _)) = listener.accept().await {
+            let mut server = TcpStream::connect(&target).await.expect("the member");
+            tokio::select! {
+                biased;
+                Some(fault) = faults.recv() => match fault {
+                    Fault::Cut => {}
+                    Fault::Hang => std::future::pending().await,
+                },
+                _ = tokio::io::copy_bidirectional(&mut client, &mut server) => {}
+            }
+        }
+    });
+    (Client::connect(config).await.expect("a client"), sender)
+}
+
+/// Moves the clock forward, and waits for the response to a keep-alive that was sent after that.
+async fn expect_renewal_after(time: Duration, keep_alive: &mut LeaseKeepAlive) {
+    SKIPPED.set(SKIPPED.get() + time);
+    // Deadlines are rounded down to milliseconds.
+    let earliest = uptime() + TTL - Duration::from_millis(1);
+    let response = in_time("a keep-alive response", keep_alive.next()).await;
+    assert_eq!(response.expect("a response").expect("a renewal").id, LEASE);
+    eventually_async("a later deadline", async || keep_alive.deadline().get() >= earliest).await;
+}
+
+#[test]
+fn keep_alives_come_after_a_third_and_survive_a_break() {
+    embedded::run(async {
+        let (cluster, direct) = member_with_lease().await;
+        let (client, faults) = client_behind_proxy(cluster.address(0)).await;
+        let mut keep_alive = client.lease_keep_alive(LEASE);
+        expect_renewal_after(Duration::ZERO, &mut keep_alive).await;
+        faults.send(Fault::Cut).expect("the proxy runs");
+        expect_renewal_after(Duration::ZERO, &mut keep_alive).await;
+        expect_renewal_after(TTL / 3, &mut keep_alive).await;
+        assert!(direct.lease_time_to_live(LEASE, false).await.expect("lease").ttl > 0);
+    });
+}
+
+#[test]
+fn keep_alives_move_away_from_an_endpoint_that_hangs() {
+    embedded::run(async {
+        let (first, _) = member_with_lease().await;
+        let (second, at_second) = member_with_lease().await;
+        let (client, faults) = client_behind_proxy(first.address(0)).await;
+        let mut keep_alive = client.lease_keep_alive(LEASE);
+        expect_renewal_after(Duration::ZERO, &mut keep_alive).await;
+
+        // The key shows which endpoint responds. After these reads it is the second one's turn.
+        at_second.put("k", "").await.expect("put");
+        let endpoints = [client.endpoints().remove(0), second.endpoint(0)];
+        client.set_endpoints(endpoints).expect("endpoints");
+        let is_at_second = async || client.get("k").await.expect("get").count == 1;
+        eventually_async("a connection to the second endpoint", is_at_second).await;
+        assert!(!is_at_second().await);
+
+        faults.send(Fault::Hang).expect("the proxy runs");
+        expect_renewal_after(TTL / 2, &mut keep_alive).await;
+    });
 }

@@ -40,6 +40,7 @@ impl SimulatedStream {
         let mut round_trips = 0;
         while !self.in_flight.is_empty() {
             round_trips += 1;
+            assert!(round_trips < 10_000, "the client does not stop sending requests");
             for request in std::mem::take(&mut self.in_flight).into_iter().rev() {
                 let treatment = if request.watch_id == 0 { ChosenId::Ignored } else { chosen };
                 assert_ne!(treatment, ChosenId::Unexpected);
