@@ -76,6 +76,7 @@ mod tests {
             end_estimator
                 .record_range(std::mem::replace(&mut span.start, end.clone()), Some(end.clone()));
             tried.push(end);
+            assert!(tried.len() < 100, "the ends never reach that of the span: {tried:?}");
         }
         assert_eq!(tried, ["d0;", "d1", "d2", "e", "f"]);
     }

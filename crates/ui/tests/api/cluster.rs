@@ -3,34 +3,39 @@
 use std::time::Duration;
 
 use client::auth::{KeyRange, PermissionType};
-use client::{Client, Config};
-use serde_json::json;
+use client::{Client, Compare, Comparison, Config, Put};
+use serde_json::{Value, json};
+use testkit::eventually_async;
 
-use crate::support::{
-    UiServer, b64, connect, eventually, field_of_each, fill, options, run, start_ui,
-};
+use crate::support::{UiServer, b64, connect, field_of_each, options, run, start_ui};
+
+/// Waits until the overview shows a leader and this many of three members. Returns the overview.
+async fn wait_for_responding(ui_server: &UiServer, count: usize) -> Value {
+    eventually_async(&format!("{count} members to respond"), async || {
+        let overview = ui_server.call("cluster", json!({})).await;
+        let members = overview["members"].as_array().expect("members");
+        let up = members.iter().filter(|member| member["error"].is_null()).count();
+        (members.len() == 3 && up == count && overview["error"].is_null()).then_some(overview)
+    })
+    .await
+}
 
 #[test]
-fn the_ui_survives_a_member_failure_and_reports_quorum_loss() {
+fn the_ui_survives_a_member_failure() {
     run(3, async |cluster| {
         let (ui_server, client) = start_ui(cluster).await;
-        let short_timeout =
-            UiServer::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
-                .await;
-        fill(&client, "a/", 3).await;
-        let responding = async |count: usize| {
-            let overview = ui_server.call("cluster", json!({})).await;
-            let members = overview["members"].as_array().expect("members");
-            let up = members.iter().filter(|member| member["error"].is_null()).count();
-            (members.len() == 3 && up == count && overview["error"].is_null()).then_some(overview)
-        };
-        let overview = eventually(async || responding(3).await).await;
+        // A change of the leader leaves the outcome of a write unknown.
+        let is_new = Compare::version("a/0", Comparison::Equal, 0);
+        let puts = ["a/0", "a/1", "a/2"].map(|key| Put::new(key, ""));
+        let txn = puts.into_iter().fold(client.txn().when(is_new), client::Txn::then);
+        eventually_async("the writes", async || txn.clone().await.is_ok()).await;
+        let overview = wait_for_responding(&ui_server, 3).await;
         assert_eq!(overview["database"]["quota"], 2_u64 << 30);
         let busy = ui_server.call("busy", json!({})).await;
         assert!(busy["members"][2]["busy"]["total"].is_object(), "{busy}");
 
         cluster.stop_async(2).await;
-        eventually(async || responding(2).await).await;
+        wait_for_responding(&ui_server, 2).await;
         let mut events = ui_server.open("events", json!({})).await;
         events.find(|line| line["unreachable"] == 1).await;
         let list = json!({ "prefix": b64("a/") });
@@ -40,11 +45,23 @@ fn the_ui_survives_a_member_failure_and_reports_quorum_loss() {
                 json!([1, 1, 1])
             );
         }
+    });
+}
 
+#[test]
+fn the_ui_reports_quorum_loss() {
+    run(3, async |cluster| {
+        let (ui_server, client) = start_ui(cluster).await;
+        let short_timeout =
+            UiServer::start(&client, ui::Options { timeout: Duration::from_secs(1), ..options() })
+                .await;
+        wait_for_responding(&ui_server, 3).await;
+        cluster.stop_async(2).await;
         cluster.stop_async(1).await;
-        assert_eq!(short_timeout.call("list", list).await["error"]["code"], "unavailable");
-        eventually(async || {
-            ui_server.call("cluster", json!({})).await["error"].is_string().then_some(())
+        let listing = short_timeout.call("list", json!({ "prefix": b64("a/") })).await;
+        assert_eq!(listing["error"]["code"], "unavailable");
+        eventually_async("the loss of the quorum", async || {
+            ui_server.call("cluster", json!({})).await["error"].is_string()
         })
         .await;
     });

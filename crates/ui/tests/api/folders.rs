@@ -1,8 +1,10 @@
 //! Copying, renaming and deleting folders.
 
 use serde_json::json;
+use testkit::in_time;
 
-use crate::support::{contents, field_of_each, fill, revision, run, start_ui};
+use crate::gate::{Gate, TRIGGER};
+use crate::support::{connect, contents, field_of_each, fill, revision, run, start_ui};
 
 #[test]
 fn folders_keep_their_bytes_and_leases() {
@@ -111,30 +113,33 @@ fn existing_keys_are_overwritten_only_on_request() {
     });
 }
 
-/// The write races with the rename. Whichever wins, it is not lost, and the outcome matches the
-/// keys.
+/// The write comes between the first two transactions of the rename. It is not lost, and the
+/// outcome matches the keys.
 #[test]
 fn a_write_during_a_rename_is_never_lost() {
     run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
-        for (round, key) in ["a/02999", "a/02998x", "b/02999"].into_iter().enumerate() {
+        let client = connect(cluster).await;
+        for (round, key) in ["a/00499", "a/00498x", "b/00499"].into_iter().enumerate() {
             let source = format!("{round}a/");
             let target = format!("{round}b/");
             let key = format!("{round}{key}");
-            fill(&client, &source, 3000).await;
+            let (gate, ui_server) = Gate::with_ui(cluster).await;
+            fill(&client, &source, 500).await;
+            client.put(format!("{source}00000"), TRIGGER).await.expect("a put");
             let preview = ui_server.preview("rename", &source, &target).await;
             let mut watcher = client.watch(format!("{target}00000")).await.expect("a watch");
             let stream = ui_server.open("apply", json!({ "plan": preview["plan"] })).await;
-            watcher.next().await.expect("an event").expect("the first transaction");
+            let event = in_time("the first transaction", watcher.next()).await;
+            event.expect("a response").expect("an event");
             client.put(key.clone(), "mine").await.expect("a put");
+            gate.open();
             let outcome = stream.last().await;
             assert_eq!(client.get(key.clone()).await.expect("a range").kvs[0].value, "mine");
             let moved =
                 contents(&client, &target).await.iter().filter(|pair| pair.1 != "mine").count();
-            if outcome["state"] != "done" {
-                assert_eq!(field_of_each(&outcome["changed"], "text"), json!([key]));
-                assert_eq!(outcome["done"], moved);
-            }
+            assert!(moved > 0 && outcome["state"] != "done", "{outcome}");
+            assert_eq!(field_of_each(&outcome["changed"], "text"), json!([key]));
+            assert_eq!(outcome["done"], moved);
         }
     });
 }
@@ -142,20 +147,24 @@ fn a_write_during_a_rename_is_never_lost() {
 #[test]
 fn a_cancelled_rename_reports_its_progress() {
     run(1, async |cluster| {
-        let (ui_server, client) = start_ui(cluster).await;
-        fill(&client, "a/", 5000).await;
+        let client = connect(cluster).await;
+        let (gate, ui_server) = Gate::with_ui(cluster).await;
+        fill(&client, "a/", 500).await;
+        client.put("a/00000", TRIGGER).await.expect("a put");
         let plan = json!({ "plan": ui_server.preview("rename", "a/", "b/").await["plan"] });
         let mut watcher = client.watch("b/00000").await.expect("a watch");
         let stream = ui_server.open("apply", plan.clone()).await;
-        watcher.next().await.expect("an event").expect("the first transaction");
+        let event = in_time("the first transaction", watcher.next()).await;
+        event.expect("a response").expect("an event");
         ui_server.call("cancel", plan).await;
+        gate.open();
         let outcome = stream.last().await;
         let moved = contents(&client, "b/").await.len();
-        assert_eq!(contents(&client, "a/").await.len(), 5000 - moved);
-        let state = if moved < 5000 { "cancelled" } else { "done" };
+        assert!(moved < 500, "{outcome}");
+        assert_eq!(contents(&client, "a/").await.len(), 500 - moved);
         assert_eq!(
             json!([outcome["state"], outcome["done"], outcome["last_key"]["text"]]),
-            json!([state, moved, format!("a/{:05}", moved - 1)])
+            json!(["cancelled", moved, format!("a/{:05}", moved - 1)])
         );
     });
 }

@@ -2,6 +2,7 @@
 
 mod cluster;
 mod folders;
+mod gate;
 mod guards;
 mod imports;
 mod keys;

@@ -9,7 +9,6 @@ use hyper::{Request, Response};
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
 use testkit::PATIENCE;
-pub(crate) use testkit::etcd::embedded::eventually;
 use testkit::etcd::embedded::{self, Cluster};
 use tokio::net::TcpStream;
 

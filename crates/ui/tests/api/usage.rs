@@ -1,9 +1,9 @@
 //! What fills the database, and freeing its space.
 
 use serde_json::json;
-use testkit::PATIENCE;
+use testkit::{PATIENCE, eventually_async};
 
-use crate::support::{b64, connect, eventually, field_of_each, fill, revision, run, start_ui};
+use crate::support::{b64, connect, field_of_each, fill, revision, run, start_ui};
 
 #[test]
 fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
@@ -23,7 +23,7 @@ fn history_fills_the_file_until_it_is_compacted_and_defragmented() {
 
         // The database file lags behind the writes.
         let file_where = async |part: &str, predicate: fn(u64) -> bool| {
-            eventually(async || {
+            eventually_async(&format!("{part} of the database file to change"), async || {
                 let usage = ui_server.call("usage", json!({ "prefix": "" })).await;
                 usage["file"][part].as_u64().filter(|bytes| predicate(*bytes))
             })

@@ -91,6 +91,5 @@ async fn compare_with_model(endpoint: String) {
 #[test]
 fn pages_add_up_to_the_model() {
     let cluster = Cluster::start("ui-list", 1, &embedded::config());
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(compare_with_model(cluster.address(0)));
+    embedded::run(compare_with_model(cluster.address(0)));
 }
