@@ -221,7 +221,7 @@ mod tests {
     use std::time::Duration;
 
     use client::{Client, Config, ConnectError};
-    use testkit::PATIENCE;
+    use testkit::{PATIENCE, in_time};
     use tls::{Acceptor, Options};
 
     fn plaintext_peer(endpoint: &str) -> [Peer; 1] {
@@ -244,7 +244,8 @@ mod tests {
         });
         let config = Config::new([endpoint]).first_connection_timeout(Duration::MAX);
         let client = Client::connect(config).await.expect("a client");
-        client.get("k").await.expect_err("a stranger");
+        let get = in_time("the rejection of the certificate", client.get("k").into_future());
+        get.await.expect_err("a stranger");
         client.last_connect_error().expect("a cause")
     }
 
@@ -266,9 +267,9 @@ mod tests {
     fn errors_say_what_to_do() {
         let full = hints("etcdserver: mvcc: database space exceeded", "", None, &[], PATIENCE);
         assert!(full.iter().any(|hint| hint.contains("etcdctl doctor")), "{full:?}");
-        assert!(
-            hints("key not found", "", None, &plaintext_peer("127.0.0.1:1"), PATIENCE).is_empty()
-        );
+        let closed = testkit::Port::reserve();
+        let peers = plaintext_peer(&closed.address());
+        assert!(hints("key not found", "", None, &peers, PATIENCE).is_empty());
         let cause = untrusted_certificate_error();
         let reason = cause.to_string();
         let unknown_host = hints("context deadline exceeded", &reason, Some(&cause), &[], PATIENCE);
@@ -289,7 +290,6 @@ mod tests {
         let peers = plaintext_peer(&format!("http://{address}"));
         let result = hints("context deadline exceeded", "", None, &peers, PATIENCE);
         assert_eq!(result, [format!("{address} {}", ProbeResult::Tls.hint(false))]);
-        let closed = testkit::Port::reserve();
         let address = closed.address();
         let result =
             hints("context deadline exceeded", "", None, &plaintext_peer(&address), PATIENCE);

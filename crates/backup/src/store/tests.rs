@@ -127,10 +127,13 @@ impl History {
 
     async fn merge(&self, from: &mut i64) -> Result {
         let head = Timeline::load_head(&self.store, ID).await?;
-        while merge_next(&self.store, &head, from, self.now(), false, &mut MergeStats::default())
-            .await?
-        {}
-        Ok(())
+        for _ in 0..100_000 {
+            let mut stats = MergeStats::default();
+            if !merge_next(&self.store, &head, from, self.now(), false, &mut stats).await? {
+                return Ok(());
+            }
+        }
+        panic!("the merges do not end");
     }
 
     /// What the third of three further days costs.

@@ -2,7 +2,9 @@
 //! lines.
 
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
+
+use testkit::{PATIENCE, must, process};
 
 /// Unfinished command lines, and some of their expected candidates; an empty list means that there
 /// must be none.
@@ -18,32 +20,25 @@ const LINES: [(&str, &[&str]); 9] = [
     ("etcdctl lease nope", &[]),
 ];
 
-fn skipped(what: &str) {
-    testkit::skip(&format!("completion in {what}"));
-}
-
 /// Makes a command for a shell that finds this crate's binary as `etcdctl`.
 fn shell(name: &str) -> Command {
     let bin = Path::new(env!("CARGO_BIN_EXE_etcdctl")).parent().expect("a folder");
     let path = std::env::var("PATH").unwrap_or_default();
     let mut command = Command::new(name);
     command.env("PATH", format!("{}:{path}", bin.display())).env("TERM", "dumb");
-    command.stdin(Stdio::null());
     command
 }
 
 /// The output of a shell; `None` if it is not installed.
 fn run(name: &str, arguments: &[&str]) -> Option<String> {
-    let output = match shell(name).args(arguments).output() {
-        Ok(output) => output,
-        Err(error) => {
-            skipped(&format!("{name}: {error}"));
-            return None;
+    match process::run(shell(name).args(arguments), b"", PATIENCE) {
+        Ok(output) => Some(must(output.success(name))),
+        Err(error) if error.starts_with("cannot run") => {
+            testkit::skip(&format!("completion: {error}"));
+            None
         }
-    };
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{name}: {} {stderr}", output.status);
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
+        Err(error) => panic!("{error}"),
+    }
 }
 
 fn check(shell: &str, line: &str, candidates: &[String], expected: &[&str]) {
@@ -112,14 +107,7 @@ fn zsh_completes_what_is_typed() {
         zpty -r shell out '*PowerShell completion for etcdctl*'
         print -r -- $out
         zpty -d shell";
-    let Some(printed) = run("timeout", &["60", "sh", "-c", "command -v zsh || true"]) else {
-        return;
-    };
-    if printed.is_empty() {
-        skipped("zsh: it is not installed");
-        return;
-    }
-    let printed = run("timeout", &["60", "zsh", "-f", "-c", script]).expect("it was there");
+    let Some(printed) = run("zsh", &["-f", "-c", script]) else { return };
     assert!(printed.contains("etcdctl completion powershell"), "{printed}");
 }
 

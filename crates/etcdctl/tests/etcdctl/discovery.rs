@@ -6,6 +6,8 @@ use std::process::Command;
 use dial::mock::{record, serve};
 use dial::srv;
 
+use crate::mock::output_of;
+
 /// A port that never responds, and its URL.
 fn unresponsive_port() -> (TcpListener, String) {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
@@ -20,15 +22,15 @@ fn srv_records_replace_the_endpoints() {
     let port = listener.local_addr().expect("an address").port();
     let dns = serve([("_etcd-client-b._tcp.a.test", record("127.0.0.1", port))]).expect("a server");
     let errors = |flags: &[&str]| {
-        let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-            .env_clear()
-            .env(srv::SERVERS_VARIABLE, &dns)
-            .args(["endpoint", "health", "--command-timeout=10ms", "-d", "a.test"])
-            .args(["--dial-timeout=1m", "--endpoints", &configured_url])
-            .args(flags)
-            .output()
-            .expect("etcdctl runs");
-        assert_eq!(output.status.code(), Some(1), "{output:?}");
+        let output = output_of(
+            Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+                .env_clear()
+                .env(srv::SERVERS_VARIABLE, &dns)
+                .args(["endpoint", "health", "--command-timeout=10ms", "-d", "a.test"])
+                .args(["--dial-timeout=1m", "--endpoints", &configured_url])
+                .args(flags),
+        );
+        assert_eq!(output.code, 1, "{output:?}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
     let text = errors(&["--discovery-srv-name=b"]);
@@ -49,15 +51,15 @@ fn srv_records_replace_the_endpoints() {
 #[test]
 fn an_unresponsive_name_server_does_not_outlast_the_timeouts() {
     let unresponsive_server = UdpSocket::bind("127.0.0.1:0").expect("a port");
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl"))
-        .env_clear()
-        .env(
-            srv::SERVERS_VARIABLE,
-            unresponsive_server.local_addr().expect("an address").to_string(),
-        )
-        .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"])
-        .output()
-        .expect("etcdctl runs");
+    let output = output_of(
+        Command::new(env!("CARGO_BIN_EXE_etcdctl"))
+            .env_clear()
+            .env(
+                srv::SERVERS_VARIABLE,
+                unresponsive_server.local_addr().expect("an address").to_string(),
+            )
+            .args(["get", "a", "--command-timeout=10ms", "--dial-timeout=10ms", "-d", "a.test"]),
+    );
     // After the resolver's own timeout, the error would name the server.
     let [secure, insecure] =
         ["-ssl", ""].map(|ssl| format!("lookup _etcd-client{ssl}._tcp.a.test: i/o timeout"));

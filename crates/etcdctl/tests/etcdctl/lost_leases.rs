@@ -28,7 +28,7 @@ impl LockHolder {
     /// Tries again if a short lease expires before the job has started, as it may on a busy
     /// machine.
     fn start(endpoint: &str, arguments: &[&str], job: &str) -> Self {
-        testkit::eventually("the job starts", || {
+        testkit::eventually("the start of the job", || {
             let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
             command.args(["--endpoints", endpoint, "lock"]).args(arguments);
             command.args(["--", "sh", "-c", job]).process_group(0);
@@ -95,7 +95,7 @@ fn a_job_ends_while_etcdctl_is_stopped() {
     let holder =
         LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
-    testkit::eventually("the job ends", || signal_id(holder.job, Signal::CONT).err());
+    testkit::eventually("the end of the job", || signal_id(holder.job, Signal::CONT).err());
     holder.etcdctl.signal(Signal::CONT).expect("a signal");
     holder.expect_expiry();
 }
@@ -112,8 +112,8 @@ fn no_process_of_a_job_is_left_whichever_process_is_killed() {
     // The supervisor leaves etcdctl's process group just after it has started the job.
     let pid = |id: u32| Pid::from_raw(id.cast_signed()).expect("a PID");
     let group = pid(whole_group.etcdctl.pid());
-    testkit::eventually("the supervisor leaves the group", || {
-        (rustix::process::getpgid(Some(pid(whole_group.supervisor_pid))) != Ok(group)).then_some(())
+    testkit::eventually("the supervisor to leave the group", || {
+        rustix::process::getpgid(Some(pid(whole_group.supervisor_pid))) != Ok(group)
     });
     kill_process_group(group, Signal::KILL).expect("a signal");
     if platform::is_linux() {
@@ -158,7 +158,7 @@ fn keep_alive_fails_when_the_lease_is_gone() {
     for (format, stdout) in
         [("simple", "lease 0000000000000077 expired or revoked.\n"), ("json", "")]
     {
-        let run = at(&[&endpoint], &format!("lease keep-alive 77 -w {format}"));
+        let run = at(&[&endpoint], &format!("lease keep-alive 77 --dial-timeout=60s -w {format}"));
         assert_eq!((run.code, run.stdout.as_str()), (1, stdout));
         assert!(run.stderr.contains("is no longer kept alive"), "{run:?}");
     }

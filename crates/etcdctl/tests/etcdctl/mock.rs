@@ -6,6 +6,9 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 
+use testkit::process::{self, Output};
+use testkit::{PATIENCE, must};
+
 /// Clears the screen, begins a line, and reverses the text after it.
 pub(crate) const HOSTILE: &str = "\x1b[2J\r\n\x7f\u{9b}2J\u{202e}\u{2066}";
 
@@ -88,12 +91,26 @@ impl Run {
     }
 }
 
+/// Runs a command to its end, and fails the test if it hangs.
+#[track_caller]
+pub(crate) fn output_of(command: &mut Command) -> Output {
+    let output = must(process::run(command, b"", PATIENCE));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.code != -1, "waited {PATIENCE:?} in vain for the end of {command:?}:\n{stderr}");
+    output
+}
+
+/// Runs etcdctl. Without `--endpoints`, its endpoint is [`down`] and not etcd's default port.
 pub(crate) fn etcdctl(args: &[&str]) -> Run {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl")).env_clear().args(args).output();
-    let output = output.expect("etcdctl runs");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    command.env_clear().args(args);
+    if !args.iter().any(|arg| arg.starts_with("--endpoints")) {
+        command.env("ETCDCTL_ENDPOINTS", down());
+    }
+    let output = output_of(&mut command);
+    assert!(output.code <= 128, "a signal has ended it: {output:?}");
     let text = |bytes| String::from_utf8(bytes).expect("UTF-8");
-    let code = output.status.code().expect("no signal");
-    Run { code, stdout: text(output.stdout), stderr: text(output.stderr) }
+    Run { code: output.code, stdout: text(output.stdout), stderr: text(output.stderr) }
 }
 
 /// Runs a command line whose words are separated by single spaces.

@@ -7,8 +7,9 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use testkit::etcd::embedded::{self, Cluster};
+use testkit::{PATIENCE, process};
 
-use crate::mock::down;
+use crate::mock::{down, output_of};
 
 /// Runs a line of the shell. Returns its output without the log and the durations, which differ
 /// each time.
@@ -16,7 +17,7 @@ fn output(shell: &[&str], line: &str) -> Vec<String> {
     let mut command = Command::new(shell[0]);
     command.args(&shell[1..]).arg(format!("exec 2>&1; {line}"));
     command.env("TERM", "xterm").env("SHELL", "/bin/sh").env_remove("NO_COLOR");
-    let output = command.current_dir(env!("CARGO_TARGET_TMPDIR")).output().expect("a shell");
+    let output = output_of(command.current_dir(env!("CARGO_TARGET_TMPDIR")));
     let text = String::from_utf8(output.stdout).expect("text");
     let lines = text.lines().filter(|line| !line.starts_with(r#"{"level""#));
     lines.map(|line| line.split("took").next().unwrap_or(line).to_owned()).collect()
@@ -25,7 +26,8 @@ fn output(shell: &[&str], line: &str) -> Vec<String> {
 #[test]
 fn a_terminal_gets_the_same_lines_as_a_pipe() {
     const TERMINAL: &[&str] = &["script", "/dev/null", "-qc"];
-    if !platform::is_linux() || Command::new("script").arg("--version").output().is_err() {
+    let version = process::run(Command::new("script").arg("--version"), b"", PATIENCE);
+    if !platform::is_linux() || version.is_err() {
         return testkit::skip("script of util-linux");
     }
     let cluster = Cluster::start("terminal", 1, &embedded::config());

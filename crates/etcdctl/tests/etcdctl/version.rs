@@ -1,11 +1,11 @@
 //! Tests the two ways to ask for the version.
 
-use std::process::Command;
+use crate::mock::etcdctl;
 
 fn stdout(argument: &str) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdctl")).arg(argument).output().expect("runs");
-    assert!(output.status.success(), "{output:?}");
-    String::from_utf8(output.stdout).expect("text")
+    let run = etcdctl(&[argument]);
+    assert_eq!(run.code, 0, "{run:?}");
+    run.stdout
 }
 
 #[test]

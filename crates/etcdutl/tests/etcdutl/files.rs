@@ -12,10 +12,9 @@ mod verify_contents;
 mod version;
 
 use std::fs;
-use std::io::{BufRead, BufReader};
 use std::os::unix::fs::{MetadataExt, chown};
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 
 use api::etcdserverpb::{AlarmType, DowngradeVersionTestRequest, InternalRaftRequest};
 use backend::{Backend, Bucket, Committer};
@@ -23,6 +22,9 @@ use cluster::Version;
 use platform::OsDisk;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
+use testkit::{Process, must};
+
+use crate::process::output_of;
 
 const DB: &str = "data/member/snap/db";
 const PAGE_BYTES: usize = 4096;
@@ -99,17 +101,17 @@ impl TestDir {
     }
 
     /// The exit code, and all output.
-    fn run(&self, line: &str) -> (Option<i32>, String) {
-        let output = self.command(line).output().expect("etcdutl");
+    fn run(&self, line: &str) -> (i32, String) {
+        let output = output_of(&mut self.command(line));
         (
-            output.status.code(),
+            output.code,
             String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned(),
         )
     }
 
     fn succeeds(&self, line: &str) -> String {
         let (code, text) = self.run(line);
-        assert_eq!(code, Some(0), "{line}: {text}");
+        assert_eq!(code, 0, "{line}: {text}");
         text
     }
 
@@ -117,7 +119,7 @@ impl TestDir {
     fn fails_with(&self, line: &str, reason: &str) -> String {
         let before = self.read(DB);
         let (code, text) = self.run(line);
-        assert!(matches!(code, Some(1 | 128)) && text.contains(reason), "{line}: {code:?} {text}");
+        assert!(matches!(code, 1 | 128) && text.contains(reason), "{line}: {code} {text}");
         assert!(self.read(DB) == before && !self.0.join("new/member").exists(), "{line}");
         text
     }
@@ -148,13 +150,15 @@ fn a_long_wait_is_reported_and_ends_with_the_lock() {
     let test_dir = TestDir::new("wait");
     let member = test_dir.open(DB);
     let mut defrag = test_dir.command("defrag --data-dir data --timeout 0");
-    let mut defrag = defrag.stderr(Stdio::piped()).spawn().expect("etcdutl");
-    let mut log =
-        BufReader::new(defrag.stderr.take().expect("piped")).lines().map_while(Result::ok);
-    assert!(log.any(|line| line.contains("waiting for the lock of the database\t{\"elapsed\"")));
+    let mut defrag = must(Process::spawn(&mut defrag));
+    let report = "waiting for the lock of the database\t{\"elapsed\"";
+    assert!(must(defrag.read_until(report, |line| line.contains(report))).is_some());
     drop(member);
-    assert!(log.any(|line| line.contains("finished defragmenting directory")));
-    assert!(defrag.wait().expect("an end").success());
+    let end = must(defrag.finish());
+    assert!(
+        end.status.success() && end.log().contains("finished defragmenting directory"),
+        "{end:?}"
+    );
 }
 
 #[test]
@@ -162,8 +166,8 @@ fn a_long_wait_is_reported_and_ends_with_the_lock() {
 fn the_code_for_windows_restores_and_defragments_the_same_data() {
     let test_dir = TestDir::new("portable");
     let run = |line: &str| {
-        let output = test_dir.command(line).env("QUORATE_PORTABLE", "1").output().expect("etcdutl");
-        (output.status.success(), String::from_utf8_lossy(&output.stdout).into_owned())
+        let output = output_of(test_dir.command(line).env("QUORATE_PORTABLE", "1"));
+        (output.code == 0, String::from_utf8_lossy(&output.stdout).into_owned())
     };
     assert!(run("snapshot restore backup.db --data-dir new").0);
     let file = "new/member/snap/db";
@@ -309,7 +313,7 @@ fn no_corruption_makes_a_command_crash() {
         test_dir.write(DB, &bytes);
         for command in COMMANDS {
             let (code, text) = test_dir.run(command);
-            assert!(matches!(code, Some(0 | 1)), "round {round}: {command}: {code:?} {text}");
+            assert!(matches!(code, 0 | 1), "round {round}: {command}: {code} {text}");
         }
         let _ = fs::remove_dir_all(test_dir.0.join("new"));
     }

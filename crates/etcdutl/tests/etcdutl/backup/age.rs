@@ -115,7 +115,7 @@ fn a_long_prune_blocks_neither_revisions_nor_base_snapshots() {
         let AgedStore { setup, s3, old_keys, .. } = AgedStore::new(40, revision_bump);
         s3.state().fault = Fault::Blocks("DELETE");
         let backup_process = setup.follow("--keep 7d", "following");
-        eventually("a deletion", || (s3.state().blocked > 0).then_some(()));
+        eventually("a deletion", || s3.state().blocked > 0);
         setup.record(revision_bump + 2..=revision_bump + 2);
         setup.call(async |client| client.role_add("new").await);
         backup_process.wait_for_log("stored a base");
@@ -132,11 +132,11 @@ fn a_slow_base_outlives_the_sessions_of_the_backup_process() {
     let s3 = MockS3::attach(&mut setup);
     s3.state().fault = Fault::Blocks("/part-000000000001-");
     let backup_process = setup.follow("", "taking a base");
-    eventually("an upload", || (s3.state().blocked > 0).then_some(()));
+    eventually("an upload", || s3.state().blocked > 0);
     for sessions in 2..=3 {
         setup.serve("data");
         let count = || backup_process.log().matches("following the cluster").count();
-        eventually("a session", || (count() >= sessions).then_some(()));
+        eventually("a session", || count() >= sessions);
     }
     s3.release();
     setup.record(2..=2);
@@ -167,14 +167,14 @@ fn a_snapshot_that_is_ahead_of_the_segments_does_not_outlive_its_session() {
     // While the segment of revision 2 is held, the backup process does not read revision 3.
     s3.state().fault = Fault::Blocks("/segment-000000000002-");
     setup.put("k", "2");
-    eventually("a segment", || (s3.state().blocked > 0).then_some(()));
+    eventually("a segment", || s3.state().blocked > 0);
     setup.put("k", "3");
     setup.call(async |client| client.role_add("new").await);
     let has_part = || s3.state().objects.keys().any(|key| key.contains("/part-000000000003-"));
-    eventually("a part", || has_part().then_some(()));
+    eventually("a part", has_part);
     // Another cluster ends the session, which then writes its segment again.
     replace_cluster(&mut setup);
-    eventually("the end of the session", || (s3.state().blocked > 1).then_some(()));
+    eventually("the end of the session", || s3.state().blocked > 1);
     setup.serve("data");
     s3.release();
     backup_process.wait_for_log("dropping a snapshot");

@@ -5,9 +5,11 @@ use std::net::{Shutdown, TcpListener, TcpStream};
 use std::{fs, thread};
 
 use testkit::process::{self, Signal};
+use testkit::{KillOnDrop, eventually, must};
 
 use super::mock_s3::{Fault, MockS3};
-use super::support::{Setup, wait_for};
+use super::support::Setup;
+use crate::process::exit_status;
 
 #[test]
 fn a_lost_object_is_reported_and_other_points_stay_restorable() {
@@ -85,11 +87,11 @@ fn a_signal_leaves_no_copy_of_the_data() {
         ("verify --restore --work-dir work", Signal::KILL),
     ] {
         s3.state().blocked_reads = 0;
-        let mut child = setup.command(line).spawn().expect("etcdutl");
+        let mut child = must(KillOnDrop::spawn(&mut setup.command(line)));
         // The segments are read after the base is written.
-        wait_for("true", || (s3.state().blocked_reads > 0).to_string());
-        process::signal(&child, signal).expect("a signal");
-        assert!(!child.wait().expect("an end").success());
+        eventually("a read of a segment", || s3.state().blocked_reads > 0);
+        process::signal(&child.0, signal).expect("a signal");
+        assert!(!exit_status(&mut child.0).success());
         assert_eq!(work.read_dir().expect("a folder").count(), 0, "{line}");
     }
 }

@@ -6,6 +6,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 
 use client::auth::{KeyRange, PermissionType};
+use testkit::{PATIENCE, eventually};
 
 use super::mock_s3::{Fault, MockS3};
 use super::support::{Setup, wait_for};
@@ -18,9 +19,10 @@ pub(crate) fn metrics_listener(setup: &Setup) -> (String, String) {
 
 pub(crate) fn http_get(address: &str, path: &str) -> String {
     let mut socket = TcpStream::connect(address).expect("a connection");
+    socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
     socket.write_all(format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).expect("write");
     let mut text = String::new();
-    socket.read_to_string(&mut text).expect("read");
+    socket.read_to_string(&mut text).expect("an HTTP response");
     text
 }
 
@@ -31,7 +33,7 @@ fn metric(address: &str, name: &str) -> f64 {
 }
 
 pub(crate) fn wait_for_metric(address: &str, name: &str, minimum: f64) {
-    wait_for("true", || (metric(address, name) >= minimum).to_string());
+    eventually(&format!("{name} to reach {minimum}"), || metric(address, name) >= minimum);
 }
 
 pub(crate) fn replace_cluster(setup: &mut Setup) {
@@ -182,12 +184,13 @@ fn an_idle_backup_process_writes_little_and_readers_still_detect_whether_it_runs
         list["bases"][0]["last_time"].as_str().expect("a time").to_owned()
     };
     // The backup process runs for a thousand flush intervals.
-    wait_for("true", || (recorded() > backup::format_time(started_at + 2_000_000_000)).to_string());
+    let end = backup::format_time(started_at + 2_000_000_000);
+    eventually("two idle seconds in the store", || recorded() > end);
     let writes = metric(&address, "written_objects_total") - written;
     assert!(writes < 25.0, "{writes} writes");
     let get = format!("get k --tolerance 0 --at {}", backup::format_time(backup::now()));
     wait_for("\"k\" \"2\"", || setup.run(&get).1);
-    wait_for("Some(0)", || format!("{:?}", setup.run("list --max-age 100ms").0));
+    eventually("a backup that is recent", || setup.run("list --max-age 100ms").0 == 0);
     drop(backup_process);
     let after_kill = backup::format_time(backup::now());
     setup.fails_with(&format!("get k --tolerance 0 --at {after_kill}"), "revision 2 or later");
@@ -244,16 +247,20 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
 fn hashes_need_the_key_and_a_backup_process_with_other_keys_does_not_take_over() {
     let setup = Setup::new();
     let [right, wrong] = ["right", "wrong"].map(|file| setup.make_key(file));
-    let backup_process = setup.follow(&format!("--recipient {right}"), "stored a base");
+    let flags = format!("--recipient {right} --hash-interval 50ms");
+    let backup_process = setup.follow(&flags, "stored a base");
     setup.follow(&format!("--recipient {wrong}"), "with other recipients");
     setup.follow("", "would write plain text");
     setup.record(2..=2);
+    // The backup process records no hash at shutdown if the member is slow.
+    let has_hash = "At revision 2, the data has the hash";
+    wait_for(has_hash, || setup.run("verify --restore --identity right").1);
     backup_process.stop();
     assert!(setup.succeeds("verify").contains("only the checksums were checked"));
     assert!(!setup.succeeds("verify --identity right").contains("only the checksums"));
     setup.fails_with("verify --restore", "no private key was given");
     let compared = setup.succeeds("verify --restore --identity right");
-    assert!(compared.contains("At revision 2, the data has the hash"), "{compared}");
+    assert!(compared.contains(has_hash), "{compared}");
 }
 
 #[test]

@@ -179,7 +179,8 @@ fn a_locked_or_versioned_bucket_is_named_and_loses_nothing() {
 #[test]
 fn a_store_that_may_mean_another_location_is_rejected() {
     let mut setup = Setup::new();
-    setup.fails_with("follow --s3-endpoint http://127.0.0.1:1", "flags for S3 are given");
+    let unused = setup.host.address(12484);
+    setup.fails_with(&format!("follow --s3-endpoint http://{unused}"), "flags for S3 are given");
     setup.fails_with("follow --s3-role-credentials", "flags for S3 are given");
     let s3 = MockS3::attach(&mut setup);
     for store in [

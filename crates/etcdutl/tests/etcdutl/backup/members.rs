@@ -7,8 +7,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, thread};
 
+use client::{Compare, Comparison, Put};
 use testkit::etcd::embedded::{self, Cluster};
-use testkit::{copy_dir, eventually};
+use testkit::{copy_dir, eventually, eventually_async};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
@@ -18,6 +19,16 @@ fn start_cluster(setup: &mut Setup) -> Cluster {
     setup.endpoint = cluster.address(2);
     setup.call(async |client| client.get("k").await);
     cluster
+}
+
+/// Writes a new key exactly once, also if the leader changes meanwhile.
+fn create(setup: &Setup, key: &str, value: &str) {
+    setup.call(async |client| {
+        let is_new = Compare::version(key, Comparison::Equal, 0);
+        let txn = client.txn().when(is_new).then(Put::new(key, value));
+        eventually_async("a write", async || txn.clone().await.is_ok()).await;
+        Ok(())
+    });
 }
 
 /// The addresses of the first `count` members.
@@ -125,8 +136,8 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.follow(&all, "stored a base").stop();
     setup.store = "store";
     let backup_process = setup.follow(&all, "stored a base");
-    setup.put("k", "GOOD-VALUE");
-    setup.put("last", "");
+    create(&setup, "k", "GOOD-VALUE");
+    create(&setup, "last", "");
     setup.wait_stored(3);
     backup_process.stop();
     corrupt(&mut cluster);
@@ -177,7 +188,7 @@ fn follow_with_known_corruption(setup: &Setup, flags: &str) -> BackupProcess {
     let store = setup.dir.join(setup.store);
     let copy = setup.dir.join("store-before");
     copy_dir(&store, &copy);
-    eventually("a follower compares all members", || {
+    eventually("a backup process that compares all members", || {
         let backup_process = setup.follow(flags, "following");
         if backup_process.log().split("following").next()?.contains("the members' data differs") {
             return Some(backup_process);

@@ -3,6 +3,7 @@
 use std::process::Command;
 
 use super::support::Setup;
+use crate::process::output_of;
 
 #[test]
 fn the_output_of_date_names_the_same_time_in_each_zone() {
@@ -18,8 +19,8 @@ fn the_output_of_date_names_the_same_time_in_each_zone() {
             for format in ["--", "-u", "-R", "-Ins", "--rfc-3339=seconds", "+%a %d %b %Y %r %Z"] {
                 let mut date = Command::new("date");
                 date.env("TZ", zone).env("LC_ALL", "C").args(["-d", time, format]);
-                let text = String::from_utf8(date.output().expect("date").stdout).expect("text");
-                let output = setup.command("get --at").arg(&text).output().expect("etcdutl");
+                let text = String::from_utf8(output_of(&mut date).stdout).expect("text");
+                let output = output_of(setup.command("get --at").arg(&text));
                 let log = String::from_utf8_lossy(&output.stderr);
                 assert!(log.contains(&format!("from before {expected}")), "{zone} {text}: {log}");
             }
@@ -39,5 +40,5 @@ fn now_is_the_newest_revision_and_the_future_is_called_that() {
     setup.fails_with("restore --at now --tolerance 0", "revision 3 or later");
     setup.fails_with("restore --at @9000000000 --tolerance 100000d", "is in the future: it is now");
     let (code, out, log) = setup.run("history --to @9000000000");
-    assert!(code == Some(0) && out.lines().count() == 2 && log.contains("in the future"), "{log}");
+    assert!(code == 0 && out.lines().count() == 2 && log.contains("in the future"), "{log}");
 }

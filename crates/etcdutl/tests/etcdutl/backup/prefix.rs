@@ -12,13 +12,13 @@ use serde_json::Value;
 use server::settings::ExtraSettings;
 
 use super::support::Setup;
+use crate::process::output_of;
 
 const RESTORE: &str = "restore-prefix app/ --at latest";
 
 /// Backs up these keys.
 fn backed_up(keys: impl IntoIterator<Item = Put>) -> Setup {
-    let mut setup = Setup::new();
-    setup.env_vars.push(("ETCDCTL_ENDPOINTS", setup.endpoint.clone()));
+    let setup = Setup::new();
     setup.call(async |client| {
         for put in keys {
             client.txn().then(put).await?;
@@ -183,15 +183,13 @@ fn intercepted(
             thread::spawn(move || relay(client, server, &gate));
         }
     });
-    let mut command = setup.command(&format!("{command} --endpoints {address}"));
-    let running = thread::spawn(move || command.output().expect("etcdutl"));
+    let mut command =
+        setup.command(&format!("{command} --endpoints {address} --command-timeout 2m"));
+    let running = thread::spawn(move || output_of(&mut command));
     is_reached.recv_timeout(testkit::PATIENCE).expect("the second transaction");
     decide.send(on_intercept()).expect("the proxy");
     let output = running.join().expect("an end");
-    (
-        output.status.success(),
-        String::from_utf8([output.stdout, output.stderr].concat()).expect("text"),
-    )
+    (output.code == 0, String::from_utf8([output.stdout, output.stderr].concat()).expect("text"))
 }
 
 #[test]
@@ -293,8 +291,8 @@ fn permissions_on_the_prefix_suffice_and_the_empty_prefix_needs_a_flag() {
     assert_eq!(live_keys(&setup, ""), ["app/a=old", "other="]);
     for (flag, succeeded) in [("", false), ("--allow-empty-prefix", true)] {
         let line = format!("restore-prefix --at latest --user root:secret --apply {flag}");
-        let output = setup.command(&line).arg("").output().expect("etcdutl");
-        assert_eq!(output.status.success(), succeeded);
+        let output = output_of(setup.command(&line).arg(""));
+        assert_eq!(output.code == 0, succeeded);
         assert_eq!(live_keys(&setup, "other") == ["other=old"], succeeded);
     }
 }

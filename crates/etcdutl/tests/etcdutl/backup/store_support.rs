@@ -2,10 +2,10 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use age::secrecy::ExposeSecret;
 use backup::{Store, StoreOptions};
+use testkit::{PATIENCE, in_time};
 
 use super::support::Setup;
 
@@ -45,14 +45,14 @@ impl Setup {
     pub(crate) fn with_store<T>(&self, steps: impl AsyncFnOnce(&Store) -> backup::Result<T>) -> T {
         let options = StoreOptions {
             create: false,
-            timeout: Duration::from_secs(120),
+            timeout: PATIENCE,
             s3_endpoint: None,
             s3_role_credentials: false,
             encryption: backup::Encryption::default().into(),
         };
         let store = Store::open(&self.dir.join("store"), &options).expect("a store");
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-        runtime.expect("a runtime").block_on(steps(&store)).expect("steps")
+        runtime.expect("a runtime").block_on(in_time("the steps", steps(&store))).expect("steps")
     }
 }
 

@@ -15,6 +15,8 @@ use testkit::process::{Signal, signal};
 use testkit::{Host, KillOnDrop, PATIENCE, Scratch, Wait, eventually, must};
 use tokio::runtime::{Builder, Runtime};
 
+use crate::process::{exit_status, output_of};
+
 /// Repeats a check until its output contains `expected`.
 #[track_caller]
 pub(crate) fn wait_for(expected: &str, mut output: impl FnMut() -> String) {
@@ -36,7 +38,7 @@ pub(crate) struct Setup {
     pub(crate) endpoint: String,
     /// The first argument of each command.
     pub(crate) store: &'static str,
-    /// The whole environment of each command.
+    /// The environment of each command, apart from its endpoint.
     pub(crate) env_vars: Vec<(&'static str, String)>,
     /// Extra settings for the member's next startup.
     pub(crate) extra_settings: ExtraSettings,
@@ -118,28 +120,29 @@ impl Setup {
         let mut command = Command::new(env!("CARGO_BIN_EXE_etcdutl"));
         let mut args = line.split_whitespace();
         command.arg("backup").args(args.next()).arg(self.store).args(args);
-        command.current_dir(&self.dir).env_clear().envs(self.env_vars.clone());
+        command.current_dir(&self.dir).env_clear().env("ETCDCTL_ENDPOINTS", &self.endpoint);
+        command.envs(self.env_vars.clone());
         command
     }
 
     /// The exit code, standard output and standard error.
-    pub(crate) fn run(&self, line: &str) -> (Option<i32>, String, String) {
-        let output = self.command(line).output().expect("etcdutl");
+    pub(crate) fn run(&self, line: &str) -> (i32, String, String) {
+        let output = output_of(&mut self.command(line));
         let text = |bytes| String::from_utf8(bytes).expect("text");
-        (output.status.code(), text(output.stdout), text(output.stderr))
+        (output.code, text(output.stdout), text(output.stderr))
     }
 
     #[track_caller]
     pub(crate) fn succeeds(&self, line: &str) -> String {
         let (code, out, log) = self.run(line);
-        assert_eq!(code, Some(0), "{line}: {log}");
+        assert_eq!(code, 0, "{line}: {log}");
         out
     }
 
     #[track_caller]
     pub(crate) fn fails_with(&self, line: &str, reason: &str) {
         let (code, _, log) = self.run(line);
-        assert!(matches!(code, Some(1 | 128)) && log.contains(reason), "{line}: {code:?} {log}");
+        assert!(matches!(code, 1 | 128) && log.contains(reason), "{line}: {code} {log}");
         assert!(!self.dir.join("default.etcd/member").exists(), "{line} has left a member");
     }
 
@@ -149,7 +152,7 @@ impl Setup {
         let log = self.dir.join(format!("follower-{}.log", next_number()));
         let mut command =
             self.command(&format!("follow --flush-interval 30ms --probe-interval 20ms {flags}"));
-        command.env("ETCDCTL_ENDPOINTS", &self.endpoint).stderr(File::create(&log).expect("a log"));
+        command.stderr(File::create(&log).expect("a log"));
         let backup_process = BackupProcess { child: must(KillOnDrop::spawn(&mut command)), log };
         backup_process.wait_for_log(expected);
         backup_process
@@ -224,6 +227,6 @@ impl BackupProcess {
 
     pub(crate) fn stop(mut self) {
         signal(&self.child.0, Signal::TERM).expect("a signal");
-        assert!(self.child.0.wait().expect("an end").success());
+        assert!(exit_status(&mut self.child.0).success(), "{}", self.log());
     }
 }

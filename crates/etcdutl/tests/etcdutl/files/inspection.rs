@@ -3,10 +3,13 @@
 
 use std::fs::{self, File};
 use std::os::unix::fs::MetadataExt;
+use std::process::Stdio;
 
 use platform::OsDisk;
+use testkit::{KillOnDrop, must};
 
 use super::{DB, PAGE_BYTES, TestDir, position};
+use crate::process::exit_status;
 
 /// Each command, on the file `DB` and the page `ID`.
 const COMMANDS: [&str; 27] = [
@@ -92,8 +95,8 @@ fn no_corruption_makes_a_command_crash_or_change_its_input() {
         for command in commands(page) {
             let (code, text) = test_dir.run(&command);
             let has_output = fs::remove_file(test_dir.0.join("out")).is_ok();
-            let is_clean = code == Some(0) || (code == Some(1) && !has_output);
-            assert!(is_clean, "round {round}: {command}: {code:?} {text}");
+            let is_clean = code == 0 || (code == 1 && !has_output);
+            assert!(is_clean, "round {round}: {command}: {code} {text}");
         }
         assert!(
             test_dir.read(DB) == bytes && !test_dir.0.join("out.part").exists(),
@@ -175,9 +178,9 @@ fn a_copy_replaces_no_file_and_is_as_private_as_its_source() {
 fn a_full_disk_fails_a_dump() {
     let (test_dir, _) = dir_with_database("inspect-full");
     let full = File::options().write(true).open("/dev/full").expect("a full device");
-    let output =
-        test_dir.command("dump-db list-bucket data").stdout(full).output().expect("etcdutl");
-    assert_eq!(output.status.code(), Some(1));
+    let mut dump = test_dir.command("dump-db list-bucket data");
+    let mut dump = must(KillOnDrop::spawn(dump.stdout(full).stderr(Stdio::null())));
+    assert_eq!(exit_status(&mut dump.0).code(), Some(1));
 }
 
 #[test]

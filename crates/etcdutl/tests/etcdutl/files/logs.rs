@@ -111,7 +111,7 @@ fn no_corruption_makes_the_dump_crash_or_change_the_wal() {
         test_dir.write(FIRST_SEGMENT, &bytes);
         for flags in ["", " -raw"] {
             let (code, text) = test_dir.run(&format!("{DUMP}{flags}"));
-            assert!(matches!(code, Some(0 | 1)), "round {round}: {code:?} {text}");
+            assert!(matches!(code, 0 | 1), "round {round}: {code} {text}");
         }
         assert_eq!(test_dir.read(FIRST_SEGMENT), bytes);
     }

@@ -6,6 +6,7 @@ use std::process::Command;
 use std::{env, fs, thread};
 
 use super::TestDir;
+use crate::process::output_of;
 
 const EXPOSITION: &str = r#"# HELP grpc_server_handled_total All "calls".
 # TYPE grpc_server_handled_total counter
@@ -67,8 +68,8 @@ fn a_downloaded_server_that_fails_is_reported_and_removed() {
     // A file that this process has written can be busy, while another test's child still has it
     // open.
     let install =
-        Command::new("install").current_dir(&test_dir.0).args(["script", "curl"]).status();
-    assert!(install.expect("install").success());
+        output_of(Command::new("install").current_dir(&test_dir.0).args(["script", "curl"]));
+    assert_eq!(install.code, 0, "{install:?}");
     let temporary = test_dir.0.join("temporary");
     fs::create_dir(&temporary).expect("a folder");
     let path = format!("{}:{}", test_dir.0.display(), env::var("PATH").expect("PATH"));
@@ -76,7 +77,7 @@ fn a_downloaded_server_that_fails_is_reported_and_removed() {
     {
         let mut command = test_dir.command(&format!("dump-metrics -download-ver {version}"));
         command.env("PATH", &path).env("TMPDIR", &temporary).env("ETCD_WAL_DIR", "8");
-        let output = command.output().expect("etcdutl");
+        let output = output_of(&mut command);
         assert!(String::from_utf8_lossy(&output.stderr).contains(reason), "{output:?}");
         assert_eq!(fs::read_dir(&temporary).expect("the folder").count(), 0);
     }

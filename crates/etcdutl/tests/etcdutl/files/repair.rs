@@ -14,21 +14,22 @@ use prost::Message as _;
 
 use super::verify::with_checksums;
 use super::{DB, PAGE_BYTES, TestDir, position};
+use crate::process::output_of;
 
 impl TestDir {
     /// Types the commands that `verify` prints into a shell. Returns the output of `verify`, and
     /// that of the commands.
     fn follow_advice(&self, argument: &str) -> (String, String) {
-        let verified = self.command("verify").arg(argument).output().expect("etcdutl");
+        let verified = output_of(self.command("verify").arg(argument));
         let advice = String::from_utf8_lossy(&verified.stderr);
         let commands = Vec::from_iter(advice.lines().filter(|line| line.starts_with("  ")));
-        assert_eq!(verified.status.success(), commands.is_empty(), "{advice}");
+        assert_eq!(verified.code == 0, commands.is_empty(), "{advice}");
         let script = format!("etcdutl() {{ \"$0\" \"$@\"; }}\nexec 2>&1\n{}", commands.join("\n"));
         let mut shell = Command::new("sh");
         shell.current_dir(&self.0).args(["-ec", &script, env!("CARGO_BIN_EXE_etcdutl")]);
-        let done = shell.output().expect("a shell");
+        let done = output_of(&mut shell);
         let output = String::from_utf8_lossy(&done.stdout).into_owned();
-        assert!(done.status.success(), "{advice}{output}");
+        assert_eq!(done.code, 0, "{advice}{output}");
         (format!("{}{advice}", String::from_utf8_lossy(&verified.stdout)), output)
     }
 

@@ -30,7 +30,7 @@ fn a_database_ahead_of_its_wal_is_reported_and_the_advice_helps() {
     let text =
         test_dir.fails_with("verify data", "has applied entry 7, but the log ends at entry 1");
     assert!(text.contains("it can serve as that backup, with --skip-hash-check"), "{text}");
-    assert_eq!(test_dir.run("verify data").0, Some(1));
+    assert_eq!(test_dir.run("verify data").0, 1);
     test_dir.succeeds(&format!("snapshot restore {DB} --skip-hash-check --data-dir new"));
     test_dir.succeeds("verify new");
 }

@@ -2,9 +2,11 @@
 
 use std::process::Command;
 
+use crate::process::output_of;
+
 fn stdout(argument: &str) -> String {
-    let output = Command::new(env!("CARGO_BIN_EXE_etcdutl")).arg(argument).output().expect("runs");
-    assert!(output.status.success(), "{output:?}");
+    let output = output_of(Command::new(env!("CARGO_BIN_EXE_etcdutl")).arg(argument));
+    assert_eq!(output.code, 0, "{output:?}");
     String::from_utf8(output.stdout).expect("text")
 }
 
