@@ -277,7 +277,7 @@ impl Acceptor {
         };
         let (socket, connection) = stream.get_ref();
         let chain = connection.peer_certificates().unwrap_or_default();
-        let Some(leaf) = chain.first() else { return Ok(Stream::new(stream.into(), None)) };
+        let Some(leaf) = chain.first() else { return Ok(Stream::new((*stream).into(), None)) };
         let certificate = match Certificate::parse(leaf) {
             Ok(certificate) => certificate,
             Err(error) => {
@@ -286,7 +286,7 @@ impl Acceptor {
         };
         let source_ip = socket.address();
         match self.check(&shared, chain, &certificate, source_ip, deadline).await {
-            Ok(()) => Ok(Stream::new(stream.into(), Some(certificate.common_name()))),
+            Ok(()) => Ok(Stream::new((*stream).into(), Some(certificate.common_name()))),
             Err(text) => {
                 if connection.handshake_kind() == Some(HandshakeKind::Resumed) {
                     shared.invalidate_sessions();
@@ -298,17 +298,19 @@ impl Acceptor {
         }
     }
 
+    /// The state of a connection is boxed, so that the futures of a client that stalls in its
+    /// `ClientHello` do not reserve room for several copies of it.
     async fn perform_handshake<S: Socket>(
         shared: &Shared,
         mut socket: S,
         server_name: &mut String,
-    ) -> io::Result<tokio_rustls::server::TlsStream<S>> {
+    ) -> io::Result<Box<tokio_rustls::server::TlsStream<S>>> {
         let hello = match hello::read(&mut socket).await? {
-            Hello::Valid(accepted) => StartHandshake::from_parts(*accepted, socket),
+            Hello::Valid(accepted) => accepted,
             Hello::InvalidSni(received) => {
                 let config = shared.config_for_invalid_sni().map_err(io::Error::other)?;
                 let accepting = hello::accept_invalid_sni(socket, &received, config, server_name);
-                return Box::pin(accepting).await;
+                return Box::pin(accepting).await.map(Box::new);
             }
         };
         if let Some(name) = hello.client_hello().server_name() {
@@ -316,7 +318,8 @@ impl Acceptor {
         }
         let offered_groups = hello.client_hello().named_groups().unwrap_or_default();
         let config = shared.config(UnixTime::now(), offered_groups).map_err(io::Error::other)?;
-        hello.into_stream(config).await
+        let accepting = Box::pin(StartHandshake::from_parts(*hello, socket).into_stream(config));
+        accepting.await.map(Box::new)
     }
 
     /// Checks a client's certificate on every connection. This includes resumed sessions, for which
