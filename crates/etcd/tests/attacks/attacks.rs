@@ -8,16 +8,16 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
-use testkit::Scratch;
-use testkit::etcd::{Client, Launch, Server};
+use testkit::etcd::{Client, Server};
 use testkit::process::{Signal, signal_id};
+use testkit::{Scratch, eventually};
 
 use crate::frames::{
     ACK, Attacker, CONTINUATION, DATA, END_HEADERS, END_STREAM, HEADERS, INITIAL_WINDOW_SIZE,
     PADDED, PING, PREFACE, PRIORITY, Received, SETTINGS, block, call, frame, head, message, reset,
     settings, window_update,
 };
-use crate::measure::{calls, run_well_behaved_client, usage, wait_until};
+use crate::measure::{SetOnDrop, calls, launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// The number of RPCs that the well-behaved client sends during each attack.
@@ -70,16 +70,6 @@ const RESETS: ConnectionEnd = ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "too many
 const IDLE: ConnectionEnd =
     ConnectionEnd::GoAway(ENHANCE_YOUR_CALM, "too many frames that make no progress");
 
-/// Stops the well-behaved client even if a wait fails. The test would otherwise hang instead of
-/// failing.
-struct SetOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
 /// Runs an attack until the well-behaved client has completed its RPCs and each attacker has
 /// finished at least one pass.
 fn run_attack(server: &Server, attack: &Attack) {
@@ -104,21 +94,23 @@ fn run_attack(server: &Server, attack: &Attack) {
                         frames.fetch_add(attacker.frames as usize, Ordering::Relaxed);
                         bytes.fetch_add(attacker.bytes as usize, Ordering::Relaxed);
                         check_outcome(attack, &attacker.close());
-                        if calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS {
+                        if calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS
+                            || has_ended.load(Ordering::Relaxed)
+                        {
                             return;
                         }
                     }
                 })
             })
             .collect();
-        wait_until(&format!("{name}: the honest client waits"), || {
+        eventually(&format!("the attackers and the honest client of {name:?}"), || {
             peak_mib = peak_mib.max(usage(server.pid()).memory_mib);
             let is_done = calls_done.load(Ordering::Relaxed) >= WELL_BEHAVED_CALLS;
             well_behaved.is_finished()
                 || (is_done && attackers.iter().all(|thread| thread.is_finished()))
         });
     });
-    wait_until(&format!("{name}: connections and calls are left over"), || {
+    eventually(&format!("the end of the connections and calls of {name:?}"), || {
         let (started, handled) = calls(server);
         usage(server.pid()).descriptors <= before.descriptors && started == handled
     });
@@ -170,7 +162,7 @@ fn request_large(stream: u32) -> Vec<u8> {
 /// the puts: the commit that follows them needs tens of MiB, which would count as the cost of
 /// whatever a test does next.
 pub(crate) fn start_with_large_values(scratch: &Scratch, rows: u64) -> Server {
-    let launch = Launch::new(&scratch.data());
+    let launch = launch(scratch);
     let server = launch.start();
     let client = server.client();
     for row in 0..rows {
@@ -184,7 +176,7 @@ pub(crate) fn start_with_large_values(scratch: &Scratch, rows: u64) -> Server {
 fn run_attacks(name: &str, attacks: &[Attack]) {
     let _processor = Processor::reserve();
     let scratch = Scratch::new(name);
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     server.client().put(b"large", &vec![b'x'; LARGE_BYTES]).expect("a put");
     for attack in attacks {
         run_attack(&server, attack);
@@ -590,7 +582,7 @@ macro_rules! full_database_attack {
 fn calls_that_go_through_all_of_the_database() {
     let _processor = Processor::reserve();
     let scratch = Scratch::new("all");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     let client = server.client();
     for row in 0..16 {
         client.put(format!("row {row}").as_bytes(), &vec![b'x'; LARGE_BYTES]).expect("a put");
@@ -673,7 +665,7 @@ fn a_small_response_does_not_wait_for_a_large_one() {
 #[test]
 fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
     let scratch = Scratch::new("half-closed");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     let pid = server.pid();
     signal_id(pid, Signal::STOP).expect("the server lives");
     let frames =
@@ -697,9 +689,7 @@ fn frames_that_arrive_with_the_end_of_the_input_are_answered() {
 fn a_twentieth_of_a_processor_is_enough() {
     let _processor = Processor::reserve();
     let scratch = Scratch::new("starved");
-    // With so little CPU time, requests may be slow.
-    let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];
-    let server = Launch::new(&scratch.data()).flags(&times).start();
+    let server = launch(&scratch).start();
     let calls_done = AtomicUsize::new(0);
     let has_ended = AtomicBool::new(false);
     let pid = server.pid();

@@ -1,6 +1,6 @@
 //! Tests with connection counts at and above the server's file descriptor limit.
 
-use std::io::{BufRead, BufReader, Read, Write};
+use std::io::{BufRead, BufReader, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::process::{Command, Stdio};
 use std::sync::atomic::{AtomicBool, AtomicUsize};
@@ -9,10 +9,10 @@ use std::time::Duration;
 use rustix::net::sockopt::set_socket_linger;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use testkit::etcd::{Authority, Launch, THREADS_VARIABLE, with};
-use testkit::{KillOnDrop, Port, Scratch, http};
+use testkit::{KillOnDrop, PATIENCE, Port, Scratch, eventually, http};
 
 use crate::frames::{PREFACE, settings};
-use crate::measure::{run_well_behaved_client, usage, wait_until};
+use crate::measure::{launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// The number of connections to open, if the machine permits it.
@@ -25,6 +25,8 @@ const HANDSHAKES: usize = 10_000;
 const HANDSHAKE_BYTES: usize = 16 << 10;
 /// The beginning of a TLS handshake, which announces more bytes than are sent.
 const PARTIAL_CLIENT_HELLO: [u8; 11] = [22, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3];
+/// The beginning of a TLS record that is too long, so that the server ends the handshake.
+const OVERSIZED_RECORD: [u8; 9] = [22, 3, 1, 0xff, 0xff, 1, 0xff, 0xff, 0xff];
 /// Descriptors that a server with up to 32 threads does not give to clients, at most.
 const SERVER_RESERVED_FDS: usize = 330;
 /// Descriptors that this process leaves to other tests.
@@ -85,9 +87,12 @@ impl ConnectionHolder {
 
     /// Waits until all connections of the child are open.
     fn wait(&mut self) {
-        let stdout = BufReader::new(self.process.0.stdout.as_mut().expect("piped"));
-        let gathered = stdout.lines().map_while(Result::ok).any(|line| line.contains("gathered"));
-        assert!(gathered, "a part of the crowd did not come together");
+        let stdout = BufReader::new(self.process.0.stdout.take().expect("piped"));
+        let reader = std::thread::spawn(move || {
+            stdout.lines().map_while(Result::ok).any(|line| line.contains("gathered"))
+        });
+        eventually("the connections of a child", || reader.is_finished());
+        assert!(reader.join().expect("no panic"), "a part of the crowd did not come together");
     }
 }
 
@@ -111,9 +116,9 @@ fn a_part_of_the_crowd() {
         return;
     }
     let scratch = Scratch::new("small-crowd");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     let mut connections = open_connections(&server.address, 50);
-    assert!(connections.iter_mut().all(|socket| is_served(socket, Duration::from_secs(60))));
+    assert!(connections.iter_mut().all(|socket| is_served(socket, PATIENCE)));
     server.terminate();
 }
 
@@ -128,7 +133,7 @@ fn twenty_thousand_connections() {
         ));
     }
     let scratch = Scratch::new("crowd");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     let before = usage(server.pid());
     let served = capacity.min(CONNECTIONS);
     // Slots are left for the well-behaved client, which has up to two connections, and for the HTTP
@@ -137,7 +142,7 @@ fn twenty_thousand_connections() {
         .map(|_| ConnectionHolder::start("http2", &server.address, (served - 10) / 2))
         .collect();
     holders.iter_mut().for_each(ConnectionHolder::wait);
-    wait_until("the crowd is not let in", || {
+    eventually("the server to accept the crowd", || {
         usage(server.pid()).descriptors >= before.descriptors + served - 11
     });
     let grown_mib = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
@@ -150,10 +155,20 @@ fn twenty_thousand_connections() {
     run_well_behaved_client(&server.address, &calls, &AtomicBool::new(true));
     assert!(calls.into_inner() > 0);
     drop(holders);
-    wait_until("connections are left over", || {
+    eventually("the end of all connections", || {
         usage(server.pid()).descriptors <= before.descriptors
     });
     server.terminate();
+}
+
+/// Waits until a server with one client I/O thread has read all handshakes that have begun, or has
+/// given up on them. It takes them in order, so that is when it ends one that begins now.
+fn wait_for_earlier_handshakes(address: &str) {
+    let mut last = open_connections_sending(&OVERSIZED_RECORD, address, 1).remove(0);
+    last.set_nonblocking(true).expect("TCP");
+    eventually("the server to end the last handshake", || {
+        !last.read(&mut [0]).is_err_and(|error| error.kind() == ErrorKind::WouldBlock)
+    });
 }
 
 /// Stalled handshakes must cost little memory, must not delay others, and must be ended.
@@ -164,7 +179,7 @@ fn ten_thousand_handshakes_that_stall() {
     let scratch = Scratch::new("handshakes");
     let authority = Authority::new(&scratch);
     authority.sign("server", 1);
-    let launch = with(Launch::new(&scratch.data()), &authority.flags(""));
+    let launch = with(launch(&scratch), &authority.flags("")).env(THREADS_VARIABLE, "1");
     let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
     let connect = || authority.client(Some("server"), "h2").connect(&server.address);
     connect().expect("served").put(b"a", b"b").expect("a write");
@@ -172,11 +187,14 @@ fn ten_thousand_handshakes_that_stall() {
     let mut holders: Vec<ConnectionHolder> =
         (0..2).map(|_| ConnectionHolder::start("tls", &server.address, count / 2)).collect();
     holders.iter_mut().for_each(ConnectionHolder::wait);
-    let grown_mib = (usage(server.pid()).memory_mib - before.memory_mib) as usize;
+    // The kernel opens connections faster than the server reads them. A handshake that queued
+    // behind the unread ones would reach its timeout of ten seconds on a slow machine.
+    wait_for_earlier_handshakes(&server.address);
+    let grown_mib = usage(server.pid()).memory_mib.saturating_sub(before.memory_mib) as usize;
     eprintln!("{count} handshakes: +{grown_mib} MiB");
     assert!(grown_mib << 20 <= count * HANDSHAKE_BYTES, "{grown_mib} MiB for {count} handshakes");
     connect().expect("served beside them").put(b"a", b"c").expect("a write");
-    wait_until("handshakes are left over", || {
+    eventually("the end of all handshakes", || {
         usage(server.pid()).descriptors <= before.descriptors
     });
     server.terminate();
@@ -184,7 +202,7 @@ fn ten_thousand_handshakes_that_stall() {
 
 /// A server with 256 descriptors, of which clients get 94.
 fn short_of_descriptors(scratch: &Scratch) -> Launch {
-    Launch::new(&scratch.data()).env(THREADS_VARIABLE, "1").under(&[
+    launch(scratch).env(THREADS_VARIABLE, "1").under(&[
         "sh",
         "-c",
         "ulimit -n 256; exec \"$0\" \"$@\"",
@@ -193,18 +211,19 @@ fn short_of_descriptors(scratch: &Scratch) -> Launch {
 
 #[test]
 fn connections_beyond_the_limit_wait() {
+    descriptors();
     let scratch = Scratch::new("limit");
     let server = short_of_descriptors(&scratch).start();
     let capacity = 94;
     // More connections wait than fit into the backlog that the standard library asks for.
     let mut connections = open_connections(&server.address, capacity + 300);
     for socket in &mut connections[..capacity] {
-        assert!(is_served(socket, Duration::from_secs(60)));
+        assert!(is_served(socket, PATIENCE));
     }
     assert!(!is_served(&mut connections[capacity], Duration::from_millis(300)), "one too many");
     // When one connection ends, the next is accepted.
     connections.remove(0);
-    assert!(is_served(&mut connections[capacity - 1], Duration::from_secs(60)));
+    assert!(is_served(&mut connections[capacity - 1], PATIENCE));
     drop(connections);
     server.client().put(b"a", b"b").expect("served after");
     // Connections that end at each point of the preface.
@@ -220,8 +239,7 @@ fn connections_beyond_the_limit_wait() {
 #[test]
 fn a_low_descriptor_limit_is_reported() {
     let scratch = Scratch::new("few");
-    let launch =
-        Launch::new(&scratch.data()).under(&["sh", "-c", "ulimit -n 150; exec \"$0\" \"$@\""]);
+    let launch = launch(&scratch).under(&["sh", "-c", "ulimit -n 150; exec \"$0\" \"$@\""]);
     let end = launch.end();
     assert_ne!(end.code(), 0);
     let text = "file descriptor limit of etcd process is too low; please set higher";
@@ -230,6 +248,7 @@ fn a_low_descriptor_limit_is_reported() {
 
 #[test]
 fn exhausting_peer_connections_does_not_stop_the_member() {
+    descriptors();
     let scratch = Scratch::new("probes");
     let port = Port::reserve();
     let peer = port.address();
@@ -244,6 +263,6 @@ fn exhausting_peer_connections_does_not_stop_the_member() {
         client.put(b"key", format!("{iteration}").as_bytes()).expect("a put");
     }
     drop(probes);
-    wait_until("the peer port is dead", || http(&peer, "GET /version").0 == 200);
+    eventually("a response on the peer port", || http(&peer, "GET /version").0 == 200);
     server.terminate();
 }

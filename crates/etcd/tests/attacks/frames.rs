@@ -6,6 +6,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use prost::Message;
+use testkit::PATIENCE;
 
 pub(crate) const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 pub(crate) const DATA: u8 = 0;
@@ -24,8 +25,6 @@ pub(crate) const END_HEADERS: u8 = 4;
 pub(crate) const PADDED: u8 = 8;
 
 pub(crate) const INITIAL_WINDOW_SIZE: u16 = 4;
-/// The longest wait for a response, however slow the machine is.
-const WAIT_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long to go on writing to a server that does not read.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(300);
 
@@ -165,7 +164,7 @@ impl Attacker {
         let socket = TcpStream::connect(address).expect("connect");
         socket.set_nodelay(true).expect("TCP");
         socket.set_write_timeout(Some(WRITE_TIMEOUT)).expect("a timeout");
-        socket.set_read_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
+        socket.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         Self { socket, listener: None, has_ended: false, frames: 0, bytes: 0 }
     }
 
@@ -185,7 +184,7 @@ impl Attacker {
 
     /// Waits even if the server does not read for a while, so that everything arrives.
     pub(crate) fn extend_timeout(&self) {
-        self.socket.set_write_timeout(Some(WAIT_TIMEOUT)).expect("a timeout");
+        self.socket.set_write_timeout(Some(PATIENCE)).expect("a timeout");
     }
 
     fn listen(&mut self) {

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
-use testkit::Scratch;
-use testkit::etcd::{Client, Launch, Server};
+use testkit::etcd::{Client, Server};
+use testkit::{Scratch, eventually};
 
 use crate::attacks::{CPU_BASE, range, start_with_large_values, watch_create};
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
-use crate::measure::{calls, run_well_behaved_client, usage, wait_until};
+use crate::measure::{SetOnDrop, calls, launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// What an attack has cost while a well-behaved client was served.
@@ -32,10 +32,11 @@ fn measure_attack(server: &Server, name: &str, run: impl FnOnce(&str) -> Vec<Att
     let done = AtomicUsize::new(0);
     let has_ended = AtomicBool::new(false);
     let peak_mib = thread::scope(|scope| {
+        let end = SetOnDrop(&has_ended);
         let well_behaved = scope.spawn(|| run_well_behaved_client(address, &done, &has_ended));
         let peak = scope.spawn(move || {
             let mut peak_mib = 0;
-            wait_until(&format!("{name}: the honest client waits"), || {
+            eventually(&format!("the end of the honest client of {name:?}"), || {
                 peak_mib = peak_mib.max(usage(pid).memory_mib);
                 well_behaved.is_finished()
             });
@@ -43,17 +44,17 @@ fn measure_attack(server: &Server, name: &str, run: impl FnOnce(&str) -> Vec<Att
         });
         let attackers = run(address);
         let enough = done.load(Ordering::Relaxed) + 4;
-        wait_until(&format!("{name}: the honest client is not served"), || {
+        eventually(&format!("responses to the honest client of {name:?}"), || {
             done.load(Ordering::Relaxed) >= enough || peak.is_finished()
         });
-        has_ended.store(true, Ordering::Relaxed);
+        drop(end);
         let peak_mib = peak.join().expect("the honest client is served");
         for attacker in attackers {
             attacker.close();
         }
         peak_mib
     });
-    wait_until(&format!("{name}: connections and calls are left over"), || {
+    eventually(&format!("the end of the connections and calls of {name:?}"), || {
         let (started, handled) = calls(server);
         usage(server.pid()).descriptors <= before.descriptors && started == handled
     });
@@ -117,7 +118,7 @@ fn responses_of_many_keys() {
     const CPU_PER_KEY: Duration = Duration::from_micros(8);
     let _processor = Processor::reserve();
     let scratch = Scratch::new("many-rows");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     let client = server.client();
     let rows: Vec<usize> = (0..KEYS).collect();
     for rows in rows.chunks(100) {
@@ -165,14 +166,14 @@ fn watches_by_the_hundred_thousand() {
     const CPU_PER_WATCH: Duration = Duration::from_micros(60);
     let _processor = Processor::reserve();
     let scratch = Scratch::new("watches");
-    let server = Launch::new(&scratch.data()).start();
+    let server = launch(&scratch).start();
     for (name, streams, watches, bytes_each) in
         [("100,000 watches on a stream", 1, 100_000, 600), ("10,000 streams", 10_000, 1, 3000)]
     {
         let all = streams * watches;
         let cost = measure_attack(&server, name, |address| {
             let watcher = watch(address, streams, watches);
-            wait_until("watches are missing", || {
+            eventually("all watches", || {
                 server.metrics()["etcd_debugging_mvcc_watcher_total"] >= f64::from(all)
             });
             vec![watcher]
@@ -181,7 +182,7 @@ fn watches_by_the_hundred_thousand() {
         eprintln!("{name}: {each} bytes for each");
         assert!(each <= bytes_each, "{name}: {each} bytes for each");
         assert!(cost.cpu <= CPU_BASE + CPU_PER_WATCH * all, "{name}: {:?}", cost.cpu);
-        wait_until("watches are left over", || {
+        eventually("the end of all watches", || {
             server.metrics()["etcd_debugging_mvcc_watcher_total"] == 0.0
         });
     }

@@ -3,8 +3,19 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use testkit::etcd::{Client, Server};
-use testkit::eventually;
+use testkit::Scratch;
+use testkit::etcd::{Client, Launch, Server};
+
+/// The pause of the well-behaved client grows by this much with each iteration. So the CPU time of
+/// its RPCs stays small, however fast they are and however long an attack takes.
+const PAUSE_STEP: Duration = Duration::from_millis(2);
+
+/// A server whose request timeout, which follows from the election timeout, is nearly as long as a
+/// test waits. So a request fails only if it is starved, and not because the machine is slow.
+pub(crate) fn launch(scratch: &Scratch) -> Launch {
+    let times = ["--heartbeat-interval", "5000", "--election-timeout", "50000"];
+    Launch::new(&scratch.data()).flags(&times)
+}
 
 /// What a process uses.
 pub(crate) struct Usage {
@@ -31,9 +42,14 @@ pub(crate) fn usage(pid: u32) -> Usage {
     Usage { memory_mib: kib.expect("RssAnon") >> 10, cpu, descriptors: descriptors.count() }
 }
 
-/// Waits until a condition holds.
-pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
-    eventually(what, || condition().then_some(()));
+/// Stops the well-behaved client even if a wait fails. The test would otherwise hang instead of
+/// failing.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a AtomicBool);
+
+impl Drop for SetOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// The numbers of RPCs that the server has started and completed.
@@ -58,6 +74,7 @@ pub(crate) fn run_well_behaved_client(address: &str, calls: &AtomicUsize, has_en
         if has_ended.load(Ordering::Relaxed) {
             return;
         }
+        std::thread::sleep(PAUSE_STEP * iteration);
         if iteration % 2 == 1 {
             client = Client::connect(address);
         }
