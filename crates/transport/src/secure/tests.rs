@@ -68,7 +68,7 @@ fn exchange(server: &Tls, client: &Tls, host: &str) -> (io::Result<()>, io::Resu
             assert_eq!(&bytes, b"pong");
             Ok(())
         };
-        tokio::join!(serving, calling)
+        testkit::in_time("a handshake", async { tokio::join!(serving, calling) }).await
     })
 }
 
@@ -211,7 +211,6 @@ fn invalid_handshakes_are_rejected() {
 /// Sends requests over pooled connections, and replaces the trusted CA of one side. The requests
 /// must fail after a while.
 async fn distrust_takes_effect(is_at_server: bool) {
-    const LIMIT: Duration = Duration::from_secs(60);
     let dir = Scratch::new("tls");
     let authority = Authority::new(AUTHORITY);
     let load = |name, trusted: &Authority| {
@@ -234,20 +233,20 @@ async fn distrust_takes_effect(is_at_server: bool) {
         }
     });
     let connections = Connections::new(Some(&client));
-    let call = Call::get(PeerUrl::parse(&url).expect("a URL"), "/", LIMIT);
+    let call = Call::get(PeerUrl::parse(&url).expect("a URL"), "/", testkit::PATIENCE);
     connections.send(call.clone()).await.expect("an answer");
     let changed = if is_at_server { &server } else { &client };
     changed.replace(&load("changed", &Authority::new(AUTHORITY)));
-    let mut ticks = tokio::time::interval(Duration::from_millis(100));
-    let request_task = async {
-        while connections.send(call.clone()).await.is_ok() {
-            ticks.tick().await;
-        }
-    };
-    tokio::time::timeout(LIMIT, request_task).await.expect("a refusal");
+    // Skips most of the ten seconds after which connections are replaced.
+    tokio::time::pause();
+    tokio::time::advance(Duration::from_secs(9)).await;
+    tokio::time::resume();
+    testkit::eventually_async("a refusal", async || connections.send(call.clone()).await.is_err())
+        .await;
 }
 
 #[tokio::test]
 async fn new_files_of_either_side_take_effect_on_pooled_connections() {
-    tokio::join!(distrust_takes_effect(true), distrust_takes_effect(false));
+    distrust_takes_effect(true).await;
+    distrust_takes_effect(false).await;
 }

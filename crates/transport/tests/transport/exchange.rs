@@ -14,15 +14,14 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::{Receiver, channel};
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use bytes::Bytes;
 use raft::{Entry, Message, MessageType, SnapshotStatus};
+use testkit::{PATIENCE, eventually};
 use transport::{Event, MinThroughput, OutSnapshot};
 
-use self::node::{
-    CLUSTER, Node, TIMEOUT, database, listen, message, outgoing, pair, read, snapshot,
-};
+use self::node::{CLUSTER, Node, database, listen, message, outgoing, pair, read, snapshot};
 
 #[test]
 fn all_kinds_of_messages_arrive_in_order() {
@@ -93,7 +92,7 @@ fn a_snapshot_arrives_with_its_database() {
     assert_eq!(two.wait_message(), message);
     // The database is complete before Raft gets the message.
     assert_eq!(read(&two.disk, "/member/snap/0000000000001234.snap.db"), db);
-    let status = one.wait(|event| match event {
+    let status = one.wait("the status of the snapshot", |event| match event {
         Event::Snapshot { to: 2, status } => Some(status),
         _ => None,
     });
@@ -151,7 +150,7 @@ fn a_member_that_is_not_known_yet_is_answered_by_the_pipeline() {
 fn a_removed_member_is_notified() {
     let (one, two) = pair();
     one.transport.remove_peer(2);
-    two.wait(|event| matches!(event, Event::Removed).then_some(()));
+    two.wait("its removal", |event| matches!(event, Event::Removed).then_some(()));
 }
 
 #[test]
@@ -184,7 +183,7 @@ fn what_was_sent_before_a_removal_arrives() {
     for index in 1..=1000 {
         assert_eq!(two.wait_message().index, index);
     }
-    two.wait(|event| matches!(event, Event::Removed).then_some(()));
+    two.wait("its removal", |event| matches!(event, Event::Removed).then_some(()));
 }
 
 #[test]
@@ -197,7 +196,7 @@ fn a_member_whose_process_ends_is_gone() {
     let acceptor = two.acceptor.take().expect("an acceptor");
     acceptor.join().expect("the end of the acceptor");
     drop(two);
-    let gone = one.wait(|event| match event {
+    let gone = one.wait("the end of its peer", |event| match event {
         Event::Gone(id) => Some(id),
         _ => None,
     });
@@ -222,7 +221,7 @@ fn an_owner_with_a_full_queue_gets_the_snapshot_event_later() {
     one.owner.is_full.store(true, Ordering::Relaxed);
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
     one.owner.is_full.store(false, Ordering::Relaxed);
-    one.wait(|event| matches!(event, Event::Snapshot { to: 2, .. }).then_some(()));
+    one.wait("the status", |event| matches!(event, Event::Snapshot { to: 2, .. }).then_some(()));
 }
 
 /// A peer that responds to requests for streams with `stream`, and then sends nothing more.
@@ -255,11 +254,12 @@ impl FakePeer {
     }
 
     /// Waits for `count` requests for the stream `name`.
-    fn wait(&self, name: &str, mut count: usize) {
-        while count > 0 {
-            let line = self.requests.recv_timeout(TIMEOUT).expect("a request");
-            count -= usize::from(line.contains(name));
-        }
+    fn wait(&self, name: &str, count: usize) {
+        let mut seen = 0;
+        eventually(&format!("{count} requests {name}"), || {
+            seen += self.requests.try_iter().filter(|line| line.contains(name)).count();
+            seen >= count
+        });
     }
 }
 
@@ -331,11 +331,11 @@ fn what_may_have_arrived_is_not_sent_again() {
     for index in 1..=16 {
         let message = Message { index, ..message(MessageType::Prop, 1, 2) };
         one.transport.send(vec![message]);
-        let (found, is_answered) = arrived.recv_timeout(TIMEOUT).expect("a message");
+        let (found, is_answered) = arrived.recv_timeout(PATIENCE).expect("a message");
         assert_eq!(found, index);
         if !is_answered {
             lost += 1;
-            one.wait(|event| matches!(event, Event::Unreachable(2)).then_some(()));
+            assert_eq!(one.wait_unreachable(), 2);
         }
     }
     assert!(lost > 0);
@@ -358,21 +358,20 @@ fn many_messages_at_once_arrive_or_are_said_to_be_lost() {
     // Then sends one more message until it arrives, which it does when there is capacity again.
     let mut last = 0;
     let mut received = 0;
-    let deadline = Instant::now() + TIMEOUT;
     let mut is_over = false;
-    while !is_over {
-        assert!(Instant::now() < deadline, "{received} of {sent}");
+    eventually("the last message", || {
         one.transport.send([message(1_000_000)]);
-        while let Ok(event) = two.events.recv_timeout(Duration::from_millis(20)) {
+        for event in two.events.try_iter() {
             let Event::Message(message) = event else { continue };
             is_over |= message.index == 1_000_000;
             assert!(message.index >= last, "{} behind {last}", message.index);
             last = message.index;
             received += u64::from(!is_over);
         }
-    }
+        is_over
+    });
     if received < sent {
-        one.wait(|event| matches!(event, Event::Unreachable(2)).then_some(()));
+        assert_eq!(one.wait_unreachable(), 2);
     }
 }
 

@@ -5,16 +5,30 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use testkit::{PATIENCE, eventually_async, in_time};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
-use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::timeout;
+use tokio::task::{JoinHandle, JoinSet, spawn_blocking};
+use tokio::time::advance;
 use transport::{Call, Connections, LeasesPerRequest, PeerUrl, RENEWALS_PER_REQUEST_MAX, Socket};
 
-use super::node::{Node, SLOW_LEASE, TIMEOUT};
+use super::node::{Node, SLOW_LEASE};
 
 const OK: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
+
+/// A little more than the interval at which pooled connections are replaced.
+const REPLACEMENT_SECONDS: u64 = 11;
+
+/// Pauses the clock, so that only [`advance`] moves it. An idle runtime would skip to its next
+/// timer even while a socket is awaited, but not while a blocking task runs. That task ends when
+/// the result is dropped, or after [`PATIENCE`], so that timeouts still end a test that hangs.
+fn stop_clock() -> std::sync::mpsc::Sender<()> {
+    tokio::time::pause();
+    let (guard, dropped) = std::sync::mpsc::channel();
+    spawn_blocking(move || dropped.recv_timeout(PATIENCE));
+    guard
+}
 
 /// What a [`Peer`] does with a request.
 #[derive(Clone, Copy)]
@@ -55,7 +69,7 @@ impl Peer {
     }
 
     fn call(&self) -> Call {
-        Call::get(self.url.clone(), "/version", TIMEOUT)
+        Call::get(self.url.clone(), "/version", PATIENCE)
     }
 
     fn accepted(&self) -> usize {
@@ -63,7 +77,7 @@ impl Peer {
     }
 
     async fn wait_for_end(&mut self) {
-        timeout(TIMEOUT, self.ended.recv()).await.expect("a closed connection");
+        in_time("a closed connection", self.ended.recv()).await;
     }
 }
 
@@ -98,7 +112,7 @@ async fn renew(
     let on_responses = |new: Vec<transport::Renewed>| {
         responses.extend(new.iter().map(|response| (response.position, response.ttl)));
     };
-    let result = Connections::new(None).renew(url.clone(), ids, TIMEOUT, on_responses).await;
+    let result = Connections::new(None).renew(url.clone(), ids, PATIENCE, on_responses).await;
     (result.ok(), responses)
 }
 
@@ -113,19 +127,21 @@ async fn times_to_live(
         responses.push((position, lease.map(|lease| lease.keys.len())));
     };
     let result =
-        Connections::new(None).times_to_live(url.clone(), leases, TIMEOUT, on_response).await;
+        Connections::new(None).times_to_live(url.clone(), leases, PATIENCE, on_response).await;
     responses.sort_unstable();
     (result.ok(), responses)
 }
 
 #[tokio::test]
 async fn a_connection_is_used_again_and_closed_when_it_is_not() {
+    let _clock = stop_clock();
     let mut peer = Peer::start(|_| Reaction::Respond(OK)).await;
     let connections = Connections::new(None);
     for _ in 0..10 {
         connections.send(peer.call()).await.expect("an answer");
     }
     assert_eq!(peer.accepted(), 1);
+    advance(Duration::from_secs(REPLACEMENT_SECONDS)).await;
     peer.wait_for_end().await;
     connections.send(peer.call()).await.expect("an answer");
     assert_eq!(peer.accepted(), 2);
@@ -133,33 +149,35 @@ async fn a_connection_is_used_again_and_closed_when_it_is_not() {
 
 #[tokio::test]
 async fn a_busy_connection_is_replaced_but_only_when_a_new_one_is_open() {
+    let _clock = stop_clock();
     let mut reachable = Peer::start(|_| Reaction::Respond(OK)).await;
     let unreachable = Peer::start(|_| Reaction::Respond(OK)).await;
     let connections = Connections::new(None);
     connections.send(unreachable.call()).await.expect("an answer");
     unreachable.acceptor.abort();
-    let mut ticks = tokio::time::interval(Duration::from_millis(50));
-    let request_task = async {
-        while reachable.ended.try_recv().is_err() {
-            ticks.tick().await;
-            connections.send(reachable.call()).await.expect("an answer");
-            connections.send(unreachable.call()).await.expect("an answer");
-        }
-    };
-    timeout(TIMEOUT, request_task).await.expect("a closed connection");
+    connections.send(reachable.call()).await.expect("an answer");
+    for _ in 0..REPLACEMENT_SECONDS {
+        advance(Duration::from_secs(1)).await;
+        connections.send(reachable.call()).await.expect("an answer");
+        connections.send(unreachable.call()).await.expect("an answer");
+    }
+    reachable.wait_for_end().await;
     connections.send(unreachable.call()).await.expect("an answer");
     assert_eq!(unreachable.accepted(), 1);
 }
 
 #[tokio::test]
 async fn a_pooled_connection_that_is_closed_or_unresponsive_costs_no_error() {
-    for failure in [Reaction::Close, Reaction::Ignore] {
+    let _clock = stop_clock();
+    // A connection counts as unresponsive after a second and a half.
+    for (failure, seconds) in [(Reaction::Close, 0), (Reaction::Ignore, 2)] {
         let react = move |number| if number == 0 { Reaction::Respond(OK) } else { failure };
         let mut peer = Peer::start(react).await;
         let connections = Connections::new(None);
-        for _ in 0..2 {
-            connections.send(peer.call()).await.expect("an answer");
-        }
+        connections.send(peer.call()).await.expect("an answer");
+        let (response, ()) =
+            tokio::join!(connections.send(peer.call()), advance(Duration::from_secs(seconds)));
+        response.expect("an answer");
         assert_eq!(peer.accepted(), 2);
         peer.wait_for_end().await;
     }
@@ -202,12 +220,8 @@ async fn counted_connections_make_no_request_wait() {
         let call = unresponsive.call();
         waiting.spawn(async move { connections.send(call).await });
     }
-    let accepting = async {
-        while unresponsive.accepted() < REQUESTS {
-            tokio::task::yield_now().await;
-        }
-    };
-    timeout(TIMEOUT / 2, accepting).await.expect("a connection for each request");
+    eventually_async("a connection for each request", async || unresponsive.accepted() >= REQUESTS)
+        .await;
     assert_eq!(open.load(Ordering::Relaxed), REQUESTS);
     waiting.shutdown().await;
     assert_eq!(open.load(Ordering::Relaxed), 0);
@@ -223,7 +237,9 @@ async fn a_connection_that_is_served_once_says_so_and_ends() {
     node.transport.serve_once(Socket::Tcp(accepted.into_std().expect("a socket")), false, ());
     socket.write_all(b"GET /version HTTP/1.1\r\nHost: a\r\n\r\n").await.expect("a request");
     let mut response = String::new();
-    socket.read_to_string(&mut response).await.expect("an answer");
+    in_time("the end of the connection", socket.read_to_string(&mut response))
+        .await
+        .expect("an answer");
     assert!(
         response.starts_with("HTTP/1.1 200 ") && response.contains("connection: close"),
         "{response}"
@@ -295,7 +311,7 @@ async fn a_slow_keep_alive_does_not_delay_the_others_of_its_request() {
         }
     };
     let ids = [SLOW_LEASE, 1, SLOW_LEASE];
-    Connections::new(None).renew(url, &ids, TIMEOUT, on_responses).await.expect("an answer");
+    Connections::new(None).renew(url, &ids, PATIENCE, on_responses).await.expect("an answer");
     assert_eq!(parts, [[(1, Some(60))], [(2, Some(5))]]);
 }
 

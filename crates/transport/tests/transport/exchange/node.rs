@@ -13,16 +13,17 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use platform::{Disk, File, MemDisk, Open};
 use raft::{Message, MessageType, Snapshot, SnapshotMetadata, SnapshotStatus};
-use testkit::Port;
+use testkit::{PATIENCE, Port, eventually};
 use tokio::sync::oneshot;
 use transport::{
-    Config, DEFAULT_IO_TIMEOUT, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput,
-    OutSnapshot, Owner, Refusal, Request, Socket, Transport, Versions,
+    Config, Event, HashKv, LeaseRefusal, LeaseTtl, Metrics, MinThroughput, OutSnapshot, Owner,
+    Refusal, Request, Socket, Transport, Versions,
 };
 use wal::snap::Snapshotter;
 
 pub(crate) const CLUSTER: u64 = 0xc1;
-pub(crate) const TIMEOUT: Duration = Duration::from_secs(30);
+/// The default for the timeouts of a node. A test fails before one of them can end its wait.
+pub(crate) const NEVER: Duration = Duration::from_secs(3600);
 pub(crate) const SNAP: &str = "/member/snap";
 /// The lease whose keep-alives the test answers itself.
 pub(crate) const SLOW_LEASE: i64 = 3;
@@ -129,7 +130,7 @@ impl Node {
     }
 
     pub(crate) fn start_in(id: u64, cluster_id: u64) -> Self {
-        Self::start_with(id, cluster_id, DEFAULT_IO_TIMEOUT, MinThroughput::default())
+        Self::start_with(id, cluster_id, NEVER, MinThroughput::default())
     }
 
     pub(crate) fn start_with(
@@ -166,9 +167,9 @@ impl Node {
             cluster_id: CLUSTER,
             urls: vec![format!("http://{address}")],
             version: "3.7.5".to_owned(),
-            dial_timeout: Duration::from_secs(2),
-            read_timeout: DEFAULT_IO_TIMEOUT,
-            write_timeout: DEFAULT_IO_TIMEOUT,
+            dial_timeout: NEVER,
+            read_timeout: NEVER,
+            write_timeout: NEVER,
             pace: MinThroughput::default(),
             tls: None,
         };
@@ -221,11 +222,13 @@ impl Node {
     }
 
     /// Waits for the next event for which `pick` returns a value.
-    pub(crate) fn wait<T>(&self, mut pick: impl FnMut(Event) -> Option<T>) -> T {
-        let deadline = Instant::now() + TIMEOUT;
+    pub(crate) fn wait<T>(&self, what: &str, mut pick: impl FnMut(Event) -> Option<T>) -> T {
+        let deadline = Instant::now() + PATIENCE;
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let event = self.events.recv_timeout(left).expect("an event in time");
+            let Ok(event) = self.events.recv_timeout(left) else {
+                panic!("member {} waited in vain for {what}", self.id)
+            };
             if let Some(found) = pick(event) {
                 return found;
             }
@@ -233,7 +236,7 @@ impl Node {
     }
 
     pub(crate) fn wait_message(&self) -> Message {
-        self.wait(|event| match event {
+        self.wait("a message", |event| match event {
             Event::Message(message) => Some(message),
             _ => None,
         })
@@ -241,7 +244,7 @@ impl Node {
 
     /// Waits until a message to a peer was lost, and returns the peer's ID.
     pub(crate) fn wait_unreachable(&self) -> u64 {
-        self.wait(|event| match event {
+        self.wait("a lost message", |event| match event {
             Event::Unreachable(id) => Some(id),
             _ => None,
         })
@@ -249,7 +252,7 @@ impl Node {
 
     /// Waits until a snapshot was sent, or was given up.
     pub(crate) fn wait_snapshot(&self) -> SnapshotStatus {
-        self.wait(|event| match event {
+        self.wait("the status of a snapshot", |event| match event {
             Event::Snapshot { status, .. } => Some(status),
             _ => None,
         })
@@ -263,24 +266,16 @@ impl Node {
 
     /// Waits until both streams to the other node are open.
     pub(crate) fn wait_for_streams(&self, other: &Self) {
-        let deadline = Instant::now() + TIMEOUT;
-        while self.streams_to(other) < 2 {
-            assert!(Instant::now() < deadline, "no streams from {} to {}", self.id, other.id);
-            thread::sleep(Duration::from_millis(2));
-        }
+        let what = format!("the streams from {} to {}", self.id, other.id);
+        eventually(&what, || self.streams_to(other) >= 2);
     }
 
     /// Waits until the snapshot directory has these files and no others.
     pub(crate) fn wait_files(&self, names: &[&str]) {
-        let deadline = Instant::now() + TIMEOUT;
-        loop {
+        eventually(&format!("the files {names:?}"), || {
             let found = self.disk.list(Path::new(SNAP)).expect("a folder");
-            if found == names {
-                return;
-            }
-            assert!(Instant::now() < deadline, "{found:?}");
-            thread::sleep(Duration::from_millis(2));
-        }
+            if found == names { Ok(()) } else { Err(format!("{found:?}")) }
+        });
     }
 
     /// How many streams to the other node are open.
@@ -288,9 +283,17 @@ impl Node {
         self.transport.open_streams(other.id)
     }
 
+    /// Opens a connection to the peer port, on which no read or write waits for ever.
+    pub(crate) fn connect(&self) -> TcpStream {
+        let stream = TcpStream::connect(&self.address).expect("a connection");
+        stream.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+        stream.set_write_timeout(Some(PATIENCE)).expect("a timeout");
+        stream
+    }
+
     /// Sends a raw request and returns the response, headers and body.
     pub(crate) fn send_raw_request(&self, request: &str) -> String {
-        let mut stream = TcpStream::connect(&self.address).expect("a connection");
+        let mut stream = self.connect();
         stream.write_all(request.as_bytes()).expect("a request");
         let mut response = Vec::new();
         stream.read_to_end(&mut response).expect("an answer");

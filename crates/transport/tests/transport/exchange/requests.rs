@@ -1,5 +1,7 @@
 //! Requests to the peer port, most of which no honest member makes, and etcd's responses.
 
+use testkit::Port;
+
 use super::node::{Node, VALID_HEADERS};
 
 /// A request's first line, its headers and its body, and texts that the response must contain.
@@ -61,7 +63,8 @@ const CASES: &[Case] = &[
 fn requests_are_answered_as_by_etcd() {
     let one = Node::start(1);
     one.transport.remove_peer(5);
-    one.transport.add_peer(2, &["http://127.0.0.1:1".to_owned()]).expect("a URL");
+    let closed = Port::reserve();
+    one.transport.add_peer(2, &[format!("http://{}", closed.address())]).expect("a URL");
     for (line, headers, body, response) in CASES {
         let length = body.len();
         let request = format!(

@@ -8,10 +8,10 @@ use std::thread;
 
 use platform::{Disk, File, Open};
 use raft::SnapshotStatus;
+use transport::SnapshotDb;
 use transport::codec::MessageEncoder;
-use transport::{MinThroughput, SnapshotDb};
 
-use super::node::{CLUSTER, Node, TIMEOUT, VALID_HEADERS, database, listen, read, snapshot};
+use super::node::{Node, VALID_HEADERS, database, listen, read, snapshot};
 
 const SAVED: &str = "0000000000000007.snap.db";
 
@@ -25,11 +25,6 @@ impl SnapshotDb for InMemory {
     fn read_at(&mut self, into: &mut [u8], offset: u64) -> io::Result<usize> {
         (&self.0[offset as usize..]).read(into)
     }
-}
-
-/// A receiver whose read timeout is too long to fire.
-fn receiver() -> Node {
-    Node::start_with(2, CLUSTER, 2 * TIMEOUT, MinThroughput::default())
 }
 
 /// A member that sends `db` to member 2 at `url`.
@@ -117,7 +112,7 @@ impl<'a> Post<'a> {
             "POST /raft/snapshot{line}\r\nHost: x\r\nConnection: close\r\nContent-Length: {len}\r\n\
              X-Snapshot-Id: {id}\r\nX-Snapshot-Size: {size}\r\n{VALID_HEADERS}\r\n"
         );
-        let mut stream = TcpStream::connect(&node.address).expect("a connection");
+        let mut stream = node.connect();
         stream.write_all(&[head.as_bytes(), &body].concat()).expect("a request");
         if self.breaks {
             stream.shutdown(Shutdown::Write).expect("an open connection");
@@ -130,7 +125,7 @@ impl<'a> Post<'a> {
 
 #[test]
 fn a_snapshot_arrives_although_no_connection_lasts_for_a_third_of_it() {
-    let two = receiver();
+    let two = Node::start(2);
     let db = database(3_500_000);
     let one = sender(cutting_relay(&two, 1_000_003), &db);
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Finish);
@@ -148,7 +143,7 @@ fn a_peer_that_cannot_resume_never_gets_the_rest_of_a_database() {
 
 #[test]
 fn only_the_same_transfer_continues_a_file() {
-    let two = receiver();
+    let two = Node::start(2);
     let db = database(3000);
     Post { bytes: &db[..1000], breaks: true, ..Post::whole(&db) }.send(&two);
     let rest = Post { bytes: &db[1000..], offset: Some(1000), ..Post::whole(&db) };
@@ -167,7 +162,7 @@ fn only_the_same_transfer_continues_a_file() {
 
 #[test]
 fn a_new_snapshot_removes_the_partial_file_and_must_have_its_announced_size() {
-    let two = receiver();
+    let two = Node::start(2);
     let db = database(3000);
     Post { bytes: &db[..1000], breaks: true, ..Post::whole(&db) }.send(&two);
     two.wait_files(&["tmp0"]);
@@ -180,7 +175,7 @@ fn a_new_snapshot_removes_the_partial_file_and_must_have_its_announced_size() {
 
 #[test]
 fn a_receiver_with_a_full_disk_explains_keeps_its_data_and_takes_the_snapshot_later() {
-    let two = receiver();
+    let two = Node::start(2);
     let db = database(3000);
     let own = two.disk.open(Path::new("/member/snap/db"), Open::Create(0o600)).expect("a file");
     own.write_all_at(b"own data", 0).expect("room");

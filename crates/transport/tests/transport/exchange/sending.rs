@@ -13,12 +13,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use raft::{Message, MessageType};
 use testkit::authority::{Authority, HERE, params};
-use testkit::{Port, Scratch, eventually};
+use testkit::{PATIENCE, Port, Scratch, eventually};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use transport::codec::{MessageDecoder, is_link_heartbeat};
 use transport::{Config, Event, STREAM_MESSAGES_MAX, Tls, TlsFiles, TlsVersion};
 
-use super::node::{Node, TIMEOUT, VALID_HEADERS, join, listen, message};
+use super::node::{Node, VALID_HEADERS, join, listen, message};
 
 /// A connection from member 2 that takes only as many bytes as the test allows.
 #[derive(Clone, Default)]
@@ -160,16 +160,12 @@ impl Pipe {
 fn settle(node: &Node) {
     let (sender, done) = channel();
     node.transport.handle().spawn(async move { sender.send(()) });
-    done.recv_timeout(TIMEOUT).expect("a turn");
+    done.recv_timeout(PATIENCE).expect("a turn");
 }
 
 /// Member 1 without timeouts or link heartbeats, and the port of its peer, which never responds.
 fn sender(change: impl FnOnce(&mut Config)) -> (Node, TcpListener) {
-    let node = Node::start_changed(1, |config| {
-        config.read_timeout = Duration::from_secs(3600);
-        config.write_timeout = config.read_timeout;
-        change(config);
-    });
+    let node = Node::start_changed(1, change);
     let (unresponsive, url) = listen();
     node.transport.add_peer(2, &[url]).expect("a URL");
     (node, unresponsive)
@@ -306,9 +302,12 @@ fn a_peer_with_a_closed_port_is_gone_only_when_it_leaves_its_own_streams() {
     let proxy = TcpListener::bind(port.address()).expect("a reserved port");
     node.transport.add_peer(2, &[format!("http://{}", port.address())]).expect("a URL");
     let pipe = Pipe::open(&node);
+    proxy.set_nonblocking(true).expect("a listener");
     let mut streams = Vec::new();
     while streams.len() < 2 {
-        let (mut connection, _) = proxy.accept().expect("a connection");
+        let (mut connection, _) = eventually("a request for a stream", || proxy.accept().ok());
+        connection.set_nonblocking(false).expect("a connection");
+        connection.set_read_timeout(Some(PATIENCE)).expect("a timeout");
         let mut head = [0; 2048];
         let len = connection.read(&mut head).expect("a request");
         if head[..len].starts_with(b"GET /raft/stream/") {
@@ -324,7 +323,7 @@ fn a_peer_with_a_closed_port_is_gone_only_when_it_leaves_its_own_streams() {
     settle(&node);
     assert!(!node.events.try_iter().any(|event| matches!(event, Event::Gone(_))));
     pipe.close();
-    node.wait(|event| matches!(event, Event::Gone(2)).then_some(()));
+    node.wait("the end of its peer", |event| matches!(event, Event::Gone(2)).then_some(()));
 }
 
 #[test]
@@ -381,13 +380,8 @@ fn more_than_a_socket_takes_arrives_over_tls() {
         });
     let files = TlsFiles { cert, key, trusted_ca, min: TlsVersion::V12, max: TlsVersion::V13 };
     let tls = Tls::load(&files).expect("valid files");
-    let [one, two] = [1, 2].map(|id| {
-        Node::start_changed(id, |config| {
-            config.tls = Some(tls.clone());
-            config.read_timeout = TIMEOUT;
-            config.write_timeout = TIMEOUT;
-        })
-    });
+    let [one, two] =
+        [1, 2].map(|id| Node::start_changed(id, |config| config.tls = Some(tls.clone())));
     join(&one, &two);
     // The receiver reads nothing until all is sent.
     let (resume, paused) = channel::<()>();

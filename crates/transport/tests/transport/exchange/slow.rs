@@ -1,21 +1,21 @@
 //! Tests of bodies that arrive too slowly.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use raft::{MessageType, SnapshotStatus};
+use testkit::eventually;
 use transport::MinThroughput;
 use transport::codec::MessageEncoder;
 
 use super::node::{
-    CLUSTER, Node, TIMEOUT, VALID_HEADERS, database, join, listen, message, outgoing, snapshot,
+    CLUSTER, NEVER, Node, VALID_HEADERS, database, join, listen, message, outgoing, snapshot,
 };
 
 /// Sends a request, and then its body byte by byte until there is a response, which it returns.
-fn trickle(address: &str, path: &str, begin: &[u8]) -> thread::JoinHandle<String> {
-    let mut stream = TcpStream::connect(address).expect("a connection");
+fn trickle(node: &Node, path: &str, begin: &[u8]) -> thread::JoinHandle<String> {
+    let mut stream = node.connect();
     let head = format!(
         "POST {path} HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n{VALID_HEADERS}\r\n"
     );
@@ -41,7 +41,7 @@ fn a_trickling_request_times_out() {
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
     // The read timeout is too long to end the requests.
     let one = Node::start(1);
-    let two = Node::start_with(2, CLUSTER, 2 * TIMEOUT, pace);
+    let two = Node::start_with(2, CLUSTER, NEVER, pace);
     join(&one, &two);
     let mut database_head = Vec::new();
     MessageEncoder::encode(&snapshot(1, 2, 7), &mut database_head);
@@ -53,14 +53,10 @@ fn a_trickling_request_times_out() {
         ("/raft", b"\x08\x05\x10"),
         ("/leases", b"\x08"),
     ];
-    let slow = slow.map(|(path, begin)| trickle(&two.address, path, begin));
-    let deadline = Instant::now() + TIMEOUT;
+    let slow = slow.map(|(path, begin)| trickle(&two, path, begin));
     let failures = two.metrics.snapshot_receive_failures.with_label_values(&["1"]);
     let arriving = two.metrics.snapshot_receive_inflights_total.with_label_values(&["1"]);
-    while arriving.get() == 0 && failures.get() == 0 {
-        assert!(Instant::now() < deadline);
-        thread::sleep(Duration::from_millis(2));
-    }
+    eventually("the slow snapshot", || arriving.get() > 0 || failures.get() > 0);
     // Meanwhile, a fast snapshot is received.
     let fast = snapshot(1, 2, 0x1234);
     let db = database(300_000);
@@ -101,7 +97,7 @@ fn a_trickling_response_times_out() {
         }
     });
     let pace = MinThroughput { bytes: 16, window: Duration::from_millis(500) };
-    let one = Node::start_with(1, CLUSTER, 2 * TIMEOUT, pace);
+    let one = Node::start_with(1, CLUSTER, NEVER, pace);
     one.transport.add_peer(2, &[url]).expect("a URL");
     one.transport.send_snapshot(outgoing(&snapshot(1, 2, 7), &[]));
     assert_eq!(one.wait_snapshot(), SnapshotStatus::Failure);
