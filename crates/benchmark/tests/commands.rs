@@ -2,9 +2,11 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Output};
+use std::process::Command;
 
 use server::{Config, Member, Url};
+use testkit::process::{self, Output};
+use testkit::{PATIENCE, must};
 
 /// A running member, and its directory, which is removed at the end.
 struct Bench {
@@ -31,25 +33,18 @@ impl Bench {
     fn run(&self, line: &str) -> Output {
         let member = self.member.as_ref().expect("it runs");
         let endpoint = member.client_addresses()[0].clone();
-        Command::new(env!("CARGO_BIN_EXE_benchmark"))
-            .args(line.split_whitespace())
-            .args(["--endpoints", &endpoint])
-            .current_dir(&self.dir)
-            .env_remove("ARTIFACTS")
-            .output()
-            .expect("a process")
+        let mut command = Command::new(env!("CARGO_BIN_EXE_benchmark"));
+        command.args(line.split_whitespace()).args(["--endpoints", &endpoint]);
+        must(process::run(command.current_dir(&self.dir).env_remove("ARTIFACTS"), b"", PATIENCE))
     }
 
     fn success(&self, line: &str) -> String {
-        let output = self.run(line);
-        let stderr = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{line}: {stderr}");
-        String::from_utf8(output.stdout).expect("text")
+        must(self.run(line).success(line))
     }
 
     fn failure(&self, line: &str) -> String {
         let output = self.run(line);
-        assert_eq!(output.status.code(), Some(1), "{line}");
+        assert_eq!(output.code, 1, "{line}");
         assert!(output.stdout.is_empty(), "{line}");
         String::from_utf8(output.stderr).expect("text")
     }
@@ -169,8 +164,9 @@ fn invalid_commands_report_an_error() {
 
 #[test]
 fn version_flag_prints_etcd_and_quorate_versions() {
-    let output = Command::new(env!("CARGO_BIN_EXE_benchmark")).arg("--version").output();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_benchmark"));
+    let output = must(process::succeed(command.arg("--version"), PATIENCE));
     let version = env!("CARGO_PKG_VERSION");
     let expected = format!("benchmark version: 3.7.5\nquorate version: {version}\n");
-    assert_eq!(output.expect("a process").stdout, expected.as_bytes());
+    assert_eq!(output, expected);
 }

@@ -17,11 +17,16 @@ use raft::{
     MessageType, Peer, Ready, Snapshot, SnapshotMetadata, SnapshotStatus, StateType,
 };
 use raft_node::{Error, Node};
+use testkit::{PATIENCE, eventually};
 
 type Member = Node<MemoryStorage>;
 
-/// A timeout that expires only if something is broken.
-const LONG_TIMEOUT: Duration = Duration::from_secs(60);
+/// The result of a thread, which must end in time.
+#[track_caller]
+fn join<T>(what: &str, thread: thread::JoinHandle<T>) -> T {
+    eventually(what, || thread.is_finished());
+    thread.join().expect("no panic")
+}
 
 // ---- an executor ----
 
@@ -130,7 +135,7 @@ fn leader_of_one() -> Member {
 fn receive_heartbeat(node: &Member, from: u64, term: u64) {
     let msg_type = MessageType::Heartbeat;
     let heartbeat = Message { msg_type, from, to: 1, term, ..Message::default() };
-    node.step(heartbeat).wait().expect("a leader's");
+    node.step(heartbeat).wait_for(PATIENCE).expect("a leader's");
 }
 
 /// The change that removes member 1.
@@ -149,11 +154,11 @@ fn lines(node: &Member) -> Vec<String> {
 fn a_proposal_waits_for_a_leader_on_a_thread() {
     let node = member(1, &[1]);
     let proposer = node.clone();
-    let proposal = thread::spawn(move || proposer.propose("x".into()).wait_for(LONG_TIMEOUT));
+    let proposal = thread::spawn(move || proposer.propose("x".into()).wait_for(PATIENCE));
     // the proposal succeeds whether it comes before or after the election
     node.campaign().expect("not stopped");
     let mut applied = handle(&node).1;
-    assert_eq!(proposal.join().expect("no panic"), Ok(()));
+    assert_eq!(join("the proposal", proposal), Ok(()));
     applied.append(&mut handle(&node).1);
     assert_eq!(applied, ["x"]);
 }
@@ -220,7 +225,7 @@ fn a_dropped_proposal_has_no_effect_and_is_not_woken() {
 fn proposals_wait_again_when_the_leader_is_lost() {
     let node = member(1, &[1, 2]);
     receive_heartbeat(&node, 2, 2);
-    assert_eq!(node.propose("forwarded".into()).wait(), Ok(()));
+    assert_eq!(node.propose("forwarded".into()).wait_for(PATIENCE), Ok(()));
     let forwarded = handle(&node).0.into_iter().find(|m| m.msg_type == MessageType::Prop);
     assert_eq!(forwarded.expect("sent to the leader").to, 2);
     node.forget_leader().expect("not stopped");
@@ -249,17 +254,21 @@ fn raft_drops_what_etcd_drops() {
     let node = Node::restart(config, storage_of(&[1, 2])).expect("a valid config");
     receive_heartbeat(&node, 2, 2);
     let dropped = Err(Error::Raft(raft::Error::ProposalDropped));
-    assert_eq!(node.propose("x".into()).wait(), dropped);
-    assert_eq!(node.propose_conf_change(&ConfChange::default()).wait(), dropped);
+    assert_eq!(node.propose("x".into()).wait_for(PATIENCE), dropped);
+    assert_eq!(node.propose_conf_change(&ConfChange::default()).wait_for(PATIENCE), dropped);
 
     let config = Config { max_uncommitted_entries_size: 10, ..Config::new(1) };
     let node = Node::restart(config, storage_of(&[1])).expect("a valid config");
     node.campaign().expect("not stopped");
     handle(&node);
-    assert_eq!(node.propose(vec![0; 100].into()).wait(), Ok(()), "the first may be of any size");
-    assert_eq!(node.propose("x".into()).wait(), dropped);
+    assert_eq!(
+        node.propose(vec![0; 100].into()).wait_for(PATIENCE),
+        Ok(()),
+        "the first may be of any size"
+    );
+    assert_eq!(node.propose("x".into()).wait_for(PATIENCE), dropped);
     handle(&node);
-    assert_eq!(node.propose("x".into()).wait(), Ok(()));
+    assert_eq!(node.propose("x".into()).wait_for(PATIENCE), Ok(()));
 }
 
 #[test]
@@ -271,7 +280,7 @@ fn a_proposal_of_a_follower_waits_too_and_becomes_this_members() {
     let waited = node.step(forwarded.clone()).wait_for(Duration::ZERO);
     assert_eq!(waited, Err(Error::DeadlineExceeded));
     receive_heartbeat(&node, 2, 2);
-    node.step(forwarded).wait().expect("there is a leader");
+    node.step(forwarded).wait_for(PATIENCE).expect("there is a leader");
     let sent = handle(&node).0.into_iter().find(|m| m.msg_type == MessageType::Prop);
     assert_eq!(sent.map(|m| (m.from, m.to)), Some((1, 2)));
 }
@@ -285,16 +294,16 @@ fn local_messages_and_unknown_responses_are_ignored() {
     for name in ["MsgHup", "MsgBeat", "MsgUnreachable", "MsgSnapStatus", "MsgCheckQuorum"] {
         let msg_type = MessageType::from_name(name).expect("a name");
         let m = Message { msg_type, from: 1, to: 1, ..Message::default() };
-        assert_eq!(node.step(m).wait(), Ok(()), "{name}");
+        assert_eq!(node.step(m).wait_for(PATIENCE), Ok(()), "{name}");
     }
     for name in ["MsgStorageAppend", "MsgStorageAppendResp", "MsgStorageApplyResp"] {
         let msg_type = MessageType::from_name(name).expect("a name");
         let m = Message { msg_type, from: u64::MAX, index: 2, log_term: 9, ..Message::default() };
-        assert_eq!(node.step(m).wait(), Ok(()), "{name}");
+        assert_eq!(node.step(m).wait_for(PATIENCE), Ok(()), "{name}");
     }
     let unknown_peer =
         Message { msg_type: MessageType::AppResp, from: 9, term: 9, ..Message::default() };
-    assert_eq!(node.step(unknown_peer).wait(), Ok(()));
+    assert_eq!(node.step(unknown_peer).wait_for(PATIENCE), Ok(()));
     assert_eq!(node.status().expect("not stopped").to_string(), before);
     assert!(node.ready().now().expect("not stopped").is_none());
 }
@@ -305,7 +314,7 @@ fn raft_errors_reach_the_caller() {
     let broken =
         Message { msg_type: MessageType::App, from: 2, term: u64::MAX, ..Message::default() };
     assert!(matches!(
-        node.step(broken).wait(),
+        node.step(broken).wait_for(PATIENCE),
         Err(Error::Raft(raft::Error::InvalidMessage { from: 2, .. }))
     ));
     let lost = Message {
@@ -316,7 +325,7 @@ fn raft_errors_reach_the_caller() {
         ..Message::default()
     };
     let log_lost = raft::Error::LogLost { commit: 9, last_index: 1 };
-    assert_eq!(node.step(lost).wait(), Err(Error::Raft(log_lost)));
+    assert_eq!(node.step(lost).wait_for(PATIENCE), Err(Error::Raft(log_lost)));
 }
 
 // ---- Ready and Advance ----
@@ -325,7 +334,7 @@ fn raft_errors_reach_the_caller() {
 fn a_ready_is_delivered_once_until_it_is_advanced() {
     let node = member(1, &[1]);
     node.campaign().expect("not stopped");
-    let ready = node.ready().wait().expect("there is work");
+    let ready = node.ready().wait_for(PATIENCE).expect("there is work");
     store(&node, &ready);
     node.report_unreachable(2);
     assert!(node.ready().now().expect("not stopped").is_none(), "one is out");
@@ -384,7 +393,7 @@ fn async_storage_writes_need_no_advance() {
         }
         if !proposed && node.status().expect("not stopped").is_leader() {
             proposed = true;
-            node.propose("x".into()).wait().expect("it leads");
+            node.propose("x".into()).wait_for(PATIENCE).expect("it leads");
         }
     }
     assert_eq!(applied, ["", "x"]);
@@ -395,12 +404,11 @@ fn async_storage_writes_need_no_advance() {
 #[test]
 fn a_tick_never_blocks() {
     let node = member(1, &[1]);
-    node.with_storage(|_| {
-        // this thread holds the lock, so a tick that waited for it would wait for ever
-        for _ in 0..130 {
-            node.tick();
-        }
-    });
+    let ticker = node.clone();
+    // the thread holds the lock, so a tick that waited for it would wait for ever
+    let ticks =
+        thread::spawn(move || ticker.with_storage(|_| (0..130).for_each(|_| ticker.tick())));
+    join("the ticks", ticks);
     let lines = lines(&node);
     let missed = "WARN 1 A tick missed to fire. Node blocks too long!";
     assert_eq!(lines.iter().filter(|line| *line == missed).count(), 2);
@@ -436,7 +444,7 @@ fn a_change_that_is_impossible_is_an_error() {
     let node = leader_of_one();
     let rejected = node.apply_conf_change(&removal());
     assert_eq!(rejected, Err(Error::ConfChange(raft::ConfChangeError::RemovedAllVoters)));
-    assert_eq!(node.propose("x".into()).wait(), Ok(()));
+    assert_eq!(node.propose("x".into()).wait_for(PATIENCE), Ok(()));
 }
 
 #[test]
@@ -447,9 +455,9 @@ fn changes_of_both_formats_are_proposed() {
         node_id,
         ..ConfChange::default()
     };
-    node.propose_conf_change(&learner(2)).wait().expect("it leads");
+    node.propose_conf_change(&learner(2)).wait_for(PATIENCE).expect("it leads");
     handle(&node);
-    node.propose_conf_change_v2(&learner(3).to_v2()).wait().expect("it leads");
+    node.propose_conf_change_v2(&learner(3).to_v2()).wait_for(PATIENCE).expect("it leads");
     let mut changes = Vec::new();
     while let Some(ready) = node.ready().now().expect("not stopped") {
         store(&node, &ready);
@@ -468,7 +476,7 @@ fn changes_of_both_formats_are_proposed() {
 fn a_read_index_comes_in_a_ready() {
     let node = leader_of_one();
     node.read_index("r".into()).expect("not stopped");
-    let ready = node.ready().wait().expect("there is work");
+    let ready = node.ready().wait_for(PATIENCE).expect("there is work");
     assert_eq!(ready.read_states.len(), 1);
     assert_eq!(ready.read_states[0].request_ctx, "r");
     assert_eq!(ready.read_states[0].index, 2);
@@ -497,7 +505,7 @@ fn stop_wakes_threads_and_tasks() {
     node.stop();
     node.stop();
     for thread in waiting {
-        assert_eq!(thread.join().expect("no panic"), Err(Error::Stopped));
+        assert_eq!(join("a stopped call", thread), Err(Error::Stopped));
     }
     assert_eq!(*counter.0.lock().expect("one thread"), 1);
     assert_eq!(poll_once(pending, &counter), Poll::Ready(Err(Error::Stopped)));
@@ -507,8 +515,8 @@ fn stop_wakes_threads_and_tasks() {
 fn calls_to_a_stopped_node_return_an_error() {
     let node = leader_of_one();
     let ready = {
-        node.propose("x".into()).wait().expect("it leads");
-        node.ready().wait().expect("there is work")
+        node.propose("x".into()).wait_for(PATIENCE).expect("it leads");
+        node.ready().wait_for(PATIENCE).expect("there is work")
     };
     node.stop();
     node.advance(ready);
@@ -516,12 +524,18 @@ fn calls_to_a_stopped_node_return_an_error() {
     node.report_unreachable(2);
     node.report_snapshot(2, SnapshotStatus::Failure);
     assert_eq!(node.campaign(), Err(Error::Stopped));
-    assert_eq!(node.propose("x".into()).wait(), Err(Error::Stopped));
-    assert_eq!(node.propose_conf_change(&ConfChange::default()).wait(), Err(Error::Stopped));
-    assert_eq!(node.propose_conf_change_v2(&ConfChangeV2::default()).wait(), Err(Error::Stopped));
-    assert_eq!(node.step(Message::default()).wait(), Err(Error::Stopped));
+    assert_eq!(node.propose("x".into()).wait_for(PATIENCE), Err(Error::Stopped));
+    assert_eq!(
+        node.propose_conf_change(&ConfChange::default()).wait_for(PATIENCE),
+        Err(Error::Stopped)
+    );
+    assert_eq!(
+        node.propose_conf_change_v2(&ConfChangeV2::default()).wait_for(PATIENCE),
+        Err(Error::Stopped)
+    );
+    assert_eq!(node.step(Message::default()).wait_for(PATIENCE), Err(Error::Stopped));
     assert_eq!(node.step_local(Message::default()), Err(Error::Stopped));
-    assert_eq!(node.ready().wait().map(drop), Err(Error::Stopped));
+    assert_eq!(node.ready().wait_for(PATIENCE).map(drop), Err(Error::Stopped));
     assert_eq!(node.apply_conf_change(&ConfChangeV2::default()), Err(Error::Stopped));
     assert_eq!(node.transfer_leadership(2), Err(Error::Stopped));
     assert_eq!(node.forget_leader(), Err(Error::Stopped));
@@ -540,7 +554,7 @@ fn a_broken_step_stops_the_member_for_all() {
     let broken = catch_unwind(AssertUnwindSafe(|| node.advance(Ready::default())));
     let message = *broken.expect_err("an assertion").downcast::<&str>().expect("a text");
     assert_eq!(message, "Advance without a Ready");
-    assert_eq!(waiting.join().expect("no panic"), Err(Error::Stopped));
+    assert_eq!(join("the stopped call", waiting), Err(Error::Stopped));
     assert_eq!(node.campaign(), Err(Error::Stopped));
 }
 
@@ -589,10 +603,10 @@ fn three_members_on_threads_agree() {
                             node.apply_conf_change(&change.to_v2()).expect("possible");
                         } else if !entry.data.is_empty() {
                             applied.push(entry.data.clone());
+                            if applied.len() == PROPOSALS {
+                                applied_tx.send(()).expect("the test waits");
+                            }
                         }
-                    }
-                    if applied.len() == PROPOSALS {
-                        applied_tx.send(()).expect("the test waits");
                     }
                     node.advance(ready);
                 }
@@ -600,30 +614,31 @@ fn three_members_on_threads_agree() {
             })
         })
         .collect();
-    // Tick only one member until there is a leader.
-    while nodes.iter().all(|node| node.basic_status().expect("not stopped").soft_state.lead == 0) {
-        nodes[0].tick();
-        thread::yield_now();
-    }
+    // Nothing ticks, so there is only this election. A member campaigns only when it has applied
+    // the initial configuration.
+    eventually("the initial configuration", || {
+        nodes[0].basic_status().expect("not stopped").applied >= peers.len() as u64
+    });
+    nodes[0].campaign().expect("not stopped");
     let proposers: Vec<_> = (0..4)
         .map(|part| {
             let node = nodes[part % 3].clone();
             thread::spawn(move || {
                 for i in 0..PROPOSALS / 4 {
                     let data = Bytes::from(format!("{part}-{i}"));
-                    assert_eq!(node.propose(data).wait_for(LONG_TIMEOUT), Ok(()));
+                    assert_eq!(node.propose(data).wait_for(PATIENCE), Ok(()));
                 }
             })
         })
         .collect();
     for proposer in proposers {
-        proposer.join().expect("no panic");
+        join("the proposals", proposer);
     }
     for _ in &nodes {
-        applied_rx.recv_timeout(LONG_TIMEOUT).expect("every member applies everything");
+        applied_rx.recv_timeout(PATIENCE).expect("every member applies everything");
     }
     nodes.iter().for_each(Node::stop);
-    let logs: Vec<_> = workers.into_iter().map(|worker| worker.join().expect("no panic")).collect();
+    let logs: Vec<_> = workers.into_iter().map(|worker| join("a stopped worker", worker)).collect();
     assert_eq!(logs[0].len(), PROPOSALS);
     assert!(logs[1] == logs[0] && logs[2] == logs[0], "the logs differ");
 }

@@ -1,13 +1,15 @@
 //! Tests the steps of the README with real processes.
 
 use std::fs;
-use std::io::{Read, Write};
+use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 
-use testkit::{Place, Port, Process, Scratch, eventually, http_with, must, program};
+use testkit::{
+    PATIENCE, Place, Port, Process, Scratch, eventually, http_with, must, process, program,
+};
 
 /// Members are numbered from 0, and their IDs begin at 1.
 type Cluster = testkit::Cluster<Member>;
@@ -23,9 +25,17 @@ const CHECKS_PER_PROPOSAL: usize = 100;
 /// The status and body of a response.
 type HttpResponse = (u16, String);
 
+/// Opens a connection on which no read or write waits for ever.
+fn connect(port: &Port) -> io::Result<TcpStream> {
+    let socket = TcpStream::connect(port.address())?;
+    socket.set_read_timeout(Some(PATIENCE))?;
+    socket.set_write_timeout(Some(PATIENCE))?;
+    Ok(socket)
+}
+
 /// Sends one request over a new connection.
 fn send_request(port: &Port, request: &str) -> Option<HttpResponse> {
-    let mut socket = TcpStream::connect(port.address()).ok()?;
+    let mut socket = connect(port).ok()?;
     socket.write_all(request.as_bytes()).ok()?;
     let mut response = String::new();
     socket.read_to_string(&mut response).ok()?;
@@ -204,7 +214,7 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
         );
     }
     requests += &request("GET", "/none", "");
-    let mut socket = TcpStream::connect(member.port.address()).expect("a connection");
+    let mut socket = connect(&member.port).expect("a connection");
     let mut writer = socket.try_clone().expect("a handle");
     let writing = thread::spawn(move || writer.write_all(requests.as_bytes()));
     let mut responses = String::new();
@@ -218,13 +228,15 @@ fn fill(member: &Member, numbers: std::ops::Range<usize>) {
 /// because a follower drops proposals that it cannot forward fast enough.
 fn fill_two_snapshots(cluster: &mut Cluster) {
     const BATCH_SIZE: usize = 1000;
-    for round in 0.. {
+    // A member takes a snapshot after 10,000 entries.
+    for round in 0..100 {
         fill(cluster.server(ONE), round * BATCH_SIZE..(round + 1) * BATCH_SIZE);
         wait_for_convergence(cluster, ONE);
         if cluster.server_mut(ONE).process.log().matches("compacted log at index").count() == 2 {
             return;
         }
     }
+    panic!("the member has not compacted its log twice");
 }
 
 #[test]
@@ -272,7 +284,7 @@ fn requests_that_cannot_be_served() {
     one.expect("/a?b=c", "with a query");
     let too_long = "PUT /long HTTP/1.1\r\nHost: a\r\nContent-Length: 17000000\r\n\r\n";
     let cut = format!("{too_long}{}", "x".repeat(100));
-    let mut socket = TcpStream::connect(one.port.address()).expect("a connection");
+    let mut socket = connect(&one.port).expect("a connection");
     socket.write_all(cut.as_bytes()).expect("written");
     drop(socket);
     assert_eq!(one.send_request("GET", "/long", "").0, 404);
@@ -287,13 +299,11 @@ fn invalid_command_lines_start_no_member() {
         (&["--what"], 2, "flag provided but not defined: -what\nUsage of "),
         (&["--help"], 0, "  -join\n    \tjoin an existing cluster\n"),
     ] {
-        let end = Command::new(program("raftexample"))
-            .args(flags)
-            .current_dir(scratch.path())
-            .output()
-            .expect("a process");
+        let mut command = Command::new(program("raftexample"));
+        let end =
+            must(process::run(command.args(flags).current_dir(scratch.path()), b"", PATIENCE));
         let stderr = String::from_utf8_lossy(&end.stderr);
-        assert_eq!(end.status.code(), Some(code), "{flags:?}: {stderr}");
+        assert_eq!(end.code, code, "{flags:?}: {stderr}");
         assert!(stderr.contains(text), "{flags:?}: {stderr}");
     }
     assert_eq!(fs::read_dir(scratch.path()).expect("a folder").count(), 0, "files were made");

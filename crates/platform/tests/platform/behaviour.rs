@@ -83,7 +83,7 @@ fn check_behaviour<D: Disk>(disk: &D, root: &Path, passes_locks: bool) {
 
 /// Held by the tests that lock a file or start a process. Until its `exec`, a child keeps all open
 /// files, and so their locks.
-static FILE_LOCKS: std::sync::Mutex<()> = std::sync::Mutex::new(());
+pub(crate) static FILE_LOCKS: std::sync::Mutex<()> = std::sync::Mutex::new(());
 
 #[test]
 fn os_disk_behaves() {
@@ -151,7 +151,11 @@ fn os_disk_keeps_the_bytes_of_a_map_whatever_hints_it_gets() {
 fn the_portable_disk_behaves() {
     let _guard = FILE_LOCKS.lock();
     let mut tests = std::process::Command::new(std::env::current_exe().expect("this program"));
-    let output = tests.env("QUORATE_PORTABLE", "1").arg("os_disk_").output().expect("it starts");
+    tests.env("QUORATE_PORTABLE", "1").arg("os_disk_");
+    let (sender, ended) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(tests.output().expect("it starts")));
+    let output =
+        ended.recv_timeout(std::time::Duration::from_secs(120)).expect("the end of the tests");
     let report = String::from_utf8_lossy(&output.stdout);
     assert!(output.status.success() && report.contains(" 3 passed"), "{report}");
 }

@@ -145,7 +145,8 @@ fn a_filter_is_detected_without_the_variables_of_systemd() {
     child.args(["--exact", NAME]).env(IS_CHILD, "1").env_remove("INVOCATION_ID");
     // SAFETY: the function makes two system calls, and neither allocates nor locks.
     unsafe { child.pre_exec(install_filter) };
-    let output = child.output().expect("a process with a filter");
-    let report = String::from_utf8_lossy(&output.stdout);
-    assert!(output.status.success() && report.contains(" 1 passed"), "{report}");
+    let _guard = crate::behaviour::FILE_LOCKS.lock();
+    let output = testkit::must(testkit::process::run(&mut child, b"", testkit::PATIENCE));
+    let report = output.text();
+    assert!(output.code == 0 && report.contains(" 1 passed"), "{report}");
 }

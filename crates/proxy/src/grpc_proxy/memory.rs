@@ -150,9 +150,7 @@ mod tests {
             [100, 0, 400_000, 400_000]
         );
         assert!(memory.is_freeing());
-        while memory.is_freeing() {
-            tokio::task::yield_now().await;
-        }
+        testkit::eventually_async("the release of the memory", async || !memory.is_freeing()).await;
     }
 
     #[tokio::test]

@@ -15,7 +15,7 @@ fn the_cache_serves_serializable_reads_until_the_key_changes() {
         let (address, client) = proxy(&setup.member, &[]).await?;
         let read = || client.get("k").serializable();
         client.put("k", "1").await?;
-        eventually(async || {
+        eventually("a cache hit", async || {
             assert_eq!(read().await?.kvs[0].value, "1");
             Ok(metric(&address, "/proxy/metrics", "etcd_grpc_proxy_cache_hits_total").await? > 0.0)
         })
@@ -28,7 +28,8 @@ fn the_cache_serves_serializable_reads_until_the_key_changes() {
         setup.direct_client.put("k", "3").await?;
         assert_eq!(client.get("k").await?.kvs[0].value, "3");
         setup.direct_client.put("k", "4").await?;
-        eventually(async || Ok(read().await?.kvs[0].value == "4")).await
+        eventually("the end of the cached value", async || Ok(read().await?.kvs[0].value == "4"))
+            .await
     });
 }
 
@@ -87,7 +88,7 @@ fn without_members_the_proxy_is_unhealthy_until_one_appears() {
             ("/proxy/health", healthy),
             ("/metrics", "etcd_server_has_leader 1"),
         ] {
-            eventually(async || Ok(http_get(&address, path).await?.contains(text))).await?;
+            eventually(text, async || Ok(http_get(&address, path).await?.contains(text))).await?;
         }
         Ok(())
     });
@@ -132,7 +133,7 @@ fn registered_proxies_list_each_other() {
             |url| ["--resolver-prefix=p", "--resolver-ttl=600", "--advertise-client-url", url];
         let (_, client) = proxy(&setup.member, &flags("one:1")).await?;
         proxy(&setup.member, &flags("two:2")).await?;
-        eventually(async || {
+        eventually("both proxies in the list", async || {
             let members = client.member_list().await?.members;
             Ok(members.iter().flat_map(|member| &member.client_urls).eq(["one:1", "two:2"]))
         })

@@ -122,7 +122,10 @@ async fn responses((address, path): (&str, &str), method: &str) -> Result<u64> {
 }
 
 async fn wait_for_responses(metrics: (&str, &str), method: &str, count: u64) -> Result {
-    eventually(async || Ok(responses(metrics, method).await? >= count)).await
+    eventually(&format!("{count} responses of {method}"), async || {
+        Ok(responses(metrics, method).await? >= count)
+    })
+    .await
 }
 
 /// Writes keys below `name/`. Transactions do it, so that the count of `Put` responses stays zero.

@@ -28,7 +28,10 @@ async fn received(setup: &Setup, rpc: Rpc) -> Result<u64> {
 }
 
 async fn expect_received(setup: &Setup, rpc: Rpc, count: u64) -> Result {
-    eventually(async || Ok(received(setup, rpc).await? >= count)).await
+    eventually(&format!("{count} requests of {rpc:?}"), async || {
+        Ok(received(setup, rpc).await? >= count)
+    })
+    .await
 }
 
 #[test]
@@ -143,12 +146,15 @@ fn a_watcher_starts_after_what_its_client_has_observed_unless_no_member_has_that
                 let endpoints = format!("{},{}", links[0].address, links[1].address);
                 let (_, client) = proxy(&endpoints, &[]).await?;
                 for count in [0, 1] {
-                    eventually(async || Ok(client.get("k").await?.count == count)).await?;
+                    eventually("a read at each member", async || {
+                        Ok(client.get("k").await?.count == count)
+                    })
+                    .await?;
                 }
                 for (is_up, revision) in [(true, 2), (true, 2), (true, 2), (false, 1)] {
                     links[0].set_up(is_up);
                     if !is_up {
-                        eventually(async || {
+                        eventually("reads at the second member only", async || {
                             Ok(client.get("k").await?.count + client.get("k").await?.count == 0)
                         })
                         .await?;

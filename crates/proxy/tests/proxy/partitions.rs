@@ -41,7 +41,7 @@ async fn proxy_of_both(first: &Setup, second: &Setup) -> Result<Client> {
 
 /// Waits until the client's proxy has sent a read to each member.
 async fn reach_both(client: &Client, first: &Setup, second: &Setup) -> Result {
-    eventually(async || {
+    eventually("a read at each member", async || {
         client.get("k").await?;
         Ok(started(first, "Range").await? > 0 && started(second, "Range").await? > 0)
     })
@@ -53,7 +53,7 @@ async fn lose_leader(setup: &Setup) -> Result<Port> {
     let absent = Port::reserve();
     setup.direct_client.member_add([format!("http://{}", absent.address())]).await?;
     let has_leader = || metric(&setup.member, "/metrics", "etcd_server_has_leader");
-    eventually(async || Ok(has_leader().await? == 0.0)).await?;
+    eventually("the loss of the leader", async || Ok(has_leader().await? == 0.0)).await?;
     Ok(absent)
 }
 
@@ -176,14 +176,20 @@ fn a_frozen_endpoint_delays_no_watcher_while_a_majority_responds() {
         reach_both(&client, healthy, frozen).await?;
         let before = started(frozen, "Range").await?;
         link.pause_responses();
-        // If each watcher waited two seconds for the frozen endpoint, the test would count as
-        // hanging.
-        for revision in 3..100 {
-            healthy.direct_client.put("k", "v").await?;
-            let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
-            assert_eq!(created.header.unwrap_or_default().revision, revision);
-        }
-        eventually(async || Ok(started(frozen, "Range").await? > before)).await
+        // If each watcher waited two seconds for the frozen endpoint, this would count as hanging.
+        let watchers = async {
+            for revision in 3..100 {
+                healthy.direct_client.put("k", "v").await?;
+                let (_, created) = WatchStream::open(&client, None, watch_of("k", 0)).await?;
+                assert_eq!(created.header.unwrap_or_default().revision, revision);
+            }
+            Result::Ok(())
+        };
+        testkit::in_time("all watchers", Box::pin(watchers)).await?;
+        eventually("a read at the frozen member", async || {
+            Ok(started(frozen, "Range").await? > before)
+        })
+        .await
     });
 }
 

@@ -69,7 +69,10 @@ fn a_write_whose_response_is_lost_is_not_sent_to_another_endpoint() {
             let request = if rpc == Rpc::KvPut { REQUEST } else { Bytes::from_static(b"\x08\x7f") };
             let relay = Relay::new(&client, None, false);
             let fail_over = async {
-                eventually(async || Ok(started(setup, rpc.method().name).await? > 0)).await?;
+                eventually("the write at the member", async || {
+                    Ok(started(setup, rpc.method().name).await? > 0)
+                })
+                .await?;
                 first.set_up(false);
                 second.set_up(true);
                 Result::Ok(())
@@ -159,7 +162,10 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
             relay.stream(Rpc::LeaseKeepAlive, [Bytes::from_static(b"\x08\x01")]).await?.next().await
         };
         let return_voter = async {
-            eventually(async || Ok(started(&learner, "LeaseKeepAlive").await? > 10)).await?;
+            eventually("keep-alives at the learner", async || {
+                Ok(started(&learner, "LeaseKeepAlive").await? > 10)
+            })
+            .await?;
             voter.set_up(true);
             Result::Ok(())
         };
@@ -172,7 +178,10 @@ fn streams_wait_for_a_voter_unless_a_learner_is_the_only_endpoint() {
         watch.expect([2]).await?;
         let before = started(&learner, "Watch").await?;
         voter.set_up(false);
-        eventually(async || Ok(started(&learner, "Watch").await? > before + 10)).await?;
+        eventually("watches at the learner", async || {
+            Ok(started(&learner, "Watch").await? > before + 10)
+        })
+        .await?;
         voter.set_up(true);
         setup.direct_client.put("k", "second").await?;
         watch.expect([3]).await?;

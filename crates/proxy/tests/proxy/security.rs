@@ -81,8 +81,10 @@ fn a_watch_is_shared_only_by_users_who_may_read_it() {
         assert!(
             alices.next().await.is_err_and(|error| error.to_string().contains("needs a new token"))
         );
-        eventually(async || Ok(http_get(&address, "/proxy/health").await?.contains("\"true\"")))
-            .await
+        eventually("a healthy proxy", async || {
+            Ok(http_get(&address, "/proxy/health").await?.contains("\"true\""))
+        })
+        .await
     });
 }
 
@@ -101,8 +103,10 @@ fn both_sides_can_be_encrypted() {
         client.put("k", vec![1; 300_000]).await?;
         assert_eq!(client.get("k").await?.kvs[0].value.len(), 300_000);
         let (plaintext, _) = proxy(&setup.member, &flags[..1]).await?;
-        eventually(async || Ok(http_get(&plaintext, "/metrics").await?.contains("etcd_server_")))
-            .await
+        eventually("the member's metrics", async || {
+            Ok(http_get(&plaintext, "/metrics").await?.contains("etcd_server_"))
+        })
+        .await
     });
 }
 

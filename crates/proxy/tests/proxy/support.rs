@@ -19,8 +19,9 @@ use tokio::sync::watch;
 
 pub(crate) type Result<T = ()> = std::result::Result<T, Box<dyn Error>>;
 
-/// A test that takes longer than this is considered hung.
-const TEST_TIMEOUT: Duration = Duration::from_secs(120);
+/// A test that takes longer than this is considered hung. A wait that says what it is for ends
+/// earlier.
+const TEST_TIMEOUT: Duration = testkit::PATIENCE.saturating_mul(2);
 
 pub(crate) struct Setup {
     /// The member's address.
@@ -81,11 +82,13 @@ pub(crate) async fn connect(address: &str) -> Client {
     Client::connect(Config::new([address]).retries(1, Duration::ZERO)).await.expect("a client")
 }
 
-pub(crate) async fn eventually(mut condition: impl AsyncFnMut() -> Result<bool>) -> Result {
-    while !condition().await? {
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    Ok(())
+/// Waits until a condition holds, or until checking it fails.
+pub(crate) async fn eventually(
+    what: &str,
+    mut condition: impl AsyncFnMut() -> Result<bool>,
+) -> Result {
+    let outcome = async || condition().await.map(|holds| holds.then_some(())).transpose();
+    testkit::eventually_async(what, outcome).await
 }
 
 /// The whole HTTP response.
@@ -124,7 +127,8 @@ impl Setup {
     /// Waits until the member has this number of watchers.
     pub(crate) async fn expect_watches(&self, count: u32) -> Result {
         let watches = || metric(&self.member, "/metrics", "etcd_debugging_mvcc_watcher_total");
-        eventually(async || Ok(watches().await? == f64::from(count))).await
+        let what = format!("{count} watchers at the member");
+        eventually(&what, async || Ok(watches().await? == f64::from(count))).await
     }
 }
 
@@ -220,7 +224,8 @@ impl WatchStream {
     }
 
     pub(crate) async fn next(&mut self) -> Result<WatchResponse> {
-        Ok(WatchResponse::decode(self.0.next().await?.ok_or("the stream has ended")?)?)
+        let response = testkit::in_time("a watch response", self.0.next()).await;
+        Ok(WatchResponse::decode(response?.ok_or("the stream has ended")?)?)
     }
 
     /// Asserts that the next events have exactly these revisions.

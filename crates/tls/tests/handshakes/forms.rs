@@ -5,13 +5,14 @@ use std::fs;
 use std::process::{Command, Stdio};
 
 use testkit::authority::{Authority, HERE, params};
+use testkit::{KillOnDrop, PATIENCE, eventually, must, process};
 use tls::{Acceptor, Connector, Options};
 use tokio::net::TcpListener;
 
 use crate::pairs::{TestDir, handshake, issue_options, options, run};
 
 fn has_openssl() -> bool {
-    let is_installed = Command::new("openssl").arg("version").output().is_ok();
+    let is_installed = process::run(Command::new("openssl").arg("version"), b"", PATIENCE).is_ok();
     if !is_installed {
         testkit::skip("what openssl produces, since it is not installed");
     }
@@ -25,8 +26,8 @@ fn command(dir: &TestDir, arguments: &str) -> Command {
 }
 
 fn openssl(dir: &TestDir, arguments: &str) -> Vec<u8> {
-    let output = command(dir, arguments).output().expect("openssl is installed");
-    assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+    let output = must(process::run(&mut command(dir, arguments), b"", PATIENCE));
+    assert_eq!(output.code, 0, "openssl {arguments}: {}", String::from_utf8_lossy(&output.stderr));
     output.stdout
 }
 
@@ -154,11 +155,11 @@ fn a_server_accepts_any_name_and_still_verifies_the_client() {
             let address = listener.local_addr().expect("an address");
             let arguments = format!("s_client -quiet -connect {address} {arguments}");
             let mut client =
-                command(&dir, &arguments).stderr(Stdio::null()).spawn().expect("openssl");
+                must(KillOnDrop::spawn(command(&dir, &arguments).stderr(Stdio::null())));
             let (socket, _) = listener.accept().await.expect("a client");
             let accepted = server.accept(socket).await;
             let name = accepted.map(|stream| stream.common_name().map(str::to_owned));
-            client.wait().expect("openssl ends");
+            eventually("the end of openssl", || client.0.try_wait().expect("a child"));
             name
         })
     };

@@ -61,19 +61,27 @@ fn a_slow_client_is_disconnected_and_blocks_no_others() {
     let dir = TestDir::new();
     let (server, client) = server(&dir);
     let short_timeout_server = server.clone().with_timeout(Duration::from_millis(50));
+    let long_timeout_server = server.clone().with_timeout(Duration::from_secs(3600));
     run(async {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let address = listener.local_addr().expect("an address");
         for partial_hello in [&[][..], &[22], &[22, 3, 1, 0, 100, 1, 0, 0, 96, 3]] {
-            let mut slow = TcpStream::connect(address).await.expect("connect");
-            slow.write_all(partial_hello).await.expect("write");
-            let (socket, _) = listener.accept().await.expect("accept");
-            let (refused, outcome) = tokio::join!(
-                short_timeout_server.accept(socket),
-                exchange(&server, &client, "localhost")
-            );
+            let stall = async || {
+                let mut slow = TcpStream::connect(address).await.expect("connect");
+                slow.write_all(partial_hello).await.expect("write");
+                (slow, listener.accept().await.expect("accept").0)
+            };
+            let (_slow, socket) = stall().await;
+            let refused = short_timeout_server.accept(socket).await;
             assert_eq!(refused.expect_err("no handshake").error.to_string(), "i/o timeout");
-            assert_eq!(outcome.client_text(), "served");
+            let (_slow, socket) = stall().await;
+            tokio::select! {
+                biased;
+                ended = long_timeout_server.accept(socket) => panic!("{ended:?}"),
+                outcome = exchange(&server, &client, "localhost") => {
+                    assert_eq!(outcome.client_text(), "served");
+                }
+            }
         }
     });
 }

@@ -90,7 +90,7 @@ impl HandshakeResult {
 
 pub(crate) fn run<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.expect("a runtime").block_on(future)
+    runtime.expect("a runtime").block_on(testkit::in_time("the handshakes", future))
 }
 
 /// Makes a server and a client from their options, and connects them.

@@ -49,10 +49,10 @@ fn a_pipe_is_read_once_for_all_its_uses() {
     let server = options(&fifo, &fifo, &descriptor("/dev/fd"));
     let mut client = options(&fifo, &fifo, &descriptor("/dev/fd/../fd"));
     client.share_pipes_with(&server);
-    std::thread::scope(|scope| {
-        scope.spawn(|| fs::write(&fifo, cert + &key).expect("a reader"));
-        assert_eq!(handshake(&server, &client, "localhost").server_text(), "served own");
-    });
+    // The thread is not joined, because it would wait for ever if the pipe had no reader.
+    let path = fifo.clone();
+    std::thread::spawn(move || fs::write(path, cert + &key).expect("a reader"));
+    assert_eq!(handshake(&server, &client, "localhost").server_text(), "served own");
     fs::remove_file(&fifo).expect("a named pipe");
     assert_eq!(handshake(&server.clone(), &client, "localhost").server_text(), "served own");
 }

@@ -3,6 +3,7 @@ use rustix::pty::{OpenptFlags, grantpt, openpt, ptsname, unlockpt};
 use rustix::termios::{LocalModes, tcgetattr};
 use std::fs::{File, OpenOptions};
 use std::io::{ErrorKind, Read, Write};
+use std::time::Duration;
 
 /// Opens a pseudo-terminal. Returns the user's side and the program's side.
 fn terminal() -> (File, File) {
@@ -15,7 +16,14 @@ fn terminal() -> (File, File) {
 }
 
 /// Types these keys. Returns what the program reads, and what the terminal has shown.
-fn typed(keys: &[u8]) -> (std::io::Result<String>, String) {
+fn typed(keys: &'static [u8]) -> (std::io::Result<String>, String) {
+    // Reads from a terminal have no timeout.
+    let (sender, result) = std::sync::mpsc::channel();
+    std::thread::spawn(move || sender.send(type_at_prompt(keys)));
+    result.recv_timeout(Duration::from_secs(120)).expect("the end of the prompt")
+}
+
+fn type_at_prompt(keys: &[u8]) -> (std::io::Result<String>, String) {
     let (mut master, slave) = terminal();
     // Output may be lost when the last file descriptor of the program's side is closed.
     let _open = slave.try_clone().expect("a terminal");
