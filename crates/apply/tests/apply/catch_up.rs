@@ -175,11 +175,13 @@ impl Follower {
 
     /// Runs until everything is applied, compacted and written.
     fn finish(&mut self) {
+        let mut steps = 0..1_000_000;
         while !self.intake.is_empty()
             || self.applier.is_busy()
             || self.applier.is_committing()
             || self.applier.backend().pending() > 0
         {
+            steps.next().expect("an idle applier");
             self.run_iteration();
         }
         assert_eq!(self.applier.applied_index(), self.last_index);
@@ -309,7 +311,9 @@ fn modest_writes_do_not_wait_for_a_compaction() {
     let mut member = Follower { commit_time: SLOW_COMMIT, ..Follower::new(None) };
     member.publish();
     member.receive(SMALL.requests(0));
+    let mut steps = 0..10_000;
     while member.applier.is_busy() {
+        steps.next().expect("an idle applier");
         member.receive(vec![put(0, 100)]);
         assert!(member.intake.is_empty());
         member.run_iteration();

@@ -159,7 +159,9 @@ fn a_compaction_does_not_pause_while_a_defragmentation_waits() {
     member.compact(501);
     let started_at = member.now;
     member.defragment(1);
+    let mut steps = 0..10_000;
     while member.answers.is_empty() {
+        steps.next().expect("the end of the defragmentation");
         member.tick();
         member.work();
     }
@@ -186,7 +188,9 @@ fn a_defragmentation_requested_during_another_includes_later_deletions() {
     let mut member = Driver::new();
     member.put(10);
     member.defragment(1);
+    let mut steps = 0..10_000;
     while !member.work.iter().any(|work| matches!(work, Work::Defragment)) {
+        steps.next().expect("the start of the defragmentation");
         member.tick();
     }
     member.compact(11);

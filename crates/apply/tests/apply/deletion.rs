@@ -394,7 +394,9 @@ fn a_step_writes_no_more_records_for_ten_times_the_keys_and_puts_are_served_in_b
             assert_eq!(member.applier.reader().keys(), 0);
             assert!(records(&member) - before <= 1, "the entry removes only the row of a lease");
             let mut iterations = 0;
+            let mut steps = 0..10_000;
             while !member.replies.contains_key(&id) {
+                steps.next().expect("the reply to the deletion");
                 assert_eq!(member.applier.next_tick(), Some(Duration::ZERO));
                 put(&mut member, "other".into(), 0);
                 assert!(member.replies.contains_key(&(LOCAL | member.applier.applied_index())));
@@ -418,7 +420,9 @@ fn tombstones_count_as_unwritten_when_the_file_can_take_them_and_their_client_is
     incremental.apply(number, &message);
     immediate.apply(number, &message);
     let mut out = Output::default();
+    let mut steps = 0..10_000;
     while incremental.applier.is_deleting() {
+        steps.next().expect("the end of the deletion");
         assert_eq!(unwritten(&incremental), before);
         incremental.applier.tick(Duration::ZERO, &mut out);
     }
@@ -446,7 +450,9 @@ fn a_view_waits_for_the_deletion_and_has_all_of_it() {
     let [(number, message), ..] = large_requests();
     member.apply(number, &message);
     member.handle(Input::Command { token: 0, command: Command::View });
+    let mut steps = 0..10_000;
     while member.applier.is_deleting() {
+        steps.next().expect("the end of the deletion");
         assert!(!member.commit() && member.answers.is_empty());
         member.tick();
     }

@@ -53,7 +53,9 @@ fn follower(small_batches_wait: bool, quota: Option<u64>) -> Member {
 fn waiting() -> Member {
     let mut member = follower(true, None);
     trickle(&mut member, 100);
+    let mut steps = 0..10_000;
     while lag(&member) != 1 {
+        steps.next().expect("a commit");
         trickle(&mut member, 1);
     }
     member

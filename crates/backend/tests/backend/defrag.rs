@@ -189,13 +189,15 @@ fn reads_stay_consistent_while_records_move_between_layers() {
     const ROUNDS: u64 = 2000;
     let (mut backend, mut committer) = open(MemDisk::new());
     let reader = backend.reader();
-    let stop = AtomicBool::new(false);
     let pair = [(Bucket::Key, &b"left"[..]), (Bucket::Lease, &b"right"[..])];
     std::thread::scope(|scope| {
+        // The readers end when this is dropped, even by a panic.
+        let writing = Arc::new(());
         for _ in 0..2 {
-            scope.spawn(|| {
+            let (reader, writing) = (&reader, Arc::downgrade(&writing));
+            scope.spawn(move || {
                 let mut newest = 0;
-                while !stop.load(Ordering::Relaxed) {
+                while writing.strong_count() > 0 {
                     let mut values = Vec::new();
                     let visit = |_, record: Option<Row<'_>>| {
                         let number = record.and_then(|record| (*record).try_into().ok());
@@ -230,7 +232,6 @@ fn reads_stay_consistent_while_records_move_between_layers() {
                 _ => {}
             }
         }
-        stop.store(true, Ordering::Relaxed);
     });
 }
 

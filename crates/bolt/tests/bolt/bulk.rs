@@ -210,7 +210,9 @@ fn scan(tx: &ReadTx) {
 
 fn scrub(tx: &ReadTx, medium: Medium) {
     let mut scrub = Scrub::new(medium);
+    let mut steps = 0..10_000;
     while !scrub.is_done() {
+        steps.next().expect("the end of the scrub");
         assert!(scrub.step(tx, 4 << 20).is_empty());
     }
 }

@@ -84,7 +84,9 @@ fn test_file() -> (Vec<u8>, Vec<u8>, Elements) {
 fn corrupted_pages(tx: &ReadTx, medium: Medium, step_bytes: u64) -> Vec<Hole> {
     let mut scrub = Scrub::new(medium);
     let mut corrupted_pages = Vec::new();
+    let mut steps = 0..1_000_000;
     while !scrub.is_done() {
+        steps.next().expect("the end of the scrub");
         corrupted_pages.extend(scrub.step(tx, step_bytes));
     }
     corrupted_pages

@@ -439,7 +439,9 @@ fn traversal_of_a_cyclic_tree_terminates() {
     let many = bucket.get_many([&b"a"[..], b"d"].into_iter());
     assert_eq!(many.expect_err("cycle").to_string(), text);
     let mut cursor = bucket.cursor();
+    let mut steps = 0..10_000;
     let text = loop {
+        steps.next().expect("an error for the cycle");
         match cursor.next() {
             Ok(item) => assert!(item.is_some(), "the end of a cycle"),
             Err(err) => break err.to_string(),

@@ -1,13 +1,12 @@
 //! Readers on their own threads, concurrent with transactions, compactions and commits.
 
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc;
+use std::sync::{Arc, Weak, mpsc};
 use std::thread;
-use std::time::Duration;
 
 use api::key_value::KeyValueRef;
 use mvcc::{Error, RangeArgs, Reader};
 use platform::MemDisk;
+use testkit::PATIENCE;
 
 use crate::harness::Member;
 
@@ -21,13 +20,14 @@ const READERS: u64 = 3;
 fn readers_see_whole_transactions() {
     let mut member = Member::open(MemDisk::new());
     write(&mut member, 0);
-    let done = AtomicBool::new(false);
     let reads = thread::scope(|scope| {
+        // The readers end when this is dropped, even by a panic.
+        let writing = Arc::new(());
         let readers: Vec<_> = (0..READERS)
             .map(|number| {
                 let reader = member.store.reader();
-                let done = &done;
-                scope.spawn(move || read(&reader, done, number))
+                let writing = Arc::downgrade(&writing);
+                scope.spawn(move || read(&reader, &writing, number))
             })
             .collect();
         for number in 1..TRANSACTIONS {
@@ -41,7 +41,7 @@ fn readers_see_whole_transactions() {
                 member.commit();
             }
         }
-        done.store(true, Ordering::SeqCst);
+        drop(writing);
         readers.into_iter().map(|reader| reader.join().expect("readers don't fail")).sum::<u64>()
     });
     member.compact_all(100);
@@ -64,12 +64,12 @@ fn transactions_do_not_wait_for_readers() {
                 let read = reader.range(&args, |_| {
                     if std::mem::take(&mut is_first) {
                         has_started.send(()).expect("the writer waits");
-                        written.recv_timeout(Duration::from_secs(60)).expect("it has written");
+                        written.recv_timeout(PATIENCE).expect("it has written");
                     }
                 });
                 read.expect("the newest revision");
             });
-            started.recv().expect("a row");
+            started.recv_timeout(PATIENCE).expect("a row");
             write(&mut member, 1);
             has_written.send(()).expect("the reader waits");
         });
@@ -89,11 +89,11 @@ fn write(member: &mut Member, number: u32) {
     assert!(txn.finish().is_some());
 }
 
-/// Reads until `done` is set; returns the number of reads.
-fn read(reader: &Reader, done: &AtomicBool, number: u64) -> u64 {
+/// Reads until `writing` is dropped; returns the number of reads.
+fn read(reader: &Reader, writing: &Weak<()>, number: u64) -> u64 {
     let mut reads = 0;
     let mut last = 0;
-    while reads == 0 || !done.load(Ordering::SeqCst) {
+    while reads == 0 || writing.strong_count() > 0 {
         reads += 1;
         let current = reader.current_revision();
         assert!(current >= last, "the revision never falls");

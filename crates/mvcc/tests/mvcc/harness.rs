@@ -42,7 +42,7 @@ impl Member {
     /// Runs all compactions to their end; returns the outcome of each.
     pub(crate) fn compact_all(&mut self, batch_limit: usize) -> Vec<CompactionProgress> {
         let mut finished = Vec::new();
-        loop {
+        for _ in 0..1_000_000 {
             let step = self.store.compaction_step(&mut self.backend, batch_limit);
             match step.expect("the backend is well") {
                 CompactionProgress::Idle => return finished,
@@ -50,6 +50,7 @@ impl Member {
                 progress @ CompactionProgress::Finished { .. } => finished.push(progress),
             }
         }
+        panic!("the compaction does not end");
     }
 
     pub(crate) fn range(

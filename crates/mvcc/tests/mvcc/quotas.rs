@@ -36,7 +36,9 @@ fn set_rules(member: &mut Member, text: &str) {
 /// Sets the rules, and lets the member count its keys.
 fn start(member: &mut Member, rules: &Rules, now: Duration) {
     member.store.set_quotas(rules, now);
+    let mut steps = 0..1_000_000;
     while member.store.quotas_due_at() == Some(now) {
+        steps.next().expect("the end of the count");
         member.store.tick_quotas(now);
     }
 }

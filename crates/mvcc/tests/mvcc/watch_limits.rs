@@ -58,7 +58,9 @@ impl Fixture {
     /// Lets all clients read until nothing more comes.
     fn read_all(&mut self) -> Vec<Response> {
         let mut read = Vec::new();
+        let mut steps = 0..1_000_000;
         while !self.out.is_empty() || self.hub.has_work() {
+            steps.next().expect("an idle hub");
             for response in std::mem::take(&mut self.out) {
                 let stream = response.stream;
                 self.hub.command(Command::Ack { stream, responses: 1 }, &mut self.out);

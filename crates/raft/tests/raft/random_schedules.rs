@@ -808,11 +808,10 @@ fn seeds() -> std::ops::Range<u64> {
     }
 }
 
-#[test]
-fn random_schedules_keep_the_safety_properties_of_raft() {
+/// Runs these seeds one after another.
+fn run_seeds(seeds: impl Iterator<Item = u64>) -> Coverage {
     let mut total = Coverage::default();
-    let seeds = seeds();
-    for seed in seeds.clone() {
+    for seed in seeds {
         let outcome = std::panic::catch_unwind(|| {
             let mut sim = Sim::new(seed, total);
             for step in 0..STEPS {
@@ -833,16 +832,40 @@ fn random_schedules_keep_the_safety_properties_of_raft() {
         };
         total = coverage;
     }
+    total
+}
+
+#[test]
+fn random_schedules_keep_the_safety_properties_of_raft() {
+    const THREADS: usize = 8;
+    let seeds = seeds();
+    let parts = std::thread::scope(|scope| {
+        let threads: [_; THREADS] = std::array::from_fn(|first| {
+            let part = seeds.clone().skip(first).step_by(THREADS);
+            scope.spawn(|| run_seeds(part))
+        });
+        threads.map(|thread| thread.join().expect("no seed breaks a property"))
+    });
+    let total = |count: fn(&Coverage) -> usize| parts.iter().map(count).sum::<usize>();
     // A small number of seeds need not cover everything.
     let seeds = (seeds.end - seeds.start) as usize;
     if seeds < 50 {
         return;
     }
-    assert!(total.elections > 2 * seeds, "{total:?}");
-    assert!(total.committed > 20 * seeds as u64, "{total:?}");
-    assert!(total.conf_changes > seeds && total.joint > seeds / 4, "{total:?}");
-    assert!(total.snapshots > seeds / 4 && total.crashes > seeds, "{total:?}");
-    assert!(total.torn_writes > seeds / 4 && total.lease_reads > seeds / 20, "{total:?}");
-    assert!(total.stuck < seeds / 20, "{total:?}");
-    assert!(total.reads > seeds && total.transfers > seeds, "{total:?}");
+    assert!(total(|part| part.elections) > 2 * seeds, "{parts:?}");
+    assert!(total(|part| part.committed as usize) > 20 * seeds, "{parts:?}");
+    assert!(
+        total(|part| part.conf_changes) > seeds && total(|part| part.joint) > seeds / 4,
+        "{parts:?}"
+    );
+    assert!(
+        total(|part| part.snapshots) > seeds / 4 && total(|part| part.crashes) > seeds,
+        "{parts:?}"
+    );
+    assert!(
+        total(|part| part.torn_writes) > seeds / 4 && total(|part| part.lease_reads) > seeds / 20,
+        "{parts:?}"
+    );
+    assert!(total(|part| part.stuck) < seeds / 20, "{parts:?}");
+    assert!(total(|part| part.reads) > seeds && total(|part| part.transfers) > seeds, "{parts:?}");
 }

@@ -3,24 +3,33 @@
 //! a fix.
 
 use std::process::Command;
+use std::thread;
 use std::time::Duration;
 
 use sim::plan::{Latency, MS, Plan, SECOND};
 use sim::rng::Rng;
 use sim::run;
+use testkit::{PATIENCE, must, process};
 
 /// Leaves out the final idle period, which takes long without optimization.
 fn options() -> run::Options {
     run::Options { has_idle_phase: false, is_long: true, ..crate::options_with("none") }
 }
 
+/// Runs a seed, which must have no violation.
+fn check(seed: u64) -> run::Report {
+    let report = run::run(seed, &options());
+    assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
+    report
+}
+
+/// [`a_seed_gives_the_same_run_in_two_processes`] checks two more seeds.
 #[test]
 fn some_seeds_have_no_violation() {
+    let runs = [1, 2, 4, 7, 8, 10, 13, 14].map(|seed| thread::spawn(move || check(seed).completed));
     let mut operations = 0;
-    for seed in [1, 2, 3, 4, 7, 8, 10, 12, 13, 14] {
-        let report = run::run(seed, &options());
-        assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
-        operations += report.completed;
+    for run in runs {
+        operations += run.join().expect("no violation");
     }
     assert!(operations > 500, "{operations} operations are too few to mean anything");
 }
@@ -55,22 +64,24 @@ fn members_with_deferred_small_commits_converge() {
 }
 
 fn trace_of(seed: u64) -> String {
-    let sim = env!("CARGO_BIN_EXE_sim");
-    let output = Command::new(sim)
-        .args(["--no-rest", "--long", "--features", "none", "--seed", &seed.to_string()])
-        .output()
-        .expect("it runs");
-    let text = String::from_utf8(output.stdout).expect("it writes text");
+    let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
+    sim.args(["--no-rest", "--long", "--features", "none", "--seed", &seed.to_string()]);
+    // The process computes for seconds even on an idle machine.
+    let text = must(process::run(&mut sim, b"", 10 * PATIENCE)).text();
     let line = text.lines().find(|line| line.contains("trace")).expect("it tells its trace");
     line.to_owned()
 }
 
 #[test]
 fn a_seed_gives_the_same_run_in_two_processes() {
-    for seed in [3, 12] {
-        let trace = trace_of(seed);
-        assert_eq!(trace, trace_of(seed));
-        assert!(trace.contains(&format!("{:016x}", run::run(seed, &options()).trace)));
-    }
-    assert_ne!(trace_of(12).split(": ").nth(1), trace_of(3).split(": ").nth(1));
+    let runs = [3, 12].map(|seed| {
+        (thread::spawn(move || check(seed).trace), thread::spawn(move || trace_of(seed)))
+    });
+    let traces = runs.map(|(here, there)| {
+        let trace = format!("{:016x}", here.join().expect("no violation"));
+        let line = there.join().expect("a trace");
+        assert!(line.contains(&trace), "{trace} is not in {line}");
+        trace
+    });
+    assert_ne!(traces[0], traces[1]);
 }

@@ -30,7 +30,9 @@ fn the_status_fails_from_the_first_step_of_a_switchover_to_its_last_whatever_the
         let mut members = members(contact);
         let mut leader = 1;
         let mut has_no_problems = Vec::new();
+        let mut steps = 0..100;
         loop {
+            steps.next().expect("the end of the move");
             let (status, view) = working(&members, leader);
             has_no_problems.push(status.concerns().is_empty());
             let mut plan = Move::new(&status, &[], true).expect("a move");

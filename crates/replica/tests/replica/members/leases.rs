@@ -107,7 +107,9 @@ impl Leader {
             answers: Vec::new(),
             revocation_batches: Vec::new(),
         };
+        let mut steps = 0..10_000;
         while leader.replica.leases_due().is_none() {
+            steps.next().expect("a leader");
             leader.run(Event::Tick);
         }
         leader
@@ -343,7 +345,7 @@ fn a_successor_honours_what_a_leader_that_is_cut_off_acknowledges() {
         successor.resume_apply();
         successor.now += clock_jump;
         let mut responses = 0;
-        while former.renew(1).is_some() {
+        while responses <= 8 && former.renew(1).is_some() {
             responses += 1;
             former.wait(0.1);
             successor.wait(0.1);
@@ -544,7 +546,9 @@ fn a_new_leader_that_is_left_alone_does_not_extend_its_leases_later() {
     let mut leader = Leader::elected(vec![grant(1, 60)], Vec::new(), &[2, 3]);
     leader.resume_apply();
     leader.remove_followers();
+    let mut steps = 0..10_000;
     while leader.replica.needs_ticks() {
+        steps.next().expect("the end of the ticks");
         leader.wait(0.1);
     }
     leader.now += Duration::from_secs(30);

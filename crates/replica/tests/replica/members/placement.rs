@@ -16,7 +16,8 @@ fn leader_of_five(is_handed: bool) -> Replica {
     if is_handed {
         messages_after(&mut replica, Event::Peer(from(2, MessageType::TimeoutNow, 1)));
     } else {
-        while messages_after(&mut replica, Event::Tick).is_empty() {}
+        let campaigns = (0..1000).any(|_| !messages_after(&mut replica, Event::Tick).is_empty());
+        assert!(campaigns, "no election begins");
     }
     messages_after(&mut replica, Event::Peer(from(2, MessageType::VoteResp, 2)));
     for id in [2, 3] {
