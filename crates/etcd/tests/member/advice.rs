@@ -9,6 +9,8 @@ use serde_json::Value;
 use testkit::etcd::{Cluster, Launch, THREADS_VARIABLE};
 use testkit::{End, Scratch};
 
+use crate::support::NO_ELECTIONS;
+
 const MISMATCH: &str = "request sent was ignored by remote peer due to cluster ID mismatch";
 
 /// The lines of the log that have this message.
@@ -25,37 +27,42 @@ fn assert_advice(end: &End, message: &str, expected: &str) {
     assert!(advice.is_some_and(|advice| advice.contains(expected)), "{expected}:\n{}", end.log());
 }
 
-/// Runs an initial member until it has met another cluster, and has stored its own.
-fn until_mismatch(launch: &Launch) -> End {
-    let mut member = launch.start_waiting();
+/// Runs an initial member until it has met another cluster. Then runs it until it has stored its
+/// own.
+fn until_mismatch(launch: impl Fn() -> Launch) -> End {
+    // The advice needs a response of the other cluster, whose timeout follows the election timeout.
+    let mut member = launch().flags(&NO_ELECTIONS).start_waiting();
     member.wait_for(MISMATCH);
+    let end = member.kill();
     // It campaigns only once the initial members are in its Raft log. Killed before that, it would
     // repeat its first startup.
-    member.wait_for_text("is starting a new election");
-    member.kill()
+    launch().start_waiting().wait_for_text("is starting a new election");
+    end
 }
 
 #[test]
 fn an_initial_member_with_another_token_gets_advice_once() {
     let mut cluster = Cluster::start("advice-token", 0, &[]);
-    let wrong = cluster.launch(2, 3, "new").flags(&["--initial-cluster-token=other"]);
+    let wrong =
+        |cluster: &Cluster| cluster.launch(2, 3, "new").flags(&["--initial-cluster-token=other"]);
     let lone_member = cluster.launch(0, 3, "new").start_waiting();
     assert_advice(
-        &until_mismatch(&wrong),
+        &until_mismatch(|| wrong(&cluster)),
         MISMATCH,
         "the two members differ in --initial-cluster-token",
     );
     drop(lone_member.kill());
 
     cluster.start_together([0, 1], |cluster, number| cluster.launch(number, 3, "new"));
-    let mut member = wrong.start_waiting();
+    let end = until_mismatch(|| wrong(&cluster));
+    assert_advice(&end, MISMATCH, "founded with another --initial-cluster-token");
+    let mut member = wrong(&cluster).start_waiting();
     member.wait_for(MISMATCH);
     // Each election attempt lasts for at least ten rejected requests per stream.
     for _ in 0..2 {
         member.wait_for_text("is starting a new election");
     }
     let end = member.kill();
-    assert_advice(&end, MISMATCH, "founded with another --initial-cluster-token");
     // There are three kinds of lines, and the one about incoming requests appears once for each of
     // the two senders.
     let all = end.lines.iter().filter(|line| line.contains("cluster ID mismatch")).count();
@@ -69,7 +76,7 @@ fn an_initial_member_with_another_token_gets_advice_once() {
     drop(cluster.take(2).kill());
     fs::remove_dir_all(cluster.data(2)).expect("a disk that is lost");
     assert_advice(&cluster.launch(2, 3, "new").end(), "discovery failed", "replace the member");
-    assert_advice(&until_mismatch(&wrong), MISMATCH, "has served in the other cluster");
+    assert_advice(&until_mismatch(|| wrong(&cluster)), MISMATCH, "has served in the other cluster");
 }
 
 #[test]
@@ -77,11 +84,10 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     let cluster = Cluster::start("advice-join", 1, &[]);
     let remove_data = || fs::remove_dir_all(cluster.data(1)).expect("its data");
     let joining = cluster.launch(1, 2, "existing");
-    let bootstrap_flags = cluster.launch(1, 2, "new");
     let end = joining.end();
     assert_eq!(lines(&end, "this member has not been added to the running cluster").len(), 1);
     assert_advice(&end, "discovery failed", "etcdctl member add");
-    assert_advice(&until_mismatch(&bootstrap_flags), MISMATCH, "etcdctl member add");
+    assert_advice(&until_mismatch(|| cluster.launch(1, 2, "new")), MISMATCH, "etcdctl member add");
     remove_data();
 
     let request = pb::MemberAddRequest { peer_urls: vec![cluster.peer_url(1)], is_learner: true };
@@ -90,9 +96,9 @@ fn a_new_member_is_led_through_the_steps_of_joining() {
     let message = "--initial-cluster does not list the members of the running cluster";
     assert_eq!(lines(&end, message).len(), 1, "{}", end.log());
     // The right flag alone does not help any more, and the advice stays.
-    for launch in [&bootstrap_flags, &joining] {
+    for state in ["new", "existing"] {
         let expected = "has added this member, which has founded a cluster of its own";
-        assert_advice(&until_mismatch(launch), MISMATCH, expected);
+        assert_advice(&until_mismatch(|| cluster.launch(1, 2, state)), MISMATCH, expected);
     }
     remove_data();
     joining.start().terminate();

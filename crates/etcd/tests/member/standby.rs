@@ -20,6 +20,8 @@ const FLAGS: [&str; 3] = ["--max-learners=4", "--strict-reconfig-check=false", "
 
 /// The tests look for no finding that needs a long observation.
 const DOCTOR: &str = "doctor --observe=1s";
+/// For a command that waits out its timeout for a member that is down.
+const SHORT_TIMEOUT: &str = "--command-timeout=10s";
 
 /// A cluster whose first members vote, and whose others are standbys.
 fn sites(name: &str, voters: usize, standbys: usize, flags: &[&'static str]) -> Cluster {
@@ -52,9 +54,7 @@ fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
     let endpoints: Vec<String> = members.map(|number| cluster.endpoint(number)).collect();
     let mut command = Command::new(testkit::program("etcdctl"));
     command.env_clear().stdin(Stdio::null()).args(["--endpoints", &endpoints.join(",")]);
-    // Some commands wait out these timeouts for a member that is down. They are longer than the
-    // request timeout of a member, so on a slow machine they are not the first to expire.
-    command.args(["--command-timeout=10s", "--dial-timeout=10s"]).args(line.split(' '));
+    command.args(["--command-timeout=30s", "--dial-timeout=30s"]).args(line.split(' '));
     command
 }
 

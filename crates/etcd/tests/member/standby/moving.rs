@@ -80,7 +80,7 @@ fn the_status_shows_an_unfinished_move_if_the_voters_have_the_flag_too() {
     cluster.agree();
     assert_rejected(run(&cluster, 1..2, "standby status"), "a move that is unfinished");
 
-    let text = run(&cluster, 1..2, "standby move --yes").expect("a move");
+    let text = run(&cluster, 1..2, &format!("standby move --yes {SHORT_TIMEOUT}")).expect("a move");
     assert_contains(&text, &format!("only these endpoints: {}\n", cluster.endpoint(1)));
     assert_contains(&text, "--join");
     assert_eq!(cluster.take(0).wait().code(), 0);

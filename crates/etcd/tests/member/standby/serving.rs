@@ -78,8 +78,11 @@ fn a_standby_that_is_cut_off_keeps_its_own_bound_and_shows_its_lag() {
 #[test]
 fn a_standby_that_has_missed_a_failover_serves_no_client_and_the_old_voter_warns() {
     const REASON: &str = "another cluster has taken over";
-    // Each step of the failover waits for the frozen standby, and one other needs the fewest steps.
-    let mut cluster = sites("standby-left-out", 1, 2, &["--standby-max-staleness=1h"]);
+    let mut cluster = sites("standby-left-out", 1, 1, &["--standby-max-staleness=1h"]);
+    // `etcdctl` does not query this URL, so the failover does not wait for the frozen standby at
+    // each step.
+    add_learner(&cluster, 2);
+    cluster.insert(2, standby(&cluster, 2).flags(&["--advertise-client-urls=unix://n2:1"]).start());
     cluster.agree();
     let client = cluster.server(2).client();
     let mut events = watch(&client, 0);

@@ -131,7 +131,7 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     assert!(metrics["etcd_server_standby_lag_seconds"] >= DAY.as_secs_f64());
     assert!(metrics["etcd_server_standby_lag_revisions"].is_infinite());
     assert_rejected(run(&cluster, 1..2, "standby status"), "n1 is not current");
-    assert_rejected(run(&cluster, 1..2, DOCTOR), "no voter answers");
+    assert_rejected(run(&cluster, 1..2, &format!("{DOCTOR} {SHORT_TIMEOUT}")), "no voter answers");
     assert_rejected(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
     assert_eq!(header(&cluster, 1).cluster_id, old);
 
