@@ -1,7 +1,7 @@
 //! `etcdctl standby takeover` and `etcdctl standby lost`.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use std::{fs, thread};
 
@@ -85,6 +85,16 @@ fn a_failover_is_rejected_while_any_other_member_responds() {
     assert_rejected(run(&cluster, 2..3, TAKEOVER), "--without=n3");
     assert_rejected(run(&cluster, 2..3, "standby takeover --yes --without=n3"), "n3 still answers");
     assert!((2..4).all(|number| header(&cluster, number).cluster_id == old));
+}
+
+#[test]
+fn a_failover_gives_up_on_a_member_that_accepts_connections_but_is_silent() {
+    let mut cluster = sites("standby-silent", 1, 1, &[]);
+    cluster.agree();
+    cluster.take(0).kill();
+    let _silent = TcpListener::bind(cluster.address(0)).expect("a free port");
+    let unconfirmed = run(&cluster, 1..2, &format!("standby takeover {SHORT_TIMEOUT}"));
+    assert_rejected(unconfirmed, "No answer from n0.");
 }
 
 #[test]
