@@ -2,6 +2,8 @@ package harness
 
 import (
 	"context"
+	"crypto/tls"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -15,7 +17,6 @@ import (
 	"syscall"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -55,7 +56,7 @@ type Server struct {
 	done   chan error
 }
 
-// Start starts the server under test with a new directory and waits until it is healthy.
+// Start starts the server under test with a new directory and waits for it as Run does.
 func (s *Suite) Start(name string, extra ...string) (*Server, error) {
 	return s.StartScheme("http", name, extra...)
 }
@@ -116,12 +117,18 @@ func (s *Server) Twin() *Server {
 	return twin
 }
 
-// Run starts the process (again) and waits until it is healthy.
+// Run starts the process (again) and waits until it is healthy and has set its storage version.
 func (s *Server) Run() error {
 	if err := s.Launch(); err != nil {
 		return err
 	}
-	return s.waitHealthy()
+	if err := s.Ended(30*time.Second, s.Healthy); err != nil {
+		return fmt.Errorf("waiting for health: %w: %s", err, s.LogTail())
+	}
+	if err := s.Ended(60*time.Second, s.settled); err != nil {
+		return fmt.Errorf("waiting for the storage version: %w: %s", err, s.LogTail())
+	}
+	return nil
 }
 
 // Launch starts the process and does not wait.
@@ -141,13 +148,6 @@ func (s *Server) Launch() error {
 	cmd, done := s.cmd, make(chan error, 1)
 	s.done = done
 	go func() { done <- cmd.Wait() }()
-	return nil
-}
-
-func (s *Server) waitHealthy() error {
-	if err := s.Ended(30*time.Second, s.Healthy); err != nil {
-		return fmt.Errorf("%w: %s", err, s.LogTail())
-	}
 	return nil
 }
 
@@ -173,14 +173,33 @@ func (s *Server) Ended(limit time.Duration, wanted func() bool) error {
 
 // Healthy asks /health once.
 func (s *Server) Healthy() bool {
-	client := http.Client{Timeout: 2 * time.Second, Transport: &http.Transport{DisableKeepAlives: true}}
-	answer, err := client.Get("http://" + s.health + "/health")
+	return strings.Contains(string(get("http://"+s.health+"/health")), `"true"`)
+}
+
+// settled asks once whether the storage has the cluster's version. etcd is healthy before that, and meanwhile Status,
+// Snapshot and /version report no storage version or 3.5.0, the last release that stored none.
+func (s *Server) settled() bool {
+	url := "http://" + s.Addr
+	if s.Scheme == "https" {
+		// The client port may demand a certificate, and the port for health checks has no /version.
+		url = s.Peer
+	}
+	var versions struct{ Etcdcluster, Storage string }
+	_ = json.Unmarshal(get(url+"/version"), &versions)
+	return versions.Storage != "" && versions.Storage == versions.Etcdcluster
+}
+
+// get returns the body of a response, or nil if there is none. It uses a new connection, and accepts any certificate.
+func get(url string) []byte {
+	transport := &http.Transport{DisableKeepAlives: true, TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}
+	client := http.Client{Timeout: 2 * time.Second, Transport: transport}
+	answer, err := client.Get(url)
 	if err != nil {
-		return false
+		return nil
 	}
 	defer answer.Body.Close()
 	body, _ := io.ReadAll(answer.Body)
-	return strings.Contains(string(body), `"true"`)
+	return body
 }
 
 // Pid of the running process.
@@ -245,22 +264,6 @@ func (s *Server) Client() (*clientv3.Client, error) {
 		DialTimeout: 10 * time.Second,
 		Logger:      zap.NewNop(),
 	})
-}
-
-// Settled waits until the server has set its storage version. etcd does so when it learns the cluster version, or at its
-// next periodic check, some seconds later. Until then it reports no version or 3.5.0, the last release that stored none.
-func (s *Server) Settled(maintenance pb.MaintenanceClient) error {
-	deadline := time.Now().Add(60 * time.Second)
-	for {
-		status, err := maintenance.Status(Timeout(10*time.Second), &pb.StatusRequest{})
-		if err == nil && status.StorageVersion != "" && status.StorageVersion != "3.5.0" {
-			return nil
-		}
-		if time.Now().After(deadline) {
-			return fmt.Errorf("no storage version after 60 s: %v: %s", err, s.LogTail())
-		}
-		time.Sleep(10 * time.Millisecond)
-	}
 }
 
 // Raw connects plain gRPC to the server, for requests that the client library would not send.

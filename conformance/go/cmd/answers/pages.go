@@ -19,7 +19,6 @@ import (
 // pages tests the HTTP endpoints of a TLS port, and how the port treats clients that do not speak TLS.
 func pages(s *story) {
 	server := must(s.StartScheme("https", "pages", s.served("", false)...))
-	must(0, server.Settled(s.connect(server, "", s.config("")).maint))
 	silent := make(chan string, 2)
 	go func() { silent <- patience(server.Addr, nil) }()
 	go func() { silent <- patience(server.Addr, []byte{0x16, 3, 1}) }()

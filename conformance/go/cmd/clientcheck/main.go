@@ -70,15 +70,10 @@ func group(name string, cases func(*env), flags ...string) func(*harness.Suite) 
 			suite.Failed("client of group "+name, err)
 			return
 		}
-		maintenance := pb.NewMaintenanceClient(conn)
-		if err := server.Settled(maintenance); err != nil {
-			suite.Failed("start of group "+name, err)
-			return
-		}
 		cases(&env{
 			Suite: suite, server: server, client: client, conn: conn,
 			kv: pb.NewKVClient(conn), watch: pb.NewWatchClient(conn),
-			lease: pb.NewLeaseClient(conn), maint: maintenance,
+			lease: pb.NewLeaseClient(conn), maint: pb.NewMaintenanceClient(conn),
 		})
 	}
 }
