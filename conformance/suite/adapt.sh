@@ -20,8 +20,10 @@ rm etcd-tests/integration/cache_test.go
 
 cd etcd-tests/framework/integration
 cp "$here"/adapter/*.go .
-# The adapter replaces three methods and the type of the server, and needs the member's configuration. Some imports become unused.
+# The adapter replaces three methods and the type of the server, wraps Metric, and needs the member's configuration. Some imports
+# become unused.
 sed -i -E -e '/^func \(m \*Member\) (Launch|Pause|Resume)\(/,/^}/d' \
+    -e 's/^(func \(m \*Member\)) Metric\(/\1 ownMetric(/' \
     -e 's/\*etcdserver\.EtcdServer$/*Process; given MemberConfig/' \
     -e 's/^\tm := &Member\{$/& given: mcfg,/' \
     -e '\#^\t"(crypto/tls|log|.*/(httptest|cmux|tlsutil|etcdhttp|v3client|v3election|v3lock|v3rpc))"$#d' \

@@ -11,6 +11,9 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3rpc"
 )
 
+// isTest says whether the name of the running test contains this text. Each test has a process of its own.
+func isTest(name string) bool { return strings.Contains(flag.Lookup("test.run").Value.String(), name) }
+
 type flagList []string
 
 // set leaves zero values to the binary's defaults.
@@ -82,11 +85,11 @@ func (m *Member) flags(p *Process) []string {
 		progress = v3rpc.GetProgressReportInterval() // some tests set this global
 	}
 	f.set("watch-progress-notify-interval", progress)
-	// These tests trigger corruption checks, for which Checks can only wait. Each test has a process of its own.
-	switch test := flag.Lookup("test.run").Value.String(); {
-	case strings.Contains(test, "TestPeriodicCheck"):
+	// These tests trigger corruption checks, for which Checks can only wait.
+	switch {
+	case isTest("TestPeriodicCheck"):
 		f.set("corrupt-check-time", "1s")
-	case strings.Contains(test, "TestCompactHashCheck"):
+	case isTest("TestCompactHashCheck"):
 		f.set("feature-gates", "CompactHashCheck=true")
 		f.set("compact-hash-check-time", "1s")
 	}

@@ -49,6 +49,7 @@ type Process struct {
 
 	client, peer, control, metrics string
 
+	member           *Member
 	cmd              *exec.Cmd
 	conn             *grpc.ClientConn
 	clients, peers   relay
@@ -65,7 +66,7 @@ type Process struct {
 // Launch returns once the member has opened its files, which needs no quorum.
 func (m *Member) Launch() (err error) {
 	p := &Process{
-		Cfg: m.ServerConfig, ready: make(chan struct{}), ended: make(chan struct{}),
+		Cfg: m.ServerConfig, member: m, ready: make(chan struct{}), ended: make(chan struct{}),
 		client: newAddress(), peer: newAddress(), control: newAddress(), metrics: newAddress(),
 	}
 	if p.conn, err = grpc.NewClient("passthrough:"+p.control, grpc.WithTransportCredentials(insecure.NewCredentials())); err != nil {
@@ -167,7 +168,32 @@ func (p *Process) HardStop() {
 		}
 		p.clients.running.Wait() // the tests look for leaked goroutines
 		p.peers.running.Wait()
+		// This test sleeps for three of the framework's election timeouts, which is only one of ours. The other tests of
+		// its kind derive their sleeps from ElectionTicks.
+		if isTest("TestKVPutWithRequireLeader") {
+			awaitLostQuorum()
+		}
 	})
+}
+
+// awaitLostQuorum waits until the last running member of a cluster has no leader.
+func awaitLostQuorum() {
+	var running []*Process
+	for _, p := range processes.Range {
+		running = append(running, p.(*Process))
+	}
+	if len(running) != 1 {
+		return
+	}
+	last := running[0]
+	for end := time.Now().Add(30 * time.Second); !last.endsWithin(poll); {
+		if status, err := last.status(); err == nil && status.Leader == 0 {
+			return
+		}
+		if time.Now().After(end) {
+			panic("adapter: a member still has a leader 30 s after the loss of its quorum")
+		}
+	}
 }
 
 func (p *Process) endsWithin(limit time.Duration) bool {
@@ -187,6 +213,19 @@ func page(address, path string) string {
 	defer response.Body.Close()
 	body, _ := io.ReadAll(response.Body)
 	return string(body)
+}
+
+// Metric looks for a received snapshot in all members. Embedded servers share one registry, so the test that reads this
+// metric asks the member after the leader, whether or not that one has received the snapshot.
+func (m *Member) Metric(name string, labels ...string) (string, error) {
+	if name == "etcd_network_snapshot_receive_inflights_total" {
+		for _, p := range processes.Range {
+			if value, err := p.(*Process).member.ownMetric(name, labels...); value != "" || err != nil {
+				return value, err
+			}
+		}
+	}
+	return m.ownMetric(name, labels...)
 }
 
 func (p *Process) status() (*pb.StatusResponse, error) {
