@@ -27,6 +27,8 @@ enum Kind {
     Long,
     /// `early`: the test begins first too, but runs with each set of tools.
     Early,
+    /// `retry`: the test fails at times with etcd too, so it gets a second attempt.
+    Retry,
 }
 
 impl Expectations {
@@ -35,7 +37,7 @@ impl Expectations {
         Self::parse(&text).map_err(|reason| format!("{}: {reason}", file.display()))
     }
 
-    fn parse(text: &str) -> Result<Self, String> {
+    pub(super) fn parse(text: &str) -> Result<Self, String> {
         let mut lines = Vec::new();
         for (index, line) in text.lines().enumerate() {
             let line = line.trim();
@@ -51,8 +53,10 @@ impl Expectations {
                 Some("alone") => Kind::Alone,
                 Some("long") => Kind::Long,
                 Some("early") => Kind::Early,
+                Some("retry") => Kind::Retry,
                 _ => {
-                    return Err(format!("line {}: not out, skip, alone, long or early", index + 1));
+                    let kinds = "out, skip, alone, long, early or retry";
+                    return Err(format!("line {}: not {kinds}", index + 1));
                 }
             };
             let Some(pattern) = pattern.filter(|_| fields.next().is_some()) else {
@@ -92,6 +96,11 @@ impl Expectations {
     /// Whether this test measures time, and so needs the machine for itself.
     pub(super) fn runs_alone(&self, test: &str) -> bool {
         self.lines(Kind::Alone).any(|line| line.matches(test))
+    }
+
+    /// Whether this test gets a second attempt after a failure.
+    pub(super) fn allows_retry(&self, test: &str) -> bool {
+        self.lines(Kind::Retry).any(|line| line.matches(test))
     }
 }
 
@@ -145,7 +154,7 @@ mod tests {
 
     #[test]
     fn a_line_without_reason_is_refused() {
-        for text in ["out TestA", "TestA because", "alone  TestA  "] {
+        for text in ["out TestA", "TestA because", "alone  TestA  ", "retry TestA"] {
             Expectations::parse(text).expect_err(text);
         }
     }

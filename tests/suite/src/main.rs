@@ -5,7 +5,8 @@
 //! They also run with our etcdctl and etcdutl. Where the tests need
 //! "the last release", they get etcd 3.6. `conformance/suite/<package>.txt` lists the tests that do
 //! not pass, with a reason for each, and those that take long. A test that is listed as failing but
-//! passes is a failure, so that the list shrinks.
+//! passes is a failure, so that the list shrinks. A failed test runs again only if the list says
+//! that it needs this with etcd too.
 //!
 //! The package `integration` runs only if it is named. Its tests use Go's client instead of
 //! etcdctl.
@@ -96,7 +97,7 @@ fn run(options: Options) -> Result<bool, String> {
         run_parallel(jobs, workers, run).into_iter().collect();
     reports.extend(timed.into_iter().map(run));
     for ((index, job), report) in &mut reports {
-        packages[*index].retry_if_failed(job, report, &netns);
+        packages[*index].retry_if_marked(job, report, &netns);
     }
     for (index, package) in packages.iter().enumerate() {
         let reports: Vec<(&Job, &Report)> = reports

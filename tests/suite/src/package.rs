@@ -212,11 +212,10 @@ impl Package {
         report
     }
 
-    /// Runs a test again if it has failed, and replaces its report. Most tests have deadlines of a
-    /// few seconds, which they can miss beside other tests. CI's summary repeats the line with
-    /// `!!`.
-    pub(super) fn retry_if_failed(&self, job: &Job, report: &mut Report, netns: &Alone) {
-        if report.unexpected(&self.expectations).next().is_none() {
+    /// Runs a failed test again if the list marks it `retry`, and replaces its report. CI's summary
+    /// repeats the line with `!!`.
+    pub(super) fn retry_if_marked(&self, job: &Job, report: &mut Report, netns: &Alone) {
+        if !report.needs_retry(&self.expectations) {
             return;
         }
         let output = report.preserve_first_log().map_or_else(

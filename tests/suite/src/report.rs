@@ -90,6 +90,13 @@ impl Report {
         leaves.chain(rest)
     }
 
+    /// Whether something has failed, and the list allows a second attempt for all of it. A marked
+    /// subtest gives its siblings none.
+    pub(super) fn needs_retry(&self, expectations: &Expectations) -> bool {
+        let mut failed = self.unexpected(expectations).peekable();
+        failed.peek().is_some() && failed.all(|(test, _)| expectations.allows_retry(test))
+    }
+
     /// The most informative lines of the output, and the path of the whole log.
     pub(super) fn failure_summary(&self) -> String {
         const KEYWORDS: [&str; 6] =
@@ -131,6 +138,30 @@ mod tests {
         let expectations = Expectations::default();
         let unexpected: Vec<_> = report.unexpected(&expectations).map(|(name, _)| name).collect();
         assert_eq!(unexpected, ["TestA/e"]);
+    }
+
+    #[test]
+    fn only_failures_that_the_list_marks_are_retried() {
+        let list = "retry TestA/marked  why\nalone TestA/timed  why\nout TestA/out  why";
+        let expectations = Expectations::parse(list).expect("a list");
+        for (results, code, expected) in [
+            (&[("marked", "FAIL"), ("other", "PASS")][..], 1, true),
+            (&[("marked", "FAIL"), ("out", "FAIL")], 1, true),
+            (&[("marked", "PASS")], 0, false),
+            (&[("marked", "PASS"), ("other", "FAIL")], 1, false),
+            (&[("marked", "FAIL"), ("other", "FAIL")], 1, false),
+            (&[("marked", "FAIL"), ("out", "PASS")], 1, false),
+            (&[("timed", "FAIL")], 1, false),
+            // The process has failed outside the marked subtest.
+            (&[("marked", "PASS")], 1, false),
+        ] {
+            let lines = results.iter().map(|(name, verdict)| {
+                format!("\u{16}=== RUN   TestA/{name}\n\u{16}--- {verdict}: TestA/{name} (0.00s)")
+            });
+            let text = lines.collect::<Vec<_>>().join("\n");
+            let report = Report::read("TestA", &text, code, PathBuf::from("log"));
+            assert_eq!(report.needs_retry(&expectations), expected, "{results:?}, code {code}");
+        }
     }
 
     #[test]
