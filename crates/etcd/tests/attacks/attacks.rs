@@ -17,7 +17,7 @@ use crate::frames::{
     PADDED, PING, PREFACE, PRIORITY, Received, SETTINGS, block, call, frame, head, message, reset,
     settings, window_update,
 };
-use crate::measure::{SetOnDrop, calls, launch, run_well_behaved_client, usage};
+use crate::measure::{SetOnDrop, calls, cpu_budget, launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// The number of RPCs that the well-behaved client sends during each attack.
@@ -121,7 +121,7 @@ fn run_attack(server: &Server, attack: &Attack) {
     let took = started_at.elapsed();
     eprintln!("{name}: {frames} frames, {bytes} bytes, {cpu:?} of {took:.1?}, +{grown_mib} MiB");
     assert!(grown_mib <= attack.memory_mib, "{name}: {grown_mib} MiB");
-    let allowed = CPU_BASE + attack.frame_cpu * frames + CPU_PER_BYTE * bytes;
+    let allowed = cpu_budget(CPU_BASE + attack.frame_cpu * frames + CPU_PER_BYTE * bytes);
     assert!(cpu <= allowed, "{name}: {cpu:?} for {frames} frames and {bytes} bytes");
 }
 

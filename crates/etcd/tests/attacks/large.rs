@@ -14,7 +14,7 @@ use crate::attacks::{CPU_BASE, range, start_with_large_values, watch_create};
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
-use crate::measure::{SetOnDrop, calls, launch, run_well_behaved_client, usage};
+use crate::measure::{SetOnDrop, calls, cpu_budget, launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// What an attack has cost while a well-behaved client was served.
@@ -90,7 +90,7 @@ fn responses_of_large_values() {
         requesters.collect()
     });
     assert!(cost.memory_bytes <= (REQUESTERS * KEYS + 32) << 20, "{} bytes", cost.memory_bytes);
-    assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
+    assert!(cost.cpu <= cpu_budget(CPU_BASE), "{:?}", cost.cpu);
     let cost = measure_attack(&server, "64 MiB again and again for one", |address| {
         let mut requester = connect_with_large_windows(address);
         requester.flood(20, |iteration| {
@@ -103,7 +103,7 @@ fn responses_of_large_values() {
     // A connection may have one response of any size, and in addition those that begin below the
     // limit of 32 MiB.
     assert!(cost.memory_bytes <= (2 * KEYS + 64) << 20, "{} bytes", cost.memory_bytes);
-    assert!(cost.cpu <= CPU_BASE, "{:?}", cost.cpu);
+    assert!(cost.cpu <= cpu_budget(CPU_BASE), "{:?}", cost.cpu);
     server.terminate();
 }
 
@@ -145,7 +145,7 @@ fn responses_of_many_keys() {
     let responses = (CLIENTS * KEYS * BYTES_PER_KEY) as u64;
     assert!(cost.memory_bytes <= responses, "{} bytes", cost.memory_bytes);
     let rows = (CLIENTS * KEYS) as u32;
-    assert!(cost.cpu <= CPU_BASE + CPU_PER_KEY * rows, "{:?}", cost.cpu);
+    assert!(cost.cpu <= cpu_budget(CPU_BASE + CPU_PER_KEY * rows), "{:?}", cost.cpu);
     server.terminate();
 }
 
@@ -181,7 +181,7 @@ fn watches_by_the_hundred_thousand() {
         let each = cost.memory_bytes / u64::from(all);
         eprintln!("{name}: {each} bytes for each");
         assert!(each <= bytes_each, "{name}: {each} bytes for each");
-        assert!(cost.cpu <= CPU_BASE + CPU_PER_WATCH * all, "{name}: {:?}", cost.cpu);
+        assert!(cost.cpu <= cpu_budget(CPU_BASE + CPU_PER_WATCH * all), "{name}: {:?}", cost.cpu);
         eventually("the end of all watches", || {
             server.metrics()["etcd_debugging_mvcc_watcher_total"] == 0.0
         });

@@ -1,8 +1,14 @@
 //! Measures a server's resource usage while a well-behaved client sends requests.
 
+use std::collections::BTreeMap;
+use std::hint::black_box;
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use rustix::time::{ClockId, clock_gettime};
 use testkit::Scratch;
 use testkit::etcd::{Client, Launch, Server};
 
@@ -40,6 +46,33 @@ pub(crate) fn usage(pid: u32) -> Usage {
     let cpu = Duration::from_millis(10 * (time() + time()));
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("the server lives");
     Usage { memory_mib: kib.expect("RssAnon") >> 10, cpu, descriptors: descriptors.count() }
+}
+
+/// The CPU time of [`sample_work`] in a debug build, on the machine that the budgets are for.
+const SAMPLE_CPU: Duration = Duration::from_millis(40);
+
+/// Scales a budget of CPU time to this machine, if it is slower.
+pub(crate) fn cpu_budget(budget: Duration) -> Duration {
+    static SLOWNESS: LazyLock<f64> = LazyLock::new(|| {
+        let now = || Duration::try_from(clock_gettime(ClockId::ThreadCPUTime)).expect("a time");
+        let before = now();
+        sample_work();
+        (now() - before).div_duration_f64(SAMPLE_CPU)
+    });
+    budget.mul_f64(SLOWNESS.max(1.0))
+}
+
+/// Does what a server does for small requests: system calls, allocations and lookups.
+fn sample_work() {
+    let (mut sender, mut receiver) = UnixStream::pair().expect("descriptors");
+    let mut keys = BTreeMap::new();
+    for number in 0..10_000_u32 {
+        let mut key = [0; 4];
+        sender.write_all(&number.to_le_bytes()).expect("a write");
+        receiver.read_exact(&mut key).expect("a read");
+        keys.insert(key.to_vec(), number);
+    }
+    black_box(keys);
 }
 
 /// Stops the well-behaved client even if a wait fails. The test would otherwise hang instead of
