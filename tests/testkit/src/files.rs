@@ -1,4 +1,4 @@
-//! Directories for tests, and the binaries that cargo has built for them.
+//! Directories for tests.
 
 use std::env;
 use std::fs;
@@ -9,16 +9,9 @@ use std::thread;
 
 /// The directory of the build's profile, such as `target/debug`. Test binaries are in its directory
 /// `deps`.
-fn profile_dir() -> PathBuf {
+pub(crate) fn profile_dir() -> PathBuf {
     let test = env::current_exe().expect("the path of the test");
     test.ancestors().nth(2).expect("a folder of cargo").to_owned()
-}
-
-/// The path of a binary of the crate under test. Older versions of cargo pass it only to the
-/// compiler.
-pub fn program(name: &str) -> PathBuf {
-    let from_cargo = env::var_os(format!("CARGO_BIN_EXE_{name}"));
-    from_cargo.map_or_else(|| profile_dir().join(name), PathBuf::from)
 }
 
 /// The directory that cargo keeps for the files of tests, `target/tmp`.

@@ -24,6 +24,7 @@ pub mod fuzz;
 pub mod grpc;
 pub mod injection;
 pub mod process;
+mod program;
 mod request;
 #[cfg(feature = "scripts")]
 pub mod script;
@@ -34,8 +35,9 @@ mod wait;
 pub use address::{Host, Port};
 pub use allocator::{Allocated, CountingAllocator};
 pub use cluster::{Cluster, Member, Node, Peer, Place, Site, initial_cluster};
-pub use files::{Scratch, copy_dir, program};
+pub use files::{Scratch, copy_dir};
 pub use process::{End, KillOnDrop, Process};
+pub use program::program;
 pub use request::{http, http_with};
 pub use skip::skip;
 pub use wait::{Attempt, PATIENCE, Wait, eventually, eventually_within, wait_for};
