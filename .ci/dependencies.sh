@@ -22,7 +22,7 @@ files_of() {
 
 keep() {
     local profile=$1 key packages
-    key=$({ cat Cargo.lock Cargo.toml rust-toolchain.toml; echo "${CI:-}"; } | sha256sum)
+    key=$(cat Cargo.lock Cargo.toml rust-toolchain.toml | sha256sum)
     if [[ ! -d $target/$profile/deps || -f $cache/$profile.key && $(<"$cache/$profile.key") == "$key" ]]; then return; fi
     echo "Keeping the dependencies of the $profile build in $cache."
     rm -rf "${cache:?}/$profile" "$cache/$profile.key"

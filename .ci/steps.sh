@@ -56,8 +56,6 @@ export CARGO_TERM_COLOR=never
 export RUST_BACKTRACE=1
 # With huge pages for its allocator, rustc takes almost a tenth less time.
 export MALLOC_CONF=thp:always,metadata_thp:always
-# CI throws its builds away, so it leaves out what helps only later builds.
-if [[ -n ${CI:-} ]]; then export CARGO_INCREMENTAL=0; fi
 
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 readonly target
