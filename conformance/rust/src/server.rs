@@ -33,7 +33,7 @@ impl Server {
         format!("127.0.0.1:{}", self.port)
     }
 
-    /// Starts it on what it has, and waits until it is healthy.
+    /// Starts it on what it has, and waits until it is ready.
     pub(crate) fn start_again(&mut self) -> Result<()> {
         let client = format!("http://{}", self.endpoint());
         let peer = format!("http://127.0.0.1:{}", self.port + 1);
@@ -57,12 +57,12 @@ impl Server {
             if let Some(status) = child.try_wait()? {
                 return Err(Error::other(format!("the server ended with {status}")));
             }
-            if healthy(self.port).unwrap_or(false) {
+            if is_ready(self.port).unwrap_or(false) {
                 return Ok(());
             }
             thread::sleep(Duration::from_millis(10));
         }
-        Err(Error::other("the server is not healthy in time"))
+        Err(Error::other("the server is not healthy, or has no storage version, in time"))
     }
 
     /// SIGTERM, and the end of the process.
@@ -95,12 +95,18 @@ impl Drop for Server {
     }
 }
 
-fn healthy(port: u16) -> Result<bool> {
+/// etcd sets its storage version some time after it has become healthy.
+fn is_ready(port: u16) -> Result<bool> {
+    Ok(get(port, "/health")?.contains("\"true\"")
+        && get(port, "/version")?.contains("\"storage\":\"3.7.0\""))
+}
+
+fn get(port: u16, path: &str) -> Result<String> {
     let address = SocketAddr::from(([127, 0, 0, 1], port));
     let mut stream = TcpStream::connect_timeout(&address, Duration::from_secs(1))?;
     stream.set_read_timeout(Some(Duration::from_secs(2)))?;
-    write!(stream, "GET /health HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n")?;
     let mut answer = String::new();
     stream.read_to_string(&mut answer)?;
-    Ok(answer.contains("\"true\""))
+    Ok(answer)
 }

@@ -13,9 +13,7 @@ use harness::server::{Member, Server};
 use crate::Setup;
 
 /// How long h2spec waits for a response, in seconds. A case that fails waits this long.
-const TIMEOUT_SECONDS: &str = "2";
-/// How long it waits when a case is tried again, because the machine may have been slow.
-const RETRY_TIMEOUT_SECONDS: &str = "20";
+const TIMEOUT_SECONDS: &str = "20";
 const TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The result of a case.
@@ -44,25 +42,15 @@ pub(super) fn run(setup: &Setup<'_>, outcome: &mut Outcome) -> Result<(), String
     let member = Member::new(work.join("h2spec"));
     // With the default there is no limit of streams that a case could exceed.
     let server = Server::start(quorate, &member, &["--max-concurrent-streams", "64"])?;
-    let run_h2spec = |seconds: &str, section: Option<&str>| {
-        let report = work.join("h2spec.xml");
-        let mut command = Command::new(&binary);
-        command.args(["--strict", "--timeout", seconds, "--junit-report"]).arg(&report);
-        command.args(["--port", &server.member.client_port.to_string()]).args(section);
-        let output = process::run(&mut command, b"", TIMEOUT)?;
-        let text = fs::read_to_string(&report)
-            .map_err(|e| format!("no report: {e}: {}", process::last_lines(&output.text(), 3)))?;
-        Ok::<_, String>(parse_report(&text))
-    };
-    for mut case in run_h2spec(TIMEOUT_SECONDS, None)? {
+    let report = work.join("h2spec.xml");
+    let mut command = Command::new(&binary);
+    command.args(["--strict", "--timeout", TIMEOUT_SECONDS, "--junit-report"]).arg(&report);
+    command.args(["--port", &server.member.client_port.to_string()]);
+    let output = process::run(&mut command, b"", TIMEOUT)?;
+    let report = fs::read_to_string(&report)
+        .map_err(|e| format!("no report: {e}: {}", process::last_lines(&output.text(), 3)))?;
+    for case in parse_report(&report) {
         let is_dropped = dropped.remove(case.id.as_str());
-        if !is_dropped && case.result != CaseResult::Passed {
-            println!("!! repeated: h2spec {}, after {:?}", case.id, case.result);
-            case.result = match run_h2spec(RETRY_TIMEOUT_SECONDS, Some(&case.id))?.pop() {
-                Some(retry) => retry.result,
-                None => CaseResult::Failed("it is not run alone".to_owned()),
-            };
-        }
         let name = format!("h2spec {}: {}", case.id, case.name);
         match (case.result, is_dropped) {
             (CaseResult::Passed, false) => outcome.case(&name, Ok(())),
