@@ -54,8 +54,6 @@ other_tests() { echo "$CRATES_TESTS $(other_programs "$@")"; }
 
 export CARGO_TERM_COLOR=never
 export RUST_BACKTRACE=1
-# With huge pages for its allocator, rustc takes almost a tenth less time.
-export MALLOC_CONF=thp:always,metadata_thp:always
 
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 readonly target
