@@ -5,9 +5,9 @@
 //! builds or installs etcd's programs, and [`our_binary`] builds the server under test.
 //! [`server::Server`] runs one of them as a member, and [`Cluster`] several. [`network`] delays or
 //! cuts the links between them, and [`injection`] makes their disks slow or faulty. [`Wait`] waits
-//! for a condition. [`Outcome`] counts the cases, and decides the exit code. The table of a cluster's
-//! members, ports, processes, waits, fault injection, the making of certificates and the gRPC
-//! client come from `testkit`, where the tests of the crates use them too.
+//! for a condition. [`Outcome`] counts the cases, and decides the exit code. The table of a
+//! cluster's members, ports, processes, waits, fault injection, the making of certificates and the
+//! gRPC client come from `testkit`, where the tests of the crates use them too.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 

@@ -194,7 +194,8 @@ fn reads_stay_consistent_while_records_move_between_layers() {
         // The readers end when this is dropped, even by a panic.
         let writing = Arc::new(());
         for _ in 0..2 {
-            let (reader, writing) = (&reader, Arc::downgrade(&writing));
+            let reader = &reader;
+            let writing = Arc::downgrade(&writing);
             scope.spawn(move || {
                 let mut newest = 0;
                 while writing.strong_count() > 0 {

@@ -31,7 +31,8 @@ impl Gate {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
         let config = Config::new([listener.local_addr().expect("an address").to_string()]);
         let gate = Arc::new(Self { state: watch::Sender::new(State::Armed) });
-        let (shared, member) = (Arc::clone(&gate), cluster.address(0));
+        let shared = Arc::clone(&gate);
+        let member = cluster.address(0);
         tokio::spawn(async move {
             while let Ok((socket, _)) = listener.accept().await {
                 tokio::spawn(Arc::clone(&shared).forward(socket, member.clone()));

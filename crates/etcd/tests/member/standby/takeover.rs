@@ -184,7 +184,8 @@ fn a_cluster_with_users_and_a_separate_log_moves_back_after_a_failover() {
     cluster.insert(0, cluster.launch(0, 2, "existing").flags(&["--standby"]).start());
     add_users(&cluster.server(0).client());
     enable(&cluster.server(0).client());
-    run(&cluster, 0..1, &format!("standby move --yes --user=root:{PASSWORD}")).expect("a move");
+    let line = format!("standby move --yes --user=root:{PASSWORD} {SHORT_TIMEOUT}");
+    run(&cluster, 0..1, &line).expect("a move");
     assert_eq!(cluster.take(1).wait().code(), 0);
     let server = cluster.server(0);
     assert_eq!(server.client().with(&login(server, "root")).get(b"first"), Ok(Some("v".into())));
