@@ -1,5 +1,6 @@
 //! Tests authentication, and the revocation of permissions.
 
+use std::process::Command;
 use std::sync::atomic::Ordering;
 
 use api::authpb::permission::Type;
@@ -7,7 +8,7 @@ use api::authpb::{Permission, UserAddOptions};
 use api::etcdserverpb as pb;
 use prost::Message;
 use rpc::LoginOptions;
-use testkit::in_time;
+use testkit::{PATIENCE, in_time, must, process};
 use tokio::task::JoinSet;
 
 use crate::client::{CallResult, Client, PUT, RANGE, frame};
@@ -238,6 +239,16 @@ async fn signed_tokens_carry_the_auth_revision_of_their_issue() {
 
 #[tokio::test]
 async fn concurrent_authentications_block_no_other_request() {
+    // The member checks passwords on most CPUs, and enough of them would empty the queue faster
+    // than one client fills it. Only the environment of the process limits their number.
+    if platform::Resources::read().processors > 2 {
+        let mut test = Command::new(std::env::current_exe().expect("the test binary"));
+        test.args(["--exact", "auth::concurrent_authentications_block_no_other_request"]);
+        let output = must(process::run(test.env("GOMAXPROCS", "2"), b"", 5 * PATIENCE));
+        let report = output.text();
+        assert!(report.contains("ok. 1 passed"), "exit {}: {report}", output.code);
+        return;
+    }
     // Checking a password takes some tenths of a second.
     let options = LoginOptions { bcrypt_cost: 12, ..LoginOptions::default() };
     let member = Member::with_auth(limits(), &options);
