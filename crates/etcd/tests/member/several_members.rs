@@ -216,7 +216,10 @@ fn leases_work_through_any_member() {
         assert_eq!(time_to_live(number, 8).ttl, -1);
     }
 
-    let short = eventually("a short lease", || put_with_lease(&client, "short", 2).ok());
+    // No request grants a lease and attaches a key at once, so a stall can end the lease first.
+    let short = eventually("a key with a short lease", || {
+        put_with_lease(&client, "short", 2).map_err(|failure| format!("{failure:?}"))
+    });
     eventually("the end of the lease", || {
         client.get(b"short").expect("a read").is_none().then_some(())
     });

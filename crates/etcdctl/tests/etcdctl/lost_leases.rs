@@ -34,11 +34,12 @@ impl LockHolder {
             command.args(["--", "sh", "-c", job]).process_group(0);
             let mut etcdctl = Process::spawn(&mut command).expect("etcdctl runs");
             let line = etcdctl.wait_for_line(|line| line.starts_with("started "));
-            let args: Vec<&str> = line.expect("no hang")?.split(' ').collect();
+            let Some(line) = line.expect("no hang") else { return Err(etcdctl.log()) };
+            let args: Vec<&str> = line.split(' ').collect();
             let lease = args[1].to_owned();
             let job = args[2].parse().expect("a PID");
             let supervisor_pid = args[3].parse().expect("a PID");
-            Some(Self { etcdctl, lease, job, supervisor_pid })
+            Ok(Self { etcdctl, lease, job, supervisor_pid })
         })
     }
 
