@@ -28,7 +28,7 @@ var nextPort atomic.Int32
 // FreePort finds a loopback port below the ephemeral range. Concurrent processes search separate blocks of ports.
 func FreePort() int {
 	block := 12000 + os.Getpid()%80*100
-	for {
+	for deadline := time.Now().Add(2 * time.Minute); time.Now().Before(deadline); {
 		port := block + int(nextPort.Add(1))%100
 		listener, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
 		if err == nil {
@@ -36,6 +36,7 @@ func FreePort() int {
 			return port
 		}
 	}
+	panic(fmt.Sprintf("no port from %d to %d has become free", block, block+99))
 }
 
 // Server is a member of a cluster of one. Its directory and ports stay the same over restarts.

@@ -30,6 +30,8 @@ use crate::stage::{Runner, Stage, uncounted};
 const MEM_DISK_IS_INFALLIBLE: &str = "a disk in memory does not fail";
 /// How far the clock of apply advances in an iteration. It decides how many rows a commit has.
 const TIME_STEP: Duration = Duration::from_millis(1);
+/// A loop that takes more steps would never end.
+const STEPS_MAX: u32 = 1_000_000;
 
 pub(crate) struct Member {
     client_io: Pin<Box<dyn Future<Output = ()>>>,
@@ -146,7 +148,9 @@ impl Machine {
         let now = Duration::ZERO;
         let (mut applier, _) = Applier::restore(backend, options, cluster, voters, 0, now)
             .expect(MEM_DISK_IS_INFALLIBLE);
+        let mut steps = 0..STEPS_MAX;
         while applier.reader().quotas().is_some_and(|report| report.is_counting) {
+            steps.next().expect("the count for the quotas ends");
             applier.tick(now, &mut Output::default());
         }
 
@@ -175,7 +179,7 @@ impl Machine {
 
     fn run(&mut self, inbox: &Inbox, runner: Runner) {
         self.now += TIME_STEP;
-        loop {
+        for _ in 0..STEPS_MAX {
             runner(Stage::Consensus, &mut || self.step_consensus(inbox));
             if !self.writes.is_empty() {
                 runner(Stage::Log, &mut || self.write());
@@ -187,6 +191,7 @@ impl Machine {
                 return;
             }
         }
+        panic!("the stages never run out of work");
     }
 
     fn step_consensus(&mut self, inbox: &Inbox) {

@@ -5,13 +5,17 @@ use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
 
-use harness::process::KillOnDrop;
+use harness::process::{self, KillOnDrop};
 
 /// The size of the small file system: enough for two WAL segments, and little else.
 const MEGABYTES: u32 = 160;
 /// The file that takes the remaining space.
 const BALLAST: &str = "ballast";
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// A way for this user to get a mount namespace: options for `unshare` and `nsenter` in addition to
 /// `--mount`.
@@ -44,12 +48,9 @@ impl SmallDisk {
         let mounted =
             NAMESPACES.iter().find_map(|namespace| Self::mount(dir, binary, *namespace).ok());
         let Some(disk) = mounted else { return Ok(None) };
-        let copied = Command::new("cp")
-            .arg("-a")
-            .args([dir.join("."), disk.host_path("")])
-            .status()
-            .map_err(|e| format!("cannot run cp: {e}"))?;
-        if copied.success() { Ok(Some(disk)) } else { Err(format!("cp: {copied}")) }
+        let paths = [dir.join("."), disk.host_path("")];
+        process::succeed(Command::new("cp").arg("-a").args(paths), COMMAND_TIMEOUT)?;
+        Ok(Some(disk))
     }
 
     fn mount(dir: &Path, binary: &Path, namespace: Namespace) -> Result<Self, String> {
@@ -67,8 +68,10 @@ impl SmallDisk {
             .spawn()
             .map_err(|e| format!("cannot run unshare: {e}"))?;
         let stdout = mount_holder.stdout.take().ok_or("no stdout")?;
-        let mut line = String::new();
-        BufReader::new(stdout).read_line(&mut line).map_err(|e| format!("unshare: {e}"))?;
+        let (sender, lines) = mpsc::channel();
+        thread::spawn(move || {
+            BufReader::new(stdout).lines().try_for_each(|line| sender.send(line))
+        });
         let wrapper = dir.with_extension("sh");
         let enter = format!(
             "nsenter {} --mount --target {}",
@@ -77,7 +80,7 @@ impl SmallDisk {
         );
         let text = format!("#!/bin/sh\nexec {enter} -- '{}' \"$@\"\n", binary.display());
         let disk = Self { mount_holder: KillOnDrop(mount_holder), dir: dir.to_owned(), wrapper };
-        if line != "mounted\n" {
+        if !matches!(lines.recv_timeout(COMMAND_TIMEOUT), Ok(Ok(line)) if line == "mounted") {
             return Err("the small file system cannot be mounted".to_owned());
         }
         let written = fs::write(&disk.wrapper, text)

@@ -2,6 +2,8 @@
 
 use std::process::Command;
 
+use testkit::{PATIENCE, process};
+
 /// The flags that say where a member runs. The tests have their own values for these.
 const PLACEMENT: [&str; 7] = [
     "--name=",
@@ -16,12 +18,16 @@ const PLACEMENT: [&str; 7] = [
 /// Renders the chart with `helm`, and returns the server's arguments except for those that say
 /// where it runs.
 pub fn default_flags() -> Result<Vec<String>, String> {
-    let output = Command::new("helm")
-        .args(["template", "--set=image.repository=etcd", "--show-only=templates/statefulset.yaml"])
-        .arg(crate::root().join("charts/quorate"))
-        .output()
+    let mut helm = Command::new("helm");
+    helm.args([
+        "template",
+        "--set=image.repository=etcd",
+        "--show-only=templates/statefulset.yaml",
+    ])
+    .arg(crate::root().join("charts/quorate"));
+    let output = process::run(&mut helm, b"", PATIENCE)
         .map_err(|e| format!("--chart needs helm in PATH: {e}"))?;
-    let manifest = String::from_utf8_lossy(&output.stdout);
+    let manifest = output.clone().success("helm")?;
     let list = manifest.lines().map(str::trim).skip_while(|line| *line != "args:").skip(1);
     let flags: Vec<String> = list
         .map_while(|line| line.strip_prefix("- "))

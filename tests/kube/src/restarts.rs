@@ -4,13 +4,20 @@
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use harness::Cluster;
 use harness::certificates::Certificates;
+use harness::process::{self, KillOnDrop};
 use harness::server::Member;
 
 use crate::apiserver::{ApiServer, TOKEN};
 use crate::{Setup, go};
+
+/// The binary hangs if it prints nothing for this long.
+const SILENCE_MAX: Duration = Duration::from_secs(1800);
 
 pub(crate) fn run(setup: &Setup, work: &Path) -> Result<(), String> {
     let binary = go::build("objects", "./cmd/objects")?;
@@ -42,12 +49,21 @@ fn objects(
         .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .spawn()
+        .map(KillOnDrop)
         .map_err(|e| format!("objects: {e}"))?;
-    let stdout = child.stdout.take().ok_or("no stdout")?;
+    let stdout = child.0.stdout.take().ok_or("no stdout")?;
+    let (sender, lines) = mpsc::channel();
+    thread::spawn(move || BufReader::new(stdout).lines().try_for_each(|line| sender.send(line)));
     let mut next = 0;
     let mut last = String::new();
-    for line in BufReader::new(stdout).lines() {
-        last = line.map_err(|e| e.to_string())?;
+    loop {
+        last = match lines.recv_timeout(SILENCE_MAX) {
+            Ok(line) => line.map_err(|e| e.to_string())?,
+            Err(RecvTimeoutError::Disconnected) => break,
+            Err(RecvTimeoutError::Timeout) => {
+                return Err(format!("objects has printed nothing for {SILENCE_MAX:?}"));
+            }
+        };
         println!("kube: {last}");
         let has_progressed = last.starts_with("created") || last.starts_with("updated");
         if has_progressed && next < cluster.size() {
@@ -56,8 +72,8 @@ fn objects(
             next += 1;
         }
     }
-    let status = child.wait().map_err(|e| e.to_string())?;
-    match (status.success(), next) {
+    let code = process::wait_within(&mut child.0, SILENCE_MAX, Duration::from_millis(20))?;
+    match (code.ok_or("objects has closed its output, but does not exit")? == 0, next) {
         (true, 3) => Ok(()),
         (true, restarted) => Err(format!("only {restarted} members were restarted")),
         _ => Err(last),

@@ -7,6 +7,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use testkit::{PATIENCE, process};
+
 /// The version that etcd v3.7.5 is built with.
 const MODULE: &str = "go.etcd.io/raft/v3@v3.7.0";
 const SCRIPTS: &str = include_str!("../scripts.txt");
@@ -58,8 +60,12 @@ fn scripts_below(path: &Path) -> Result<Vec<PathBuf>, String> {
 fn module_folder() -> Result<PathBuf, String> {
     let mut go = Command::new("go");
     go.args(["mod", "download", "-json", MODULE]).current_dir(std::env::temp_dir());
-    let output = go.output().map_err(|err| format!("go: {err}; install Go, or name a folder"))?;
-    let text = String::from_utf8_lossy(&output.stdout);
+    let output = process::run(&mut go, b"", PATIENCE)
+        .map_err(|err| format!("{err}; install Go, or name a folder"))?;
+    if output.code == -1 {
+        return Err(format!("go mod download {MODULE} has not ended within {PATIENCE:?}"));
+    }
+    let text = output.text();
     let folder = text.lines().find_map(|line| line.trim().strip_prefix("\"Dir\": \""));
     let folder = folder.map(|rest| PathBuf::from(rest.trim_end_matches(['"', ','])));
     folder.ok_or_else(|| format!("go mod download {MODULE}: {}", text.trim()))

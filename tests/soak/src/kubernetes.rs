@@ -2,7 +2,7 @@
 //! watches.
 
 use std::rc::Rc;
-use std::sync::mpsc;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use crate::Result;
 use crate::members::runtime;
 
 const NODES: u64 = 100;
+const START_TIMEOUT: Duration = Duration::from_secs(900);
 const ROUND: Duration = Duration::from_secs(60);
 /// Events last twice as long. Each new leader renews all leases, as in etcd, so longer ones would
 /// never expire here.
@@ -43,8 +44,11 @@ impl Kubernetes {
         };
         let thread = thread::spawn(move || run().map_err(|err| err.to_string()));
         let load = Self { running, thread };
-        match started.recv() {
+        match started.recv_timeout(START_TIMEOUT) {
             Ok(()) => Ok(load),
+            Err(RecvTimeoutError::Timeout) => {
+                Err(format!("the load has not started within {START_TIMEOUT:?}").into())
+            }
             Err(ended) => load.finish().and(Err(ended.into())),
         }
     }

@@ -4,7 +4,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Child, Command};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -220,11 +220,7 @@ postgresql:
             let Some(child) = &mut self.patroni else { return Ok(()) };
             if !processes.is_empty() {
                 // It is not an error if one has already ended.
-                let _ = Command::new("kill")
-                    .arg("-KILL")
-                    .args(&processes)
-                    .stderr(Stdio::null())
-                    .status();
+                let _ = run_command(Command::new("kill").arg("-KILL").args(&processes), "kill");
             }
             if child.try_wait().map_err(|e| e.to_string())?.is_some() && processes.is_empty() {
                 self.patroni = None;

@@ -6,6 +6,9 @@ use std::fs::{self, File};
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::{ChildStdin, ChildStdout, Command, Stdio};
+use std::sync::mpsc::{self, RecvTimeoutError};
+use std::thread;
+use std::time::Duration;
 
 use harness::process::KillOnDrop;
 
@@ -14,6 +17,8 @@ use super::model::{Change, Edit};
 
 /// This many lines of the log have a panic's message and its place in bbolt.
 const LOG_LINES: usize = 12;
+/// A process that takes longer for a request hangs, and is killed.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 
 pub(super) struct Bbolt {
     /// The release of etcd.
@@ -21,7 +26,7 @@ pub(super) struct Bbolt {
     input: ChildStdin,
     output: BufReader<ChildStdout>,
     log: PathBuf,
-    _child: KillOnDrop,
+    child: KillOnDrop,
 }
 
 impl Bbolt {
@@ -35,7 +40,7 @@ impl Bbolt {
         let mut child = KillOnDrop(child.map_err(|e| format!("{}: {e}", binary.display()))?);
         let input = child.0.stdin.take().ok_or("no stdin")?;
         let output = BufReader::new(child.0.stdout.take().ok_or("no stdout")?);
-        Ok(Self { release, input, output, log, _child: child })
+        Ok(Self { release, input, output, log, child })
     }
 
     /// Opens or makes a file. Unless it does so as etcd does, bbolt writes a freelist.
@@ -76,17 +81,43 @@ impl Bbolt {
     /// Sends commands, of which only the last has a response. If the process exits instead, the
     /// error has its last output.
     fn request(&mut self, lines: &str) -> Result<String> {
-        let mut response = String::new();
-        if self.input.write_all(lines.as_bytes()).is_ok() {
-            while self.output.read_line(&mut response)? > 0 {
-                if response == "\n" || response.ends_with("\n\n") {
-                    response.pop();
-                    return Ok(response);
-                }
-            }
+        let Self { input, output, child, .. } = self;
+        let (running, ended) = mpsc::channel::<()>();
+        let (response, has_hung) = thread::scope(|scope| {
+            let watchdog = scope.spawn(move || {
+                ended.recv_timeout(REQUEST_TIMEOUT) == Err(RecvTimeoutError::Timeout)
+                    && child.0.kill().is_ok()
+            });
+            let response = exchange(input, output, lines);
+            drop(running);
+            (response, watchdog.join().expect("the watchdog does not panic"))
+        });
+        if has_hung {
+            return Err(format!("it has not responded within {REQUEST_TIMEOUT:?}").into());
+        }
+        if let Some(response) = response? {
+            return Ok(response);
         }
         let log = fs::read_to_string(&self.log)?;
         let log_lines: Vec<&str> = log.lines().take(LOG_LINES).collect();
         Err(format!("it has ended: {}", log_lines.join("\n    ")).into())
     }
+}
+
+/// Sends commands, and reads the response; `None` if the process exits instead.
+fn exchange(
+    input: &mut ChildStdin,
+    output: &mut BufReader<ChildStdout>,
+    lines: &str,
+) -> Result<Option<String>> {
+    let mut response = String::new();
+    if input.write_all(lines.as_bytes()).is_ok() {
+        while output.read_line(&mut response)? > 0 {
+            if response == "\n" || response.ends_with("\n\n") {
+                response.pop();
+                return Ok(Some(response));
+            }
+        }
+    }
+    Ok(None)
 }
