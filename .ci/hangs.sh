@@ -14,6 +14,9 @@ slow_tests() {
     ' "$logs/$1.log"
 }
 
+# last_binary NAME: prints the test binary that cargo has started last.
+last_binary() { sed -nE 's/^ +(Running|Doc-tests) //p' "$logs/$1.log" | tail -n 1; }
+
 # has_hung_test NAME: whether a test of a running step has used up its time. If so, `hung_test_of` has its name.
 has_hung_test() {
     local line test limit=$SLOW_TEST_SECONDS_MAX
@@ -24,7 +27,7 @@ has_hung_test() {
         : "${slow_since[$1:$line]:=$SECONDS}"
         if ((SECONDS - ${slow_since[$1:$line]} >= limit)); then
             hung_test_of[$1]=$test
-            echo "FAIL the test $test does not end, so its step is killed" >>"$logs/$1.log"
+            echo "FAIL the test $test of $(last_binary "$1") does not end, so its step is killed" >>"$logs/$1.log"
             return 0
         fi
     done < <(slow_tests "$1")

@@ -68,7 +68,7 @@ step_hanging() {
     exec 3>lock
     flock 3
     printf '%s\n' \
-        'test earlier has been running for over 60 seconds' 'test result: FAILED.' \
+        'test earlier has been running for over 60 seconds' 'test result: FAILED.' '     Running a.rs' \
         'test a::slow has been running for over 60 seconds' 'test a::slow ... ok' \
         'test a::panics has been running for over 60 seconds' 'test a::panics - should panic ... ok' \
         'test a::hangs has been running for over 60 seconds' 'test a::hangs_not ... ok' | cat
@@ -149,7 +149,7 @@ CI=true CI_MACHINE=new expect skipping 1 '*FAILED: .ci/skips does not allow it t
 expect signals 0 '*'
 expect 'endless check' 1 '*not ended within 1s*?1 passed, 1 failed'
 # The processes of these steps hold a lock as long as they live.
-expect 'hanging check' 1 '*FAILED: the test a::hangs does not end*Still to run: check?0 passed, 1 failed'
+expect 'hanging check' 1 '*a::hangs of a.rs*FAILED: the test a::hangs does not end*Still to run: check?0 passed, 1 failed'
 record 'a test that hangs is killed' flock --wait 120 lock true
 expect untidy 0 '*'
 record 'no process outlives its step' flock --wait 120 lock true

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::env;
 use std::fs;
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Mutex, PoisonError};
@@ -66,6 +67,8 @@ fn modified(path: &Path) -> Option<SystemTime> {
 
 /// Builds a binary with the profile of the running test.
 fn build(name: &str) {
+    // The test runner would hide what `eprintln!` prints.
+    let _ = writeln!(io::stderr(), "\nbuilding {name} for the tests, which may take a minute");
     let dir = profile_dir();
     let profile = dir.file_name().and_then(|name| name.to_str()).expect("a profile");
     let profile = if profile == "debug" { "dev" } else { profile };

@@ -17,8 +17,7 @@ pub fn run_all<F: FnMut(&str) -> String>(crate_dir: &str, start: impl Fn() -> F)
 pub fn check_all(dir: &Path, replay: impl Fn(&str) -> String) {
     let files = fs::read_dir(dir).expect("a directory").map(|file| file.expect("a file").path());
     let mut scripts: Vec<PathBuf> = files.collect();
-    // Insta leaves the output of a failed script beside it.
-    scripts.retain(|path| path.extension().is_none_or(|extension| extension != "new"));
+    scripts.retain(|path| !is_left_by_a_tool(path));
     assert!(!scripts.is_empty(), "{} has no script", dir.display());
     scripts.sort();
     for script in scripts {
@@ -26,10 +25,19 @@ pub fn check_all(dir: &Path, replay: impl Fn(&str) -> String) {
     }
 }
 
+/// Editors keep hidden files and backups beside a script, and insta the output of a failed one.
+fn is_left_by_a_tool(path: &Path) -> bool {
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    name.starts_with(['.', '#']) || name.ends_with('~') || name.ends_with(".new")
+}
+
 /// Checks that `replay`, which returns a script with the actual output of its commands, reproduces
 /// the script in a file.
+#[expect(clippy::print_stdout, reason = "the test runner shows it after a failure")]
 pub fn check(path: &Path, replay: impl FnOnce(&str) -> String) {
-    let text = fs::read_to_string(path).expect("a script");
+    // The output of a failed test then names the script, also if a command panics.
+    println!("running {}", path.display());
+    let text = fs::read_to_string(path).expect("a script").replace("\r\n", "\n");
     let name = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".snap"));
     let script = text.strip_prefix("---\n").and_then(|rest| rest.split_once("\n---\n"));
     let (Some(name), Some((_header, script))) = (name, script) else {
@@ -59,4 +67,37 @@ fn replay(script: &str, mut run: impl FnMut(&str) -> String) -> String {
         let _ = writeln!(text, "{commands}\n----\n{output}");
     }
     text
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic;
+
+    use super::*;
+    use crate::Scratch;
+
+    const SCRIPT: &str = "---\nsource: a.rs\n---\necho\n----\necho\n";
+
+    /// Whether a directory with these files passes, if each command prints itself.
+    fn passes(files: &[(&str, &str)]) -> bool {
+        let scratch = Scratch::new("scripts");
+        for (name, text) in files {
+            fs::write(scratch.join(name), text).expect("a file");
+        }
+        let echo = |script: &str| replay(script, |line| format!("{line}\n"));
+        panic::catch_unwind(|| check_all(scratch.path(), echo)).is_ok()
+    }
+
+    #[test]
+    fn scripts_are_accepted_as_editors_save_them() {
+        assert!(passes(&[("a.snap", &SCRIPT.replace('\n', "\r\n"))]));
+        assert!(passes(&[("a.snap", SCRIPT), (".a.snap.swp", ""), ("a.snap~", "")]));
+    }
+
+    #[test]
+    fn a_script_is_never_left_out_silently() {
+        assert!(!passes(&[]));
+        assert!(!passes(&[("a.snap", SCRIPT), ("b.txt", SCRIPT)]));
+        assert!(!passes(&[("a.snap", "echo\n----\necho\n")]));
+    }
 }

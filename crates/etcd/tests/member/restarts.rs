@@ -9,7 +9,7 @@ use api::etcdserverpb as pb;
 use rustix::fs::{CWD, Mode, mkfifoat};
 use testkit::etcd::{Cluster, Launch, refused};
 use testkit::process::{self, Output};
-use testkit::{KillOnDrop, PATIENCE, Scratch, eventually, must, program};
+use testkit::{PATIENCE, Process, Scratch, eventually, must, program};
 
 const SECRET: &str =
     "a-key-for-tokens-that-is-long-enough-for-any-method-and-that-no-other-process-sees";
@@ -91,9 +91,9 @@ fn a_signal_ends_a_standby_that_has_accepted_a_failover() {
     let mut cluster = with_learner("restart-signal", &[]);
     cluster.insert(1, standby(&cluster).start());
     cluster.take(0).kill();
-    let command = must(KillOnDrop::spawn(failover_command(&cluster).stdout(Stdio::null())));
+    let mut command = must(Process::spawn(&mut failover_command(&cluster)));
     let record = cluster.data(1).join("member/takeover");
-    eventually("the record", || record.exists().then_some(()));
+    eventually("the record", || if record.exists() { Ok(()) } else { Err(command.log()) });
     assert_eq!(cluster.take(1).terminate().signal(), Some(15));
     drop(command);
 
