@@ -17,7 +17,9 @@ use crate::frames::{
     PADDED, PING, PREFACE, PRIORITY, Received, SETTINGS, block, call, frame, head, message, reset,
     settings, window_update,
 };
-use crate::measure::{SetOnDrop, calls, cpu_budget, launch, run_well_behaved_client, usage};
+use crate::measure::{
+    SetOnDrop, cpu_budget, idle_usage, launch, run_well_behaved_client, usage, wait_until_released,
+};
 use crate::processors::Processor;
 
 /// The number of RPCs that the well-behaved client sends during each attack.
@@ -75,7 +77,7 @@ const IDLE: ConnectionEnd =
 fn run_attack(server: &Server, attack: &Attack) {
     let name = attack.name;
     let address = &*server.address;
-    let before = usage(server.pid());
+    let before = idle_usage(server.pid());
     let started_at = Instant::now();
     let calls_done = AtomicUsize::new(0);
     let has_ended = AtomicBool::new(false);
@@ -110,10 +112,7 @@ fn run_attack(server: &Server, attack: &Attack) {
                 || (is_done && attackers.iter().all(|thread| thread.is_finished()))
         });
     });
-    eventually(&format!("the end of the connections and calls of {name:?}"), || {
-        let (started, handled) = calls(server);
-        usage(server.pid()).descriptors <= before.descriptors && started == handled
-    });
+    wait_until_released(server, &before, name);
     let frames = frames.into_inner() as u32;
     let bytes = bytes.into_inner() as u32;
     let cpu = usage(server.pid()).cpu.saturating_sub(before.cpu);

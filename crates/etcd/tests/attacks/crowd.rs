@@ -12,7 +12,7 @@ use testkit::etcd::{Authority, Launch, THREADS_VARIABLE, with};
 use testkit::{KillOnDrop, PATIENCE, Port, Scratch, eventually, http};
 
 use crate::frames::{PREFACE, settings};
-use crate::measure::{launch, run_well_behaved_client, usage};
+use crate::measure::{idle_usage, launch, run_well_behaved_client, usage};
 use crate::processors::Processor;
 
 /// The number of connections to open, if the machine permits it.
@@ -134,7 +134,7 @@ fn twenty_thousand_connections() {
     }
     let scratch = Scratch::new("crowd");
     let server = launch(&scratch).start();
-    let before = usage(server.pid());
+    let before = idle_usage(server.pid());
     let served = capacity.min(CONNECTIONS);
     // Slots are left for the well-behaved client, which has up to two connections, and for the HTTP
     // endpoints.
@@ -183,7 +183,7 @@ fn ten_thousand_handshakes_that_stall() {
     let server = launch.flags(&["--listen-client-urls=https://127.0.0.1:0"]).start();
     let connect = || authority.client(Some("server"), "h2").connect(&server.address);
     connect().expect("served").put(b"a", b"b").expect("a write");
-    let before = usage(server.pid());
+    let before = idle_usage(server.pid());
     let mut holders: Vec<ConnectionHolder> =
         (0..2).map(|_| ConnectionHolder::start("tls", &server.address, count / 2)).collect();
     holders.iter_mut().for_each(ConnectionHolder::wait);

@@ -14,7 +14,9 @@ use crate::attacks::{CPU_BASE, range, start_with_large_values, watch_create};
 use crate::frames::{
     Attacker, DATA, END_STREAM, INITIAL_WINDOW_SIZE, call, message, window_update,
 };
-use crate::measure::{SetOnDrop, calls, cpu_budget, launch, run_well_behaved_client, usage};
+use crate::measure::{
+    SetOnDrop, cpu_budget, idle_usage, launch, run_well_behaved_client, usage, wait_until_released,
+};
 use crate::processors::Processor;
 
 /// What an attack has cost while a well-behaved client was served.
@@ -28,7 +30,7 @@ struct Cost {
 fn measure_attack(server: &Server, name: &str, run: impl FnOnce(&str) -> Vec<Attacker>) -> Cost {
     let pid = server.pid();
     let address = &*server.address;
-    let before = usage(pid);
+    let before = idle_usage(pid);
     let done = AtomicUsize::new(0);
     let has_ended = AtomicBool::new(false);
     let peak_mib = thread::scope(|scope| {
@@ -54,10 +56,7 @@ fn measure_attack(server: &Server, name: &str, run: impl FnOnce(&str) -> Vec<Att
         }
         peak_mib
     });
-    eventually(&format!("the end of the connections and calls of {name:?}"), || {
-        let (started, handled) = calls(server);
-        usage(server.pid()).descriptors <= before.descriptors && started == handled
-    });
+    wait_until_released(server, &before, name);
     let cpu = usage(server.pid()).cpu.saturating_sub(before.cpu);
     let grown_mib = peak_mib.saturating_sub(before.memory_mib);
     eprintln!("{name}: {cpu:?}, +{grown_mib} MiB, {} honest calls", done.into_inner());

@@ -9,8 +9,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
-use testkit::Scratch;
 use testkit::etcd::{Client, Launch, Server};
+use testkit::{Scratch, eventually};
 
 /// The pause of the well-behaved client grows by this much with each iteration. So the CPU time of
 /// its RPCs stays small, however fast they are and however long an attack takes.
@@ -46,6 +46,34 @@ pub(crate) fn usage(pid: u32) -> Usage {
     let cpu = Duration::from_millis(10 * (time() + time()));
     let descriptors = std::fs::read_dir(format!("/proc/{pid}/fd")).expect("the server lives");
     Usage { memory_mib: kib.expect("RssAnon") >> 10, cpu, descriptors: descriptors.count() }
+}
+
+/// What a process uses when all its threads sleep. A server that is ready may still have threads
+/// that have yet to open their descriptors.
+pub(crate) fn idle_usage(pid: u32) -> Usage {
+    let sleeps = |task: std::fs::DirEntry| {
+        let status = std::fs::read_to_string(task.path().join("status"));
+        status.is_ok_and(|status| status.contains("State:\tS"))
+    };
+    let is_idle = || {
+        let tasks = std::fs::read_dir(format!("/proc/{pid}/task")).expect("the server lives");
+        tasks.flatten().all(sleeps)
+    };
+    // One thread can wake another while the first pass reads their states.
+    eventually("the server to become idle", || is_idle() && is_idle());
+    usage(pid)
+}
+
+/// Waits until all RPCs have ended, and the server has no more descriptors than `before`.
+pub(crate) fn wait_until_released(server: &Server, before: &Usage, attack: &str) {
+    eventually(&format!("the end of the connections and calls of {attack:?}"), || {
+        let (started, handled) = calls(server);
+        let added = usage(server.pid()).descriptors.saturating_sub(before.descriptors);
+        if added == 0 && started == handled {
+            return Ok(());
+        }
+        Err(format!("{added} descriptors and {} calls are left", started - handled))
+    });
 }
 
 /// The CPU time of [`sample_work`] in a debug build, on the machine that the budgets are for.
@@ -86,7 +114,7 @@ impl Drop for SetOnDrop<'_> {
 }
 
 /// The numbers of RPCs that the server has started and completed.
-pub(crate) fn calls(server: &Server) -> (f64, f64) {
+fn calls(server: &Server) -> (f64, f64) {
     let metrics = server.metrics();
     let sum = |name: &str| {
         let matching = metrics.iter().filter(|(key, _)| key.starts_with(name));
