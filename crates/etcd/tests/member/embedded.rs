@@ -1,18 +1,29 @@
 //! Tests a member that is embedded in this process.
 
+use std::env;
+use std::process::Command;
+
 use api::etcdserverpb as pb;
 use bytes::Bytes;
 use platform::{Disk, File, Open, OsDisk};
 use server::{Config, Member, Url};
-use testkit::Scratch;
 use testkit::etcd::Client;
+use testkit::{PATIENCE, Scratch, must, process};
 
-use crate::support::with_timeout;
+/// Is set in the process that runs only this test.
+const ALONE: &str = "TEST_RUNS_ALONE";
 
 /// The member can be restarted at once, because nothing of the first one still reads the database.
 #[test]
 fn a_member_restarts_in_the_same_process() {
-    with_timeout("the restarts of an embedded member", restart_repeatedly);
+    if env::var_os(ALONE).is_some() {
+        return restart_repeatedly();
+    }
+    // A child of another test would share the database's locks between its fork and its exec.
+    let mut test = Command::new(env::current_exe().expect("the test binary"));
+    test.args(["--exact", "embedded::a_member_restarts_in_the_same_process"]).env(ALONE, "1");
+    let output = must(process::run(&mut test, b"", PATIENCE));
+    assert!(output.text().contains("ok. 1 passed"), "exit {}: {}", output.code, output.text());
 }
 
 fn restart_repeatedly() {
