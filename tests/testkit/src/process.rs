@@ -17,7 +17,7 @@ pub use rustix::process::Signal;
 use rustix::process::{Pid, kill_process};
 
 pub use self::run::{
-    Output, finish, last_lines, run, run_closed, run_interrupted, run_lines, succeed,
+    Output, finish, last_lines, output_of, run, run_closed, run_interrupted, run_lines, succeed,
 };
 use crate::{PATIENCE, Wait, wait_for};
 

@@ -5,8 +5,7 @@ use std::process::Command;
 
 use dial::mock::{record, serve};
 use dial::srv;
-
-use crate::mock::output_of;
+use testkit::process::output_of;
 
 /// A port that never responds, and its URL.
 fn unresponsive_port() -> (TcpListener, String) {

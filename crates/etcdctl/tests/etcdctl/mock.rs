@@ -6,8 +6,7 @@ use std::process::Command;
 use std::sync::mpsc;
 use std::thread;
 
-use testkit::process::{self, Output};
-use testkit::{PATIENCE, must};
+use testkit::process::output_of;
 
 /// Clears the screen, begins a line, and reverses the text after it.
 pub(crate) const HOSTILE: &str = "\x1b[2J\r\n\x7f\u{9b}2J\u{202e}\u{2066}";
@@ -89,15 +88,6 @@ impl Run {
         let is_expected = |c: char| matches!(c, '\n' | ' '..='~' | 'µ' | '…' | '─'..='┼');
         assert!(output.chars().all(is_expected) && output.contains("\\u202e"), "{output:?}");
     }
-}
-
-/// Runs a command to its end, and fails the test if it hangs.
-#[track_caller]
-pub(crate) fn output_of(command: &mut Command) -> Output {
-    let output = must(process::run(command, b"", PATIENCE));
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    assert!(output.code != -1, "waited {PATIENCE:?} in vain for the end of {command:?}:\n{stderr}");
-    output
 }
 
 /// Runs etcdctl. Without `--endpoints`, its endpoint is [`down`] and not etcd's default port.

@@ -7,9 +7,10 @@ use std::process::Command;
 use std::time::{Duration, Instant};
 
 use testkit::etcd::embedded::{self, Cluster};
+use testkit::process::output_of;
 use testkit::{PATIENCE, process};
 
-use crate::mock::{down, output_of};
+use crate::mock::down;
 
 /// Runs a line of the shell. Returns its output without the log and the durations, which differ
 /// each time.

@@ -22,9 +22,8 @@ use cluster::Version;
 use platform::OsDisk;
 use prost::Message as _;
 use sha2::{Digest, Sha256};
+use testkit::process::output_of;
 use testkit::{Process, must};
-
-use crate::process::output_of;
 
 const DB: &str = "data/member/snap/db";
 const PAGE_BYTES: usize = 4096;

@@ -41,6 +41,16 @@ pub fn run(command: &mut Command, stdin: &[u8], timeout: Duration) -> Result<Out
     run_lines(command, stdin, timeout, None)
 }
 
+/// Runs a command to its end, and fails the test if it hangs.
+#[track_caller]
+pub fn output_of(command: &mut Command) -> Output {
+    let timeout = crate::PATIENCE;
+    let output = crate::must(run(command, b"", timeout));
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(output.code != -1, "waited {timeout:?} in vain for the end of {command:?}:\n{stderr}");
+    output
+}
+
 /// Runs a command that must succeed, and returns its output. The error names the command.
 pub fn succeed(command: &mut Command, timeout: Duration) -> Result<String, String> {
     let name = format!("{command:?}");

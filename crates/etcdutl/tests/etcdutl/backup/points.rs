@@ -2,8 +2,9 @@
 
 use std::process::Command;
 
+use testkit::process::output_of;
+
 use super::support::Setup;
-use crate::process::output_of;
 
 #[test]
 fn the_output_of_date_names_the_same_time_in_each_zone() {

@@ -10,9 +10,9 @@ use client::Put;
 use client::auth::{KeyRange, PermissionType};
 use serde_json::Value;
 use server::settings::ExtraSettings;
+use testkit::process::output_of;
 
 use super::support::Setup;
-use crate::process::output_of;
 
 const RESTORE: &str = "restore-prefix app/ --at latest";
 

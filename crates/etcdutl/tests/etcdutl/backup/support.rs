@@ -11,11 +11,12 @@ use std::time::Duration;
 use client::{Client, Config};
 use server::settings::ExtraSettings;
 use server::{LaunchOptions, Member, MemberNotice, Url};
+use testkit::process::output_of;
 use testkit::process::{Signal, signal};
 use testkit::{Host, KillOnDrop, PATIENCE, Scratch, Wait, eventually, must};
 use tokio::runtime::{Builder, Runtime};
 
-use crate::process::{exit_status, output_of};
+use crate::process::exit_status;
 
 /// Repeats a check until its output contains `expected`.
 #[track_caller]

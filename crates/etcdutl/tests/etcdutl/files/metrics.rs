@@ -5,8 +5,9 @@ use std::net::TcpListener;
 use std::process::Command;
 use std::{env, fs, thread};
 
+use testkit::process::output_of;
+
 use super::TestDir;
-use crate::process::output_of;
 
 const EXPOSITION: &str = r#"# HELP grpc_server_handled_total All "calls".
 # TYPE grpc_server_handled_total counter

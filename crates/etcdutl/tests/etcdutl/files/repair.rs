@@ -11,10 +11,10 @@ use bolt::raw::{PageKind, RawFile};
 use cluster::Version;
 use platform::OsDisk;
 use prost::Message as _;
+use testkit::process::output_of;
 
 use super::verify::with_checksums;
 use super::{DB, PAGE_BYTES, TestDir, position};
-use crate::process::output_of;
 
 impl TestDir {
     /// Types the commands that `verify` prints into a shell. Returns the output of `verify`, and

@@ -2,7 +2,7 @@
 
 use std::process::Command;
 
-use crate::process::output_of;
+use testkit::process::output_of;
 
 fn stdout(argument: &str) -> String {
     let output = output_of(Command::new(env!("CARGO_BIN_EXE_etcdutl")).arg(argument));
