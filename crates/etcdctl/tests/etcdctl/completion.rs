@@ -34,7 +34,7 @@ fn run(name: &str, arguments: &[&str]) -> Option<String> {
     match process::run(shell(name).args(arguments), b"", PATIENCE) {
         Ok(output) => Some(must(output.success(name))),
         Err(error) if error.starts_with("cannot run") => {
-            testkit::skip(&format!("completion: {error}"));
+            testkit::skip(&format!("completion in {name}: {error}"));
             None
         }
         Err(error) => panic!("{error}"),
