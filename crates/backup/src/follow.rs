@@ -63,6 +63,8 @@ pub struct FollowOptions {
     pub endpoints: Vec<Endpoint>,
     /// The ID of a cluster that may replace the one recorded in the store.
     pub accepted_cluster: Option<u64>,
+    /// The timeout that the clients of the endpoints have for a short request.
+    pub command_timeout: Duration,
     /// How long revisions wait in memory before they are written.
     pub flush_interval: Duration,
     /// How often the cluster's revision is polled. This is the precision of the recorded

@@ -32,7 +32,8 @@ const RETRY_INTERVAL_FACTOR: u32 = 10;
 const HASHES_MAX: usize = 12;
 /// Apart from the newest, the hashes in the head are at least this far apart.
 const HASH_SPACING_MIN: Duration = Duration::from_secs(2 * 3600);
-/// How long a hash check may delay the start or the stop of a session.
+/// How long a hash check may delay the stop of a session. It may delay the start as long, or for
+/// half of the command timeout if that is longer.
 const DELAY_MAX: Duration = Duration::from_secs(3);
 
 pub(super) struct HashChecker<'a> {
@@ -157,7 +158,7 @@ pub(super) async fn mismatched_members(context: Context<'_>, members: &[Member])
     let rtts = members.iter().map(|member| {
         between(member.probe.observed.current_until, member.probe.observed.first_seen_at)
     });
-    let limit = DELAY_MAX + rtts.sum::<Duration>();
+    let limit = DELAY_MAX.max(context.options.command_timeout / 2) + rtts.sum::<Duration>();
     let member_hashes =
         timeout(limit, MemberHashes::collect(members, common_revision(members), 0)).await;
     let Ok(member_hashes) = member_hashes else { return Vec::new() };

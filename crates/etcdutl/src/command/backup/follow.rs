@@ -49,6 +49,7 @@ fn options(input: &Input) -> Result<FollowOptions> {
     let endpoint = |name: String| Endpoint { client: config_for(vec![name.clone()]), name };
     Ok(FollowOptions {
         accepted_cluster: accepted_cluster(input)?,
+        command_timeout: interval(input, "command-timeout")?,
         flush_interval: interval(input, "flush-interval")?,
         probe_interval: interval(input, "probe-interval")?,
         base_interval,

@@ -226,11 +226,9 @@ fn a_restore_is_compared_with_the_hashes_across_compactions() {
             .contains("No hash was recorded for the revisions 6 to 9")
     );
     compact(&setup, 7);
-    // The backup process records no hash at shutdown if the member is slow.
-    wait_for("9/7", || {
-        setup.follow("", "following").stop();
-        compared(&setup, 9)
-    });
+    let backup_process = setup.follow("", "following");
+    wait_for("9/7", || compared(&setup, 9));
+    backup_process.stop();
     assert_eq!(
         [compared(&setup, 5), compared(&setup, 7), compared(&setup, 9)],
         ["5/5", "5/5 9/7", "9/7"]

@@ -9,7 +9,7 @@ use std::{fs, thread};
 
 use client::{Compare, Comparison, Put};
 use testkit::etcd::embedded::{self, Cluster};
-use testkit::{copy_dir, eventually, eventually_async};
+use testkit::{PATIENCE, eventually_async};
 
 use super::support::{BackupProcess, Setup, wait_for};
 
@@ -150,7 +150,7 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     assert_eq!(setup.succeeds("get k"), good);
 
     setup.store = "spared";
-    let backup_process = follow_with_known_corruption(&setup, &all);
+    let backup_process = follow_with_known_corruption(&setup, &cluster);
     setup.wait_stored(3);
     backup_process.stop();
     assert_eq!(setup.succeeds("get k"), good);
@@ -161,11 +161,10 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
         setup.follow(&format!("{} --hash-interval 0", endpoints_flag(&cluster, 1)), "following");
     setup.wait_stored(3);
     backup_process.stop();
-    // The backup process records no hash at shutdown if a member is slow.
-    wait_for("does not have the hash", || {
-        setup.follow(&all, "following").stop();
-        setup.run("verify --restore").2
-    });
+    let intact = format!("--endpoints {}", addresses(&cluster, 3)[1..].join(","));
+    let backup_process = setup.follow(&intact, "following");
+    wait_for("does not have the hash", || setup.run("verify --restore").2);
+    backup_process.stop();
     setup.fails_with("verify --restore", "does not have the hash");
 
     let balanced = format!("--endpoints {}", balancer(&addresses(&cluster, 3)).0);
@@ -182,20 +181,16 @@ fn wrong_data_of_a_member_is_kept_out_of_the_store_or_reported() {
     setup.fails_with("verify", "was contradicted by members");
 }
 
-/// Starts a backup process that has compared all members. If it skipped a slow member, it is
-/// terminated and its writes are undone.
-fn follow_with_known_corruption(setup: &Setup, flags: &str) -> BackupProcess {
-    let store = setup.dir.join(setup.store);
-    let copy = setup.dir.join("store-before");
-    copy_dir(&store, &copy);
-    eventually("a backup process that compares all members", || {
-        let backup_process = setup.follow(flags, "following");
-        if backup_process.log().split("following").next()?.contains("the members' data differs") {
-            return Some(backup_process);
-        }
-        drop(backup_process);
-        fs::remove_dir_all(&store).expect("the store");
-        copy_dir(&copy, &store);
-        None
-    })
+/// Starts a backup process that has compared all members. It waits only for a majority of its
+/// endpoints, so two endpoints at which nothing listens make it wait for all three members.
+fn follow_with_known_corruption(setup: &Setup, cluster: &Cluster) -> BackupProcess {
+    let members = endpoints_flag(cluster, 3);
+    let unused = [12484, 12485].map(|port| setup.host.address(port)).join(",");
+    let timeout = 2 * PATIENCE.as_secs();
+    let flags = format!("{members},{unused} --command-timeout {timeout}s");
+    let backup_process = setup.follow(&flags, "following");
+    let log = backup_process.log();
+    let (startup, _) = log.split_once("following").expect("a session");
+    assert!(startup.contains("the members' data differs"), "{log}");
+    backup_process
 }
