@@ -1,7 +1,7 @@
 //! Bounds the entries that a member keeps beyond its last snapshot.
 //!
 //! These entries wait for the WAL, for apply, or for a backend commit. While they exceed the limit,
-//! a leader defers proposals and a follower drops appends, which its leader resends. This
+//! a leader defers proposals and a follower stops reading its leader's appends. This
 //! backpressure keeps writes from outrunning the disk.
 
 use std::collections::VecDeque;

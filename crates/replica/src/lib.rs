@@ -20,6 +20,7 @@ mod forwarded;
 pub mod founding;
 mod hashes;
 pub mod heal;
+mod held_appends;
 pub mod invariants;
 pub mod lazy;
 mod leases;

@@ -93,6 +93,10 @@ pub enum Event {
     },
     /// A message from another member.
     Peer(raft::Message),
+    /// The append stream from this member is not read until [`Effect::ResumeAppends`] or
+    /// [`Effect::DiscardAppends`]. The owner pauses each stream after every few hundred kilobytes,
+    /// so that a follower can hold its leader back.
+    AppendsPaused(u64),
     /// A message to this member could not be sent.
     Unreachable(u64),
     /// The process of this member has exited, so nothing that it has begun continues. If it was the
@@ -128,6 +132,10 @@ pub enum Effect {
     /// Send a message to another member. If this is not possible, drop it and report
     /// [`Event::Unreachable`].
     Send(raft::Message),
+    /// Continue to read the paused append stream from this member.
+    ResumeAppends(u64),
+    /// Replace the paused append stream from this member by a new one, and read that.
+    DiscardAppends(u64),
     /// Send a snapshot to another member. The snapshot in the message only says that the receiver
     /// needs one. Replace it by one of the current or a later state, with the matching index, term
     /// and configuration. [`Event::SnapshotSent`] must follow.

@@ -21,6 +21,7 @@ use raft::{
 use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
+use crate::held_appends::HeldAppends;
 use crate::leases::Leases;
 use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
@@ -64,6 +65,7 @@ pub struct Replica {
     wal_writes: PendingWalWrites,
     /// Set with [`Options::log_bytes`].
     backlog: Option<Backlog>,
+    held_appends: HeldAppends,
     apply_progress: ApplyProgress,
     /// The disk's last acknowledgement.
     last_append_ack: AppendAck,
@@ -131,6 +133,7 @@ impl Replica {
             || self.leases.as_ref().is_some_and(|leases| leases.awaits_applied())
             || self.last_submitted_index() < self.committed
             || !self.pending_proposals.is_empty()
+            || !self.held_appends.is_empty()
             || !self.pending_conf_changes.is_empty()
             || self.deferred_conf_change.is_some()
             || self.leadership.leader.is_none()
@@ -249,6 +252,7 @@ impl Replica {
                     out.push(Effect::Fatal(err));
                 }
             }
+            Event::AppendsPaused(from) => self.held_appends.record_paused_stream(from),
             Event::Unreachable(id) => {
                 self.placement.record_unreachable(id);
                 self.node.report_unreachable(id);
@@ -258,6 +262,7 @@ impl Replica {
                 if let Some(backlog) = &mut self.backlog {
                     backlog.record_stopped_peer();
                 }
+                self.held_appends.record_stopped_peer();
                 self.handle_peer_exit(id);
             }
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
@@ -273,6 +278,7 @@ impl Replica {
         self.wal_writes.tick();
         self.apply_progress.tick();
         self.forwarded.tick();
+        self.held_appends.tick();
         if let Some(leases) = &mut self.leases {
             leases.tick();
         }
@@ -298,6 +304,9 @@ impl Replica {
 
     /// Returns the effects of all events since the last call.
     pub fn flush(&mut self, out: &mut Vec<Effect>) {
+        if !self.held_appends.is_idle() {
+            self.release_appends(out);
+        }
         match &mut self.backlog {
             None if self.pending_proposals.is_empty() => {}
             None => self.propose_pending(self.pending_proposals.len(), out),

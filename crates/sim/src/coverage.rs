@@ -20,7 +20,7 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 }
 
 /// Events other than faults that are counted, and must happen.
-const NON_FAULT_EVENTS: [&str; 32] = [
+const NON_FAULT_EVENTS: [&str; 33] = [
     "starved process",
     "slow leader",
     "priority leadership transfer",
@@ -42,6 +42,7 @@ const NON_FAULT_EVENTS: [&str; 32] = [
     "blocked message",
     "installed snapshot",
     "entries read from the WAL",
+    "leader held back",
     "truncated snapshot",
     "resumed watch",
     "revoked lease",

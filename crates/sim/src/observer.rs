@@ -128,6 +128,8 @@ pub struct Observer {
     pub stepped_deletions: BTreeMap<i64, bool>,
     /// How often a leader has read entries from its WAL for a follower.
     pub wal_reads: u64,
+    /// Pauses of an append stream during which further appends have waited in it.
+    pub held_back_leaders: u64,
     /// The IDs of the clients' requests among the recorded entries.
     committed_request_ids: BTreeSet<u64>,
     /// How many states were compared.

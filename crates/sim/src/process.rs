@@ -1,6 +1,7 @@
 //! The process of one member. Each thread of the real server is a stage here, which runs when it is
 //! called.
 
+mod append_streams;
 mod apply_stage;
 mod boot;
 mod consensus_stage;
@@ -10,7 +11,7 @@ mod keep_alives;
 mod space;
 
 use std::any::Any;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -25,6 +26,7 @@ use raft::Message;
 use replica::lazy::{Untold, Unwritten};
 use replica::{Event, LeaseAnswer, LogWriter, Persist, Replica};
 
+use self::append_streams::AppendStream;
 pub use self::boot::{Identity, Settings};
 use self::space::{BlockedWrite, DiskGuard, GuardedDisk};
 use crate::observer::Observer;
@@ -184,6 +186,7 @@ pub struct Process {
     pub hub: Hub,
     settings: Settings,
     keep_alives: keep_alives::KeepAlives,
+    append_streams: BTreeMap<u64, AppendStream>,
     events: VecDeque<Event>,
     disk_queue: VecDeque<DiskInput>,
     inputs: VecDeque<Input>,
@@ -312,6 +315,7 @@ impl Process {
     /// Queues a tick for the consensus stage, unless that needs none. It also serves as the lease
     /// timer.
     pub fn tick(&mut self, now: Duration) {
+        self.tick_append_streams();
         let are_leases_due = self.replica.leases_due().is_some_and(|due| due <= now);
         if self.replica.needs_ticks() || are_leases_due || !self.events.is_empty() {
             self.events.push_back(Event::Tick);

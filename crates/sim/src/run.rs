@@ -196,6 +196,7 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
             deletions.values().filter(|has_writes| **has_writes).count() as u64,
         ),
         ("entries read from the WAL", world.observer.wal_reads),
+        ("leader held back", world.observer.held_back_leaders),
         ("resumed watch", world.watchers.resumed),
         ("revoked lease", world.observer.revoked.len() as u64),
         ("full send queue", world.net.rejected),

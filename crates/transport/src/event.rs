@@ -49,6 +49,17 @@ pub trait Owner: Send + Sync + 'static {
         self.request(request);
     }
 
+    /// Whether the append stream from the member `from` pauses now. This is called between two
+    /// messages, after every few hundred kilobytes. A paused stream is not read until
+    /// [`Transport::resume_appends`](crate::Transport::resume_appends) or
+    /// [`Transport::discard_appends`](crate::Transport::discard_appends) is called, so the sender
+    /// is held back. A pause of more than half the write timeout may lose the unread appends.
+    ///
+    /// All other messages still arrive, and so do appends that the sender has no stream for.
+    fn pauses_appends(&self, _from: u64) -> bool {
+        false
+    }
+
     /// The channel on which the JSON of `/members/history` arrives, with which self-healing members
     /// compare their histories. With `None` the endpoint does not exist.
     fn history(&self) -> Option<oneshot::Receiver<String>> {

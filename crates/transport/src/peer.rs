@@ -19,6 +19,7 @@ use crate::probe;
 use crate::shared::Shared;
 use crate::status::{Failure, Status};
 use crate::stream_reader::Reader;
+use crate::stream_reader::pause::AppendPause;
 use crate::stream_writer::{SendOutcome, StreamType, Writer};
 use crate::url::{PeerUrl, UrlPicker};
 
@@ -28,6 +29,7 @@ pub(crate) struct Peer {
     pub(crate) id: u64,
     pub(crate) url_picker: Arc<UrlPicker>,
     pub(crate) status: Arc<Status>,
+    pub(crate) append_pause: AppendPause,
     shared: Arc<Shared>,
     append_writer: Writer,
     message_writer: Writer,
@@ -64,6 +66,7 @@ impl Peer {
             id,
             url_picker,
             status,
+            append_pause: AppendPause::default(),
             shared: Arc::clone(shared),
             append_writer: Writer::default(),
             message_writer: Writer::default(),

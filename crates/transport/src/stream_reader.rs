@@ -1,6 +1,7 @@
 //! The receiving side of a stream: requests it from the peer, and reads messages until it breaks.
 
 mod framing;
+pub(crate) mod pause;
 mod response;
 
 use std::io;
@@ -9,10 +10,11 @@ use std::time::Duration;
 
 use http::header::{HOST, USER_AGENT};
 use http::{HeaderMap, StatusCode};
-use raft::Message;
-use tokio::time::{Instant, sleep_until};
+use raft::{Message, MessageType};
+use tokio::time::{Instant, sleep, sleep_until};
 use tracing::{debug, info, warn};
 
+use self::pause::Resume;
 use self::response::Response;
 use crate::client::{GO_USER_AGENT, host};
 use crate::codec::{AppendDecoder, CodecError, MessageDecoder, is_link_heartbeat};
@@ -29,6 +31,8 @@ use crate::url::PeerUrl;
 
 /// The minimum interval between dial attempts.
 const DIAL_INTERVAL: Duration = Duration::from_millis(100);
+/// The owner may pause an append stream after the message that completes this many bytes.
+const READ_AHEAD_BYTES: usize = 256 << 10;
 
 /// Why a stream can't be opened.
 #[derive(Debug, thiserror::Error)]
@@ -50,6 +54,8 @@ enum DialError {
 enum ReadError {
     #[error(transparent)]
     Codec(#[from] CodecError),
+    #[error(transparent)]
+    Redial(#[from] DialError),
     #[error(transparent)]
     Io(#[from] io::Error),
 }
@@ -234,6 +240,16 @@ impl Reader {
     }
 
     async fn read(&self, mut response: Response) -> Result<std::convert::Infallible, ReadError> {
+        loop {
+            self.read_until_obsolete(&mut response).await?;
+            // The old stream is closed last, because a peer without one sends its appends on the
+            // message stream, which cannot be paused.
+            response = self.dial().await?;
+        }
+    }
+
+    /// Delivers messages until the stream must be replaced by a new one.
+    async fn read_until_obsolete(&self, response: &mut Response) -> Result<(), ReadError> {
         let mut decoder = match self.stream {
             StreamType::Append => {
                 Decoder::Append(AppendDecoder::new(self.peer.local_id(), self.peer.id))
@@ -244,21 +260,65 @@ impl Reader {
         let received_bytes_counter =
             self.peer.metrics().peer_received_bytes_total.with_label_values(&[&from]);
         let mut handshake_metadata = Vec::new();
+        let mut bytes_since_pause = 0_usize;
         loop {
             let Some(chunk) = response.next_chunk().await? else {
                 return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "EOF").into());
             };
             received_bytes_counter.inc_by(chunk.len() as u64);
+            bytes_since_pause = bytes_since_pause.saturating_add(chunk.len());
             decoder.push(chunk);
             while let Some(message) = decoder.next_message()? {
-                if !is_link_heartbeat(&message) {
-                    if self.peer.shared().admits(self.peer.id, &handshake_metadata) {
-                        self.deliver(message);
+                if is_link_heartbeat(&message) {
+                    if !message.context.is_empty() {
+                        handshake_metadata = message.context.to_vec();
                     }
-                } else if !message.context.is_empty() {
-                    handshake_metadata = message.context.to_vec();
+                    continue;
+                }
+                let is_append = message.msg_type == MessageType::App;
+                if self.peer.shared().admits(self.peer.id, &handshake_metadata) {
+                    self.deliver(message);
+                }
+                match self.stream {
+                    StreamType::Append if bytes_since_pause >= READ_AHEAD_BYTES => {
+                        bytes_since_pause = 0;
+                        if self.pause(response).await? == Resume::NewStream {
+                            return Ok(());
+                        }
+                    }
+                    StreamType::Message if is_append => {
+                        self.peer.append_pause.abandoned.notify_waiters();
+                    }
+                    _ => {}
                 }
             }
+        }
+    }
+
+    /// Reads nothing until the owner wants more appends.
+    ///
+    /// The peer gives up a stream that is not read for its write timeout. It would then send its
+    /// appends ahead of its heartbeats on the message stream. So the stream is replaced before
+    /// that, assuming that the peer has the same timeout. The peer fills a replacement with
+    /// repeated probes, which are not worth reading.
+    async fn pause(&self, response: &mut Response) -> Result<Resume, DialError> {
+        let pause = &self.peer.append_pause;
+        let mut resumed = pause.begin();
+        if !self.peer.shared().owner.pauses_appends(self.peer.id) {
+            return Ok(Resume::SameStream);
+        }
+        let mut is_replaced = false;
+        loop {
+            tokio::select! {
+                biased;
+                resume = &mut resumed => {
+                    return Ok(resume.ok().filter(|_| !is_replaced).unwrap_or(Resume::NewStream));
+                }
+                () = pause.abandoned.notified(), if !is_replaced => {}
+                () = sleep(self.peer.config().write_timeout / 5 * 3) => {}
+            }
+            *response = self.dial().await?;
+            is_replaced = true;
         }
     }
 

@@ -30,6 +30,7 @@ use crate::snapshot::resume::LatestTransfer;
 use crate::snapshot::send::{self, OutgoingSnapshot};
 use crate::snapshot::thread::SnapshotThread;
 use crate::snapshot::{OutSnapshot, SnapshotDb, SnapshotDir};
+use crate::stream_reader::pause::Resume;
 use crate::url::PeerUrl;
 
 /// How long connections have to send what is queued when the transport stops.
@@ -120,6 +121,22 @@ impl Transport {
             }
         }
         members.peers.values().for_each(|peer| peer.flush());
+    }
+
+    /// Continues to read the append stream from a member, if [`Owner::pauses_appends`] has paused
+    /// it.
+    pub fn resume_appends(&self, from: u64) {
+        if let Some(peer) = self.shared.peer(from) {
+            peer.append_pause.end(Resume::SameStream);
+        }
+    }
+
+    /// Like [`Transport::resume_appends`], but on a new stream. The appends that wait in the old
+    /// one, or in the sender's queue for it, are lost.
+    pub fn discard_appends(&self, from: u64) {
+        if let Some(peer) = self.shared.peer(from) {
+            peer.append_pause.end(Resume::NewStream);
+        }
     }
 
     /// Sends a snapshot with its database. [`Event::Snapshot`] reports the result.

@@ -1,7 +1,10 @@
 //! Backpressure: admits entries to the Raft log only while the [`Backlog`] has capacity and the
 //! leader's apply keeps up.
+//!
+//! A follower holds the appends that do not fit, and leaves their stream paused. Dropping one would
+//! waste all that the leader has sent after it.
 
-use raft::{EntryType, Level, LogLine, Message, MessageType};
+use raft::{EntryType, Level, LogLine, Message, MessageType, Storage};
 
 use super::Replica;
 use crate::backlog::Backlog;
@@ -19,48 +22,28 @@ impl Replica {
             || self.backlog.as_ref().is_some_and(Backlog::has_deferred)
     }
 
-    /// Whether Raft should get a peer's message. If not, the message is dropped, or its proposals
-    /// are now held.
+    /// Whether Raft should get a peer's message now. If not, the message or its proposals are held,
+    /// or it is dropped.
     pub(super) fn admit_message(&mut self, message: &mut Message, out: &mut Vec<Effect>) -> bool {
-        // Raft must check the proposals that were meant for the leader of another term.
         let term = self.node.basic_status().hard_state.term;
+        // Raft must check the proposals that were meant for the leader of another term.
         let is_leader = self.is_leader() && [0, term].contains(&message.term);
-        let is_disk_stalled = self.is_disk_stalled();
-        let applied = self.applied();
-        let waits_for_wal =
-            self.apply_progress.last_index().is_none() && !self.wal_writes.is_idle();
-        let is_draining = self.apply_progress.is_working() || waits_for_wal;
         let Some(backlog) = &mut self.backlog else { return true };
         let entries = &mut message.entries;
         match message.msg_type {
-            // An empty append passes if it commits something. Otherwise it is a probe, whose
-            // response would bring more entries.
-            MessageType::App
-                if !entries.is_empty() || message.index.min(message.commit) <= self.committed =>
-            {
-                // A probe follows each heartbeat, and its response would wait in the queue of the
-                // disk.
-                if entries.is_empty() && is_disk_stalled {
-                    return false;
-                }
-                // While the leader commits without this member, the entries that it has missed need
-                // not wait for apply in memory.
-                if entries.last().map_or(message.index, |last| last.index) < message.commit
-                    && backlog.record_commit(message.commit)
-                    && backlog.has_prefetched(applied, is_draining)
-                {
-                    return false;
-                }
-                // Uncommitted entries leave the backlog only after further appends, so they must
-                // not stop those permanently.
-                let counted_index =
-                    if self.wal_writes.is_idle() { self.committed } else { u64::MAX };
-                let bytes = entries.iter().map(|entry| entry.data.len()).sum();
-                let is_admitted = backlog.admit(bytes, counted_index);
-                if !is_admitted {
-                    self.warn_of_backlog("takes no entries from the leader", out);
+            MessageType::App => {
+                // Raft would reject an append that overtakes a held one.
+                let is_next = self.held_appends.is_empty() || message.term < term;
+                let is_admitted = is_next && self.admit_append(message, term, out);
+                // The leader repeats a probe after each heartbeat.
+                if !is_admitted && !self.is_probe(message) {
+                    self.held_appends.push(std::mem::take(message));
                 }
                 is_admitted
+            }
+            MessageType::Heartbeat if message.term >= term => {
+                self.held_appends.record_heartbeat();
+                true
             }
             MessageType::Prop
                 if is_leader
@@ -80,6 +63,81 @@ impl Replica {
             }
             _ => true,
         }
+    }
+
+    /// Whether an append has no entries and commits nothing. Its response only brings more entries.
+    fn is_probe(&self, append: &Message) -> bool {
+        append.entries.is_empty() && append.index.min(append.commit) <= self.committed
+    }
+
+    /// Whether Raft can take an append now. If so, the append is accounted for.
+    fn admit_append(&mut self, append: &Message, term: u64, out: &mut Vec<Effect>) -> bool {
+        if append.entries.is_empty() && !self.is_probe(append) {
+            return true;
+        }
+        let last_index = append.entries.last().map_or(append.index, |last| last.index);
+        // Raft takes no entries from a former leader.
+        let is_stale = append.term < term;
+        if !is_stale && !self.reserve_backlog(append, last_index, out) {
+            return false;
+        }
+        if !append.entries.is_empty() {
+            self.held_appends.record_append(append, is_stale || last_index < self.committed);
+        }
+        true
+    }
+
+    /// Counts an append's entries against the backlog, unless they must wait. Returns whether it
+    /// did.
+    fn reserve_backlog(
+        &mut self,
+        append: &Message,
+        last_index: u64,
+        out: &mut Vec<Effect>,
+    ) -> bool {
+        // A probe follows each heartbeat, with the same entries or none, and its response would
+        // wait in the queue of the disk.
+        if self.is_disk_stalled()
+            && (append.entries.is_empty() || last_index <= self.node.storage().last_index())
+        {
+            return false;
+        }
+        let is_on_way_to_apply = self.apply_progress.last_index().is_none()
+            && (!self.wal_writes.is_idle() || self.applied < self.committed);
+        let is_draining = self.apply_progress.is_working() || is_on_way_to_apply;
+        let Some(backlog) = &mut self.backlog else { return true };
+        // While the leader commits without this member, the entries that it has missed need not
+        // wait for apply in memory.
+        if last_index < append.commit
+            && backlog.record_commit(append.commit)
+            && backlog.has_prefetched(self.applied, is_draining)
+        {
+            return false;
+        }
+        // Uncommitted entries leave the backlog only after further appends, so they must not stop
+        // those permanently.
+        let counted_index = if self.wal_writes.is_idle() { self.committed } else { u64::MAX };
+        let bytes = append.entries.iter().map(|entry| entry.data.len()).sum();
+        let is_admitted = backlog.admit(bytes, counted_index);
+        if !is_admitted {
+            self.warn_of_backlog("takes no entries from the leader", out);
+        }
+        is_admitted
+    }
+
+    /// Passes the held appends that fit to Raft, and resumes the streams once none is left.
+    pub(super) fn release_appends(&mut self, out: &mut Vec<Effect>) {
+        loop {
+            let term = self.node.basic_status().hard_state.term;
+            let Some(append) = self.held_appends.pop(term) else { break };
+            if !self.admit_append(&append, term, out) {
+                self.held_appends.put_back(append);
+                break;
+            }
+            // Raft rejects an invalid append, without any effect.
+            let _ = self.node.step(append);
+        }
+        self.held_appends.resume_streams(out);
     }
 
     /// Passes waiting proposals to Raft: all of them on a follower, and on a leader those that fit

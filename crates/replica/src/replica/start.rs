@@ -12,6 +12,7 @@ use super::placement::Placement;
 use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
+use crate::held_appends::HeldAppends;
 use crate::log_cache::LogCache;
 use crate::reads::Reads;
 use crate::wal_writes::PendingWalWrites;
@@ -170,6 +171,7 @@ impl Replica {
             leases: None,
             wal_writes: PendingWalWrites::default(),
             backlog,
+            held_appends: HeldAppends::default(),
             options,
             node,
             pending_proposals: VecDeque::new(),

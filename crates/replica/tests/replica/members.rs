@@ -1,5 +1,6 @@
 //! The behavior of a follower and of a leader, tested with hand-made messages.
 
+mod back_pressure;
 mod catch_up;
 mod early_change;
 mod elections;
@@ -82,6 +83,18 @@ fn settle(replica: &mut Replica, effects: Vec<Effect>) -> Vec<Effect> {
         }
     }
     rest
+}
+
+/// Handles an event, and carries out all writes. Returns the other effects.
+fn run(replica: &mut Replica, event: Event) -> Vec<Effect> {
+    let effects = step(replica, event);
+    settle(replica, effects)
+}
+
+/// Lets a tick pass in which member 2 leads term 2.
+fn tick_with_heartbeat(follower: &mut Replica) {
+    run(follower, Event::Peer(from(2, MessageType::Heartbeat, 2)));
+    run(follower, Event::Tick);
 }
 
 fn from(id: u64, msg_type: MessageType, term: u64) -> Message {
@@ -545,11 +558,7 @@ fn a_follower_takes_no_entries_while_its_database_is_behind() {
         effects.is_empty(),
         "an answer would make the leader send its whole window: {effects:?}"
     );
-    step(&mut follower, snapshot_at(3));
-    for index in 4..20 {
-        let effects = step(&mut follower, large_append(index, index + 1));
-        settle(&mut follower, effects);
-    }
+    run(&mut follower, snapshot_at(3));
     assert_log_ends_at(&follower, 6);
 }
 
@@ -584,36 +593,29 @@ fn a_follower_fetches_far_ahead_of_apply_only_if_the_quorum_may_need_it() {
 #[test]
 fn a_follower_fetches_few_committed_entries_ahead_of_apply_unless_that_has_stalled() {
     let mut follower = member_with(Options { log_bytes: Some(1000), ..options(1, 7) });
-    let offer = |follower: &mut Replica, first| {
-        for index in first..20 {
-            let effects = step(follower, large_append(index, 99));
-            settle(follower, effects);
-        }
-    };
-    offer(&mut follower, 1);
+    for index in 1..20 {
+        run(&mut follower, large_append(index, 99));
+    }
     assert_log_ends_at(&follower, 4);
-    step(&mut follower, Event::Applied { index: 4, conf_changes: Vec::new(), snapshot: None });
-    offer(&mut follower, 4);
+    run(&mut follower, Event::Applied { index: 4, conf_changes: Vec::new(), snapshot: None });
     assert_log_ends_at(&follower, 7);
     for _ in 0..6 {
-        step(&mut follower, Event::Tick);
+        tick_with_heartbeat(&mut follower);
     }
-    offer(&mut follower, 7);
     assert_log_ends_at(&follower, 20);
 }
 
 #[test]
 fn a_follower_fetches_all_entries_when_the_leader_commits_nothing_without_it() {
     let mut follower = member_with(Options { log_bytes: Some(4000), ..options(1, 7) });
+    for index in 1..75 {
+        run(&mut follower, large_append(index, 99));
+    }
     for applied in 2..=52 {
-        for index in 1..75 {
-            let effects = step(&mut follower, large_append(index, 99));
-            settle(&mut follower, effects);
-        }
         assert_log_ends_at(&follower, if applied < 52 { applied + 10 } else { 75 });
         let event = Event::Applied { index: applied, conf_changes: Vec::new(), snapshot: None };
-        step(&mut follower, event);
-        step(&mut follower, Event::Tick);
+        run(&mut follower, event);
+        tick_with_heartbeat(&mut follower);
     }
 }
 

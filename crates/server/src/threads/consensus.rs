@@ -378,6 +378,8 @@ impl<C: Clock> Consensus<C> {
             }
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
             Effect::Send(message) => self.outgoing_messages.push(message),
+            Effect::ResumeAppends(from) => self.peers.transport.resume_appends(from),
+            Effect::DiscardAppends(from) => self.peers.transport.discard_appends(from),
             Effect::SendSnapshot(message) => match &self.monitor {
                 Some(monitor) => drop(monitor.send(MonitorInput::SendSnapshot(message))),
                 None => self.apply.send(apply::Input::SendSnapshot(message)),

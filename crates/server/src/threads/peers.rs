@@ -197,6 +197,14 @@ impl Owner for EventReceiver {
         }
     }
 
+    fn pauses_appends(&self, from: u64) -> bool {
+        let consensus = self.consensus.clone();
+        // This event must not be dropped if the queue is full. The transport calls this on its own
+        // runtime.
+        tokio::spawn(async move { drop(consensus.send(Event::AppendsPaused(from)).await) });
+        true
+    }
+
     fn history(&self) -> Option<oneshot::Receiver<String>> {
         let record = self.self_heal.clone()?;
         let requests = Arc::clone(&self.requests);

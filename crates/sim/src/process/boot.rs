@@ -1,6 +1,6 @@
 //! Starts a member with what its disk holds.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::time::Duration;
@@ -205,6 +205,7 @@ impl Process {
             hub,
             settings: settings.clone(),
             keep_alives: KeepAlives::default(),
+            append_streams: BTreeMap::new(),
             events: VecDeque::new(),
             disk_queue: VecDeque::new(),
             inputs: VecDeque::new(),

@@ -79,6 +79,10 @@ impl Process {
                 observer.on_send(self.id, &message);
                 out.push(Output::Send(message));
             }
+            Effect::ResumeAppends(from) | Effect::DiscardAppends(from) => {
+                let discards = matches!(effect, Effect::DiscardAppends(_));
+                observer.held_back_leaders += u64::from(self.resume_appends(from, discards));
+            }
             Effect::SendSnapshot(message) => match &mut self.pending_snapshots {
                 Some(pending) => pending.push(message),
                 None => self.send_snapshot(message),

@@ -192,7 +192,7 @@ impl World {
         // The message is encoded and decoded, as on the wire.
         let decoded = Message::decode(message.encode_to_vec().into());
         if let Some(process) = &mut self.nodes[to].process {
-            process.send(Event::Peer(decoded.expect("what was encoded can be decoded")));
+            process.receive(decoded.expect("what was encoded can be decoded"));
         }
         self.schedule(to);
     }

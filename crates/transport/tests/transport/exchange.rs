@@ -3,6 +3,7 @@
 mod connections;
 mod handshake_metadata;
 mod node;
+mod pauses;
 mod requests;
 mod resume;
 mod sending;

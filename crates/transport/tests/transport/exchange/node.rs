@@ -32,6 +32,8 @@ pub(crate) const SLOW_LEASE: i64 = 3;
 pub(crate) struct Recorder {
     events: Sender<Event>,
     pub(crate) is_full: AtomicBool,
+    /// How many more times it pauses an append stream.
+    pub(crate) pauses_left: AtomicUsize,
     pub(crate) slow_keep_alives: Mutex<Vec<oneshot::Sender<Result<i64, LeaseRefusal>>>>,
     /// It admits only members with the same introduction.
     pub(crate) introduction: Mutex<Bytes>,
@@ -46,6 +48,12 @@ impl Owner for Recorder {
             return Some(event);
         }
         self.events.send(event).err().map(|err| err.0)
+    }
+
+    fn pauses_appends(&self, _: u64) -> bool {
+        let pauses = self.pauses_left.load(Ordering::Relaxed) > 0;
+        self.pauses_left.fetch_sub(usize::from(pauses), Ordering::Relaxed);
+        pauses
     }
 
     fn introduction(&self) -> Bytes {
@@ -155,6 +163,7 @@ impl Node {
         let owner = Arc::new(Recorder {
             events: sender,
             is_full: AtomicBool::new(false),
+            pauses_left: AtomicUsize::new(0),
             slow_keep_alives: Mutex::default(),
             introduction: Mutex::default(),
             rejections: AtomicUsize::new(0),
