@@ -7,6 +7,7 @@
 //! ```
 
 pub mod check;
+mod forced;
 pub mod harness;
 pub mod image;
 pub mod workload;
@@ -163,7 +164,7 @@ impl Case {
         );
         let target = self.workload.target;
         let log = match target {
-            Target::SingleMember => None,
+            Target::SingleMember | Target::Survivor => None,
             Target::Follower | Target::Learner => {
                 Some(LeaderLog::of(&harness.members[1]).unwrap_or_else(|reason| panic!("{reason}")))
             }
@@ -285,6 +286,9 @@ fn check_image(
     records_disk_ops: bool,
 ) -> Result<Harness, String> {
     let result = catch_unwind(AssertUnwindSafe(|| {
+        if expected_state.target == Target::Survivor {
+            return forced::check_image(expected_state, disk, acked, image_seed, records_disk_ops);
+        }
         let harness = expected_state.check_image(disk, acked, image_seed, records_disk_ops)?;
         if !records_disk_ops && image_seed.is_multiple_of(SECOND_FAILURE_EVERY) {
             crash_again(expected_state, harness, acked, image_seed)

@@ -157,6 +157,29 @@ impl<D: Disk> Snapshotter<D> {
         self.remove_all(names)
     }
 
+    /// Makes sure that no start uses a snapshot after `index`. Its `.snap` file is removed. Its
+    /// database may be the last copy of committed writes, so it only gets the suffix `.unused`.
+    /// Returns the new paths of these databases.
+    ///
+    /// # Errors
+    /// If the disk fails.
+    pub fn set_aside_after(&self, index: u64) -> Result<Vec<PathBuf>, Error> {
+        let mut files = self.names(".snap")?;
+        files.retain(|name| snap_index(name) > Some(index));
+        let mut databases = self.names(".snap.db")?;
+        databases.retain(|name| db_index(name) > Some(index));
+        self.remove_all(files)?;
+        let mut new_paths = Vec::new();
+        for name in databases {
+            let path = self.dir.join(&name);
+            let new_path = self.dir.join(format!("{name}.unused"));
+            self.disk.rename(&path, &new_path).context("rename", &path)?;
+            new_paths.push(new_path);
+        }
+        self.disk.sync_dir(&self.dir).context("sync", &self.dir)?;
+        Ok(new_paths)
+    }
+
     /// Removes files and returns their names. Directories stay: this server creates none here, so
     /// they belong to another program.
     fn remove_all(&self, names: Vec<String>) -> Result<Vec<String>, Error> {

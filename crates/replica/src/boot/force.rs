@@ -10,8 +10,14 @@
 //! would have no voter. A member that its own data does not list yet adds itself.
 //!
 //! DIFF(etcd): etcd accepts it, changes the WAL, and then panics at each start.
+//!
+//! The new cluster uses the indexes again that the former one had used beyond this member's log. So
+//! a leader's snapshot that the member had not finished installing must go first.
+//!
+//! DIFF(etcd): etcd keeps it, and a later start can install it.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 
 use backend::Backend;
 use bytes::Bytes;
@@ -91,16 +97,26 @@ impl Forced {
     }
 
     /// Writes the changes to the WAL. Must be called after all other startup checks, because
-    /// afterwards the member can't return to the old cluster.
+    /// afterwards the member can't return to the old cluster. Returns the paths of the databases
+    /// that the member had received from its leader, but not installed.
     ///
     /// # Errors
     /// If the disk fails.
-    pub fn write<D: Disk>(&self, wal: &mut Wal<D>) -> Result<(), wal::Error> {
+    pub fn write<D: Disk>(
+        &self,
+        wal: &mut Wal<D>,
+        snapshotter: &Snapshotter<D>,
+    ) -> Result<Vec<PathBuf>, wal::Error> {
+        // A record without its files could not be opened, so the records go first.
+        wal.remove_uncommitted_snapshots()?;
+        let unused_databases = snapshotter.set_aside_after(wal.snapshot_index())?;
         if self.replaces_entries {
             // Replacing an entry drops all later ones, so a torn write would lose them.
-            return wal.save_atomically(&self.hard_state, &self.entries);
+            wal.save_atomically(&self.hard_state, &self.entries)?;
+        } else {
+            wal.save(&self.hard_state, &self.entries, true)?;
         }
-        wal.save(&self.hard_state, &self.entries, true)
+        Ok(unused_databases)
     }
 }
 

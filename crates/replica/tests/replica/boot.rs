@@ -313,7 +313,7 @@ fn a_forced_start_keeps_every_write_of_the_wal() {
         let mut loaded = restart(open(&disk), &Start::Forced).expect("a member");
         let forced = loaded.forced.expect("changes");
         assert_eq!(forced.uncommitted(), 3);
-        forced.write(&mut loaded.storage.log).expect("no fault");
+        forced.write(&mut loaded.storage.log, &loaded.storage.snapshotter).expect("no fault");
 
         let crashed = disk.crashed_with(Survival::Nothing, |_| 0);
         let again = restart(open(&crashed), &Start::Ordinary).expect("a member");
@@ -341,7 +341,10 @@ fn a_power_failure_during_a_forced_start_loses_no_write() {
             let disk = fixture.stop();
             let mut loaded = force(&disk);
             disk.set_fault(Some(Fault { after, error: ErrorKind::Other }));
-            let written = loaded.forced.expect("changes").write(&mut loaded.storage.log);
+            let written = loaded
+                .forced
+                .expect("changes")
+                .write(&mut loaded.storage.log, &loaded.storage.snapshotter);
             for seed in 0..32 {
                 let mut state = seed;
                 let crashed = disk.crashed_with(Survival::Some, |bound| {
@@ -356,6 +359,75 @@ fn a_power_failure_during_a_forced_start_loses_no_write() {
             }
         }
     }
+}
+
+/// The disk of a member that was killed after it had recorded a leader's snapshot at index 9, and
+/// before the hard state. With `later_entries`, it has since run on without that snapshot.
+fn with_uncommitted_snapshot(later_entries: &[Entry]) -> MemDisk {
+    let mut fixture = Fixture::new(&[member(LOCAL), member(2)], 1);
+    fixture.entries(&[entry(1, None), entry(2, None)], 1);
+    let snapshotter = Snapshotter::new(fixture.disk.clone(), Path::new(SNAP_DIR));
+    // The second database has no record.
+    for index in [9, 12] {
+        snapshotter.receive_db(index, 0).and_then(wal::snap::DbFile::finish).expect("received");
+    }
+    let conf_state = voters(&[LOCAL, 2]);
+    let metadata = SnapshotMetadata { index: 9, term: 7, conf_state: conf_state.clone() };
+    snapshotter.save(&Snapshot { metadata, data: "members".into() }).expect("saved");
+    let record = SnapshotRecord { index: 9, term: 7, conf_state: Some(conf_state) };
+    fixture.log.save_snapshot(&record).expect("recorded");
+    later_entries.chunks(1).for_each(|entry| fixture.entries(entry, 1));
+    fixture.stop()
+}
+
+#[test]
+fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
+    // These fill more than a segment.
+    let writes =
+        [3, 4, 5].map(|index| Entry { data: vec![7; 40_000].into(), ..entry(index, None) });
+    let force = |disk: &MemDisk, fault| {
+        let mut loaded = restart(open(disk), &Start::Forced).expect("a member");
+        disk.set_fault(fault);
+        let boot::Storage { log, snapshotter, .. } = &mut loaded.storage;
+        let written = loaded.forced.take().expect("changes").write(log, snapshotter);
+        written.map(|_| loaded)
+    };
+    for later_entries in [&[][..], &writes] {
+        for after in 0.. {
+            let disk = with_uncommitted_snapshot(later_entries);
+            let is_finished = force(&disk, Some(Fault { after, error: ErrorKind::Other })).is_ok();
+            for survival in [Survival::Nothing, Survival::All] {
+                let disk = disk.crashed_with(survival, |_| 0);
+                let Loaded { boot, mut storage, .. } = force(&disk, None).expect("no fault");
+                let Boot::Restart { entries, .. } = boot else { panic!("begins") };
+                assert!(later_entries.iter().all(|entry| entries.contains(entry)), "{after}");
+                // The commit index passes the snapshot.
+                let state = HardState { term: 1, vote: LOCAL, commit: 20 };
+                storage.log.save(&state, &[], true).expect("saved");
+                let records = wal::valid_snapshots(&disk, Path::new(WAL_DIR)).expect("records");
+                assert!(records.iter().all(|record| record.index == 0), "{after}: {records:?}");
+                let names = disk.list(Path::new(SNAP_DIR)).expect("a directory");
+                let unused = [9, 12].map(|index| wal::snap::db_name(index) + ".unused");
+                assert_eq!(names, [&unused[0], &unused[1], "db"], "{after}");
+            }
+            if is_finished {
+                break;
+            }
+        }
+    }
+}
+
+/// The forced start of etcd leaves the record in the WAL.
+#[test]
+fn a_snapshot_that_the_log_has_contradicted_is_not_installed() {
+    let disk = with_uncommitted_snapshot(&[]);
+    let mut loaded = restart(open(&disk), &Start::Ordinary).expect("a member");
+    let later_entries = Vec::from_iter((3..=10).map(|index| entry(index, None)));
+    let state = HardState { term: 1, vote: LOCAL, commit: 10 };
+    loaded.storage.log.save(&state, &later_entries, true).expect("saved");
+    drop(loaded);
+    let loaded = restart(open(&disk), &Start::Ordinary).expect("a member");
+    assert_eq!((loaded.snapshot_index, loaded.storage.backend.consistent_index().index), (0, 1));
 }
 
 #[test]

@@ -27,7 +27,7 @@ pub struct ExpectedState {
     pub observer: Observer,
     /// How often the member has come back from a power failure before.
     pub recoveries: u64,
-    /// The leader's Raft log; `None` in a single-member cluster.
+    /// The leader's Raft log; `None` if the member is alone after the power failure.
     pub log: Option<LeaderLog>,
 }
 
@@ -102,7 +102,7 @@ impl ExpectedState {
             // A single member may lose what it had not acknowledged, and write other entries
             // instead.
             Target::SingleMember => acked.applied,
-            Target::Follower | Target::Learner => u64::MAX,
+            Target::Follower | Target::Learner | Target::Survivor => u64::MAX,
         };
         let observer = self.observer.as_of(last_known_index);
         let identity = self.identity.clone();

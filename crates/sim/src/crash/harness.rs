@@ -1,4 +1,4 @@
-//! Runs a workload on one or two members, and records what the member under test has acknowledged.
+//! Runs a workload on up to three members, and records what the member under test has acknowledged.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
@@ -11,6 +11,7 @@ use cluster::{Cluster, InitialCluster, Member, member_id};
 use platform::{MemDisk, Moment};
 use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, Message, MessageType, SnapshotStatus};
+use replica::boot::Start;
 use replica::{ConfProposal, Event, Proposal};
 
 use super::workload::{Target, Workload, WorkloadStep};
@@ -72,10 +73,10 @@ struct InFlightMessage {
     body: Option<Bytes>,
 }
 
-/// One or two members in one thread.
+/// Up to three members in one thread.
 #[derive(Debug)]
 pub struct Harness {
-    /// The target and, if there is one, the leader.
+    /// The target, and the others, of which the last serves the clients.
     pub members: Vec<TestMember>,
     /// The settings of the members.
     pub settings: Settings,
@@ -105,6 +106,7 @@ pub fn identities(target: Target) -> Vec<Identity> {
         Target::SingleMember => &["target"][..],
         Target::Follower => &["target", "leader"][..],
         Target::Learner => &["leader"][..],
+        Target::Survivor => &["target", "other", "leader"][..],
     };
     let urls: Vec<String> =
         initial_members.iter().map(|name| format!("{name}=http://{name}:2380")).collect();
@@ -145,7 +147,7 @@ impl Harness {
             observer,
             incarnations: Vec::new(),
             acks: vec![Acked::default()],
-            is_attached: workload.target != Target::Learner,
+            is_attached: matches!(workload.target, Target::SingleMember | Target::Follower),
             rng,
             now: Duration::ZERO,
             stage_weights: weights,
@@ -191,11 +193,26 @@ impl Harness {
     /// # Errors
     /// If it can't start.
     pub fn boot(&mut self, index: usize) -> Result<(), Exit> {
+        self.boot_in(&Start::Ordinary, index)
+    }
+
+    /// Like [`Harness::boot`], for any start.
+    ///
+    /// # Errors
+    /// If it can't start.
+    pub fn boot_in(&mut self, start: &Start, index: usize) -> Result<(), Exit> {
         self.boot_counter += 1;
         let member = &self.members[index];
         let seed = self.boot_counter << 8;
-        let mut process =
-            Process::boot(&member.disk, &member.identity, &self.settings, seed, self.now)?;
+        let mut process = Process::boot_in(
+            start,
+            &member.disk,
+            &member.identity,
+            &self.settings,
+            seed,
+            self.now,
+        )?;
+        process.check_ids(&member.identity)?;
         let mut out = Vec::new();
         process.begin(&mut out, &mut self.observer)?;
         self.members[index].process = Some(Box::new(process));
@@ -220,6 +237,10 @@ impl Harness {
             for index in 0..self.members.len() {
                 self.boot(index)?;
             }
+        }
+        if workload.target == Target::Survivor {
+            // The others elect a leader while the target is detached.
+            self.step(WorkloadStep::Pass(4000))?;
         }
         for step in workload.steps {
             self.step(*step)?;

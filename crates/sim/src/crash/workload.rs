@@ -58,6 +58,8 @@ pub enum Target {
     Follower,
     /// A learner that joins.
     Learner,
+    /// One of three voters. After the power failure it starts with `--force-new-cluster`.
+    Survivor,
 }
 
 /// A workload with a name.
@@ -121,6 +123,9 @@ pub const WORKLOADS: &[Workload] = &[
         S::Attach, S::Puts(4), S::Wait, S::Detach, S::Puts(10), S::Compact, S::Wait, S::Attach, S::Puts(2),
         S::Wait, S::Pass(200), S::Detach, S::Puts(10), S::Wait, S::Attach, S::Puts(3), S::Wait, S::Pass(200),
         S::Purge,
+    ]) },
+    Workload { target: Target::Survivor, snapshot_count: Some(4), ..single_member("forced-after-snapshot", &[
+        S::Attach, S::Puts(2), S::Wait, S::Detach, S::Puts(12), S::Wait, S::Attach, S::Puts(2), S::Wait, S::Pass(200),
     ]) },
 ];
 

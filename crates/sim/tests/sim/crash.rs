@@ -1,6 +1,6 @@
 //! Checks a sample of power failures in every build; `cargo xtask crash` checks many more.
 
-use sim::crash::workload::WORKLOADS;
+use sim::crash::workload::{Target, WORKLOADS};
 use sim::crash::{Case, CrashStats, ImageId, Sampling, replay};
 
 fn sampling(sampling: Sampling) -> CrashStats {
@@ -17,6 +17,15 @@ fn a_member_recovers_from_any_power_failure() {
     assert_eq!(stats.failed, []);
     assert!(stats.passed > 400, "{} images are too few to mean anything", stats.passed);
     assert!(stats.recoveries > 30, "{} images of recoveries", stats.recoveries);
+}
+
+#[test]
+fn a_forced_start_at_any_step_of_a_snapshot_keeps_the_later_writes() {
+    let workload = WORKLOADS.iter().find(|workload| workload.target == Target::Survivor);
+    let case = Case { workload: workload.expect("a workload"), seed: 2 };
+    let stats = case.run(Sampling { stride: 3, early_ack_ops: 0 });
+    assert_eq!(stats.failed, []);
+    assert!(stats.passed > 30, "{} images are too few to mean anything", stats.passed);
 }
 
 #[test]
