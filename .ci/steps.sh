@@ -356,7 +356,7 @@ step_conformance_sample() {
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
 step_cases_sample() {
     from_debian curl
-    "$debug/cases" --ours "$debug/etcd" startup/openshift-pod operation/signals \
+    "$debug/cases" --ours "$debug/etcd" startup/openshift-pod operation/{signals,different-restores} \
         takeover/{authentication-is-on,questions-about-users,restored-and-grown,restored-cluster}
 }
 

@@ -28,6 +28,7 @@ mod log_cache;
 mod log_writer;
 mod member_type;
 mod message;
+pub mod origin;
 mod pairing;
 mod reads;
 pub mod relay;

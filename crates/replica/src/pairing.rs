@@ -20,7 +20,9 @@ use wal::{Replay, SnapshotRecord};
 
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
+use crate::boot::Files;
 use crate::founding;
+use crate::origin::Fingerprint;
 
 /// How many entries before the consistent index are searched for the last write, if the WAL has no
 /// older snapshot record.
@@ -46,6 +48,9 @@ pub enum Mismatch {
     /// The WAL has all writes of its cluster, but not those of the database.
     #[error("the database has keys or values that the WAL has never written")]
     Writes,
+    /// The database is that of a restore, and the WAL is that of the cluster before it.
+    #[error("the database was restored, but the WAL has the writes of the former cluster")]
+    Restored,
 }
 
 /// How a database that is older than the newest snapshot relates to the WAL.
@@ -136,6 +141,38 @@ impl Database {
         }
         let overlap = Overlap::count(&self.reader, &history)?;
         if overlap.is_foreign(self.members.len()) { Some(Mismatch::Writes) } else { None }
+    }
+
+    /// Whether this is a restored database, and `replay` has writes that were made before the
+    /// restore. Both begin with the same entries, so the indexes and terms show nothing.
+    pub(crate) fn is_restored_over<D: Disk>(
+        &self,
+        files: &Files<D>,
+        snapshot: &SnapshotRecord,
+        replay: &Replay,
+    ) -> bool {
+        let later_entries =
+            &replay.entries[entries_up_to(&replay.entries, self.applied.index).len()..];
+        let revision = mvcc::stored_revision(&self.reader).unwrap_or_default();
+        if self.applied.term != founding::TERM
+            || revision <= Fingerprint::EMPTY.revision
+            || !writes::have_writes(later_entries)
+        {
+            return false;
+        }
+        // The member may have started on this database, and been killed before its first commit.
+        let origin = Fingerprint::load(files).ok().flatten();
+        if origin.is_some_and(|origin| origin.revision == revision) {
+            return false;
+        }
+        if !may_be_restore(snapshot) {
+            return true;
+        }
+        // etcd may have been killed like that, so this needs evidence. A restore without
+        // `--wal-dir` leaves its own WAL in the default place.
+        let default_wal = wal::open_for_read(&files.disk, &files.member_dir.join("wal"), snapshot);
+        default_wal.is_ok_and(|replay| replay.entries.is_empty())
+            || has_last_write(&self.reader, later_entries)
     }
 
     fn has_other_members(&self, snapshot: &SnapshotRecord, replay: &Replay) -> bool {

@@ -172,6 +172,8 @@ pub struct Process {
     pub pending_snapshots: Option<Vec<Message>>,
     /// With self-healing: the terms that it has applied.
     pub history: Option<replica::heal::History>,
+    /// The data with which its log begins.
+    pub origin: Option<replica::origin::Origin>,
     log: LogWriter<GuardedDisk>,
     wal_dir: PathBuf,
     pub(crate) disk: MemDisk,

@@ -11,7 +11,7 @@ use wal::SnapshotRecord;
 
 use super::restart::newer_database;
 use super::{Error, Files, Opened, Options};
-use crate::pairing::{Database, StaleDatabase};
+use crate::pairing::{Database, Mismatch, StaleDatabase};
 
 /// A WAL that matches the database; the argument of [`Opened::open_log`].
 #[derive(Debug)]
@@ -69,6 +69,9 @@ impl<D: Disk> Opened<D> {
         };
         let database = describe_database(&self.backend)?;
         let replay = wal::open_for_read(disk, wal_dir, &snapshot_record)?;
+        if database.is_restored_over(&self.files, &snapshot_record, &replay) {
+            return Err(Error::Foreign(Mismatch::Restored));
+        }
         if !is_older {
             if let Some(mismatch) = database.mismatch(disk, wal_dir, &snapshot_records, &replay) {
                 return Err(Error::Foreign(mismatch));

@@ -25,6 +25,8 @@ const SUMMARY_TERMS_MAX: usize = 32;
 /// The format version, which is the first byte of a handshake summary. Other versions are not
 /// compared.
 const SUMMARY_VERSION: u8 = 1;
+/// The size of a span in a handshake summary.
+const SPAN_BYTES: usize = 32;
 /// The term of the entries that name the initial members. It has no leader, and so no requests.
 const BOOTSTRAP_TERM: u64 = 1;
 /// The revision of a store without keys.
@@ -49,7 +51,7 @@ impl TermSpan {
         out.put_u64(self.checksum.map_or(NO_CHECKSUM, u64::from));
     }
 
-    fn decode(bytes: &[u8; 32]) -> Self {
+    fn decode(bytes: &[u8; SPAN_BYTES]) -> Self {
         let field_at = |position: usize| u64::from_be_bytes(bytes.as_chunks().0[position]);
         Self {
             term: field_at(0),
@@ -364,6 +366,19 @@ impl History {
         out.into()
     }
 
+    /// Appends `extension` to an introduction, which may be empty. It must be shorter than a span,
+    /// so that it is not taken for one.
+    pub(crate) fn extend_introduction(summary: &[u8], extension: &[u8]) -> Bytes {
+        assert!(extension.len() < SPAN_BYTES, "an extension is shorter than a span");
+        let summary = if summary.is_empty() { &[SUMMARY_VERSION] } else { summary };
+        [summary, extension].concat().into()
+    }
+
+    /// What [`History::extend_introduction`] has appended.
+    pub(crate) fn extension_of(summary: &[u8]) -> &[u8] {
+        summary.strip_prefix(&[SUMMARY_VERSION]).unwrap_or_default().as_chunks::<SPAN_BYTES>().1
+    }
+
     /// Whether Raft may receive the messages of a member with this [`History::introduction`].
     #[must_use]
     pub fn admits(&self, summary: &[u8]) -> bool {
@@ -598,6 +613,17 @@ mod tests {
         assert!(running.conflicts_with(&restored));
         running.spans.insert(0, restored.spans[0]);
         assert!(restored.admits(&running.introduction()));
+    }
+
+    #[test]
+    fn an_extension_changes_nothing_about_the_history() {
+        let [own, other] = [0, 1].map(|origin| history(&log(&[], origin, &[3, 3]), 2));
+        for summary in [own.introduction(), other.introduction(), Bytes::new()] {
+            let extended = History::extend_introduction(&summary, b"origin");
+            assert_eq!(own.admits(&extended), own.admits(&summary));
+            assert_eq!(History::extension_of(&extended), b"origin");
+            assert_eq!(History::extension_of(&summary), b"");
+        }
     }
 
     #[test]

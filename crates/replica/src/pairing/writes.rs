@@ -107,6 +107,11 @@ pub(super) fn have_no_puts(reader: &Reader, entries: &[Entry]) -> bool {
         && entries.iter().flat_map(puts).next().is_none()
 }
 
+/// Whether one of the entries may put or delete a key.
+pub(super) fn have_writes(entries: &[Entry]) -> bool {
+    entries.iter().any(|entry| puts(entry).next().is_some() || deletions(entry).next().is_some())
+}
+
 fn deletes_unnamed_keys(entry: &Entry) -> bool {
     matches!(operation(entry), Some(OpRef::LeaseRevoke(_)))
         || deletions(entry).any(|deletion| !deletion.range_end.is_empty())

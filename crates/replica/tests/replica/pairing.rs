@@ -13,6 +13,7 @@ use prost::Message as _;
 use raft::{ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState};
 use replica::boot::{self, Error, Files, Mismatch, Opened, Start};
 use replica::invariants::{Directory, Finding, check_directory};
+use replica::origin::Origin;
 use wal::{SnapshotRecord, Wal};
 
 fn files(disk: &MemDisk) -> Files<MemDisk> {
@@ -332,6 +333,102 @@ fn a_restore_forgets_the_last_request_of_the_backup() {
     let restored = change(backup, |backend| backend.set_consistent_index(1, 1));
     let applied = change(restored, |backend| backend.set_consistent_index(2, 2));
     start(&History::bootstrapped(&[1]).puts("ab", "1").beside(applied, 1)).expect("a start");
+}
+
+/// The database after all entries of `history`, as a restore for `members` leaves it.
+fn restored(history: &History, members: u64) -> MemDisk {
+    let database = history.database(history.entries.len());
+    without_request(change(database, |backend| backend.set_consistent_index(members, 1)))
+}
+
+/// Starts apply, and determines the origin.
+fn origin(disk: &MemDisk) -> Option<Origin> {
+    let mut opened = open(disk).expect("a database");
+    let state = opened.read_log().expect("a start").expect("a WAL");
+    let loaded = opened.resume(state, &Start::Ordinary).expect("a member");
+    let boot::Loaded { storage, cluster, conf_state, snapshot_index, boot, .. } = loaded;
+    let options = apply::Options::default();
+    let now = Duration::ZERO;
+    let (applier, _hub) =
+        Applier::restore(storage.backend, options, cluster, conf_state, snapshot_index, now)
+            .expect("a state");
+    Origin::establish(&storage.files, &boot, &applier).expect("no fault")
+}
+
+#[test]
+fn a_restored_database_does_not_start_beside_the_former_wal() {
+    let former = History::bootstrapped(&[1, 2]).puts("ab", "1");
+    let later = former.clone().puts("c", "2");
+    // With a snapshot at 2, the former cluster was itself restored.
+    for snapshot in [0, 2, 4] {
+        let disk = later.beside(restored(&former, 2), snapshot);
+        assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Restored)), "{snapshot}");
+    }
+
+    // The same snapshot is restored a second time, so the WAL has none of its writes.
+    let founded = History::bootstrapped(&[1, 2]);
+    let used = founded.clone().puts("x", "1");
+    let disk = founded.beside(restored(&former, 2), 2);
+    disk.rename("/wal".as_ref(), "/data/member/wal".as_ref()).expect("moved");
+    let disk = used.beside(disk, 2);
+    assert!(matches!(rejection(&disk), Error::Foreign(Mismatch::Restored)));
+}
+
+#[test]
+fn a_restored_member_that_is_killed_before_its_first_commit_starts_again() {
+    let backup = History::bootstrapped(&[1, 2]).puts("ab", "1");
+    let founded = History::bootstrapped(&[1, 2]);
+    // etcd stores no fingerprint.
+    start(&founded.clone().puts("x", "1").beside(restored(&backup, 2), 2)).expect("a start");
+
+    let disk = founded.beside(restored(&backup, 2), 2);
+    let first = origin(&disk);
+    disk.rename("/wal".as_ref(), "/data/member/wal".as_ref()).expect("moved");
+    // It has even repeated the last write of the backup.
+    let disk = founded.puts("b", "1").beside(disk, 2);
+    assert_eq!(origin(&disk), first);
+}
+
+#[test]
+fn members_that_began_with_different_data_reject_each_other() {
+    use pb::alarm_request::AlarmAction::Activate;
+    let founded = || History::bootstrapped(&[1, 2]);
+    let base = || founded().puts("ab", "1");
+    let with = |edit: fn(&mut pb::InternalRaftRequest)| {
+        let mut request = pb::InternalRaftRequest::default();
+        edit(&mut request);
+        base().request(request)
+    };
+    let backups = [
+        founded().push(EntryType::Normal, Vec::new()),
+        base(),
+        base().puts("c", "1"),
+        founded().puts("ab", "2"),
+        base().no_space(Activate),
+        with(|request| request.lease_grant = Some(pb::LeaseGrantRequest { id: 5, ttl: 60 })),
+        with(|request| {
+            request.compaction = Some(pb::CompactionRequest { revision: 3, physical: false });
+        }),
+        with(|request| request.auth_role_add = Some(pb::AuthRoleAddRequest { name: "r".into() })),
+    ];
+    let restore = |backup| origin(&founded().beside(restored(backup, 2), 2)).expect("an origin");
+    let origins = backups.each_ref().map(restore);
+    for (local, origin) in origins.iter().enumerate() {
+        for (remote, other) in origins.iter().enumerate() {
+            let introduction = other.introduction(&[]);
+            assert_eq!(origin.conflict(2, &introduction).is_some(), local != remote);
+            // It has a leader's data by then, whatever it began with.
+            assert_eq!(origin.conflict(3, &introduction), None);
+        }
+        assert_eq!(origin.conflict(2, &[]), None, "etcd tells nothing");
+    }
+
+    // Other terms and request IDs have led to the same data.
+    let twin = History::twin(&[1, 2]).in_term(5).puts("ab", "1");
+    assert_eq!(restore(&twin), origins[1]);
+    // A cluster that was never restored began like an empty backup, until its first snapshot.
+    assert_eq!(origin(&base().beside(base().database(4), 0)), Some(origins[0]));
+    assert_eq!(origin(&base().beside(base().database(4), 3)), None);
 }
 
 #[test]

@@ -12,6 +12,7 @@ use platform::{Layered, OsClock};
 use replica::boot::Start;
 use replica::{Event, LogWriter};
 use rpc::Tracer;
+use tracing::warn;
 use wal::snap::Snapshotter;
 
 use super::LaunchContext;
@@ -80,6 +81,7 @@ impl LaunchContext<'_> {
             wal_dir,
             forced: forced_cluster,
             peers,
+            origin,
         } = restored;
         let self_heal = self.config.self_heal;
         let readers = (applier.reader(), applier.leases());
@@ -101,6 +103,7 @@ impl LaunchContext<'_> {
             version_pin: self.version_pin,
             standby: standby_context,
             failover_detector,
+            origin,
         };
         let peers = self.start_peers(shared, &applier, &peers, &reporters, identity)?;
         let forwarder = threads::peers::start_forwarder(shared, &peers, descriptors);
@@ -131,7 +134,13 @@ impl LaunchContext<'_> {
         let snapshot_gate = if self_heal { monitor_queue.clone() } else { None };
         if let Some(forced_cluster) = forced_cluster {
             // From here on, startup cannot be rejected.
-            forced_cluster.write(&mut writer.log)?;
+            for path in forced_cluster.write(&mut writer.log, &writer.snapshotter)? {
+                warn!(
+                    path = %path.display(),
+                    advice = "it may have later writes of the former cluster. To get them, restore this file as a snapshot without a hash check. Otherwise delete it",
+                    "set aside a snapshot that this member had received, but not installed"
+                );
+            }
         }
         let (to_watch, watchers, watch) = threads::watch::start(shared, hub)?;
         let disk_guard = disks.guard.clone();

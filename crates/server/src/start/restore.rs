@@ -8,6 +8,7 @@ use cluster::Version;
 use mvcc::watch::Hub;
 use platform::{Clock, Disk};
 use replica::boot::{Forced, Loaded, Start, Storage, check_pages};
+use replica::origin::{self, Origin};
 use replica::{Boot, LogWriter, Replica};
 use tracing::info;
 use transport::Tls;
@@ -33,6 +34,7 @@ pub(crate) struct Restored<D: Disk> {
     pub(crate) forced: Option<Forced>,
     /// See [`Loaded::peers`].
     pub(crate) peers: Vec<(u64, Vec<String>)>,
+    pub(crate) origin: Option<Origin>,
 }
 
 /// How startup checks the data before the member uses it.
@@ -57,7 +59,7 @@ pub(crate) fn restore<D: Disk>(
 ) -> Result<Restored<D>, LaunchError> {
     let Shared { config, extra_settings, resources, clock, .. } = *shared;
     let Loaded { member_id, cluster, storage, boot, peers, forced, .. } = loaded;
-    let Storage { mut backend, mut committer, log: wal, snapshotter, wal_dir, db } = storage;
+    let Storage { mut backend, mut committer, log: wal, snapshotter, wal_dir, db, files } = storage;
     add_checksums(&mut backend, &mut committer)?;
     if data_check == DataCheck::Pages {
         check_pages(start_mode, &backend.reader()).map_err(LaunchError::Database)?;
@@ -97,6 +99,10 @@ pub(crate) fn restore<D: Disk>(
         corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
+    let origin = Origin::establish(&files, &boot, &applier).map_err(|err| match err {
+        origin::Error::Disk(source) => LaunchError::disk("access", &files.origin_path(), source),
+        origin::Error::Keys(_) | origin::Error::Backend(_) => LaunchError::database(&db, &err),
+    })?;
     announce::quota(config);
     let options =
         options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);
@@ -105,5 +111,5 @@ pub(crate) fn restore<D: Disk>(
         Err(source) => return Err(LaunchError::Boot { wal_dir, db, source }),
     };
     let writer = LogWriter { log: wal, snapshotter };
-    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers })
+    Ok(Restored { applier, hub, replica, committer, writer, wal_dir, forced, peers, origin })
 }

@@ -8,6 +8,7 @@ use apply::Applier;
 use bytes::Bytes;
 use platform::Disk;
 use replica::Event;
+use replica::origin::Origin;
 use rpc::{AccessLog, AskLeader, Redundancy};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::sync::{mpsc, oneshot};
@@ -19,6 +20,7 @@ use crate::config::version_pin::VersionPin;
 use crate::heal::donor::RunningMember;
 use crate::monitors::defrag_slots::DefragCoordinator;
 use crate::monitors::{cluster_version, corruption, nospace_cause, peer_releases, redundancy};
+use crate::peers::origin_check::OriginCheck;
 use crate::peers::promotion::LocalPromoter;
 use crate::peers::requests::PeerRequests;
 use crate::peers::{Peers, forwarder, members};
@@ -35,6 +37,7 @@ pub(crate) struct PeerIdentity {
     /// Set with `--standby`.
     pub(crate) standby: Option<Arc<StandbyContext>>,
     pub(crate) failover_detector: Arc<FailoverDetector>,
+    pub(crate) origin: Option<Origin>,
 }
 
 /// Starts the thread. `known_peers` has the members that the flags or the running cluster name,
@@ -46,19 +49,14 @@ pub(crate) fn start<D: Disk>(
     snapshotter: Snapshotter<D>,
     known_peers: &[(u64, Vec<String>)],
     access_log: Option<Arc<AccessLog>>,
-    PeerIdentity { version_pin, standby, failover_detector }: PeerIdentity,
+    identity: PeerIdentity,
 ) -> Result<Peers, LaunchError> {
+    let version_pin = identity.version_pin;
+    let failover_detector = Arc::clone(&identity.failover_detector);
     let requests = Arc::new(PeerRequests::new(shared, applier.reader(), tls.clone(), access_log));
     let version = version_pin.version_for_peers(applier.cluster().version());
-    let transport = start_transport(
-        shared,
-        tls,
-        snapshotter,
-        Arc::clone(&requests),
-        version,
-        standby,
-        Arc::clone(&failover_detector),
-    )?;
+    let transport =
+        start_transport(shared, tls, snapshotter, Arc::clone(&requests), version, identity)?;
     members::replace(&transport, applier.cluster());
     members::add(&transport, known_peers);
     if applier.cluster().is_removed(shared.state.member_id) {
@@ -105,8 +103,7 @@ fn start_transport<D: Disk>(
     snapshotter: Snapshotter<D>,
     requests: Arc<PeerRequests>,
     version: cluster::Version,
-    standby: Option<Arc<StandbyContext>>,
-    failover_detector: Arc<FailoverDetector>,
+    PeerIdentity { standby, failover_detector, origin, .. }: PeerIdentity,
 ) -> Result<Arc<Transport>, LaunchError> {
     let metrics = transport::Metrics::new().map_err(LaunchError::resources)?;
     shared.metrics.show(metrics.collectors());
@@ -133,6 +130,7 @@ fn start_transport<D: Disk>(
         max_learners: shared.config.max_learners,
         standby,
         failover_detector,
+        origin_check: origin.map(OriginCheck::new),
     });
     let transport = Transport::start(config, event_receiver, snapshotter, metrics)
         .map_err(LaunchError::resources)?;
@@ -150,6 +148,7 @@ struct EventReceiver {
     max_learners: usize,
     standby: Option<Arc<StandbyContext>>,
     failover_detector: Arc<FailoverDetector>,
+    origin_check: Option<OriginCheck>,
 }
 
 impl EventReceiver {
@@ -219,18 +218,24 @@ impl Owner for EventReceiver {
     }
 
     fn introduction(&self) -> Bytes {
-        self.active_heal_record()
-            .map(|record| record.history.lock().introduction())
-            .unwrap_or_default()
+        let history = self.active_heal_record().map(|record| record.history.lock().introduction());
+        match &self.origin_check {
+            Some(check) => check.introduction(history),
+            None => history.unwrap_or_default(),
+        }
     }
 
     fn admits(&self, from: u64, introduction: &[u8]) -> bool {
-        let Some(record) = self.active_heal_record() else { return true };
-        let is_admitted = record.history.lock().admits(introduction);
-        if !is_admitted {
+        let state = &self.requests.state;
+        let has_same_origin =
+            self.origin_check.as_ref().is_none_or(|check| check.admits(state, from, introduction));
+        if let Some(record) = self.active_heal_record()
+            && !record.history.lock().admits(introduction)
+        {
             record.rejected_peer.store(from, Ordering::Relaxed);
+            return false;
         }
-        is_admitted
+        has_same_origin
     }
 
     fn expect_snapshot(&self, introduction: &[u8]) {

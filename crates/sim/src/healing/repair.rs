@@ -6,7 +6,7 @@ use std::io;
 use backend::Mender;
 use bytes::Bytes;
 use platform::File;
-use replica::heal::{self, Step};
+use replica::heal::{self, History, Step};
 
 use super::peer_queries::QueryRound;
 use super::{HealingTask, url};
@@ -106,20 +106,26 @@ impl World {
     /// Records the handshake that a member's transport sends before a message.
     pub(crate) fn record_handshake(&mut self, node: usize) {
         let Node { process, healing, .. } = &mut self.nodes[node];
-        if let Some(history) = process.as_ref().and_then(|process| process.history.as_ref()) {
-            healing.handshake = history.introduction();
+        if let Some(process) = process {
+            let history = process.history.as_ref().map(History::introduction).unwrap_or_default();
+            let with_origin = process.origin.map(|origin| origin.introduction(&history));
+            healing.handshake = with_origin.unwrap_or(history);
         } else if healing.task.is_some() {
             healing.handshake.clear();
         }
     }
 
-    /// Whether the receiver of a message rejects it because of the sender's history.
+    /// Whether the receiver of a message rejects it because of the sender's history or origin.
     pub(crate) fn rejects_history(&mut self, from: usize, to: usize) -> bool {
-        let history = self.nodes[to].process.as_ref().and_then(|process| process.history.as_ref());
-        let rejects =
-            history.is_some_and(|history| !history.admits(&self.nodes[from].healing.handshake));
+        let Some(process) = &self.nodes[to].process else { return false };
+        let handshake = &self.nodes[from].healing.handshake;
+        let has_diverged =
+            process.history.as_ref().is_some_and(|history| !history.admits(handshake));
+        let applied = process.applier.applied_index();
+        let conflict = process.origin.and_then(|origin| origin.conflict(applied, handshake));
+        let rejects = has_diverged || conflict.is_some();
+        self.nodes[to].healing.has_rejected_message |= has_diverged;
         if rejects {
-            self.nodes[to].healing.has_rejected_message = true;
             self.count_event("message from a diverged history");
             if !self.has_operator_errors() {
                 self.observer

@@ -11,6 +11,7 @@ use platform::{Layered, MemDisk};
 use replica::boot::{self, Beginning};
 use replica::heal::{Files, Start};
 use replica::lazy::{Untold, Unwritten};
+use replica::origin::Origin;
 use replica::{LogWriter, Replica, TimeLimits};
 
 use super::keep_alives::KeepAlives;
@@ -172,9 +173,10 @@ impl Process {
             seed,
             log_level: None,
         };
+        let origin = Origin::establish(&files, &loaded.boot, &applier).map_err(disk_error)?;
         let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
         if let Some(forced) = loaded.forced {
-            forced.write(&mut log).map_err(disk_error)?;
+            forced.write(&mut log, &snapshotter).map_err(disk_error)?;
         }
         Ok(Self {
             id,
@@ -193,6 +195,7 @@ impl Process {
             is_slow_leader_check_scheduled: false,
             pending_snapshots: None,
             history: None,
+            origin,
             log: LogWriter { log, snapshotter },
             wal_dir,
             disk: disk.clone(),
