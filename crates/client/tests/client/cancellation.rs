@@ -8,7 +8,7 @@ use std::task::Poll;
 use client::concurrency::{DoubleBarrier, Election, Mutex, PriorityQueue, Queue, RwMutex};
 use client::leasing::Leasing;
 use client::{Client, Compare, Comparison, Config, Error, Put};
-use testkit::eventually_async;
+use testkit::{eventually_async, in_time};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::TcpListener;
 use tokio::task::JoinSet;
@@ -293,22 +293,21 @@ fn a_server_that_does_not_read_keeps_no_connection() {
             let client = client.clone();
             calls.spawn(async move { client.put("k", vec![0; 1 << 20]).await });
         }
-        let (mut socket, _) = listener.accept().await.expect("a connection");
+        let (mut socket, _) = in_time("a connection", listener.accept()).await.expect("accepted");
         // SETTINGS with an initial window of 1 GiB, and the same for the connection.
         socket.write_all(&[0, 0, 6, 4, 0, 0, 0, 0, 0, 0, 4, 0x40, 0, 0, 0]).await.expect("sent");
         socket.write_all(&[0, 0, 4, 8, 0, 0, 0, 0, 0, 0x40, 0, 0, 0]).await.expect("sent");
         // The requests exceed the socket buffers, so writes eventually block.
         let mut unread_bytes = 0;
-        loop {
+        eventually_async("the socket buffers to be full", async || {
             for _ in 0..1000 {
                 tokio::task::yield_now().await;
             }
             let now = rustix::io::ioctl_fionread(&socket).expect("a socket");
-            if now > 0 && now == unread_bytes {
-                break;
-            }
-            unread_bytes = now;
-        }
+            let before = std::mem::replace(&mut unread_bytes, now);
+            now > 0 && now == before
+        })
+        .await;
         calls.shutdown().await;
         drop(client);
         let metrics = tokio::runtime::Handle::current().metrics();

@@ -101,14 +101,15 @@ pub(crate) async fn advance_clock(time: Duration) {
     tokio::time::resume();
 }
 
-/// Retries a read that times out until a connection attempt fails within the timeout, so that the
-/// error has a reason.
+/// Lets a read time out after a connection attempt has failed, so that the error has a reason.
 pub(crate) async fn timeout_with_reason(client: &Client) -> client::Error {
     eventually_async("a connection attempt to fail", async || {
-        let error = client.with_timeout(SHORT_TIMEOUT).get("k").await.expect_err("no server");
-        (!error.to_string().contains("no connection yet")).then_some(error)
+        // The client shows the failure only after a call has timed out.
+        client.with_timeout(Duration::from_millis(1)).get("k").await.expect_err("no server");
+        client.last_connect_error()
     })
-    .await
+    .await;
+    client.with_timeout(SHORT_TIMEOUT).get("k").await.expect_err("no server")
 }
 
 /// Makes a client try again soon after a connection has failed.

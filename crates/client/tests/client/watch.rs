@@ -1,9 +1,7 @@
 //! Watches.
 
-use std::time::Duration;
-
 use client::{Client, Error, EtcdError, EventType, Watcher};
-use testkit::eventually_async;
+use testkit::in_time;
 
 use crate::support::{FaultProxy, run, single_member, with_member};
 
@@ -124,17 +122,11 @@ fn progress_is_reported_when_it_is_requested() {
     with_member(async |client| {
         let mut watcher = client.watch("k").await.expect("a watcher");
         let header = client.put("other", "v").await.expect("put").header.expect("a header");
-        eventually_async("progress up to the write", async || {
-            // The server does not respond while a watcher has not caught up, so this may have to be
-            // retried.
-            client.request_progress();
-            let next = tokio::time::timeout(Duration::from_millis(200), watcher.next()).await;
-            let Ok(response) = next else { return false };
-            let response = response.expect("a response").expect("progress");
-            assert!(response.is_progress_notify());
-            response.header.revision >= header.revision
-        })
-        .await;
+        client.request_progress();
+        let response = in_time("a progress response", watcher.next()).await;
+        let response = response.expect("a response").expect("progress");
+        assert!(response.is_progress_notify());
+        assert!(response.header.revision >= header.revision, "{response:?}");
     });
 }
 

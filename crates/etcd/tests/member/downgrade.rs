@@ -6,7 +6,7 @@ use api::etcdserverpb::downgrade_request::DowngradeAction::{self, Cancel, Enable
 use testkit::etcd::{Cluster, Failure, Launch, Server, refused};
 use testkit::{Scratch, eventually};
 
-use crate::support::{NO_ELECTIONS, NO_SLOW_TRANSFER};
+use crate::support::{NO_ELECTIONS, NO_SLOW_TRANSFER, with_one_leader};
 
 /// The cluster version in the response, or the code and message of the error.
 fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
@@ -18,12 +18,11 @@ fn downgrade(server: &Server, action: impl Into<i32>, version: &str) -> String {
     }
 }
 
-/// Retries an RPC that an election has interrupted.
-fn downgrade_through(cluster: &Cluster, number: usize, action: DowngradeAction) -> String {
-    eventually("an answer", || {
-        let response = downgrade(cluster.server(number), action, "3.6");
-        (!response.starts_with("14 ") && !response.starts_with("4 ")).then_some(response)
-    })
+/// Enables or cancels a downgrade to 3.6, which must succeed.
+#[track_caller]
+fn downgrade_through(cluster: &Cluster, number: usize, action: DowngradeAction) {
+    let response = downgrade(cluster.server(number), action, "3.6");
+    assert!(matches!(&*response, "3.6" | "3.7"), "{response}");
 }
 
 fn wait_for_version(cluster: &Cluster, version: &str) {
@@ -57,14 +56,14 @@ fn only_the_previous_release_is_a_valid_target() {
 
 #[test]
 fn a_downgrade_waits_for_a_member_that_is_down_and_can_be_cancelled() {
-    let mut cluster = Cluster::start("downgrade", 3, &[]);
+    let mut cluster = with_one_leader("downgrade", 3, &[]);
     wait_for_version(&cluster, "3.7.0");
     cluster.put(0, "before");
     let down = cluster.follower();
     cluster.take(down).terminate();
     let [first, second] = cluster.running()[..] else { panic!("two members run") };
     downgrade_through(&cluster, first, Enable);
-    let rejection = downgrade_through(&cluster, second, Enable);
+    let rejection = downgrade(cluster.server(second), Enable, "3.6");
     assert_eq!(rejection, "9 etcdserver: cluster has a downgrade job in progress");
 
     cluster.run(down, 3);

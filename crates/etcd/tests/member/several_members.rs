@@ -4,8 +4,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb as pb;
 use bytes::Bytes;
+use testkit::etcd::embedded::run;
 use testkit::etcd::{Client, Cluster, Failure, Launch, Outcome, refused};
-use testkit::{Scratch, eventually, eventually_within, http};
+use testkit::grpc::{Connection, Windows};
+use testkit::{Scratch, eventually, eventually_within, http, in_time};
+use tokio::net::TcpStream;
 
 use crate::support::{NO_HEALTH_CHECK, add_learner, wait_until_known, with_one_leader};
 
@@ -185,12 +188,23 @@ fn a_member_with_another_url_is_found() {
     assert_eq!(cluster.agree(), 1);
 }
 
-/// Grants a lease, and attaches a key to it. This fails if the lease expires in between.
-fn put_with_lease(client: &Client, key: &'static str, ttl: i64) -> Result<i64, Failure> {
-    let grant = pb::LeaseGrantRequest { ttl, id: 0 };
-    let lease = client.call::<pb::LeaseGrantResponse>("Lease/LeaseGrant", &grant)?.id;
-    let put = pb::PutRequest { key: key.into(), lease, ..Default::default() };
-    client.call::<pb::PutResponse>("KV/Put", &put).map(|_| lease)
+/// Grants a lease, and attaches a key to it. Both requests go out in one write, so the member
+/// proposes them together, and the lease cannot expire between them.
+fn put_with_lease(address: &str, key: &'static str, lease: i64, ttl: i64) {
+    run(in_time("a key with a lease", async {
+        let socket = TcpStream::connect(address).await.expect("the member listens");
+        let windows = Windows { stream: None, connection: 1 << 16 };
+        let (connection, _) = Connection::over(socket, windows).await.expect("a connection");
+        let open = async |path| connection.open(path, &[]).await.expect("a call");
+        let mut grant = open("/etcdserverpb.Lease/LeaseGrant").await;
+        let mut put = open("/etcdserverpb.KV/Put").await;
+        // The connection's task writes only when this one waits for a response.
+        grant.send(&pb::LeaseGrantRequest { ttl, id: lease }, true).expect("an open call");
+        let request = pb::PutRequest { key: key.into(), lease, ..Default::default() };
+        put.send(&request, true).expect("an open call");
+        grant.answer::<pb::LeaseGrantResponse>().await.expect("a lease");
+        put.answer::<pb::PutResponse>().await.expect("a put");
+    }));
 }
 
 #[test]
@@ -208,7 +222,9 @@ fn leases_work_through_any_member() {
         let mut stream = client.stream("Lease/LeaseKeepAlive", &pb::LeaseKeepAliveRequest { id });
         stream.next().expect("an answer")
     };
-    let long = put_with_lease(&client, "long", TTL).expect("a lease");
+    let address = &cluster.server(follower).address;
+    let [long, short] = [1, 2];
+    put_with_lease(address, "long", long, TTL);
     for number in [leader, follower] {
         let lease = time_to_live(number, long);
         assert!(lease.ttl >= 0 && lease.granted_ttl == TTL, "{lease:?}");
@@ -216,10 +232,7 @@ fn leases_work_through_any_member() {
         assert_eq!(time_to_live(number, 8).ttl, -1);
     }
 
-    // No request grants a lease and attaches a key at once, so a stall can end the lease first.
-    let short = eventually("a key with a short lease", || {
-        put_with_lease(&client, "short", 2).map_err(|failure| format!("{failure:?}"))
-    });
+    put_with_lease(address, "short", short, 2);
     eventually("the end of the lease", || {
         client.get(b"short").expect("a read").is_none().then_some(())
     });

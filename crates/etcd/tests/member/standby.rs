@@ -12,7 +12,8 @@ use std::process::{Command, Stdio};
 use api::etcdserverpb as pb;
 use pb::watch_request::RequestUnion;
 use testkit::etcd::{Client, Cluster, Launch, Stream};
-use testkit::{PATIENCE, eventually, must, process};
+use testkit::process::{Output, output_of};
+use testkit::{PATIENCE, eventually};
 
 use crate::support::wait_until_known;
 
@@ -60,13 +61,11 @@ fn etcdctl(cluster: &Cluster, members: Range<usize>, line: &str) -> Command {
 
 /// Runs a command, and returns what it has printed: as an error if it has failed.
 fn run(cluster: &Cluster, members: Range<usize>, line: &str) -> Result<String, String> {
-    outcome(etcdctl(cluster, members, line), "")
+    outcome(output_of(&mut etcdctl(cluster, members, line)))
 }
 
-fn outcome(mut command: Command, input: &str) -> Result<String, String> {
-    let output = must(process::run(&mut command, input.as_bytes(), PATIENCE));
+fn outcome(output: Output) -> Result<String, String> {
     let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-    assert_ne!(output.code, -1, "waited in vain for the end of {command:?}:\n{text}");
     if output.code == 0 { Ok(text) } else { Err(text) }
 }
 

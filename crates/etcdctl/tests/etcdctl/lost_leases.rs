@@ -15,6 +15,9 @@ use crate::mock::at;
 /// A job prints this when its traps are set.
 const STARTED: &str = r#"echo "started ${ETCD_LOCK_KEY#*/} $$ $PPID" >&2"#;
 const IDLE: &str = "while :; do sleep 0.1; done";
+/// For a test that waits for the lease to expire. A job's deadline is set before the job starts and
+/// never moves closer, so the TTL must also cover the start on a machine that stalls.
+const SHORT_TTL: &str = "--ttl=10";
 
 /// etcdctl with a job that has started.
 struct LockHolder {
@@ -25,22 +28,20 @@ struct LockHolder {
 }
 
 impl LockHolder {
-    /// Tries again if a short lease expires before the job has started, as it may on a busy
-    /// machine.
     fn start(endpoint: &str, arguments: &[&str], job: &str) -> Self {
-        testkit::eventually("the start of the job", || {
-            let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
-            command.args(["--endpoints", endpoint, "lock"]).args(arguments);
-            command.args(["--", "sh", "-c", job]).process_group(0);
-            let mut etcdctl = Process::spawn(&mut command).expect("etcdctl runs");
-            let line = etcdctl.wait_for_line(|line| line.starts_with("started "));
-            let Some(line) = line.expect("no hang") else { return Err(etcdctl.log()) };
-            let args: Vec<&str> = line.split(' ').collect();
-            let lease = args[1].to_owned();
-            let job = args[2].parse().expect("a PID");
-            let supervisor_pid = args[3].parse().expect("a PID");
-            Ok(Self { etcdctl, lease, job, supervisor_pid })
-        })
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.args(["--endpoints", endpoint, "--dial-timeout=60s", "lock"]).args(arguments);
+        command.args(["--", "sh", "-c", job]).process_group(0);
+        let mut etcdctl = Process::spawn(&mut command).expect("etcdctl runs");
+        let line = etcdctl.read_until("the start of the job", |line| line.starts_with("started "));
+        let Some(line) = testkit::must(line) else {
+            panic!("the job has not started:\n{}", etcdctl.log())
+        };
+        let args: Vec<&str> = line.split(' ').collect();
+        let lease = args[1].to_owned();
+        let job = args[2].parse().expect("a PID");
+        let supervisor_pid = args[3].parse().expect("a PID");
+        Self { etcdctl, lease, job, supervisor_pid }
     }
 
     /// Waits for the end of standard error, which all processes of the job keep open.
@@ -85,7 +86,7 @@ fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
 fn a_job_ends_when_the_cluster_is_gone() {
     let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
     let holder =
-        LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
+        LockHolder::start(&cluster.endpoint(0), &["a", SHORT_TTL], &sigterm_ignoring_job());
     cluster.stop(0);
     holder.expect_expiry();
 }
@@ -94,7 +95,7 @@ fn a_job_ends_when_the_cluster_is_gone() {
 fn a_job_ends_while_etcdctl_is_stopped() {
     let cluster = Cluster::start("lock-stopped", 1, &embedded::config());
     let holder =
-        LockHolder::start(&cluster.endpoint(0), &["a", "--ttl=2"], &sigterm_ignoring_job());
+        LockHolder::start(&cluster.endpoint(0), &["a", SHORT_TTL], &sigterm_ignoring_job());
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
     testkit::eventually("the end of the job", || signal_id(holder.job, Signal::CONT).err());
     holder.etcdctl.signal(Signal::CONT).expect("a signal");
@@ -143,7 +144,7 @@ fn keep_running_lets_a_job_outlive_its_lease() {
     let cluster = Cluster::start("lock-kept", 1, &embedded::config());
     let endpoint = cluster.endpoint(0);
     let job = format!("trap 'exit 0' USR1; {STARTED}; {IDLE}");
-    let holder = LockHolder::start(&endpoint, &["a", "--ttl=2", "--keep-running"], &job);
+    let holder = LockHolder::start(&endpoint, &["a", SHORT_TTL, "--keep-running"], &job);
     holder.etcdctl.signal(Signal::STOP).expect("a signal");
     assert_eq!(at(&[&endpoint], "lock a --ttl=600 true").code, 0);
     holder.etcdctl.signal(Signal::CONT).expect("a signal");

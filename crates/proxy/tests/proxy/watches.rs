@@ -173,17 +173,12 @@ fn a_progress_response_follows_all_earlier_events() {
         client.put("k", "v").await?;
         client.put("unwatched", "v").await?;
         stream.send(CreateRequest(watch_of("k", 1)));
+        stream.send(ProgressRequest(WatchProgressRequest {}));
         let mut events = 0;
         let progress = loop {
-            // A request may be dropped while a watcher is behind.
-            stream.send(ProgressRequest(WatchProgressRequest {}));
-            match tokio::time::timeout(Duration::from_secs(1), stream.next())
-                .await
-                .ok()
-                .transpose()?
-            {
-                Some(response) if response.watch_id == -1 => break response,
-                response => events += response.map_or(0, |response| response.events.len()),
+            match stream.next().await? {
+                response if response.watch_id == -1 => break response,
+                response => events += response.events.len(),
             }
         };
         assert_eq!((events, progress.header.unwrap_or_default().revision), (1, 3));

@@ -7,6 +7,7 @@ use std::{fs, thread};
 
 use serde_json::{Value, json};
 use testkit::etcd::Failure;
+use testkit::{must, process};
 
 use super::*;
 use crate::auth::{PASSWORD, add_users, enable, login};
@@ -114,7 +115,8 @@ fn two_failovers_at_once_make_one_cluster() {
     cluster.agree();
     cluster.take(0).kill();
     let commands = [(); 2].map(|()| etcdctl(&cluster, 1..4, TAKEOVER));
-    let running = commands.map(|command| thread::spawn(|| outcome(command, "")));
+    let running =
+        commands.map(|mut command| thread::spawn(move || outcome(output_of(&mut command))));
     let results = running.map(|thread| thread.join().expect("a result"));
     assert!(results.iter().any(Result::is_ok), "{results:?}");
     for text in results.into_iter().filter_map(Result::err) {
@@ -145,8 +147,9 @@ fn a_standby_that_is_a_day_behind_says_so_before_the_confirmation() {
     assert_rejected(run(&cluster, 1..2, "standby takeover"), "last known to be current 24h");
     assert_eq!(header(&cluster, 1).cluster_id, old);
 
-    let command = etcdctl(&cluster, 1..2, "standby takeover");
-    assert_contains(&outcome(command, "yes\n").expect("a takeover"), "fewer than three voters");
+    let mut command = etcdctl(&cluster, 1..2, "standby takeover");
+    let output = must(process::run(&mut command, b"yes\n", PATIENCE));
+    assert_contains(&outcome(output).expect("a takeover"), "fewer than three voters");
     assert!(header(&cluster, 1).revision > 100_000 * DAY.as_secs().cast_signed());
 }
 
