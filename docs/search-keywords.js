@@ -27,7 +27,7 @@ globalThis.searchKeywords = {
   'tasks/lost-quorum':
     'quorum lost, no leader, majority down, two of three nodes dead, only one node left, last surviving member, force new cluster, disaster recovery, permanent failure, cannot remove member, stuck starting new election',
   'tasks/maintenance':
-    'compact history, defrag defragmentation, auto compaction retention, db size keeps growing, shrink database, reclaim space after delete, old revisions cleanup, fragmented, downgrade version, upgrade 3.5 3.6 3.7, check snapshot integrity',
+    'compact history, defrag defragmentation, auto compaction retention, db size keeps growing, shrink database, reclaim space after delete, old revisions cleanup, fragmented, downgrade version, upgrade 3.5 3.6 3.7 3.8, newer release, check snapshot integrity',
   'tasks/migration':
     'switch from etcd to quorate, replace existing etcd, live migration, zero downtime, rolling in-place, drop-in, supported etcd versions, shadow canary, pin cluster version, v2 to v3 data',
   'tasks/monitoring':

@@ -13,9 +13,11 @@ expect 3.8. follow curl
 etcdctl member remove "$(member_id 1 2)"
 
 stop 1
+expect 'a newer release' etcdutl verify "$(data 1)"
 is_refused 1
 server=$official/etcd38 run 1
 serves 1
+expect 'downgrade enable 3.7' etcdctl migrate plan --allow-unsafe-release
 follow 'downgrade enable' VERSION=3.7
 eventually says '"storage":"3.7.0"' page 1 /version
 expect 3.7.0 follow 'endpoint status'

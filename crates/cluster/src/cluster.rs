@@ -176,12 +176,7 @@ impl Cluster {
     /// # Errors
     /// If the cluster is at a later version than the server.
     pub fn verify_server_version(&self, server: Version) -> Result<(), &'static str> {
-        match self.version {
-            Some(cluster) if server.cluster() < cluster => {
-                Err("invalid downgrade; server version is lower than determined cluster version")
-            }
-            _ => Ok(()),
-        }
+        self.version.map_or(Ok(()), |version| version.verify_server(server))
     }
 
     /// The members as Raft's configuration. etcd makes no joint changes, so there is only this one

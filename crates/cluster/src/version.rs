@@ -76,6 +76,24 @@ impl Version {
         Ok(steps)
     }
 
+    /// Whether a server may be in a cluster of this version.
+    ///
+    /// # Errors
+    /// With etcd's message, if the cluster is at a later version than the server.
+    pub fn verify_server(self, server: Self) -> Result<(), &'static str> {
+        if server.cluster() < self {
+            return Err(
+                "invalid downgrade; server version is lower than determined cluster version",
+            );
+        }
+        Ok(())
+    }
+
+    /// Whether this version belongs to a later minor release than the one that quorate implements.
+    pub fn is_newer_release(self) -> bool {
+        self.cluster() > Self::STORAGE_MAX
+    }
+
     /// `major.minor`, as etcd shows cluster versions.
     pub fn major_minor(self) -> String {
         format!("{}.{}", self.major, self.minor)

@@ -8,8 +8,8 @@ use bolt::{ReadTx, Scope};
 use mvcc::Rev;
 
 use crate::failure::{Failure, Result};
-use crate::progress;
 use crate::records::{self, Direction};
+use crate::{newer_release, progress};
 
 /// How many corrupted pages a report lists.
 const LISTED_MAX: usize = 10;
@@ -44,6 +44,7 @@ pub(crate) fn check(file: &ReadTx) -> Result {
     if errors.is_empty() {
         return Ok(());
     }
+    newer_release::reject_file(file)?;
     let mut lines =
         vec![format!("snapshot file integrity check failed. {} errors found.", errors.len())];
     lines.extend(errors.iter().take(LISTED_MAX).map(ToString::to_string));

@@ -11,6 +11,7 @@ mod corruption;
 mod database;
 mod failure;
 mod log;
+mod newer_release;
 mod printer;
 mod progress;
 mod prototext;

@@ -2,9 +2,12 @@
 //!
 //! etcd stops where such an assumption does not hold. `docs/internals/etcd-assumptions.md` lists
 //! them. The page structure is checked by `bolt`. Nothing here changes a file.
+//!
+//! The findings are those of etcd 3.7. They mean corruption only if there is no [`NewerVersion`].
 
 mod directory;
 mod entries;
+mod newer;
 mod records;
 
 use std::path::PathBuf;
@@ -13,6 +16,7 @@ use backend::Bucket;
 
 pub use directory::{Directory, check_directory};
 pub use entries::EntryFault;
+pub use newer::NewerVersion;
 pub use records::{ROW_FINDINGS_MAX, RowFault, check_row, check_rows, check_rows_from};
 
 /// An assumption of etcd that does not hold. The message names the record or the file, and what

@@ -24,6 +24,7 @@ use crate::standby::FailoverDetector;
 use crate::start::announce;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
+use crate::start::{announce, version_check};
 use crate::threads::access_log::AccessLogWriter;
 use crate::threads::certificate_check::CertificateCheck;
 use crate::threads::{self, Reporters, Threads};
@@ -175,6 +176,7 @@ impl Member {
             // A missing key must fail startup before a failover moves any file.
             options::auth_settings(&config)?;
         }
+        version_check::check_files(&config.files())?;
         let last_failover = standby::complete_failover(&config, &start_report)?;
         let notices = Notices::new(&config.placeholders(), {
             let start_report = start_report.clone();

@@ -8,4 +8,4 @@ mod join;
 pub(crate) mod resolve;
 pub(crate) mod restore;
 pub(crate) mod systemd_report;
-mod version_check;
+pub(crate) mod version_check;

@@ -39,5 +39,5 @@ pub use error::{Error, Reason};
 pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use record::{Metadata, SnapshotRecord};
-pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots};
+pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
 pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal, purge, purge_oldest};

@@ -267,6 +267,35 @@ pub fn read_until_damage<D: Disk>(
     Ok((replayer.replay, corruption))
 }
 
+/// Visits the entries of the segment that continues after the index `after`, and of all later
+/// segments, in the order in which they were written. That includes entries that were overwritten.
+/// If the WAL does not reach back so far, it begins at the oldest segment. Unlike
+/// [`read_until_damage`], it keeps no entry in memory.
+///
+/// # Errors
+/// If the disk fails or the WAL is corrupted. The entries before that place have been visited.
+pub fn visit_entries<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    after: u64,
+    mut visit: impl FnMut(Entry),
+) -> Result<(), Error> {
+    let names =
+        names::segments_from(disk, dir, after).or_else(|_| names::newest_segments(disk, dir))?;
+    let files = open_files(disk, dir, &names)?;
+    let mut decoder = Decoder::new(dir, sources(&files));
+    loop {
+        match decoder.next()? {
+            Next::Record(RecordType::Entry, data) => match Entry::decode_slice(data) {
+                Ok(entry) => visit(entry),
+                Err(_) => return Err(decoder.error(Reason::Malformed(ENTRY))),
+            },
+            Next::Record(..) => {}
+            Next::End | Next::Torn => return Ok(()),
+        }
+    }
+}
+
 /// Returns the snapshots recorded in a WAL, oldest first, up to its last commit index. Only for
 /// these is it certain that the WAL continues from them.
 ///

@@ -19,7 +19,7 @@ use wal::{Metadata, Reason, Replay};
 use self::entry::Filter;
 use super::{Out, list, path_flag};
 use crate::failure::{Failure, Result};
-use crate::{database, log, progress};
+use crate::{database, log, newer_release, progress};
 
 /// The default of `--entry-type`.
 pub(crate) const ALL_TYPES: &str = "Normal,ConfigChange";
@@ -33,7 +33,11 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         failure.with_advice("Name a data directory, and use --wal-dir if its log is elsewhere.")
     })?;
     if input.bool("raw") {
-        return raw::write_segments(&segments, input.uint("start-index"), out);
+        return raw::write_segments(&segments, input.uint("start-index"), out).or_else(|failure| {
+            let file = bolt::open_read_only(&OsDisk, &database::db_path(data_dir)).ok();
+            newer_release::reject_directory(data_dir, &wal_dir, file.as_ref())?;
+            Err(failure)
+        });
     }
     let wal_failure = |error| {
         Failure::new(format!("Failed reading WAL: {error}"))

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant};
 
 use api::etcdserverpb::AlarmType;
 use backend::Reader;
-use cluster::{Alarms, Cluster, InitialCluster, Member, Names, Version};
+use cluster::{Alarms, Cluster, InitialCluster, Member, Names};
 use cobra::Input;
 use platform::OsDisk;
 use replica::founding;
+use replica::invariants::NewerVersion;
 
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
@@ -119,15 +120,10 @@ fn new_cluster(input: &Input) -> Result<Cluster> {
 /// DIFF(etcd): the upstream tool restores such a backup, although it does not know the format that
 /// it changes.
 pub(super) fn reject_newer_release(database: &Reader) -> Result {
-    match cluster::load_storage_version(database)? {
-        Some(version) if version.cluster() > Version::STORAGE_MAX => Err(Failure::new(format!(
-            "version \"{version}\" is not supported"
-        ))
-        .with_advice(
-            "The backup comes from a newer release. Restore it with the etcdutl of that release.",
-        )),
-        _ => Ok(()),
-    }
+    let Some(newer) = NewerVersion::of_database(database) else { return Ok(()) };
+    Err(Failure::new(format!("version \"{}\" is not supported", newer.version())).with_advice(
+        "The backup comes from a newer release. Restore it with the etcdutl of that release.",
+    ))
 }
 
 fn warn_if_nospace(database: &Database) {

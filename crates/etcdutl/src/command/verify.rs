@@ -16,21 +16,21 @@ use cobra::Input;
 use mvcc::Rev;
 use platform::OsDisk;
 
-use super::{Out, db_path};
+use super::{Out, db_path, path_flag};
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 use crate::snapshot_file::{self, Trailer};
-use crate::{corruption, progress, salvage};
+use crate::{corruption, newer_release, progress, salvage};
 
 const MISSING: &str = "Name the folder that holds `member`, or a database file. If the database is gone, see \"Repair\" in docs/tasks/checksums.md.";
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let path = db_path(input);
-    let raw = database::open_raw(&path, LockTimeout::of(input)).map_err(|failure| {
-        match path.try_exists() {
-            Ok(true) | Err(_) => failure,
-            Ok(false) => failure.with_advice(MISSING),
-        }
+    let raw = database::open_raw(&path, LockTimeout::of(input));
+    reject_newer_release(input, &path)?;
+    let raw = raw.map_err(|failure| match path.try_exists() {
+        Ok(true) | Err(_) => failure,
+        Ok(false) => failure.with_advice(MISSING),
     })?;
     let intact_file = match bolt::open_read_only(&OsDisk, &path) {
         Ok(file) => {
@@ -78,6 +78,21 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         }
     };
     Ok(writeln!(out, "OK: {summary}")?)
+}
+
+/// No finding would prove that the data of a newer release is corrupted.
+fn reject_newer_release(input: &Input, db: &Path) -> Result {
+    // Opening a pipe would wait for a writer.
+    let file = match db.is_file().then(|| bolt::open_read_only(&OsDisk, db)) {
+        Some(Err(bolt::Error::Locked(_))) => return Ok(()),
+        file => file.and_then(std::result::Result::ok),
+    };
+    let Some(data_dir) = commands::data_dir(db) else {
+        return file.as_ref().map_or(Ok(()), newer_release::reject_file);
+    };
+    let default_wal_dir = database::wal_dir(data_dir);
+    let wal_dir = path_flag(input, "wal-dir").unwrap_or(&default_wal_dir);
+    newer_release::reject_directory(data_dir, wal_dir, file.as_ref())
 }
 
 /// Lists the corrupted pages with their records. Returns whether all pages are intact.

@@ -4,6 +4,7 @@
 mod inspection;
 mod logs;
 mod metrics;
+mod newer_release;
 mod page_size;
 mod repair;
 mod set_aside;

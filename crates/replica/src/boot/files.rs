@@ -30,7 +30,8 @@ impl<D: Disk> Files<D> {
         self.snap_dir().join("db")
     }
 
-    pub(crate) fn snap_dir(&self) -> PathBuf {
+    /// The directory of the database and the snapshots.
+    pub fn snap_dir(&self) -> PathBuf {
         self.member_dir.join("snap")
     }
 

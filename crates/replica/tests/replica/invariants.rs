@@ -4,18 +4,20 @@
 use std::path::{Path, PathBuf};
 
 use api::etcdserverpb::{InternalRaftRequest, RequestHeader};
-use api::membershippb::ClusterMemberAttrSetRequest;
+use api::membershippb::{ClusterMemberAttrSetRequest, ClusterVersionSetRequest};
 use api::mvccpb::KeyValue;
 use backend::Bucket;
 use bytes::Bytes;
-use cluster::{Cluster, Member};
+use cluster::{Cluster, Member, Version};
 use mvcc::Rev;
 use platform::{Disk, File, MemDisk, Open};
 use prost::Message as _;
 use raft::{
     ConfChange, ConfChangeType, ConfState, Entry, EntryType, HardState, Snapshot, SnapshotMetadata,
 };
-use replica::invariants::{Directory, ROW_FINDINGS_MAX, check_directory, check_row, check_rows};
+use replica::invariants::{
+    Directory, NewerVersion, ROW_FINDINGS_MAX, check_directory, check_row, check_rows,
+};
 use wal::snap::{Snapshotter, db_name};
 use wal::{SnapshotRecord, Wal};
 
@@ -401,4 +403,73 @@ fn many_wrong_records_are_counted() {
     });
     assert_eq!(found.len(), ROW_FINDINGS_MAX + 1);
     assert_eq!(found[ROW_FINDINGS_MAX], "7 more rows cannot be loaded");
+}
+
+impl Files {
+    fn log_version(&mut self, version: &str) {
+        let request = InternalRaftRequest {
+            header: Some(RequestHeader::default()),
+            cluster_version_set: Some(ClusterVersionSetRequest { ver: version.to_owned() }),
+            ..Default::default()
+        };
+        self.append(EntryType::Normal, request.encode_to_vec());
+    }
+}
+
+#[test]
+fn a_newer_version_is_found_wherever_it_shows_until_a_downgrade_ends_it() {
+    let storage = Some(NewerVersion::Storage(Version::new(3, 8, 0)));
+    let cluster = Some(NewerVersion::Cluster(Version::new(3, 8, 0)));
+    // The results with the database, and without it.
+    let cases: [(InjectFault, _); 8] = [
+        (|files| files.log_version("3.7.0"), [None, None]),
+        (|files| files.put(Bucket::Meta, "storageVersion", "3.8.0"), [storage, None]),
+        (|files| files.put(Bucket::Cluster, "clusterVersion", "3.8.0"), [cluster, None]),
+        (|files| files.log_version("3.8.0"), [cluster, cluster]),
+        (
+            |files| {
+                files.put(Bucket::Meta, "storageVersion", "3.8.0");
+                files.receive();
+            },
+            [storage, storage],
+        ),
+        (
+            |files| {
+                files.log_version("3.8.0");
+                files.log_version("3.7.0");
+            },
+            [None, None],
+        ),
+        // The downgrade has come in a snapshot.
+        (
+            |files| {
+                files.log_version("3.8.0");
+                files.apply(SNAPSHOT_INDEX + 9);
+            },
+            [None, cluster],
+        ),
+        // Another leader has overwritten the entry.
+        (
+            |files| {
+                files.log_version("3.8.0");
+                files.entries.push(Entry {
+                    term: 2,
+                    index: SNAPSHOT_INDEX + 2,
+                    ..Entry::default()
+                });
+            },
+            [None, None],
+        ),
+    ];
+    for (number, (change, expected)) in cases.into_iter().enumerate() {
+        let mut files = Files::valid();
+        files.upgrade();
+        change(&mut files);
+        let disk = &files.write();
+        let file = bolt::open_read_only(disk, &in_snap_dir("db")).expect("a database");
+        let directory =
+            Directory { disk, snap_dir: Path::new(SNAP_DIR), wal_dir: Path::new(WAL_DIR) };
+        let found = [Some(&file), None].map(|file| NewerVersion::of_directory(&directory, file));
+        assert_eq!(found, expected, "case {number}");
+    }
 }

@@ -7,7 +7,7 @@ use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
-use platform::{Clock, Disk, File, OsClock, OsDisk};
+use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile};
 use replica::heal::{Applicant, Clearance, Files, Join, Obstacle, Precheck, Round, Start, Step};
 use settings::ExtraSettings;
 use tokio::runtime::Runtime;
@@ -26,8 +26,9 @@ use crate::ports::listener::Stopper;
 use crate::ports::peer_port::PeerPort;
 use crate::ports::probe_port::ProbePort;
 use crate::shared::spawn::{join, new_runtime};
+use crate::start::data_dir::lock;
 use crate::start::systemd_report::StartReport;
-use crate::start::{discovery, resolve};
+use crate::start::{discovery, resolve, version_check};
 use crate::{Config, LaunchError};
 
 /// The delay between two rounds of peer queries.
@@ -59,6 +60,11 @@ pub(super) fn admit(
 ) -> Result<Start, LaunchError> {
     report.working("self-heal: checking the data directory");
     let to_launch_error = |err| disk_error(files, err);
+    let wal_lock = lock::try_lock(files).or_else(|_| {
+        // As without self-healing, a second process with the same ports exits instead of waiting.
+        drop(PeerPort::bind(config)?);
+        lock::wait(&files.database_path(), || lock::try_lock(files))
+    })?;
     let resumed_mode =
         Clearance::resume(files, config.force_new_cluster).map_err(to_launch_error)?;
     if config.force_new_cluster && !matches!(resumed_mode, Some(Start::Forced)) {
@@ -75,6 +81,8 @@ pub(super) fn admit(
     }
     // If the port is taken, the member may be running, and must not be replaced.
     let port = PeerPort::bind(config)?;
+    // Checked again, because a newer release may have held the database until now.
+    version_check::check_files(files)?;
     let _probes = if extra_settings.join() { Some(ProbePort::open(config)?) } else { None };
     let has_journal = OsDisk.exists(&files.journal_path()).map_err(to_launch_error)?;
     let mut recovery =
@@ -127,6 +135,7 @@ pub(super) fn admit(
             recovery,
             querier,
             files,
+            wal_lock,
             report,
             runtime,
             started_at: Instant::now(),
@@ -218,6 +227,7 @@ struct RecoveryLoop<'a> {
     querier: PeerQuerier,
     placeholders: shell::Placeholders,
     files: &'a Files<OsDisk>,
+    wal_lock: wal::Lock<OsFile>,
     report: &'a StartReport,
     runtime: Runtime,
     started_at: Instant,
@@ -232,7 +242,7 @@ impl RecoveryLoop<'_> {
         let mut log_throttle = LogThrottle::default();
         loop {
             self.repair_pages().map_err(to_launch_error)?;
-            let Self { recovery, querier, runtime, started_at, .. } = &mut self;
+            let Self { recovery, querier, runtime, started_at, wal_lock, .. } = &mut self;
             let hash_target = recovery
                 .revision_to_compare()
                 .map(|revision| HashTarget { revision, database_bytes });
@@ -245,6 +255,10 @@ impl RecoveryLoop<'_> {
             while let Ok(request) = incoming.try_recv() {
                 recovery.on_call(request.from, request.to, request.peer_urls);
             }
+            // Another process may have started in a directory that had nothing to lock.
+            drop(std::mem::take(wal_lock));
+            *wal_lock =
+                lock::wait(&files.database_path(), || Ok(wal::lock(&OsDisk, &files.wal_dir)?))?;
             let mut step = recovery.step(&responses).map_err(to_launch_error)?;
             if let Step::Copy(url) = &step {
                 step = self.copy_database(url).map_err(to_launch_error)?;
@@ -329,6 +343,8 @@ impl RecoveryLoop<'_> {
             warn!(from = url, %error, "self-heal: failed to copy the database");
             Round::default()
         });
+        // Installing the copy opens the WAL.
+        drop(std::mem::take(&mut self.wal_lock));
         let step =
             self.recovery.take_copy(&Round { elapsed: self.started_at.elapsed(), ..responses })?;
         if matches!(step, Step::Start(_)) {

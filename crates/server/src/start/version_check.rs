@@ -4,19 +4,41 @@ use std::path::Path;
 
 use backend::Reader;
 use cluster::{Cluster, Version};
+use platform::Disk;
+use replica::boot::Files;
+use replica::invariants::{Directory, NewerVersion};
 use tracing::{error, info};
 
 use crate::{ETCD_VERSION, LaunchError, VERSION};
 
+/// Rejects the files of a newer release, before anything can take them for corrupted. A database
+/// that another process has locked is left to [`check_database`] and [`check_cluster`].
+pub(crate) fn check_files<D: Disk>(files: &Files<D>) -> Result<(), LaunchError> {
+    let db = files.database_path();
+    let file = match bolt::open_read_only(&files.disk, &db) {
+        Err(bolt::Error::Locked(_)) => return Ok(()),
+        file => file.ok(),
+    };
+    let snap_dir = files.snap_dir();
+    let directory = Directory { disk: &files.disk, snap_dir: &snap_dir, wal_dir: &files.wal_dir };
+    match NewerVersion::of_directory(&directory, file.as_ref()) {
+        Some(NewerVersion::Storage(version)) => check_schema(version, &db),
+        Some(NewerVersion::Cluster(version)) => check_cluster_version(version),
+        None => Ok(()),
+    }
+}
+
 /// Rejects a database whose format this release does not know, as etcd does.
 pub(crate) fn check_database(reader: &Reader, db: &Path) -> Result<(), LaunchError> {
     let to_launch_error = |err: cluster::RestoreError| LaunchError::database(db, &err);
-    if let Some(storage_version) = cluster::load_storage_version(reader).map_err(to_launch_error)? {
-        check_storage_version(storage_version.cluster()).inspect_err(|err| {
-            error!(error = %err, path = %db.display(), "Failed to validate schema");
-        })?;
-    }
-    Ok(())
+    let storage = cluster::load_storage_version(reader).map_err(to_launch_error)?;
+    storage.map_or(Ok(()), |storage| check_schema(storage, db))
+}
+
+fn check_schema(storage: Version, db: &Path) -> Result<(), LaunchError> {
+    check_storage_version(storage.cluster()).inspect_err(|err| {
+        error!(error = %err, path = %db.display(), "Failed to validate schema");
+    })
 }
 
 fn check_storage_version(storage: Version) -> Result<(), LaunchError> {
@@ -34,11 +56,15 @@ pub(crate) fn check_cluster(cluster: &Cluster) -> Result<(), LaunchError> {
             "cluster is downgrading to target version"
         );
     }
-    cluster.verify_server_version(VERSION).map_err(|text| {
+    cluster.version().map_or(Ok(()), check_cluster_version)
+}
+
+fn check_cluster_version(version: Version) -> Result<(), LaunchError> {
+    version.verify_server(VERSION).map_err(|text| {
         error!(
             level = "panic",
             "current-server-version" = VERSION.cluster().to_string(),
-            "determined-cluster-version" = cluster.version().map(Version::major_minor),
+            "determined-cluster-version" = version.major_minor(),
             "{text}"
         );
         LaunchError::InvalidDowngrade(text.to_owned())

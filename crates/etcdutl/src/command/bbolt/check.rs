@@ -8,7 +8,7 @@ use cobra::Input;
 
 use crate::command::Out;
 use crate::failure::{Failure, Result};
-use crate::{corruption, snapshot_file};
+use crate::{corruption, newer_release, snapshot_file};
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let file = super::open(input)?;
@@ -29,6 +29,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         writeln!(out, "page {}: {}", error.page, error.what)?;
     }
     writeln!(out, "{} errors found", errors.len())?;
+    newer_release::reject_file(&file)?;
     Err(Failure::new("the database is damaged").with_advice(
         "Use a backup or the database of another member. If there is none, `etcdutl verify FILE` prints the commands that keep the most rows.",
     ))

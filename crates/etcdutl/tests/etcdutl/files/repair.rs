@@ -321,7 +321,7 @@ fn the_version_of_a_later_release_is_not_repaired_away() {
     let test_dir = TestDir::new("repair-newer");
     test_dir
         .change(DB, |backend| cluster::save_storage_version(Some(Version::new(3, 99, 0)), backend));
-    assert!(!test_dir.fails_with("verify data", "storageVersion").contains("salvage"));
+    assert!(!test_dir.fails_with("verify data", "etcd 3.99").contains("salvage"));
     test_dir.succeeds(&format!("bbolt surgery salvage {DB} --output copy"));
     assert_eq!(test_dir.succeeds("bbolt get copy meta storageVersion"), "3.99.0\n");
 }

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use client::maintenance::StatusResponse;
 use cluster::Version;
 use serde::Serialize;
 use tokio::time::{Instant, sleep};
@@ -184,12 +185,36 @@ pub(super) fn version(
         Some(version) => problems.extend(version_problems(steps, version, goal)),
         None => problems.push("no member reports the cluster's version".to_owned()),
     }
+    if problems.is_empty() {
+        problems.extend(nodes.iter().filter_map(|node| newer_storage(&node.name(), &node.status)));
+    }
     Check::new(name, problems)
+}
+
+/// In a downgrade, each member lowers its storage version some time after the cluster's version.
+fn newer_storage(name: &str, status: &StatusResponse) -> Option<String> {
+    let storage = Version::parse(&status.storage_version)?;
+    storage.is_newer_release().then(|| {
+        format!(
+            "{name} still has storage version {}; wait until the downgrade has lowered it",
+            storage.major_minor()
+        )
+    })
 }
 
 fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String> {
     let version_text = version.major_minor();
     match goal {
+        _ if version.is_newer_release() => {
+            let target = MAX_CLUSTER_VERSION.major_minor();
+            let remedy = match version.is_valid_downgrade(MAX_CLUSTER_VERSION) {
+                true => format!("run `etcdctl downgrade enable {target}` first"),
+                false => format!("first downgrade it to {target}, one release at a time"),
+            };
+            vec![format!(
+                "the cluster has version {version_text}, on which neither quorate nor etcd {target} starts; {remedy}"
+            )]
+        }
         // One member would pin the cluster version, but only until it is replaced or removed.
         Goal::Migrate => {
             let problem = |step: &Step| {
@@ -223,5 +248,34 @@ fn version_problems(steps: &[Step], version: Version, goal: Goal) -> Vec<String>
             )]
         }
         Goal::Rollback(_) | Goal::Finalize => Vec::new(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_newer_cluster_version_needs_a_downgrade_for_every_goal() {
+        for goal in [Goal::Migrate, Goal::Finalize, Goal::Rollback(MAX_CLUSTER_VERSION)] {
+            assert!(version_problems(&[], MAX_CLUSTER_VERSION, goal).is_empty());
+            for (version, remedy) in [
+                (Version::new(3, 8, 0), "`etcdctl downgrade enable 3.7`"),
+                (Version::new(3, 9, 0), "downgrade it to 3.7"),
+                (Version::new(4, 0, 0), "downgrade it to 3.7"),
+            ] {
+                let problems = version_problems(&[], version, goal);
+                assert!(matches!(&problems[..], [only] if only.contains(remedy)), "{problems:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_member_is_not_replaced_before_its_storage_version_is_lowered() {
+        for (version, is_problem) in [("", false), ("3.7.0", false), ("3.8.0", true)] {
+            let status =
+                StatusResponse { storage_version: version.to_owned(), ..StatusResponse::default() };
+            assert_eq!(newer_storage("a", &status).is_some(), is_problem, "{version}");
+        }
     }
 }
