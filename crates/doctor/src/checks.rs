@@ -17,6 +17,7 @@ mod versions;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
+use cluster::Version;
 use metrics::Readings;
 
 use crate::state::{ClusterState, Member, Observation};
@@ -123,6 +124,19 @@ impl<'a> Cluster<'a> {
         other.map_or_else(|| self.command(args), |node| node.command(args))
     }
 
+    /// What to do instead of replacing any data, if a member runs a newer release. Its hashes and
+    /// alarms may mean something else.
+    fn newer_release_remedy(&self) -> Option<String> {
+        let releases = self.reachable.iter().map(|node| &node.last.status.version);
+        let newest = releases.filter_map(|release| Version::parse(release)).max()?;
+        newest.is_newer_release().then(|| {
+            format!(
+                "# This etcdctl does not know etcd {}. Keep the data of all members, and follow the manual of that release.",
+                newest.major_minor()
+            )
+        })
+    }
+
     /// The steps that replace a member's data with that of the others. None are suggested in a
     /// mixed-version cluster, where the others may all have applied a write wrongly and this member
     /// may have the only good copy.
@@ -135,6 +149,10 @@ impl<'a> Cluster<'a> {
             member.name()
         );
         let mut steps: Vec<String> = [caution].into_iter().chain(save_command).collect();
+        if let Some(remedy) = self.newer_release_remedy() {
+            steps.push(remedy);
+            return steps;
+        }
         if self
             .reachable
             .windows(2)

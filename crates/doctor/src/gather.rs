@@ -2,6 +2,7 @@
 //! to the Raft log: alarms are read from the status, because the `Alarm` RPC needs a quorum.
 
 pub(crate) mod certificates;
+mod command_line;
 mod hashes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -51,7 +52,18 @@ pub(crate) async fn gather(client: &Client, options: &Options) -> ClusterState {
     let v2_keys = join_all(member_list.iter().map(|member| v2_keys(client, member))).await;
     let v2_keys = v2_keys.into_iter().flatten().collect();
     let auth_condition = auth_condition(client, member_list).await;
-    ClusterState { endpoints, cluster_id, members, hashes, tls_listeners, v2_keys, auth_condition }
+    let forced = member_list.iter().map(|member| command_line::id_if_forced(client, member));
+    let forced_by_flag = join_all(forced).await.into_iter().flatten().collect();
+    ClusterState {
+        endpoints,
+        cluster_id,
+        members,
+        hashes,
+        tls_listeners,
+        v2_keys,
+        forced_by_flag,
+        auth_condition,
+    }
 }
 
 /// Queries a voter that has served a linearizable read. Without one there is no quorum, which

@@ -20,6 +20,8 @@ pub(crate) struct ClusterState {
     pub(crate) tls_listeners: Vec<TlsListener>,
     /// A message for each member that has v2 keys.
     pub(crate) v2_keys: Vec<String>,
+    /// The IDs of the members that have `--force-new-cluster` on their command line.
+    pub(crate) forced_by_flag: Vec<u64>,
     /// The result of [`crate::query_auth_condition`].
     pub(crate) auth_condition: Result<Option<Condition>, String>,
 }

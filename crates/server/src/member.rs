@@ -21,7 +21,6 @@ use crate::shared::Shared;
 use crate::shared::heal_record::HealRecord;
 use crate::shared::notices::Notices;
 use crate::standby::FailoverDetector;
-use crate::start::announce;
 use crate::start::restore::{DataCheck, restore};
 use crate::start::systemd_report::StartReport;
 use crate::start::{announce, version_check};
@@ -267,6 +266,9 @@ impl Member {
             heal_record,
         );
         version_pin.register_metric(&shared.metrics);
+        if config.force_new_cluster || options.has_forced_setting {
+            announce::force_new_cluster(&shared.metrics);
+        }
         let access_log =
             access_log.map(|file| AccessLogWriter::start(file, &shared.metrics)).transpose()?;
         let certificate_check = CertificateCheck::start(security.certificates(), &shared.metrics)?;

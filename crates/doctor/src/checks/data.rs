@@ -187,7 +187,7 @@ fn report_difference<T: PartialEq>(
             Critical,
             "the members have different data",
             evidence,
-            [NO_MAJORITY_REMEDY],
+            [cluster.newer_release_remedy().as_deref().unwrap_or(NO_MAJORITY_REMEDY)],
         );
         return true;
     };

@@ -10,6 +10,7 @@ use crate::text::member_line;
 pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     foreign_endpoints(cluster, results);
     compare_member_lists(cluster, results);
+    forced_members(cluster, results);
     for member in cluster.members {
         let id = member.entry.id;
         let evidence = [format!("member {id:x} at {}", member.entry.peer_urls.join(","))];
@@ -61,6 +62,26 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 format!("# {}", cluster.command("member add NAME --learner --peer-urls=URL")),
             ],
         );
+    }
+}
+
+/// Members that run with `--force-new-cluster`. Only a restart shows that it was removed since.
+fn forced_members(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    for node in &cluster.reachable {
+        let metrics = node.last.metrics.as_ref().ok();
+        let metric = metrics.and_then(|metrics| metrics.number("etcd_server_force_new_cluster"));
+        if metric == Some(1) || cluster.state.forced_by_flag.contains(&node.member.entry.id) {
+            let name = node.name();
+            results.add_finding(
+                Warning,
+                format!("{name} was started with --force-new-cluster"),
+                ["while that is set, every start removes all other members, and can split the cluster"],
+                [
+                    format!("# Remove --force-new-cluster, ETCD_FORCE_NEW_CLUSTER or force-new-cluster in the configuration file of {name}."),
+                    format!("# Only then restart {name}, which ends this warning."),
+                ],
+            );
+        }
     }
 }
 
@@ -126,7 +147,7 @@ fn compare_member_lists(cluster: &Cluster<'_>, results: &mut CheckResults) {
             only_local.chain(only_remote),
             [
                 format!("# If {} is cut off or lags, repair that first.", node.name()),
-                "# If the lists differ only about a learner, remove that. Otherwise replace the member whose list is wrong. Compare:".to_owned(),
+                cluster.newer_release_remedy().unwrap_or_else(|| "# If the lists differ only about a learner, remove that. Otherwise replace the member whose list is wrong. Compare:".to_owned()),
                 node.command("member list --consistency=s"),
                 most_applied.command("member list --consistency=s"),
             ],

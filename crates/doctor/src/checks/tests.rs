@@ -74,6 +74,7 @@ fn healthy() -> ClusterState {
     let identity = Ok(Identity { cluster_id: 7, member_id: 1 });
     ClusterState {
         v2_keys: Vec::new(),
+        forced_by_flag: Vec::new(),
         auth_condition: Ok(None),
         endpoints: vec![Endpoint {
             url: "m1:2379".to_owned(),
@@ -691,5 +692,33 @@ fn extreme_numbers_do_not_overflow() {
             observation.last.metrics = parse_metrics(&lines.join("\n"));
         });
         assert!(report(&state).passed.contains(&"quorum"));
+    }
+}
+
+#[test]
+fn a_member_that_was_forced_is_reported_by_its_metric_or_its_command_line() {
+    let by_metric = with_third_member(|observation| {
+        observation.last.metrics = parse_metrics("etcd_server_force_new_cluster 1");
+    });
+    for state in [by_metric, ClusterState { forced_by_flag: vec![3], ..healthy() }] {
+        assert_eq!(findings_of(&state), [("members", Warning)]);
+        assert_eq!(report(&state).findings[0].summary, "m3 was started with --force-new-cluster");
+    }
+}
+
+#[test]
+fn no_remedy_replaces_the_data_of_a_newer_release() {
+    for responses in [[(5, 50), (5, 50), (6, 50)], [(5, 50), (6, 50), (7, 50)]] {
+        let mut state = ClusterState { hashes: hashes(responses), ..healthy() };
+        for id in 1..=3 {
+            let observation = member(&mut state, id).observation.as_mut().expect("observed");
+            "3.8.0".clone_into(&mut observation.last.status.version);
+            observation.last.status.errors.push("memberID:3 alarm:CORRUPT".to_owned());
+        }
+        let remedies: String = report(&state).findings.into_iter().map(|one| one.remedy).collect();
+        assert!(remedies.contains("does not know etcd 3.8"), "{remedies}");
+        for text in ["member remove", "snapshot restore", "aside", "Upgrade these"] {
+            assert!(!remedies.contains(text), "{remedies}");
+        }
     }
 }

@@ -88,7 +88,14 @@ fn check_release_safety(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if !rejected.is_empty() {
         let remedy = [
             "This matters for a cluster that has, or will get, a member of quorate: their data can come to differ.",
-            "Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release.",
+            match cluster.newer_release_remedy() {
+                Some(_) => {
+                    "To return to quorate, see \"Upgrade to etcd 3.8, and return\" in docs/tasks/maintenance.md. To stay on etcd, add --allow-unsafe-release."
+                }
+                None => {
+                    "Upgrade these members one at a time, the leader last. To accept the risk instead, add --allow-unsafe-release."
+                }
+            },
         ];
         results.add_finding(
             if is_allowed { Info } else { Critical },

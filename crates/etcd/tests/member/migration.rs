@@ -6,8 +6,10 @@ use std::fs;
 use std::path::Path;
 
 use api::etcdserverpb as pb;
+use api::membershippb::ClusterVersionSetRequest;
 use bytes::Bytes;
 use platform::OsDisk;
+use prost::Message as _;
 use testkit::etcd::{Failure, Launch, Server};
 use testkit::{End, Scratch, eventually};
 
@@ -97,6 +99,62 @@ fn databases_of_newer_releases_are_rejected() {
         let end = rejected(&launch, &scratch.data());
         assert_eq!(end.code(), code, "{record_change:?}");
         assert_eq!(end.errors().last().map(String::as_str), Some(text), "{record_change:?}");
+    }
+}
+
+/// Appends an entry that raises the cluster version, and that the database lacks.
+fn log_newer_version(data: &Path) {
+    let wal_dir = data.join("member/wal");
+    let snapshot = wal::valid_snapshots(&OsDisk, &wal_dir).expect("a WAL").pop().expect("a record");
+    let (mut log, replay) =
+        wal::Wal::open(OsDisk, &wal_dir, &snapshot, wal::Options::default()).expect("a WAL");
+    let request = pb::InternalRaftRequest {
+        header: Some(pb::RequestHeader::default()),
+        cluster_version_set: Some(ClusterVersionSetRequest { ver: "3.8.0".to_owned() }),
+        ..Default::default()
+    };
+    let mut entry = replay.entries.last().expect("an entry").clone();
+    entry.index += 1;
+    entry.data = request.encode_to_vec().into();
+    log.save(&replay.hard_state, &[entry], true).expect("saved");
+    log.close().expect("closed");
+}
+
+#[test]
+fn the_data_of_a_newer_release_is_not_healed_or_called_corrupted() {
+    let raise_storage = |data: &Path| change(data, &[(META, "storageVersion", Some("3.8.0"))]);
+    let raise_cluster = |data: &Path| change(data, &[(CLUSTER, "clusterVersion", Some("3.8.0"))]);
+    let segment = "wal/0000000000000000-0000000000000000.wal";
+    let cases: [(fn(&Path), &str); 3] =
+        [(raise_storage, segment), (raise_cluster, segment), (log_newer_version, "snap/db")];
+    for (raise_version, unreadable) in cases {
+        let scratch = directory("newer-unreadable", &["--self-heal"]);
+        let data = scratch.data();
+        raise_version(&data);
+        fs::write(data.join("member").join(unreadable), vec![0x7f; 1 << 20]).expect("written");
+        let journal = || fs::read(data.join("member/self-heal")).ok();
+        let journal_before = journal();
+        for flags in [&[][..], &["--self-heal"], &["--self-heal", "--force-new-cluster"]] {
+            let log = rejected(&Launch::new(&data).flags(flags), &data).log();
+            assert!(log.contains("etcdctl downgrade enable"), "{log}");
+            assert!(!log.contains("empty data directory"), "{log}");
+            assert_eq!(journal(), journal_before);
+        }
+    }
+}
+
+#[test]
+fn a_forced_start_shows_in_the_log_and_the_metrics() {
+    const METRIC: &str = "etcd_server_force_new_cluster";
+    let scratch = directory("forgotten", &[]);
+    let launch = || Launch::new(&scratch.data());
+    let forced = || launch().env("ETCD_FORCE_NEW_CLUSTER", "true");
+    // A process that has restarted itself ignores the setting, which is still there.
+    let restarted = forced().env("QUORATE_RESTARTS", "1");
+    for (launch, is_set) in [(forced(), true), (restarted, true), (launch(), false)] {
+        let server = serves(&launch);
+        assert_eq!(server.metrics().contains_key(METRIC), is_set);
+        assert_eq!(server.terminate().log().contains("--force-new-cluster is set"), is_set);
     }
 }
 

@@ -7,7 +7,9 @@ use std::time::Duration;
 use cluster::{Cluster, hex};
 use daemon::log::List;
 use gotext::std_duration;
+use metrics::Metrics;
 use platform::{Disk, OsDisk, Resources};
+use prometheus::IntGauge;
 use tracing::{info, warn};
 use transport::human_size;
 
@@ -175,6 +177,14 @@ pub(crate) fn configuration(config: &Config, resources: Resources, is_initialize
         "quorate-version" = env!("CARGO_PKG_VERSION"),
         "starting an etcd server"
     );
+}
+
+/// Adds the metric `etcd_server_force_new_cluster`, which `etcdctl doctor` reads.
+pub(crate) fn force_new_cluster(metrics: &Metrics) {
+    let help = "1 if this member was started with --force-new-cluster.";
+    let gauge = IntGauge::new("etcd_server_force_new_cluster", help).expect("the name is valid");
+    gauge.set(1);
+    metrics.show(vec![Box::new(gauge)]);
 }
 
 /// Logs the host's resource limits.
