@@ -221,8 +221,16 @@ impl<D: Disk> Committer<D> {
         let path = self.db.path().to_owned();
         let (backend, mut new_committer) = Backend::open(self.disk.clone(), from, options)?;
         new_committer.db.rename(&path)?;
+        self.db.invalidate_replaced();
         *self = new_committer;
         Ok(backend)
+    }
+
+    /// Fails if another process has replaced the file. etcd and its etcdutl release the lock before
+    /// they rename the result of a defragmentation, so call this after removing `db.tmp*`: the
+    /// rename has then either happened, or it will fail.
+    pub fn check_in_place(&self) -> Result<(), Error> {
+        Ok(self.db.check_in_place()?)
     }
 
     fn committed(&self, batch_id: Option<u64>) -> Committed {

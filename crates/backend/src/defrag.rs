@@ -124,6 +124,9 @@ impl<D: Disk> Defrag<D> {
         if known_bugs::known_bug!("commit-to-file-before-defrag") {
             return Ok(rename_result?);
         }
+        if rename_result.is_ok() {
+            old_db.invalidate_replaced();
+        }
         if self.db.path() == old_db.path() {
             *old_db = self.db;
         }

@@ -8,7 +8,7 @@ use api::leasepb::Lease;
 use backend::Bucket;
 use bolt::Db;
 use mvcc::Rev;
-use platform::{CreateMode, OsDisk, OsFile};
+use platform::{OsDisk, OsFile};
 use prost::Message;
 use tracing::warn;
 
@@ -24,7 +24,7 @@ const FILL_PERCENT: f64 = 0.9;
 /// Writes the database of a target to a new file, and returns the time of the base that it used.
 /// After an error the caller removes the file.
 pub async fn rebuild(store: &Store, target: &Target<'_>, path: &Path) -> Result<Nanos> {
-    let file = File::options().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    let file = platform::create_locked(path)?;
     let base_time = Box::pin(rebuild_in(store, target, &file, path)).await?;
     file.sync_all()?;
     Ok(base_time)

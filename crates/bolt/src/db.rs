@@ -74,14 +74,23 @@ pub struct Db<D: Disk> {
 impl<D: Disk> Db<D> {
     /// Opens the database at `path`, or creates it. Reads only its meta pages.
     pub fn open(disk: D, path: &Path, options: Options) -> Result<Self, Error> {
-        let file = disk.open(path, Open::Create(0o600)).map_err(Error::disk("open", path))?;
-        Self::in_file(disk, file, path, options)
+        let file = open_locked(&disk, path, Open::Create(0o600))?;
+        Self::in_locked_file(disk, file, path, options)
     }
 
     /// Like [`Db::open`], for a file that is open for reading and writing. It need not have a name
     /// any more.
     pub fn in_file(disk: D, file: D::File, path: &Path, options: Options) -> Result<Self, Error> {
         check_lock(file.try_lock(), path)?;
+        Self::in_locked_file(disk, file, path, options)
+    }
+
+    fn in_locked_file(
+        disk: D,
+        file: D::File,
+        path: &Path,
+        options: Options,
+    ) -> Result<Self, Error> {
         if is_uninitialised(&file, path)? {
             initialise(&file, path, &options)?;
             let parent = path.parent().unwrap_or(Path::new("."));
@@ -230,6 +239,26 @@ impl<D: Disk> Db<D> {
         Ok(())
     }
 
+    /// Fails with [`Error::Locked`] if another process has replaced the file.
+    pub fn check_in_place(&self) -> Result<(), Error> {
+        check_lock(self.disk.is_same_file(&self.file, &self.path), &self.path)
+    }
+
+    /// Overwrites the meta pages of a file that was durably replaced, unless it has another name.
+    /// Readers do not need them. bbolt waits for the lock of the file that it has opened first, so
+    /// a waiting etcd would serve from this one, and its etcdutl would put it back.
+    pub fn invalidate_replaced(&mut self) {
+        if !self.file.is_unlinked() {
+            return;
+        }
+        self.failed = true;
+        let page_size = u64::from(self.latest_snapshot().pages.meta.page_size);
+        for offset in [0, page_size] {
+            // This process no longer depends on the file.
+            let _ = self.write_at(&[0xff; META_WITH_NOTE_BYTES], offset);
+        }
+    }
+
     fn latest_snapshot(&self) -> &Arc<Snapshot> {
         self.snapshots.last().expect("the last commit is always there")
     }
@@ -320,16 +349,21 @@ impl<D: Disk> Drop for Db<D> {
 /// Opens a view of the database at `path`, which must exist and is not changed. The file stays
 /// locked against writers while the view or a clone of it exists.
 pub fn open_read_only<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
-    let file = disk.open(path, Open::Read).map_err(Error::disk("open", path))?;
-    check_lock(file.try_lock_shared(), path)?;
-    read_file(file, path)
+    read_file(open_locked(disk, path, Open::Read)?, path)
 }
 
 /// Like [`open_read_only`], for [`ReadTx::mend`]. The file stays locked against readers, too.
 pub fn open_to_mend<D: Disk>(disk: &D, path: &Path) -> Result<ReadTx, Error> {
-    let file = disk.open(path, Open::ReadWrite).map_err(Error::disk("open", path))?;
-    check_lock(file.try_lock(), path)?;
-    read_file(file, path)
+    read_file(open_locked(disk, path, Open::ReadWrite)?, path)
+}
+
+/// Opens and locks a database file without reading it. The lock is shared with [`Open::Read`].
+pub fn open_locked<D: Disk>(disk: &D, path: &Path, how: Open) -> Result<D::File, Error> {
+    let file = disk.open(path, how).map_err(Error::disk("open", path))?;
+    check_lock(if how == Open::Read { file.try_lock_shared() } else { file.try_lock() }, path)?;
+    // The owner releases the lock of a file that it has replaced, as in a defragmentation.
+    check_lock(disk.is_same_file(&file, path), path)?;
+    Ok(file)
 }
 
 /// Opens a view of the database in an open file, which need not have a name. It takes no lock, so
@@ -339,7 +373,7 @@ pub fn read_file(file: impl File, path: &Path) -> Result<ReadTx, Error> {
     Ok(ReadTx::new(Arc::new(Snapshot::new(pages)), Arc::default()))
 }
 
-pub(crate) fn check_lock(acquired: std::io::Result<bool>, path: &Path) -> Result<(), Error> {
+fn check_lock(acquired: std::io::Result<bool>, path: &Path) -> Result<(), Error> {
     if acquired.map_err(Error::disk("lock", path))? {
         Ok(())
     } else {

@@ -70,7 +70,7 @@ mod write;
 pub use check::{Scope, check, check_scope, check_with};
 pub use compact::{Copier, compact, compact_with_fill};
 pub use cursor::{Cursor, Item};
-pub use db::{Db, Options, open_read_only, open_to_mend, read_file};
+pub use db::{Db, Options, open_locked, open_read_only, open_to_mend, read_file};
 pub use error::{Damage, Error};
 pub use freelist::free_pages;
 pub use image::Image;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use platform::{Disk, File, Open};
 
 use crate::Error;
-use crate::db::{check_lock, read_meta};
+use crate::db::{open_locked, read_meta};
 pub use crate::layout::{BucketHeader, FREELIST_NONE, InvalidMeta, LeafRow, PageHeader, RawMeta};
 use crate::layout::{
     FLAG_BRANCH, FLAG_FREELIST, FLAG_LEAF, FLAG_META, Meta, PAGE_BYTES_MAX, PAGE_BYTES_MIN,
@@ -96,8 +96,7 @@ pub struct RawFile {
 impl RawFile {
     /// Opens a file for reading. Fails if it has neither a meta page nor any other page.
     pub fn open<D: Disk>(disk: &D, path: &Path) -> Result<Self, Error> {
-        let file = disk.open(path, Open::Read).map_err(Error::disk("open", path))?;
-        check_lock(file.try_lock_shared(), path)?;
+        let file = open_locked(disk, path, Open::Read)?;
         let (page_size, meta) = match read_meta(&file, path) {
             Ok(meta) => (meta.page_size, Some(meta)),
             Err(error) => (probe_page_size(&file).ok_or(error)?, None),

@@ -8,13 +8,16 @@ use std::{fs, io, thread};
 use backend::{Backend, Bucket, Committer};
 use bolt::raw::RawFile;
 use cobra::Input;
-use platform::OsDisk;
+use platform::{Open, OsDisk, OsFile};
+use wal::snap::Snapshotter;
 
 use crate::failure::{Failure, Result};
 use crate::{corruption, log, progress};
 
 /// The delay between two attempts to lock a file.
 const LOCK_RETRY: Duration = Duration::from_millis(50);
+
+pub(crate) type WalLock = wal::Lock<OsFile>;
 
 pub(crate) fn snap_dir(data_dir: &Path) -> PathBuf {
     data_dir.join("member/snap")
@@ -92,26 +95,35 @@ pub(crate) fn open_raw(path: &Path, timeout: LockTimeout) -> Result<RawFile> {
     timeout.retry(|| Ok(RawFile::open(&OsDisk, path)?))
 }
 
-/// Waits until no member uses a database, and returns a handle that holds its lock. Returns `None`
-/// for a missing or corrupted one.
-pub(crate) fn lock(path: &Path, timeout: LockTimeout) -> Result<Option<RawFile>> {
-    if !path.is_file() {
-        return Ok(None);
-    }
-    timeout.retry(|| match RawFile::open(&OsDisk, path) {
-        Err(bolt::Error::Damaged(_)) => Ok(None),
-        file => Ok(Some(file?)),
+/// Locks the WAL that belongs to the database at `path`. The lock of a database is not enough: it
+/// may be missing, and etcd releases it while it replaces the file.
+fn lock_wal(path: &Path, wal_dir: &Path) -> std::result::Result<WalLock, bolt::Error> {
+    wal::lock(&OsDisk, wal_dir).map_err(|_| bolt::Error::Locked(path.to_owned()))
+}
+
+/// Waits until no member or other tool uses a data directory, and returns its locks. The database
+/// can still be read, and may be missing or corrupted.
+pub(crate) fn lock(data_dir: &Path, timeout: LockTimeout) -> Result<(Option<OsFile>, WalLock)> {
+    let path = db_path(data_dir);
+    timeout.retry(|| {
+        let file = path.is_file().then(|| bolt::open_locked(&OsDisk, &path, Open::Read));
+        Ok((file.transpose()?, lock_wal(&path, &wal_dir(data_dir))?))
     })
 }
 
-/// Opens and locks a database for page repair. Returns `None` if it is missing or cannot be opened.
-pub(crate) fn open_for_repair(path: &Path, timeout: LockTimeout) -> Result<Option<bolt::ReadTx>> {
-    if !path.is_file() {
-        return Ok(None);
-    }
-    timeout.retry(|| match bolt::open_to_mend(&OsDisk, path) {
-        Err(bolt::Error::Damaged(_)) => Ok(None),
-        file => Ok(Some(file?)),
+/// Locks a member's files for a repair. The database is `None` if it is missing or cannot be
+/// opened.
+pub(crate) fn open_for_repair(
+    path: &Path,
+    wal_dir: &Path,
+    timeout: LockTimeout,
+) -> Result<(Option<bolt::ReadTx>, WalLock)> {
+    timeout.retry(|| {
+        let file = match path.is_file().then(|| bolt::open_to_mend(&OsDisk, path)) {
+            Some(Err(bolt::Error::Damaged(_))) => None,
+            file => file.transpose()?,
+        };
+        Ok((file, lock_wal(path, wal_dir)?))
     })
 }
 
@@ -150,6 +162,21 @@ impl Database {
         let (backend, committer) =
             timeout.retry(|| Backend::open(OsDisk, path, backend::Options::default()))?;
         Ok(Self { backend, committer })
+    }
+
+    /// Like [`Database::open`], for the database of a stopped member. As a member does, it also
+    /// locks the WAL, and removes temporary files.
+    pub(crate) fn open_member(data_dir: &Path, timeout: LockTimeout) -> Result<(Self, WalLock)> {
+        let path = db_path(data_dir);
+        drop(open_for_reading(&path, timeout)?);
+        timeout.retry(|| {
+            let (backend, committer) = Backend::open(OsDisk, &path, backend::Options::default())?;
+            let wal_lock = lock_wal(&path, &wal_dir(data_dir))?;
+            // A file that stays is left to the member's next start.
+            let _ = Snapshotter::new(OsDisk, &snap_dir(data_dir)).remove_orphans();
+            committer.check_in_place()?;
+            Ok((Self { backend, committer }, wal_lock))
+        })
     }
 
     /// Makes all changes durable in one transaction.

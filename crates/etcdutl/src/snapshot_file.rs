@@ -107,7 +107,8 @@ impl<'a> Backup<'a> {
 
     /// Writes the database to a new file.
     pub(crate) fn copy_to(&self, path: &Path) -> Result {
-        let copy = OsDisk.open(path, Open::Truncate(0o600)).map_err(Failure::disk("open", path))?;
+        let copy = platform::create_locked(path).map_err(Failure::disk("open", path))?;
+        let copy = OsFile::from(copy);
         self.source.read_database("copying the backup", |chunk, offset| {
             copy.write_all_at(chunk, offset).map_err(Failure::disk("write", path))
         })?;

@@ -43,6 +43,16 @@ pub fn is_disk_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Creates a file that must not exist yet, and that only its owner can access. On Unix it is locked
+/// with `flock`, so that no member uses a database that is still being written.
+pub fn create_locked(path: &Path) -> io::Result<fs::File> {
+    let file = OpenOptions::new().read(true).write(true).create_new(true).mode(0o600).open(path)?;
+    if crate::is_unix() && !native::try_lock(&file, false)? {
+        return Err(io::ErrorKind::AlreadyExists.into());
+    }
+    Ok(file)
+}
+
 /// Opens a directory, which can then be locked on Unix.
 pub fn open_folder(path: &Path) -> io::Result<fs::File> {
     native::open_folder(path)

@@ -169,6 +169,10 @@ impl<D: Disk, L: Layer> Disk for Layered<D, L> {
     fn free_bytes(&self, path: &Path) -> Option<u64> {
         self.disk.free_bytes(path)
     }
+
+    fn is_same_file(&self, file: &Self::File, path: &Path) -> io::Result<bool> {
+        self.disk.is_same_file(&file.file, path)
+    }
 }
 
 impl<F: File, L: Layer> LayeredFile<F, L> {
@@ -232,6 +236,10 @@ impl<F: File, L: Layer> File for LayeredFile<F, L> {
 
     fn len(&self) -> io::Result<u64> {
         self.around(Call::Len, File::len)
+    }
+
+    fn is_unlinked(&self) -> bool {
+        self.file.is_unlinked()
     }
 
     fn try_lock(&self) -> io::Result<bool> {

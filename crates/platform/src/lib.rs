@@ -30,6 +30,7 @@ mod heap;
 mod layered;
 mod mem;
 mod os;
+mod partial_file;
 mod process;
 #[cfg(unix)]
 mod program;
@@ -55,13 +56,14 @@ pub use clock::{Clock, OsClock, uptime};
 #[cfg(unix)]
 pub use exit::at_exit;
 pub use files::{
-    CreateMode, Inode, is_disk_full, keep_new_files_private, keep_owner, open_folder,
-    open_without_waiting,
+    CreateMode, Inode, create_locked, is_disk_full, keep_new_files_private, keep_owner,
+    open_folder, open_without_waiting,
 };
 pub use heap::{keep_heap_trimmed, trim_heap};
 pub use layered::{Call, Layer, Layered, LayeredFile};
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
+pub use partial_file::PartialFile;
 pub use process::{
     ProcessStart, adopt_orphans, children_of, descendants, end_with_parent, own_binary,
     process_scope, process_state,
@@ -118,6 +120,10 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
         None
     }
+    /// Whether `path` still names this open file. `true` if the disk cannot tell.
+    fn is_same_file(&self, _file: &Self::File, _path: &Path) -> io::Result<bool> {
+        Ok(true)
+    }
 }
 
 /// An open file. All offsets are absolute; there is no cursor. Calls may come from any thread.
@@ -146,8 +152,13 @@ pub trait File: Send + Sync + std::fmt::Debug + 'static {
     fn is_empty(&self) -> io::Result<bool> {
         Ok(self.len()? == 0)
     }
+    /// Whether the file has lost its last name. `false` if the disk cannot tell.
+    fn is_unlinked(&self) -> bool {
+        false
+    }
     /// Takes the file's exclusive lock without waiting; `false` if another open file holds it. The
-    /// lock is released when the file is closed and its last map is dropped.
+    /// lock is released when the file is closed and its last map is dropped. On Linux it excludes
+    /// both `flock`, which bbolt uses, and `fcntl`, with which etcd locks its WAL.
     fn try_lock(&self) -> io::Result<bool>;
     /// Like [`File::try_lock`], for a reader: other readers may hold the lock too, if the disk
     /// supports that.

@@ -26,7 +26,7 @@ pub use self::map::OsMap;
 pub(crate) use self::unix as native;
 #[cfg(windows)]
 pub(crate) use self::windows as native;
-use crate::{CachedRead, CreateMode, Disk, File, Open};
+use crate::{CachedRead, CreateMode, Disk, File, Inode, Open};
 
 /// The operating system's file system.
 #[derive(Clone, Copy, Debug, Default)]
@@ -114,6 +114,14 @@ impl Disk for OsDisk {
 
     fn free_bytes(&self, path: &Path) -> Option<u64> {
         native::free_bytes(dir_or_current(path))
+    }
+
+    fn is_same_file(&self, file: &OsFile, path: &Path) -> io::Result<bool> {
+        let id = |metadata| Inode::of(&metadata).map(|inode| inode.id);
+        match fs::metadata(path) {
+            Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(false),
+            named => Ok(id(named?) == id(file.file.metadata()?)),
+        }
     }
 }
 
@@ -238,8 +246,13 @@ impl File for OsFile {
         Ok(self.file.metadata()?.len())
     }
 
+    #[cfg(unix)]
+    fn is_unlinked(&self) -> bool {
+        self.file.metadata().is_ok_and(|file| std::os::unix::fs::MetadataExt::nlink(&file) == 0)
+    }
+
     fn try_lock(&self) -> io::Result<bool> {
-        native::try_lock(&self.file, false)
+        self.try_lock_exclusive()
     }
 
     fn try_lock_shared(&self) -> io::Result<bool> {

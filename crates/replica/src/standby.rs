@@ -118,6 +118,7 @@ impl<D: Disk> StandbyFiles<D> {
         }
         let quarantine = quarantine_name(&record.plan);
         let old_database = self.lock_old_database(&quarantine)?;
+        let _old_wal = wal::lock(&self.0.disk, &self.0.wal_dir)?;
         // Another process may have advanced the failover before the lock was taken.
         let mut record = self.load()?.ok_or(Error::InUse)?;
         if known_bug!("failover-overwrites-old-files") && record.stage == Stage::Accepted {

@@ -26,6 +26,7 @@
 
 mod decoder;
 mod error;
+mod lock;
 mod lookup;
 mod names;
 mod proto;
@@ -36,6 +37,7 @@ pub mod snap;
 mod writer;
 
 pub use error::{Error, Reason};
+pub use lock::{Lock, lock};
 pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use record::{Metadata, SnapshotRecord};

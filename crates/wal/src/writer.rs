@@ -1,5 +1,7 @@
 //! The WAL writer.
 
+mod rewrite;
+
 use std::path::{Path, PathBuf};
 
 use known_bugs::known_bug;
@@ -120,6 +122,10 @@ impl<D: Disk> Wal<D> {
         disk.create_dir_all(dir, DIR_MODE).context("create", dir)?;
         let tmp = dir.join(prepared_name(0));
         let file = new_file(&disk, &tmp, options.segment_bytes)?;
+        // Another process may have created a WAL before this one had the lock.
+        if names::exists(&disk, dir)? {
+            return Err(Error::Exists(dir.to_owned()));
+        }
         let mut encoder = Encoder { crc: 0, buf: Vec::new() };
         let metadata = metadata.encode();
         encoder.crc_record();
@@ -479,6 +485,11 @@ impl<D: Disk> Wal<D> {
     /// Finishes the segment and begins the next one, which is renamed into place when its header,
     /// `entries` and `state` are on disk.
     fn roll(&mut self, state: &HardState, entries: &[Entry]) -> Result<(), Error> {
+        self.roll_with(self.last_index.saturating_add(1), |wal| wal.encode(state, entries))
+    }
+
+    /// Like [`Wal::roll`], for a segment with `index` in its name, whose records `encode` adds.
+    fn roll_with(&mut self, index: u64, encode: impl FnOnce(&mut Self)) -> Result<(), Error> {
         self.flush()?;
         let end = self.offset;
         self.tail().file.set_len(end).map_err(|err| self.io_error("truncate", err))?;
@@ -489,16 +500,13 @@ impl<D: Disk> Wal<D> {
             Some(prepared_segment) => prepared_segment,
             None => self.allocate()?,
         };
-        let name = SegmentName {
-            seq: self.tail().name.seq.saturating_add(1),
-            index: self.last_index.saturating_add(1),
-        };
+        let name = SegmentName { seq: self.tail().name.seq.saturating_add(1), index };
         self.encoder.crc_record();
         self.encoder.metadata(&self.metadata);
         if !self.state.is_empty() {
             self.encoder.state(&self.state);
         }
-        self.encode(state, entries);
+        encode(self);
         self.segments.push(Segment { name, file });
         self.offset = 0;
         self.preallocated_bytes = preallocated_bytes;
@@ -561,10 +569,13 @@ fn prepared_name(count: u64) -> &'static str {
 
 /// Creates a locked, empty file and preallocates `bytes` bytes for it.
 fn new_file<D: Disk>(disk: &D, path: &Path, bytes: u64) -> Result<D::File, Error> {
-    let file = disk.open(path, Open::Truncate(FILE_MODE)).context("create", path)?;
-    if !file.try_lock().context("lock", path)? {
+    let file = disk.open(path, Open::Create(FILE_MODE)).context("create", path)?;
+    let is_locked = file.try_lock().context("lock", path)?;
+    if !is_locked || !disk.is_same_file(&file, path).context("stat", path)? {
         return Err(Error::Locked(path.to_owned()));
     }
+    // Only now is it certain that the file is no other process's.
+    disk.open(path, Open::Truncate(FILE_MODE)).context("truncate", path)?;
     file.preallocate(bytes).context("preallocate", path)?;
     Ok(file)
 }

@@ -3,7 +3,7 @@
 
 use std::io::{self, ErrorKind};
 use std::ops::ControlFlow;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 
@@ -11,7 +11,7 @@ use backend::{
     Backend, Bucket, CommitStep, Committer, ConsistentIndex, DefragProgress, Options, Row,
 };
 use bytes::Bytes;
-use platform::{Call, Disk, Layer, Layered, MemDisk};
+use platform::{Call, Disk, Layer, Layered, MemDisk, Open, OsDisk};
 
 const PATH: &str = "/d/db";
 
@@ -379,4 +379,63 @@ fn a_defragmentation_keeps_the_page_size() {
         committer.defrag().expect("a copy");
         assert_eq!(committer.view().page_size(), page_size);
     }
+}
+
+/// Returns the path of a database with some records on the real disk.
+fn real_database(test: &str, name: &str) -> PathBuf {
+    let dir = Path::new(env!("CARGO_TARGET_TMPDIR")).join(test);
+    let path = dir.join(name);
+    OsDisk.create_dir_all(&dir, 0o700).expect("make scratch folder");
+    let _ = OsDisk.remove(&path);
+    let (mut backend, mut committer) =
+        Backend::open(OsDisk, &path, Options::default()).expect("open");
+    fill(&mut backend, &mut committer, 50);
+    path
+}
+
+/// bbolt opens a file, and then waits for the lock of that file.
+#[test]
+#[cfg(unix)]
+fn a_process_that_has_waited_cannot_use_the_replaced_file() {
+    for (is_install, is_kept) in [(false, false), (true, false), (false, true)] {
+        let path = real_database("replaced", "db");
+        let (backend, mut committer) =
+            Backend::open(OsDisk, &path, Options::default()).expect("open");
+        let waiting = OsDisk.open(&path, Open::Read).expect("open");
+        if is_kept {
+            OsDisk.rename(&path, &path.with_file_name("kept")).expect("rename");
+        }
+        if is_install {
+            let received = real_database("replaced", "received");
+            committer.install(&received, Options::default()).expect("install");
+        } else {
+            committer.defrag().expect("defragment");
+        }
+        assert_eq!(bolt::read_file(waiting, &path).is_ok(), is_kept);
+        assert!(bolt::check(&backend.reader().snapshot()).is_empty(), "its readers continue");
+    }
+}
+
+/// Renames a file over the database just before that is locked.
+#[derive(Clone, Debug)]
+struct Replacement(PathBuf);
+
+impl Layer for Replacement {
+    fn before(&self, path: &Path, call: Call<'_>) -> io::Result<()> {
+        if call == Call::TryLock { OsDisk.rename(&self.0, path) } else { Ok(()) }
+    }
+}
+
+#[test]
+#[cfg(unix)]
+fn the_lock_of_a_replaced_file_does_not_count() {
+    let is_locked = |error| matches!(error, backend::Error::Bolt(bolt::Error::Locked(_)));
+    let path = real_database("stale-lock", "db");
+    let disk = Layered::new(OsDisk, Replacement(real_database("stale-lock", "new")));
+    assert!(Backend::open(disk, &path, Options::default()).is_err_and(is_locked));
+
+    let (_, committer) = Backend::open(OsDisk, &path, Options::default()).expect("open");
+    committer.check_in_place().expect("it has its name");
+    OsDisk.rename(&real_database("stale-lock", "new"), &path).expect("rename");
+    assert!(committer.check_in_place().is_err_and(is_locked));
 }

@@ -21,6 +21,7 @@ mod healing_status;
 mod large_hosts;
 mod leaders;
 mod live_settings;
+mod locks;
 mod memory_lock;
 mod metrics;
 mod migration;

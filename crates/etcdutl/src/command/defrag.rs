@@ -17,19 +17,18 @@ const TX_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &Input) -> Result {
     let data_dir = super::path(input.bytes("data-dir"));
-    defragment(&database::db_path(data_dir), LockTimeout::of(input)).map_err(
-        |Failure { message, .. }| {
-            let (reason, advice) = message.split_at(message.find('\n').unwrap_or(message.len()));
-            Failure::new(format!(
-                "Failed to defragment etcd data[{}] ({reason}){advice}",
-                data_dir.display()
-            ))
-        },
-    )
+    defragment(data_dir, LockTimeout::of(input)).map_err(|Failure { message, .. }| {
+        let (reason, advice) = message.split_at(message.find('\n').unwrap_or(message.len()));
+        Failure::new(format!(
+            "Failed to defragment etcd data[{}] ({reason}){advice}",
+            data_dir.display()
+        ))
+    })
 }
 
-fn defragment(path: &Path, timeout: LockTimeout) -> Result {
-    let database = Database::open(path, timeout)?;
+fn defragment(data_dir: &Path, timeout: LockTimeout) -> Result {
+    let (database, _wal_lock) = Database::open_member(data_dir, timeout)?;
+    let path = &database::db_path(data_dir);
     let old = fs::metadata(path).map_err(Failure::disk("stat", path))?;
     let describe = |size: u64| -> Vec<(&str, Value)> {
         vec![
@@ -66,7 +65,6 @@ fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> 
     let path = database.committer.view().path().to_owned();
     // A member removes files with such a name that a crash has left behind.
     let temporary = path.with_file_name("db.tmp.0");
-    let _ = fs::remove_file(&temporary);
     let replace = || {
         let page_size = database.committer.view().page_size();
         let options = bolt::Options { page_size, no_sync: true, ..bolt::Options::default() };

@@ -19,7 +19,7 @@ use crate::{log, progress};
 pub(crate) fn run(input: &Input) -> Result {
     let target = parse_target(&input.text("target-version")).map_err(Failure::arguments)?;
     let data_dir = super::path(input.bytes("data-dir"));
-    let mut database = Database::open(&database::db_path(data_dir), LockTimeout::of(input))?;
+    let (mut database, _wal_lock) = Database::open_member(data_dir, LockTimeout::of(input))?;
     let current = storage_version(&database.backend)?;
     let version = [("storage-version", target.major_minor().into())];
     if current == target {

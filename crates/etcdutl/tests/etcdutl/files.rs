@@ -145,6 +145,24 @@ fn a_database_in_use_is_rejected() {
     test_dir.fails_with("snapshot restore backup.db --data-dir data", "not empty");
 }
 
+/// While etcd replaces its database, it holds only the WAL.
+#[test]
+fn no_command_changes_a_member_whose_wal_is_in_use() {
+    let test_dir = TestDir::new("wal-in-use");
+    let copy = "data/member/snap/db.tmp.1";
+    test_dir.write(copy, b"its new database");
+    let _member = wal::lock(&OsDisk, &test_dir.0.join("data/member/wal")).expect("a lock");
+    let set_aside = "snapshot restore backup.db --set-aside --data-dir data";
+    for command in [COMMANDS[3], COMMANDS[4], set_aside, "backup repair store --data-dir data"] {
+        test_dir.fails_with(&format!("{command} --timeout 1ms"), "the database is in use");
+        assert!(test_dir.0.join(copy).exists(), "{command}");
+    }
+    test_dir.succeeds(COMMANDS[0]);
+    test_dir.succeeds("dump-logs data");
+    test_dir.write(DB, b"damaged");
+    test_dir.fails_with(&format!("{set_aside} --timeout 1ms"), "the database is in use");
+}
+
 #[test]
 fn a_long_wait_is_reported_and_ends_with_the_lock() {
     let test_dir = TestDir::new("wait");

@@ -98,7 +98,7 @@ fn allocate(file: &File, len: u64) -> Result<(), Errno> {
 }
 
 /// Takes the lock with `flock`, as bbolt does.
-pub(super) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
+pub(crate) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
     match if is_shared { file.try_lock_shared() } else { file.try_lock() } {
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),

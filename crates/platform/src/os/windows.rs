@@ -95,7 +95,7 @@ pub(super) fn reserve(_: &File, _: u64) -> io::Result<()> {
 
 /// Locks the last possible byte, as bbolt does. The lock of `std` would not exclude bbolt, and
 /// would make reads through other handles fail.
-pub(super) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
+pub(crate) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
     let flags = LOCKFILE_FAIL_IMMEDIATELY | if is_shared { 0 } else { LOCKFILE_EXCLUSIVE_LOCK };
     let mut position = OVERLAPPED::default();
     position.Anonymous.Anonymous = OVERLAPPED_0_0 { Offset: u32::MAX, OffsetHigh: u32::MAX };

@@ -91,6 +91,35 @@ fn os_disk_behaves() {
     check_behaviour(&OsDisk, &scratch("os_disk"), platform::is_linux());
 }
 
+/// etcd locks a database with `flock`, and a WAL segment with `fcntl`.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_lock_excludes_both_kinds_of_lock_in_both_directions() {
+    use rustix::fs::FlockOperation::{NonBlockingLockExclusive, Unlock};
+    if !platform::is_linux() {
+        return;
+    }
+    let _guard = FILE_LOCKS.lock();
+    let dir = scratch("both_locks");
+    OsDisk.create_dir_all(&dir, 0o700).expect("create folder");
+    let path = dir.join("file");
+    let kinds: [fn(&std::fs::File, _) -> _; 2] =
+        [|file, how| rustix::fs::flock(file, how), |file, how| rustix::fs::fcntl_lock(file, how)];
+    for lock in kinds {
+        let theirs = std::fs::File::create(&path).expect("create");
+        let ours = OsDisk.open(&path, Open::ReadWrite).expect("open");
+        lock(&theirs, NonBlockingLockExclusive).expect("their lock");
+        assert!(!ours.try_lock().expect("no fault"));
+        lock(&theirs, Unlock).expect("unlock");
+        for other in kinds {
+            other(&theirs, NonBlockingLockExclusive).expect("a failed attempt keeps no lock");
+            other(&theirs, Unlock).expect("unlock");
+        }
+        assert!(ours.try_lock().expect("no fault"));
+        lock(&theirs, NonBlockingLockExclusive).expect_err("it is ours");
+    }
+}
+
 fn check_that_a_live_slice_never_changes<D: Disk>(disk: &D, dir: &Path)
 where
     // Released programs may use a map inside `catch_unwind`.

@@ -1,7 +1,7 @@
 //! Runs the steps of [`replica::boot`] with the member's settings, and logs them.
 
 mod first_start;
-mod lock;
+pub(crate) mod lock;
 mod restart;
 
 use std::path::Path;
@@ -36,7 +36,10 @@ pub(crate) fn load<D: Disk>(
     let files = Files { disk: disk.clone(), member_dir, wal_dir: config.wal_dir() };
     let db_path = files.database_path();
     let to_launch_error = |err| launch_error(err, &db_path);
+    let started_at = Instant::now();
+    let wal_lock = lock::wait(&db_path, || lock::try_lock(&files))?;
     boot::prepare(&files, start_mode).map_err(to_launch_error)?;
+    drop(wal_lock);
     let choose_bootstrap = || match Beginning::admitted(start_mode) {
         Some(bootstrap) => Ok(bootstrap),
         None => first_start::from_config(config, reject_rejoin, tls),
@@ -48,9 +51,17 @@ pub(crate) fn load<D: Disk>(
         disk.exists(&db_path).map_err(|err| LaunchError::data_dir("open", &db_path, err))?;
     let is_new = !has_database && !wal::exists(disk, &files.wal_dir)?;
     let early_bootstrap = if is_new { Some(choose_bootstrap()?) } else { None };
-    let mut opened = open_database(&files, backend_disk, config)?;
-    let inspection = opened.inspect().map_err(to_launch_error)?;
-    prepare_database(&mut opened, config, &db_path)?;
+    let (mut opened, inspection, wal_lock) = lock::wait(&db_path, || {
+        let opened = open_database(&files, backend_disk, config)?;
+        let wal_lock = wal::lock(disk, &files.wal_dir)?;
+        check_database(&opened, &db_path, started_at)?;
+        let inspection = opened.inspect().map_err(to_launch_error)?;
+        remove_orphans(&opened, &db_path)?;
+        Ok((opened, inspection, wal_lock))
+    })?;
+    prepare_database(&mut opened, config)?;
+    // The WAL takes the locks itself when it is opened.
+    drop(wal_lock);
     let state = match inspection {
         Some(inspection) => open_wal(&mut opened, inspection, config).map_err(to_launch_error)?,
         None => None,
@@ -83,36 +94,42 @@ fn open_database<D: Disk>(
     disk: &D,
     config: &Config,
 ) -> Result<Opened<D>, LaunchError> {
-    let db_path = files.database_path();
     let options = boot::Options {
         backend: options::backend(config),
         log: wal::Options { unsafe_no_fsync: config.unsafe_no_fsync, ..wal::Options::default() },
         max_learners: config.max_learners,
     };
-    let started_at = Instant::now();
-    let opened = lock::wait(&db_path, || Opened::open(files, disk, &options));
-    let opened = opened.map_err(|err| launch_error(err, &db_path))?;
+    Opened::open(files, disk, &options).map_err(|err| launch_error(err, &files.database_path()))
+}
+
+fn check_database<D: Disk>(
+    opened: &Opened<D>,
+    db_path: &Path,
+    started_at: Instant,
+) -> Result<(), LaunchError> {
     let took = started_at.elapsed();
-    let Opened { backend, discarded, .. } = &opened;
+    let Opened { backend, discarded, .. } = opened;
     if let Some(err) = discarded {
         warn!(path = %db_path.display(), error = %err, "removing the database of an interrupted first start");
     }
-    version_check::check_database(&backend.reader(), &db_path)?;
+    version_check::check_database(&backend.reader(), db_path)?;
     info!(path = %db_path.display(), took = std_duration(took), "opened backend db");
     info!(index = backend.consistent_index().index, "restore consistentIndex");
-    Ok(opened)
+    Ok(())
 }
 
-/// Makes the first changes, once the database is known to be this member's.
-fn prepare_database<D: Disk>(
-    opened: &mut Opened<D>,
-    config: &Config,
-    db_path: &Path,
-) -> Result<(), LaunchError> {
-    let Opened { backend, committer, snapshotter, .. } = opened;
-    for name in snapshotter.remove_orphans()? {
+/// Makes the first change, once the database is known to be this member's.
+fn remove_orphans<D: Disk>(opened: &Opened<D>, db_path: &Path) -> Result<(), LaunchError> {
+    let removed = opened.snapshotter.remove_orphans();
+    opened.committer.check_in_place()?;
+    for name in removed? {
         info!(path = %db_path.with_file_name(&name).display(), "removed orphaned temporary file");
     }
+    Ok(())
+}
+
+fn prepare_database<D: Disk>(opened: &mut Opened<D>, config: &Config) -> Result<(), LaunchError> {
+    let Opened { backend, committer, .. } = opened;
     defrag::at_start(backend, committer, config.bootstrap_defrag_threshold_bytes)?;
     if backend.reader().get(Bucket::Auth, AUTH_REVISION_KEY)?.is_none() {
         // etcd's auth store begins at revision 1 even while authentication is off.
@@ -161,6 +178,10 @@ fn launch_error(err: boot::Error, db_path: &Path) -> LaunchError {
         E::State(err) => LaunchError::database(db_path, &err),
         E::Replay(err) => LaunchError::database(db_path, &err),
         E::DatabaseBehind { .. } => LaunchError::database(db_path, &err),
+        E::Foreign(boot::Mismatch::Restored) => LaunchError::Log(format!(
+            "{}: {err}. Move the former cluster's WAL away, and restore again with this member's --wal-dir",
+            db_path.display()
+        )),
         E::Foreign(_) => LaunchError::Log(format!(
             "{}: {err}. Check --data-dir and --wal-dir, or put this member's own member/snap/db back",
             db_path.display()

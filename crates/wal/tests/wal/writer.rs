@@ -186,6 +186,38 @@ fn only_one_process_can_open_the_wal() {
     open(&disk, 4096).expect("unlocked");
 }
 
+#[test]
+fn a_lock_and_a_writer_exclude_each_other() {
+    let disk = disk();
+    drop(wal::lock(&disk, dir()).expect("there is nothing to lock"));
+    let mut wal = create(&disk, 4096);
+    for index in 1..5 {
+        wal.save(&state(1, 1, index), &[entry(1, index, vec![1; 5000])], true).expect("saved");
+        wal.release(index + 2);
+        assert!(matches!(wal::lock(&disk, dir()), Err(Error::Locked(_))));
+    }
+    drop(wal);
+    let lock = wal::lock(&disk, dir()).expect("unlocked");
+    assert!(matches!(open(&disk, 4096), Err(Error::Locked(_))));
+    assert!(matches!(wal::lock(&disk, dir()), Err(Error::Locked(_))));
+    drop(lock);
+    open(&disk, 4096).expect("unlocked");
+}
+
+#[test]
+fn a_first_segment_that_another_process_writes_is_not_truncated() {
+    use platform::{File, Open};
+    let disk = disk();
+    disk.create_dir_all(dir(), 0o700).expect("no fault");
+    let path = dir().join(wal::PREPARED_NAMES[0]);
+    write_file(&disk, &path, b"header");
+    let other = disk.open(&path, Open::ReadWrite).expect("no fault");
+    assert!(other.try_lock().expect("no fault"));
+    let created = Wal::create(disk.clone(), dir(), &METADATA, options(4096));
+    assert!(matches!(created, Err(Error::Locked(_))));
+    assert_eq!(other.len().expect("no fault"), 6);
+}
+
 /// A mount point can't be replaced by a rename, and contains `lost+found`; other files in it belong
 /// to the user.
 #[test]

@@ -5,7 +5,7 @@ use std::io::ErrorKind;
 use std::path::{self, Path, PathBuf};
 
 use cobra::Input;
-use platform::{CreateMode, Disk, OsDisk};
+use platform::{CreateMode, Disk, Open, OsDisk};
 
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
@@ -122,6 +122,18 @@ impl Destination {
         Ok(())
     }
 
+    /// Whether a member has started in the directories that this process has created.
+    fn has_member(&self, db_path: &Path) -> bool {
+        let has_other_wal = !self.has_started_wal
+            && self.existing_wal_dir.is_none()
+            && wal::exists(&OsDisk, &self.wal_dir).unwrap_or(false);
+        has_other_wal
+            || matches!(
+                bolt::open_locked(&OsDisk, db_path, Open::Read),
+                Err(bolt::Error::Locked(_))
+            )
+    }
+
     /// Marks the restore as complete, and puts it in its place.
     pub(super) fn commit(mut self) -> Result {
         self.created_dirs.clear();
@@ -136,6 +148,14 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         // Errors are ignored: the one that has ended the restore is more useful.
+        let db_path = database::db_path(&self.data_dir);
+        if !db_path.exists() || self.has_member(&db_path) {
+            // Any file is another process's, so only empty directories are removed.
+            for dir in self.created_dirs.iter().rev() {
+                let _ = fs::remove_dir(dir);
+            }
+            return;
+        }
         if self.has_started_wal && self.existing_wal_dir.is_some() {
             for entry in fs::read_dir(&self.wal_dir).into_iter().flatten().flatten() {
                 if entry

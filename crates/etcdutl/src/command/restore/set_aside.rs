@@ -8,12 +8,11 @@ use std::fs::{self, DirBuilder};
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use bolt::raw::RawFile;
-use platform::{CreateMode, Disk, OsDisk};
+use platform::{CreateMode, Disk, OsDisk, OsFile};
 
 use super::destination::DIR_MODE;
 use crate::command::quoted;
-use crate::database::{self, LockTimeout};
+use crate::database::{self, LockTimeout, WalLock};
 use crate::failure::{Failure, Result};
 use crate::log;
 
@@ -28,8 +27,10 @@ pub(super) const SEPARATE_WAL_ADVICE: &str = "If the member runs with --wal-dir,
 pub(super) struct OldDataDir {
     data_dir: PathBuf,
     dir: PathBuf,
-    /// Keeps a member from starting on the old data meanwhile.
-    _lock: Option<RawFile>,
+    /// These keep a member from starting on the old data meanwhile.
+    database_lock: Option<OsFile>,
+    wal_lock: WalLock,
+    timeout: LockTimeout,
 }
 
 impl OldDataDir {
@@ -61,12 +62,15 @@ impl OldDataDir {
                 .with_advice(SEPARATE_WAL_ADVICE)
                 .with_advice(&advice));
         }
-        let lock = database::lock(&database::db_path(data_dir), timeout)?;
+        let (database_lock, wal_lock) = database::lock(data_dir, timeout)?;
         let mut number = 1_u64;
         loop {
             let dir = data_dir.join(format!("{PREFIX}{number}"));
             match DirBuilder::new().mode(DIR_MODE).create(&dir) {
-                Ok(()) => return Ok(Self { data_dir: data_dir.to_owned(), dir, _lock: lock }),
+                Ok(()) => {
+                    let data_dir = data_dir.to_owned();
+                    return Ok(Self { data_dir, dir, database_lock, wal_lock, timeout });
+                }
                 Err(error) if error.kind() == ErrorKind::AlreadyExists => number += 1,
                 Err(error) => return Err(Failure::disk("mkdir", &dir)(error)),
             }
@@ -79,7 +83,13 @@ impl OldDataDir {
     }
 
     /// Moves the old data aside, and the restore to its place.
-    pub(super) fn swap(self) -> Result {
+    pub(super) fn swap(mut self) -> Result {
+        // A member may have started meanwhile, if there was no file to lock.
+        drop(std::mem::take(&mut self.wal_lock));
+        let locks = database::lock(&self.data_dir, self.timeout)?;
+        self.database_lock = None;
+        // Windows does not rename a directory in which any process has a file open.
+        let _locks = platform::is_unix().then_some(locks);
         let member_dir = self.data_dir.join(MEMBER);
         if member_dir.symlink_metadata().is_ok() {
             rename(&self.data_dir, &self.dir)?;

@@ -1,11 +1,14 @@
-//! Waits for a database that another process has locked.
+//! Waits until no other process uses the data directory.
 
 use std::path::Path;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use replica::boot::Error;
+use platform::{Disk, Open};
+use replica::boot::Files;
 use tracing::{info, warn};
+
+use crate::LaunchError;
 
 /// The time between two attempts to lock the database, and how long they may take before that is
 /// logged, as in etcd.
@@ -13,24 +16,42 @@ const LOCK_RETRY_INTERVAL: Duration = Duration::from_millis(50);
 const SLOW_LOCK_THRESHOLD: Duration = Duration::from_secs(10);
 /// How long an exiting process may hold the lock without a warning.
 const LOCK_WARNING_THRESHOLD: Duration = Duration::from_secs(1);
+/// How often in a row the WAL alone may be locked. That happens briefly while a process exits, or
+/// etcd replaces its database. If it lasts, two members have the same `--wal-dir`.
+const WAL_RETRIES_MAX: u32 = 40;
 
-/// Opens the database, and waits while another process has it locked, because that process may be
-/// about to exit.
-pub(super) fn wait<T>(
+/// Locks the WAL if no other process has locked it or the database. It changes no file.
+pub(crate) fn try_lock<D: Disk>(files: &Files<D>) -> Result<wal::Lock<D::File>, LaunchError> {
+    // The database comes first: an etcd that has it would exit if it found the WAL locked.
+    let _database = match bolt::open_locked(&files.disk, &files.database_path(), Open::ReadWrite) {
+        Err(err @ bolt::Error::Locked(_)) => return Err(backend::Error::Bolt(err).into()),
+        other => other,
+    };
+    Ok(wal::lock(&files.disk, &files.wal_dir)?)
+}
+
+/// Repeats `open` while another process has a lock, because that process may be about to exit. No
+/// lock is held in between, since a running etcd must get its database back.
+pub(crate) fn wait<T>(
     db_path: &Path,
-    mut open: impl FnMut() -> Result<T, Error>,
-) -> Result<T, Error> {
+    mut open: impl FnMut() -> Result<T, LaunchError>,
+) -> Result<T, LaunchError> {
     let started_at = Instant::now();
     let mut has_warned = false;
     let mut has_logged = false;
+    let mut wal_retries = 0;
     loop {
         match open() {
-            Err(Error::Backend(backend::Error::Bolt(bolt::Error::Locked(_)))) => {
-                thread::sleep(LOCK_RETRY_INTERVAL)
+            Err(LaunchError::Backend(backend::Error::Bolt(bolt::Error::Locked(_)))) => {
+                wal_retries = 0;
+            }
+            Err(LaunchError::Wal(wal::Error::Locked(_))) if wal_retries < WAL_RETRIES_MAX => {
+                wal_retries += 1;
             }
             other => return other,
         }
-        if !has_warned && started_at.elapsed() > LOCK_WARNING_THRESHOLD {
+        thread::sleep(LOCK_RETRY_INTERVAL);
+        if !has_warned && wal_retries == 0 && started_at.elapsed() > LOCK_WARNING_THRESHOLD {
             warn!(
                 path = %db_path.display(),
                 advice = format!("stop that process, which `fuser {}` shows, or give this member its own --data-dir", shell::path(db_path)),
