@@ -27,12 +27,7 @@ pub fn serve<'a>(records: impl IntoIterator<Item = (&'a str, Record)>) -> io::Re
     for (owner, Record { target, port, priority, weight }) in records {
         zone.push((name(owner)?, RData::SRV(SRV::new(priority, weight, port, name(&target)?))));
     }
-    let ports = loop {
-        match Ports::bind((Ipv4Addr::LOCALHOST, 0).into()) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-            ports => break ports?,
-        }
-    };
+    let ports = on_free_port(|| Ports::bind((Ipv4Addr::LOCALHOST, 0).into()))?;
     let address = ports.address;
     ports.serve(move |query, is_udp| vec![encode(query, &response(query, &zone), is_udp)]);
     Ok(address.to_string())
@@ -85,6 +80,19 @@ pub(crate) fn encode(query: &Message, response: &Message, is_udp: bool) -> Vec<u
     let mut bytes = response.to_vec().unwrap_or_default();
     bytes.truncate(size_max);
     bytes
+}
+
+/// Calls `bind` until the port that the kernel picks for its first socket is free for its others,
+/// too.
+pub(crate) fn on_free_port<T>(bind: impl Fn() -> io::Result<T>) -> io::Result<T> {
+    const ATTEMPTS: usize = 100;
+    for _ in 1..ATTEMPTS {
+        match bind() {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            result => return result,
+        }
+    }
+    bind()
 }
 
 /// The same port for UDP and TCP.

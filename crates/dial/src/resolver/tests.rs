@@ -128,16 +128,14 @@ impl Machine {
     /// Has servers at 127.0.0.1, 127.0.0.2 and so on, and these further lines in `resolv.conf`.
     fn new(behaviors: &[ServerBehavior], lines: &str) -> Self {
         let ip = |index| IpAddr::from([127, 0, 0, index as u8 + 1]);
-        let ports = loop {
+        let bind = || {
             let mut port = 0;
             let ports = (0..behaviors.len()).map(|index| {
                 Ports::bind((ip(index), port).into()).inspect(|addr| port = addr.address.port())
             });
-            match ports.collect::<io::Result<Vec<_>>>() {
-                Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
-                ports => break ports.expect("ports"),
-            }
+            ports.collect::<io::Result<Vec<_>>>()
         };
+        let ports = mock::on_free_port(bind).expect("a port that is free at all addresses");
         let etc = TempDir::new().expect("a directory");
         let resolver = Resolver {
             etc_dir: Some(etc.path().to_owned()),

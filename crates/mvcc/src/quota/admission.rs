@@ -318,6 +318,7 @@ mod tests {
 
     use backend::Backend;
     use platform::MemDisk;
+    use testkit::eventually;
 
     use super::{PutRequestRef, Sharing};
     use crate::Store;
@@ -345,14 +346,14 @@ mod tests {
             // The transaction stops at its first put, where it needs the index.
             let index = reader.shared.index.write();
             let transaction = scope.spawn(is_admitted);
-            while !ledger.is_locked() && !transaction.is_finished() {
-                thread::yield_now();
-            }
+            eventually("the transaction to lock the ledger", || {
+                ledger.is_locked() || transaction.is_finished()
+            });
             // A writer counts as holding the lock as soon as it waits only for readers.
             let writer = scope.spawn(|| ledger.write().set_rules(&Rules::default()));
-            while !ledger.is_locked_exclusive() && !writer.is_finished() {
-                thread::yield_now();
-            }
+            eventually("the writer to wait for the ledger", || {
+                ledger.is_locked_exclusive() || writer.is_finished()
+            });
             drop(index);
             assert!(transaction.join().expect("no panic"), "the rule has ended between the puts");
         });
