@@ -22,7 +22,7 @@ use crate::command::restore::reject_newer_release;
 use crate::command::{Out, path_flag};
 use crate::database::{self, Database, LockTimeout};
 use crate::failure::{Failure, Result};
-use crate::progress;
+use crate::{newer_release, progress};
 
 const RESTORE_ADVICE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
     without the writes that the backup lacks.";
@@ -155,13 +155,14 @@ impl Member {
         let data_dir = path_flag(input, "data-dir").unwrap_or(Path::new(".")).to_owned();
         let wal_dir = path_flag(input, "wal-dir")
             .map_or_else(|| database::wal_dir(&data_dir), Path::to_owned);
+        let file =
+            database::open_for_repair(&database::db_path(&data_dir), LockTimeout::of(input))?;
+        newer_release::reject_directory(&data_dir, &wal_dir, file.as_ref())?;
         if data_dir.is_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
             return Err(failure.with_advice(advice).with_advice(RESTORE_ADVICE));
         }
-        let file =
-            database::open_for_repair(&database::db_path(&data_dir), LockTimeout::of(input))?;
         let read = wal::valid_snapshots(&OsDisk, &wal_dir).and_then(|mut snapshots| {
             let snapshot = snapshots.pop().unwrap_or_default();
             Ok((wal::open_for_read(&OsDisk, &wal_dir, &snapshot)?.metadata, snapshot.index))
