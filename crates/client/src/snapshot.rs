@@ -1,16 +1,15 @@
 //! Snapshots of a member's database, as a stream or saved to a file.
 
-use std::fs::{self, File, OpenOptions};
 use std::future::poll_fn;
-use std::io::{self, Write as _};
-use std::path::{Path, PathBuf};
+use std::io::Write as _;
+use std::path::Path;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use api::etcdserverpb::{ResponseHeader, SnapshotRequest, SnapshotResponse};
 use bytes::Bytes;
 use futures_core::Stream;
-use platform::{CreateMode as _, Disk as _, OsDisk, WriteBehind};
+use platform::{PartialFile, WriteBehind};
 
 use crate::call::{Method, Progress};
 use crate::channel::ResponseStream;
@@ -25,9 +24,6 @@ const TRAILER_BYTES: usize = 32;
 
 /// The size of a database is a multiple of this, which indicates whether a file has a trailer.
 const SECTOR_BYTES: u64 = 512;
-
-/// Only the owner of the file may read it, since it contains all data.
-const FILE_MODE: u32 = 0o600;
 
 impl Client {
     /// Reads the database of the member that responds, in chunks, followed by its trailer.
@@ -60,10 +56,12 @@ impl Client {
     /// Saves the database of the member that responds. With a single endpoint it is certain which
     /// member that is.
     ///
-    /// The data is first written to a file that is named like `path`, with `.part` appended. When
-    /// it is complete, it is checked against its trailer, fsynced, and renamed to `path`. If the
-    /// request fails, or the future is dropped before all data has arrived, the partial file is
-    /// removed, and a file that existed at `path` stays. `progress` is called after each chunk.
+    /// The data is first written to a new file, `PATH.tmp-RANDOM.part`, which only its owner may
+    /// read. When it is complete, it is checked against its trailer, fsynced, and renamed to
+    /// `path`. If the request fails, or the future is dropped before all data has arrived, the
+    /// partial file is removed, and a file that existed at `path` stays. Partial files of killed
+    /// processes are removed, too. Of concurrent calls with one path, the last to finish leaves its
+    /// snapshot. `progress` is called after each chunk.
     ///
     /// # Errors
     /// If the request fails, the file can't be written, or the data is incomplete or corrupted.
@@ -150,8 +148,7 @@ impl Stream for Snapshot {
 /// A file that is not complete yet. It is removed when this is dropped, unless it was finished.
 #[derive(Debug)]
 struct PartFile {
-    path: PathBuf,
-    file: File,
+    partial: PartialFile,
     write_behind: WriteBehind,
     size: u64,
     hash: Sha256,
@@ -159,29 +156,20 @@ struct PartFile {
     tail: Vec<u8>,
 }
 
-impl Drop for PartFile {
-    fn drop(&mut self) {
-        // If the file was renamed, there is nothing to remove, and this fails.
-        let _ = fs::remove_file(&self.path);
-    }
-}
-
 impl PartFile {
     fn create(target: &Path) -> Result<Self> {
-        let mut path = target.as_os_str().to_owned();
-        path.push(".part");
-        let path = PathBuf::from(path);
-        let mut options = OpenOptions::new();
-        let file = options.write(true).create(true).truncate(true).mode(FILE_MODE).open(&path);
-        let file =
-            file.map_err(|error| Error::io(format!("could not open {}", path.display()), error))?;
+        // This is etcd's message. The cause is in the directory, so the random part adds nothing.
+        let partial = PartialFile::create(target).map_err(|error| {
+            Error::io(format!("could not open {}.part", target.display()), error)
+        })?;
         let write_behind = WriteBehind::uncached();
-        Ok(Self { path, file, write_behind, size: 0, hash: Sha256::default(), tail: Vec::new() })
+        Ok(Self { partial, write_behind, size: 0, hash: Sha256::default(), tail: Vec::new() })
     }
 
     fn append(&mut self, bytes: &[u8]) -> Result<()> {
-        let written = self.file.write_all(bytes);
-        let written = written.and_then(|()| self.write_behind.appended(&self.file, bytes.len()));
+        let mut file = self.partial.file();
+        let written = file.write_all(bytes);
+        let written = written.and_then(|()| self.write_behind.appended(file, bytes.len()));
         written.map_err(|error| Error::io("could not write snapshot", error))?;
         self.size += bytes.len() as u64;
         self.tail.extend_from_slice(bytes);
@@ -201,18 +189,10 @@ impl PartFile {
             let text = format!("expected sha256 {:?}, got {:?}", self.tail, actual);
             return Err(Error::Snapshot(text));
         }
-        let synced = self.file.sync_all();
+        let synced = self.partial.file().sync_all();
         synced.map_err(|error| Error::io("could not fsync snapshot", error))?;
-        self.rename(target).map_err(|error| {
-            let from = self.path.display();
-            let to = target.display();
-            Error::io(format!("could not rename {from} to {to}"), error)
-        })
-    }
-
-    fn rename(&self, target: &Path) -> io::Result<()> {
-        fs::rename(&self.path, target)?;
-        // The rename is durable only after the directory is fsynced.
-        OsDisk.sync_dir(target.parent().unwrap_or(Path::new(".")))
+        let from = self.partial.path().display();
+        let action = format!("could not rename {from} to {}", target.display());
+        self.partial.rename().map_err(|error| Error::io(action, error))
     }
 }

@@ -230,7 +230,10 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
         process::run(&mut put, &value, Duration::from_secs(20))?.success("etcdctl put")?;
     }
     let file = work.join("old.db");
-    let part = work.join("old.db.part");
+    let has_part = || {
+        let mut entries = fs::read_dir(work).into_iter().flatten().flatten();
+        entries.any(|entry| entry.file_name().to_string_lossy().starts_with("old.db.tmp-"))
+    };
     fs::write(&file, "old").map_err(text)?;
     let log = work.join("old.db.log");
     fs::write(&log, "").map_err(text)?;
@@ -241,8 +244,8 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
         let log = fs::read_to_string(&log).map_err(text)?;
         if log.contains("fetching snapshot") { Ok(()) } else { Err(log) }
     })?;
-    if !part.exists() {
-        return Err(format!("there is no {}", part.display()));
+    if !has_part() {
+        return Err("there is no partial file".to_owned());
     }
     process::signal(&child.0, Signal::INT)?;
     let code =
@@ -250,7 +253,7 @@ fn interrupted_snapshot(server: &Path, etcdctl: &Path, work: &Path) -> Result<()
     if code != Some(5) {
         return Err(format!("exit {code:?} and not 5"));
     }
-    if part.exists() || fs::read_to_string(&file).map_err(text)? != "old" {
+    if has_part() || fs::read_to_string(&file).map_err(text)? != "old" {
         return Err("the part stayed, or the old file went".to_owned());
     }
     server.stop()

@@ -106,7 +106,7 @@ fn a_snapshot_is_saved_completely_or_not_at_all() {
         let last = received.last().expect("progress");
         assert_eq!((last.received_bytes, last.total_bytes), (saved.size_bytes, saved.size_bytes));
         assert!(received.is_sorted_by_key(|progress| progress.received_bytes));
-        assert!(!cluster.scratch.join("saved.db.part").exists());
+        assert_eq!(partial_files(&path), [""; 0]);
 
         // The snapshot must exceed the client's window, or all of it could arrive before the cut.
         for row in 0..8 {
@@ -116,13 +116,56 @@ fn a_snapshot_is_saved_completely_or_not_at_all() {
         let cut = Client::connect(client::Config::new([proxy.endpoint()])).await.expect("a client");
         let failed = cut.snapshot_save(&path, |_| proxy.cut()).await;
         failed.expect_err("the connection broke");
-        assert!(!cluster.scratch.join("saved.db.part").exists());
+        assert_eq!(partial_files(&path), [""; 0]);
         assert_eq!(fs::read(&path).expect("the old file"), bytes);
 
         let nowhere = cluster.scratch.join("none/saved.db");
         let error = client.snapshot_save(&nowhere, |_| {}).await.expect_err("no directory");
         let text = error.to_string();
         assert!(text.starts_with("could not open ") && text.contains("saved.db.part"), "{text}");
+    });
+}
+
+/// The names that end with `.part` in the directory of `path`, sorted.
+fn partial_files(path: &std::path::Path) -> Vec<String> {
+    let entries = fs::read_dir(path.parent().expect("a directory")).expect("a directory").flatten();
+    let parts = entries.filter(|entry| entry.path().extension().is_some_and(|end| end == "part"));
+    let mut names = Vec::from_iter(parts.filter_map(|entry| entry.file_name().into_string().ok()));
+    names.sort();
+    names
+}
+
+#[test]
+fn jobs_that_save_to_one_file_leave_each_other_alone() {
+    run(async {
+        let (cluster, client) = single_member().await;
+        let path = cluster.scratch.join("saved.db");
+        let is_intact = || {
+            let bytes = fs::read(&path).expect("a file");
+            let (database, trailer) = bytes.split_at(bytes.len() - 32);
+            *Sha256::digest(database) == *trailer
+        };
+        // The last is that of a running job of etcd, which takes no lock.
+        let others = ["other.db.tmp-0123abcd.part", "saved.db.20300101.part", "saved.db.part"];
+        let killed = ["saved.db.tmp-0123abcd.part", "saved.db.tmp-ffffffff.part"];
+        for name in others.iter().chain(&killed) {
+            fs::write(cluster.scratch.join(name), "half").expect("a file");
+        }
+        // One poll creates the file, and the job then waits for the member.
+        let mut slow = Box::pin(client.snapshot_save(&path, |_| {}));
+        let mut cancelled = Box::pin(client.snapshot_save(&path, |_| {}));
+        for job in [&mut slow as &mut (dyn Future<Output = _> + Unpin), &mut cancelled] {
+            assert!(futures_util::FutureExt::now_or_never(job).is_none());
+        }
+        assert_eq!(partial_files(&path).len(), others.len() + 2);
+        drop(cancelled);
+        client.put("k", vec![1; 1 << 20]).await.expect("put");
+        client.snapshot_save(&path, |_| {}).await.expect("the fast job");
+        assert!(is_intact());
+        slow.await.expect("the slow job");
+        assert!(is_intact());
+        assert_eq!(partial_files(&path), others);
+        assert_eq!(fs::read(cluster.scratch.join("saved.db.part")).expect("a file"), b"half");
     });
 }
 

@@ -24,6 +24,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
         false => client,
     };
     let file = PathBuf::from(&os_str(&session.args()[0]));
+    // DIFF(etcd): the log has etcd's name for the partial file. The real one has a random part.
     let part_path = format!("{path}.part");
     let info = |logger, caller, message| log::record("info", logger, caller, message);
     let started_at = Instant::now();
