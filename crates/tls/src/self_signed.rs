@@ -84,6 +84,11 @@ fn generate(
 ) -> Result<(), Error> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
     created.map_err(|error| Error::Open(dir.to_owned(), error))?;
+    let _lock = lock_dir_of(cert);
+    if cert.exists() && key.exists() {
+        // Another process has created both meanwhile.
+        return Ok(());
+    }
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
     let cert_pem = sign(&pair, names, years)?;
     if cert.exists() {
@@ -100,6 +105,7 @@ fn generate(
 /// that have pinned the key still connect. The old names stay too.
 // DIFF(etcd): etcd goes on using an expired certificate.
 fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) -> Result<(), Error> {
+    let _lock = lock_dir_of(cert);
     let cert_pem = read_regular(cert, PEM_BYTES_MAX)?;
     let key_pem = read_regular(key, PEM_BYTES_MAX)?;
     let current = key_pair::parse((cert, &cert_pem), (key, &key_pem))?;
@@ -125,6 +131,13 @@ fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) ->
          need the new file"
     );
     Ok(())
+}
+
+/// Waits until no other process changes the files, as proxies with one `--data-dir` would. Returns
+/// `None` where directories cannot be locked.
+fn lock_dir_of(cert: &Path) -> Option<fs::File> {
+    let dir = platform::open_folder(cert.parent()?).ok()?;
+    dir.lock().ok().map(|()| dir)
 }
 
 /// Creates a certificate in PEM.
@@ -162,7 +175,7 @@ fn failed(error: rcgen::Error) -> Error {
 }
 
 /// Replaces a file atomically and durably, so that neither a handshake nor the next startup finds a
-/// partial file.
+/// partial file. The caller has locked the directory.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
     let temporary = path.with_extension("tmp");
     let replace = || -> io::Result<()> {

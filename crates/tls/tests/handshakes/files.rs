@@ -226,6 +226,23 @@ fn a_server_generates_a_self_signed_certificate() {
 }
 
 #[test]
+fn servers_that_start_together_in_one_directory_share_a_certificate() {
+    let dir = TestDir::new();
+    let own = dir.path("fixtures/proxy");
+    let barrier = std::sync::Barrier::new(8);
+    let start = || {
+        barrier.wait();
+        let options = Options::self_signed(&own, &[], 1).expect("a certificate");
+        Acceptor::new(&options, &[]).expect("a pair");
+        fs::read(own.join("cert.pem")).expect("a certificate")
+    };
+    let certificates = std::thread::scope(|scope| {
+        [(); 8].map(|()| scope.spawn(start)).map(|server| server.join().expect("no panic"))
+    });
+    assert!(certificates.iter().all(|certificate| *certificate == certificates[0]));
+}
+
+#[test]
 fn a_self_signed_certificate_names_hosts_without_a_port_and_no_empty_host() {
     let dir = TestDir::new();
     let hosts = [":2379", "", "etcd.test", "127.0.0.1", "::1", "[::2]", "[::3]:2379"];
