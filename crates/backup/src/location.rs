@@ -11,11 +11,13 @@ use platform::{Disk, OsDisk};
 use url::{Host, Url};
 
 use crate::name::OWNER;
-use crate::store::{Bucket, Directory, Lister};
+use crate::store::{Bucket, Connector, Directory, Lister};
 use crate::{StoreOptions, TimelineId, host_lookup};
 
 /// How many times a request to S3 is retried before the caller sees the error.
 const RETRIES: usize = 3;
+/// The region that `object_store` uses if none is set.
+const DEFAULT_REGION: &str = "us-east-1";
 /// The schemes by which other tools name remote storage.
 const SCHEMES: [&str; 16] = [
     "s3", "s3a", "s3n", "gs", "gcs", "az", "abs", "oss", "b2", "r2", "http", "https", "ftp",
@@ -225,17 +227,20 @@ fn open_bucket(path: &str, options: &StoreOptions) -> Result<Clients> {
     let timeout = format!("{}s", options.timeout.as_secs() + 1);
     let builder = builder
         .with_bucket_name(bucket)
+        .with_http_connector(Connector)
         .with_disable_bulk_delete(true)
         .with_config(Key::Client(ClientConfigKey::Timeout), timeout)
         .with_retry(RetryConfig { max_retries: RETRIES, ..RetryConfig::default() });
     let prefix = object_store::path::Path::parse(prefix)?;
     let with_checksums = builder.clone().with_checksum_algorithm(Checksum::SHA256).build()?;
+    let region = builder.get_config_value(&Key::Region).unwrap_or(DEFAULT_REGION.to_owned());
     let client = builder.build()?;
     Ok(Clients {
         objects: Box::new(PrefixStore::new(client.clone(), prefix.clone())),
         with_checksums: Some(Box::new(PrefixStore::new(with_checksums, prefix.clone()))),
         lister: Lister::Bucket(Bucket {
             client,
+            region,
             prefix: if prefix.as_ref().is_empty() { String::new() } else { format!("{prefix}/") },
             lists_ranges: !is_enabled(&variables, "AWS_S3_EXPRESS") && !bucket.ends_with("--x-s3"),
         }),

@@ -1,10 +1,12 @@
 //! Reads and writes the objects of a backup, in a directory or in an S3 bucket.
 
+mod bucket;
 mod directory;
 mod list;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -21,8 +23,9 @@ use crate::location::{self, Clients};
 use crate::name::ObjectName;
 use crate::object::{Object, parse};
 use crate::{Discontinuity, Encryption, Error, Loss, Result, TimelineId};
+pub(crate) use bucket::{Bucket, Connector};
 pub(crate) use directory::Directory;
-pub(crate) use list::{Bucket, Lister, ObjectRange};
+pub(crate) use list::{Lister, ObjectRange};
 
 /// The largest object, which is protobuf's limit. Only a revision that deletes millions of keys
 /// comes near it.
@@ -294,13 +297,7 @@ impl Store {
             let entry = listing.entries(name).next().transpose()?;
             return Ok(entry.filter(|entry| entry.name == name).map(|entry| entry.bytes));
         }
-        let list =
-            self.request("list", name, self.clients.objects.list_with_delimiter(None)).await?;
-        Ok(list
-            .objects
-            .iter()
-            .find(|object| object.location.as_ref() == name)
-            .map(|object| object.size))
+        Ok(Box::pin(self.list_root(name)).await?.sizes.get(name).copied())
     }
 
     pub(crate) async fn delete(&self, name: &str) -> Result {
@@ -317,10 +314,8 @@ impl Store {
         }
     }
 
-    pub(crate) async fn directories(&self) -> Result<Vec<String>> {
-        let list =
-            self.request("list", "the timelines", self.clients.objects.list_with_delimiter(None));
-        Ok(list.await?.common_prefixes.into_iter().map(String::from).collect())
+    pub(crate) async fn directories(&self) -> Result<BTreeSet<String>> {
+        Ok(Box::pin(self.list_root("the timelines")).await?.directories)
     }
 
     fn record_change(&self, name: &str, exists: bool) {

@@ -1,12 +1,16 @@
 //! Lists a timeline's objects, either all or for a revision range. The cost of a range does not
 //! depend on the objects outside it.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, RangeInclusive};
 use std::sync::Arc;
 
-use object_store::list::{PaginatedListOptions, PaginatedListStore};
+use object_store::ListResult;
+use object_store::list::PaginatedListOptions;
+use object_store::path::Path;
 
 use super::Store;
+use super::bucket::{Bucket, Pages};
 use super::directory::Directory;
 use crate::listing::{Entry, Listing, Sorter};
 use crate::name::{ObjectKind, ObjectName};
@@ -23,13 +27,22 @@ pub(crate) enum Lister {
     Bucket(Bucket),
 }
 
-#[derive(Debug)]
-pub(crate) struct Bucket {
-    pub(crate) client: object_store::aws::AmazonS3,
-    /// Empty, or with a slash at its end.
-    pub(crate) prefix: String,
-    /// S3 Express lists only whole directories, and in no order.
-    pub(crate) lists_ranges: bool,
+/// What a store holds outside its timelines.
+#[derive(Default)]
+pub(super) struct Root {
+    pub(super) directories: BTreeSet<String>,
+    /// The size of each object, by its name.
+    pub(super) sizes: BTreeMap<String, u64>,
+}
+
+impl Root {
+    fn add(&mut self, page: &ListResult, prefix: &str) {
+        let name = |path: &Path| Some(path.as_ref().strip_prefix(prefix)?.to_owned());
+        self.directories.extend(page.common_prefixes.iter().filter_map(name));
+        let objects = page.objects.iter();
+        self.sizes
+            .extend(objects.filter_map(|object| Some((name(&object.location)?, object.size))));
+    }
 }
 
 /// Consecutive objects of one kind.
@@ -73,6 +86,23 @@ impl ObjectRange {
 }
 
 impl Store {
+    /// Lists the top level of the store. `subject` names what is wanted, for errors.
+    pub(super) async fn list_root(&self, subject: &str) -> Result<Root> {
+        let mut root = Root::default();
+        let Lister::Bucket(bucket) = &self.clients.lister else {
+            let list = self.clients.objects.list_with_delimiter(None);
+            root.add(&self.request("list", subject, list).await?, "");
+            return Ok(root);
+        };
+        let options =
+            PaginatedListOptions { delimiter: Some("/".into()), ..PaginatedListOptions::default() };
+        let mut pages = Pages::new(bucket, &bucket.prefix, options);
+        while let Some(page) = self.request("list", subject, pages.next()).await? {
+            root.add(&page, &bucket.prefix);
+        }
+        Ok(root)
+    }
+
     /// Lists all objects of a timeline.
     pub(crate) async fn list(&self, id: TimelineId) -> Result<Arc<Listing>> {
         self.list_each(id, &[None]).await
@@ -137,10 +167,9 @@ impl Store {
             options.max_keys = Some(PAGE_KEYS_MIN);
         }
         let mut count = 0;
-        loop {
-            let page = bucket.client.list_paginated(Some(&prefix), options.clone());
-            let page = self.request("list", &id.to_string(), page).await?;
-            let mut entries = Vec::from_iter(page.result.objects.iter().filter_map(|object| {
+        let mut pages = Pages::new(bucket, &prefix, options);
+        while let Some(page) = self.request("list", &id.to_string(), pages.next()).await? {
+            let mut entries = Vec::from_iter(page.objects.iter().filter_map(|object| {
                 let name = ObjectName::parse(object.location.as_ref().strip_prefix(&dir)?)?;
                 Some(Entry { name, bytes: object.size })
             }));
@@ -155,13 +184,13 @@ impl Store {
                     && !object_range.contains(last);
                 is_beyond || count >= object_range.limit
             });
-            options.page_token = page.page_token.filter(|token| !token.is_empty());
-            if has_ended || options.page_token.is_none() {
-                return Ok(sorter);
+            if has_ended {
+                break;
             }
-            options.offset = None;
-            options.max_keys = options.max_keys.map(|keys| (2 * keys).min(PAGE_KEYS_MAX));
+            let max_keys = &mut pages.options.max_keys;
+            *max_keys = max_keys.map(|keys| (2 * keys).min(PAGE_KEYS_MAX));
         }
+        Ok(sorter)
     }
 
     async fn list_directory(

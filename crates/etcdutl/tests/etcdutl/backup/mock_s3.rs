@@ -33,8 +33,37 @@ pub(crate) enum Fault {
     Blocks(&'static str),
 }
 
+/// How the server truncates and continues a listing.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
+pub(crate) enum Paging {
+    /// Version 2 of ListObjects.
+    #[default]
+    Token,
+    /// Version 2, but without a token, so that only `start-after` continues.
+    StartAfter,
+    /// Version 1, with `NextMarker`.
+    NextMarker,
+    /// Version 1, where the client takes the last name as the marker.
+    LastName,
+    /// The rest send the first page again and again: with the same token, with a new token each
+    /// time, with the same marker, or with neither.
+    SameToken,
+    NewTokens,
+    SameMarker,
+    Stuck,
+    /// Truncates before the first name, and does not say where to continue.
+    Empty,
+    /// Sends an error with the status 200.
+    Error,
+}
+
 #[derive(Default)]
 pub(crate) struct State {
+    pub(crate) paging: Paging,
+    /// The most names in a page of a listing with a delimiter.
+    pub(crate) directory_page_max: Option<usize>,
+    /// The same without a delimiter.
+    pub(crate) object_page_max: Option<usize>,
     pub(crate) fault: Fault,
     pub(crate) requests: usize,
     pub(crate) blocked_reads: usize,
@@ -177,34 +206,48 @@ impl State {
     fn list(&mut self, query: &str) -> String {
         let parameter = |name| query.split('&').find_map(|value| value.strip_prefix(name));
         let prefix = parameter("prefix=").unwrap_or_default();
-        let after =
-            parameter("continuation-token=").or(parameter("start-after=")).unwrap_or_default();
-        let mut page = Vec::from_iter(
-            self.objects.iter().filter(|(key, _)| key.starts_with(prefix) && key.as_str() > after),
-        );
-        let mut token = String::new();
-        if parameter("delimiter=").is_none() {
-            let limit =
-                parameter("max-keys=").map_or(1000, |value| value.parse().expect("a number"));
-            if page.len() > limit {
-                page.truncate(limit);
-                token =
-                    format!("<NextContinuationToken>{}</NextContinuationToken>", page[limit - 1].0);
-            }
-            self.accessed_keys.extend(page.iter().map(|(key, _)| (*key).clone()));
-        }
-        let entries = page.into_iter().filter_map(|(key, body)| {
+        let after = match self.paging {
+            Paging::Token => parameter("continuation-token=").or(parameter("start-after=")),
+            Paging::StartAfter => parameter("start-after="),
+            Paging::NextMarker | Paging::LastName => parameter("marker="),
+            Paging::Error => return "<Error><Code>SlowDown</Code></Error>".to_owned(),
+            _ => None,
+        };
+        let has_delimiter = parameter("delimiter=").is_some();
+        // The size of each object, and `None` for each directory.
+        let names = self.objects.iter().filter_map(|(key, body)| {
             Some(match key.strip_prefix(prefix)?.split_once('/') {
-                Some((dir, _)) => format!("<CommonPrefixes><Prefix>{prefix}{dir}/</Prefix></CommonPrefixes>"),
-                None => format!(
-                    "<Contents><Key>{key}</Key><Size>{}</Size><LastModified>2000-01-01T00:00:00Z</LastModified></Contents>",
-                    body.len()
-                ),
+                Some((dir, _)) if has_delimiter => (format!("{prefix}{dir}/"), None),
+                _ => (key.clone(), Some(body.len())),
             })
         });
+        let names = BTreeMap::from_iter(names.filter(|(name, _)| Some(name.as_str()) > after));
+        let page_max = if has_delimiter { self.directory_page_max } else { self.object_page_max };
+        let limit = parameter("max-keys=").map_or(1000, |value| value.parse().expect("a number"));
+        let limit =
+            if self.paging == Paging::Empty { 0 } else { page_max.unwrap_or(1000).min(limit) };
+        let page = Vec::from_iter(names.iter().take(limit));
+        if !has_delimiter {
+            self.accessed_keys.extend(page.iter().map(|(key, _)| (*key).clone()));
+        }
+        let is_truncated = names.len() > limit;
+        let last = page.last().map_or("", |(name, _)| name.as_str());
+        let token = |token| format!("<NextContinuationToken>{token}</NextContinuationToken>");
+        let next = match self.paging {
+            _ if !is_truncated => String::new(),
+            Paging::Token | Paging::SameToken => token(last.to_owned()),
+            Paging::NewTokens => token(self.requests.to_string()),
+            Paging::NextMarker | Paging::SameMarker => format!("<NextMarker>{last}</NextMarker>"),
+            _ => String::new(),
+        };
+        let entries = String::from_iter(page.iter().map(|(name, size)| match size {
+            None => format!("<CommonPrefixes><Prefix>{name}</Prefix></CommonPrefixes>"),
+            Some(size) => format!(
+                "<Contents><Key>{name}</Key><Size>{size}</Size><LastModified>2000-01-01T00:00:00Z</LastModified></Contents>"
+            ),
+        }));
         format!(
-            "<ListBucketResult>{}{token}</ListBucketResult>",
-            String::from_iter(BTreeSet::from_iter(entries))
+            "<ListBucketResult><IsTruncated>{is_truncated}</IsTruncated>{next}{entries}</ListBucketResult>"
         )
     }
 }
