@@ -17,7 +17,7 @@ globalThis.searchKeywords = {
   'tasks/back-to-etcd':
     'switch back to etcd, revert migration, undo migration, rollback, return to upstream, stop using quorate, uninstall, vendor lock-in, reversible',
   'tasks/backup':
-    'scheduled automatic backups, periodic, cron cronjob, incremental backup, s3 minio, offsite, encrypted backup, retention',
+    'scheduled automatic backups, periodic, cron cronjob, incremental backup, s3 minio, offsite, encrypted backup, retention, export snapshot file',
   'tasks/checksums':
     'corrupted db file, bbolt boltdb panic, invalid database, freepages failed to get all reachable pages, page already freed, invalid page type, checksum error, bad sector, bit rot, repair salvage',
   'tasks/corrupt':

@@ -60,6 +60,10 @@ pub struct BaseSnapshot {
     /// The head's count of recorded bytes when the snapshot was requested.
     #[prost(uint64, tag = "22")]
     pub(crate) recorded_bytes: u64,
+    /// The storage version of the database; empty for etcd before 3.6, and if an earlier release
+    /// has stored the base.
+    #[prost(string, tag = "23")]
+    pub(crate) storage_version: String,
 }
 
 impl BaseSnapshot {

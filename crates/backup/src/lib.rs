@@ -5,10 +5,10 @@
 //! A [`Store`] holds *timelines*. A [`Timeline`] is a contiguous range of revisions of one cluster.
 //! It consists of *base snapshots* (bases) and *segments*, which hold consecutive revisions.
 //! [`follow()`] writes them. A reader loads the [`Catalog`], turns a [`PointSpec`] into a
-//! [`Target`] with [`resolve()`], and passes that to [`rebuild()`] or [`keys_at`]. [`Revisions`]
-//! reads the history, [`verify()`] checks it, [`prune()`] applies the retention policy, and
-//! [`merge()`] joins small segments. Keys, values and password hashes are compressed, and may be
-//! encrypted ([`Encryption`]). Only restoring and searching need the private key.
+//! [`Target`] with [`resolve()`], and passes that to [`rebuild()`], [`export()`] or [`keys_at`].
+//! [`Revisions`] reads the history, [`verify()`] checks it, [`prune()`] applies the retention
+//! policy, and [`merge()`] joins small segments. Keys, values and password hashes are compressed,
+//! and may be encrypted ([`Encryption`]). Only restoring and searching need the private key.
 //!
 //! Base snapshots and segments are immutable, and segments may overlap. Retried or delayed writes
 //! are therefore harmless, and the store needs neither locks nor conditional writes.
@@ -19,6 +19,7 @@ mod catalog;
 mod discontinuity;
 mod encryption;
 mod error;
+mod export;
 mod follow;
 mod format;
 mod hash;
@@ -40,6 +41,7 @@ mod prune;
 mod rebuild;
 mod resolve;
 mod revisions;
+mod storage_version;
 mod store;
 mod time;
 mod timeline;
@@ -49,6 +51,7 @@ pub use catalog::Catalog;
 pub use discontinuity::Discontinuity;
 pub use encryption::Encryption;
 pub use error::{Error, Loss, Result};
+pub use export::{ExportReport, export};
 pub use follow::{Endpoint, FollowOptions, follow};
 pub use format::{BaseSnapshot, Change, RestorePoint, Revision};
 pub use hash::ClusterHash;
@@ -61,6 +64,7 @@ pub use prune::{DivergedTimeline, Pruned, Retention, prune};
 pub use rebuild::rebuild;
 pub use resolve::{Target, resolve, unix_time_hint};
 pub use revisions::Revisions;
+pub use storage_version::is_newer;
 pub use store::{Store, StoreOptions};
 pub use time::{Nanos, describe_future, format_time, now, parse_age};
 pub use timeline::Timeline;

@@ -53,6 +53,16 @@ pub(crate) fn open_checked(file: &File) -> Result<ReadTx> {
     }
 }
 
+/// The storage version of a database; empty for etcd before 3.6. The cluster version rises first in
+/// an upgrade. A restore rejects a newer one too, so that takes precedence.
+pub(crate) fn storage_version(database: &ReadTx) -> String {
+    let reader = backend::Reader::of_file(database.clone());
+    let cluster = cluster::load_version(&reader).ok().flatten();
+    let storage = cluster::load_storage_version(&reader).ok().flatten();
+    let version = storage.max(cluster.filter(|version| version.is_newer_release()));
+    version.map(|version| version.to_string()).unwrap_or_default()
+}
+
 /// Calls `visit` with each record of the key bucket, in the order of revisions.
 pub(crate) fn scan(database: &ReadTx, mut visit: impl FnMut(KeyRecord<'_>) -> Result) -> Result {
     let mut cursor =

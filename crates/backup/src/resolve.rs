@@ -26,6 +26,12 @@ pub struct Target<'a> {
 }
 
 impl Target<'_> {
+    /// The restore point of the base that a restore tries first.
+    #[must_use]
+    pub fn preferred_base(&self) -> RestorePoint {
+        self.base_snapshots[0].restore_point
+    }
+
     /// The newest base alone. Unlike a rebuilt point, it is a state that a member has had, with its
     /// Raft index.
     #[must_use]

@@ -8,7 +8,10 @@ use std::path::Path;
 use tracing::warn;
 
 use crate::revisions::check_segments;
-use crate::{BaseSnapshot, Error, Result, Store, Timeline, TimelineId, base_snapshot, local_db};
+use crate::{
+    BaseSnapshot, Error, RestorePoint, Result, Store, Timeline, TimelineId, base_snapshot,
+    is_newer, local_db,
+};
 use digest_file::DigestFile;
 pub use restored::{RestoreReport, verify_restore};
 
@@ -21,6 +24,8 @@ pub struct VerifyReport {
     pub undecrypted_bases: u64,
     /// The same for segments.
     pub undecrypted_segments: u64,
+    /// The bases of a newer release, which this one cannot restore, with their storage versions.
+    pub newer_bases: Vec<(RestorePoint, String)>,
 }
 
 /// Checks the checksums and revisions of a timeline's objects, and the pages and records of its
@@ -47,8 +52,14 @@ pub async fn verify(store: &Store, timeline: &Timeline, work_dir: &Path) -> Resu
             Box::pin(verify_base(store, id, base_snapshot, &mut digest_file, work_dir)).await
         } else {
             verified.undecrypted_bases += 1;
-            base_snapshot::check(store, id, base_snapshot).await
+            let checked = base_snapshot::check(store, id, base_snapshot).await;
+            checked.map(|()| base_snapshot.storage_version.clone())
         };
+        let result = result.map(|storage_version| {
+            if is_newer(&storage_version) {
+                verified.newer_bases.push((base_snapshot.restore_point, storage_version));
+            }
+        });
         match result {
             Err(Error::Missing(_)) if was_pruned(store, id, base_snapshot).await? => {}
             Err(error) if error.is_loss() || matches!(error, Error::Inconsistent(_)) => {
@@ -80,13 +91,14 @@ async fn was_pruned(store: &Store, id: TimelineId, base_snapshot: &BaseSnapshot)
     Ok(current.problems.is_empty() && !current.base_snapshots.contains(base_snapshot))
 }
 
+/// Returns the storage version of the base.
 async fn verify_base(
     store: &Store,
     id: TimelineId,
     base_snapshot: &BaseSnapshot,
     digest_file: &mut DigestFile,
     work_dir: &Path,
-) -> Result {
+) -> Result<String> {
     let file = base_snapshot::scratch_file(work_dir)?;
     base_snapshot::download(store, id, base_snapshot, &file).await?;
     let invalid = |error| match error {
@@ -120,7 +132,7 @@ async fn verify_base(
             format!("and the segments have different changes in revision {revision}")
         }
         (None, Some(false)) => "does not have the hash that the cluster had".to_owned(),
-        (None, _) => return Ok(()),
+        (None, _) => return Ok(local_db::storage_version(&database)),
     };
     if let Err(error) =
         base_snapshot::reject(store, id, base_snapshot.restore_point, &problem).await

@@ -17,6 +17,7 @@ use super::start::SessionHistory;
 use super::transfer::{BACKOFF_MAX, SnapshotTransfer, UploadedSnapshot};
 use crate::format::BaseList;
 use crate::name::{ObjectKind, ObjectName};
+use crate::storage_version::{is_newer, warn_newer};
 use crate::time::between;
 use crate::{BaseSnapshot, Nanos, RestorePoint, Result, Timeline, TimelineId, now, orphans};
 
@@ -184,6 +185,9 @@ impl<'a, 'session> BaseScheduler<'a, 'session> {
                 &base_snapshot,
             )
             .await?;
+        if is_newer(&base_snapshot.storage_version) {
+            warn_newer(&base_snapshot.storage_version);
+        }
         info!(
             revision = base_snapshot.restore_point.revision,
             size = gotext::size(base_snapshot.bytes),

@@ -64,15 +64,16 @@ async fn prune_loop(context: Context<'_>) -> Infallible {
     let mut last_pruned_timeline = None;
     loop {
         let id = next_run(context, &mut next_run_at).await;
-        if let Some(end) = writer.pruning_suspended_until() {
-            next_run_at = end;
-            continue;
-        }
         let is_first = last_pruned_timeline.replace(id) != Some(id);
         if is_first && timeline_ids(writer.store).await.is_ok_and(|ids| ids.len() > 1) {
             warn!(
                 "retention keeps the earlier timelines. Once you know that the cluster has its data, remove them with `backup prune`"
             );
+        }
+        if let Some(end) = writer.pruning_suspended_until() {
+            info!(seconds = (end - Instant::now()).as_secs(), "pruning is paused");
+            next_run_at = end;
+            continue;
         }
         let mut daily_only_before = writer.maintenance(id).daily_only_before;
         match Box::pin(expire(writer.store, id, retention, clock.now(), &mut daily_only_before))

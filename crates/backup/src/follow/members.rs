@@ -41,6 +41,15 @@ pub(super) struct Member {
     pub(super) probe: Probe,
 }
 
+/// What a member's status says about the cluster.
+pub(super) struct MemberStatus {
+    /// Two bounds on the cluster's [index offset](crate::lineage). It is at least the first from
+    /// now on, and was at most the second when the backup process connected.
+    pub(super) offset_bounds: RangeInclusive<i64>,
+    /// Empty for etcd before 3.6.
+    pub(super) storage_version: String,
+}
+
 impl Member {
     /// Opens a dedicated connection, so that a slowly read stream does not block other RPCs.
     pub(super) async fn connect(endpoint: &Endpoint) -> Result<Self> {
@@ -49,16 +58,15 @@ impl Member {
         Ok(Self { endpoint: endpoint.clone(), client, probe })
     }
 
-    /// Returns two bounds on the cluster's [index offset](crate::lineage). It is at least the first
-    /// from now on, and was at most the second when the backup process connected.
-    pub(super) async fn index_offset_bounds(&self) -> Result<RangeInclusive<i64>> {
+    pub(super) async fn status(&self) -> Result<MemberStatus> {
         let status = Box::pin(self.client.status(&self.endpoint.name)).await?;
         let later = Box::pin(Probe::send(&self.client)).await?;
         let index_offset = |index, probe: Probe| {
             probe.observed.revision.saturating_neg().saturating_add_unsigned(index)
         };
-        Ok(index_offset(status.raft_applied_index, later)
-            ..=index_offset(status.raft_index, self.probe))
+        let offset_bounds = index_offset(status.raft_applied_index, later)
+            ..=index_offset(status.raft_index, self.probe);
+        Ok(MemberStatus { offset_bounds, storage_version: status.storage_version })
     }
 }
 

@@ -37,6 +37,7 @@ pub(super) async fn fetch(
     if probe.cluster != cluster || revision < probe.observed.revision {
         return Err(invalid("it is outdated, or from another cluster"));
     }
+    let storage_version = local_db::storage_version(&local_db::open(&file)?);
     let point =
         RestorePoint { revision, first_seen_at, current_until: probe.observed.current_until };
     let auth_revision = auth.auth_revision;
@@ -49,6 +50,7 @@ pub(super) async fn fetch(
             fingerprint,
             auth_revision,
             auth_enabled,
+            storage_version,
             ..BaseSnapshot::default()
         },
     ))

@@ -5,6 +5,7 @@
 //! read-only until its preflight checks pass.
 
 use std::cell::{Cell, RefCell};
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use platform::{Disk, OsDisk};
@@ -12,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use tracing::{info, warn};
 
 use super::clock::Probe;
-use super::members::{self, Member};
+use super::members::{self, Member, MemberStatus};
 use super::revision_stream::RevisionStream;
 use super::{Context, FollowOptions, STALL_TIMEOUT, hash_check, is_fatal, stalled};
 use crate::discontinuity::write_reason;
@@ -21,6 +22,7 @@ use crate::format::{Head, MaintenanceState};
 use crate::idle::WriterInfo;
 use crate::name::{ObjectName, SegmentRange};
 use crate::revisions::last_fingerprint;
+use crate::storage_version::{is_newer, warn_newer};
 use crate::time::between;
 use crate::{Discontinuity, Error, Result, Store, Timeline, TimelineId, prune};
 
@@ -100,6 +102,8 @@ struct Connections {
     source: Member,
     /// For probes and other short RPCs.
     member: Member,
+    /// See [`MemberStatus::offset_bounds`].
+    offset_bounds: RangeInclusive<i64>,
 }
 
 /// The state with which a session begins.
@@ -158,22 +162,25 @@ impl SessionStart {
                 );
             }
         }
-        let connections = Connections { source, member };
-        match previous {
+        let MemberStatus { offset_bounds, storage_version } = member.status().await?;
+        check_storage_version(&storage_version, previous.as_ref(), history);
+        let connections = Connections { source, member, offset_bounds };
+        let start = match previous {
             Some(timeline) if history.discontinuity.is_none() => {
-                Self::resume(context, connections, timeline, history, has_other_writer).await
+                Self::resume(context, connections, timeline, history, has_other_writer).await?
             }
-            previous => {
-                Self::start_timeline(context, connections, previous, history, has_other_writer)
-                    .await
-            }
+            previous => Self::start_timeline(context, connections, previous, history).await?,
+        };
+        if has_other_writer {
+            warn!("taking over from a follower that was at work");
         }
+        Ok(start)
     }
 
     /// `has_other_writer` says that another backup process seems to be writing to the timeline.
     async fn resume(
-        Context { options, writer, .. }: Context<'_>,
-        Connections { source, member }: Connections,
+        context @ Context { options, writer, .. }: Context<'_>,
+        Connections { source, member, offset_bounds }: Connections,
         timeline: Timeline,
         history: &SessionHistory,
         has_other_writer: bool,
@@ -198,7 +205,6 @@ impl SessionStart {
         probe
             .check_follows(Probe { cluster: id.cluster, observed: timeline.end(), ..probe })
             .map_err(check_other_writer)?;
-        let offset_bounds = member.index_offset_bounds().await?;
         let has_index_offset =
             timeline.head.as_ref().is_some_and(|head| head.index_offset.is_some());
         let is_same_raft_log = has_index_offset && !timeline.has_new_raft_log(*offset_bounds.end());
@@ -220,24 +226,20 @@ impl SessionStart {
         {
             // The directory of the timeline may have other permissions than the store.
             writer.store.put(&id.path(ObjectName::Head), stored_head).await?;
-            let previous_owner =
-                if has_other_writer { Some(stored_head.maintenance) } else { None };
-            writer.claim(previous_owner).await?;
-            writer.put(&id.path(ObjectName::Head), &with_writer_info(stored_head, options)).await?;
+            writer.claim(Some(stored_head.maintenance)).await?;
+            write_first_head(context, id, stored_head).await?;
         }
         Ok(Self { member, revision_stream, timeline, head, is_same_raft_log })
     }
 
     async fn start_timeline(
-        Context { options, writer, .. }: Context<'_>,
-        Connections { source, member }: Connections,
+        context @ Context { writer, .. }: Context<'_>,
+        Connections { source, member, offset_bounds }: Connections,
         previous: Option<Timeline>,
         history: &SessionHistory,
-        has_other_writer: bool,
     ) -> Result<Self> {
         let number = previous.as_ref().map_or(1, |prev| prev.id.number.saturating_add(1));
         let id = TimelineId { number, cluster: member.probe.cluster };
-        let offset_bounds = member.index_offset_bounds().await?;
         let has_new_raft_log =
             previous.as_ref().is_some_and(|prev| prev.has_new_raft_log(*offset_bounds.end()));
         let cause = match history.discontinuity.clone() {
@@ -260,13 +262,15 @@ impl SessionStart {
         };
         let revision_stream = open_stream_after(writer.store, source, last, history).await?;
         if !writer.has_claimed_store() {
-            let stored_head = previous.as_ref().and_then(|timeline| timeline.head.as_ref());
-            let maintenance =
-                stored_head.map_or_else(MaintenanceState::default, |head| head.maintenance);
-            let previous_owner = if has_other_writer { Some(maintenance) } else { None };
+            let previous_owner = previous.as_ref().map(|timeline| {
+                timeline
+                    .head
+                    .as_ref()
+                    .map_or_else(MaintenanceState::default, |head| head.maintenance)
+            });
             writer.claim(previous_owner).await?;
         }
-        writer.put(&id.path(ObjectName::Head), &with_writer_info(&head, options)).await?;
+        write_first_head(context, id, &head).await?;
         match previous {
             Some(_) => warn!(
                 timeline = number,
@@ -315,12 +319,35 @@ async fn check_takeover(
     Ok(())
 }
 
-/// A head that names this backup process. Without it, a second backup process would consider the
-/// store unowned until the first flush.
-fn with_writer_info(head: &Head, options: &FollowOptions) -> Head {
-    Head {
+/// Writes a head with this backup process, its retention and its pause before pruning. Otherwise,
+/// until the first flush, a second process would consider the store unowned, and a kill would end
+/// the pause.
+async fn write_first_head(
+    Context { options, writer, .. }: Context<'_>,
+    id: TimelineId,
+    head: &Head,
+) -> Result {
+    let MaintenanceState { daily_only_before, merged_before, .. } = head.maintenance;
+    let head = Head {
         writer_info: Some(WriterInfo::for_current_process(options.flush_interval)),
+        maintenance: MaintenanceState {
+            daily_only_before,
+            merged_before,
+            ..writer.maintenance(id)
+        },
         ..head.clone()
+    };
+    writer.put(&id.path(ObjectName::Head), &head).await
+}
+
+/// Warns if this release cannot restore the cluster's snapshots. After a downgrade, it requests a
+/// base that it can restore.
+fn check_storage_version(version: &str, previous: Option<&Timeline>, history: &SessionHistory) {
+    let base_snapshot = previous.and_then(|timeline| timeline.base_snapshots.last());
+    if is_newer(version) {
+        warn_newer(version);
+    } else if base_snapshot.is_some_and(|base_snapshot| is_newer(&base_snapshot.storage_version)) {
+        history.new_snapshot_reason.set(Some("the cluster was downgraded"));
     }
 }
 

@@ -98,12 +98,14 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// What the next head of a timeline records.
+    /// What the next head of a timeline records. The retention and the pause apply to every
+    /// timeline, and the progress only to that of the last session.
     pub(super) fn maintenance(&self, id: TimelineId) -> MaintenanceState {
+        let state = self.maintenance.get();
         if self.timeline() == Some(id) {
-            self.maintenance.get()
+            state
         } else {
-            MaintenanceState::default()
+            MaintenanceState { daily_only_before: 0, merged_before: 0, ..state }
         }
     }
 
@@ -120,26 +122,23 @@ impl<'a> Writer<'a> {
     }
 
     /// Takes over the store. The previous owner exits when it notices that. `previous_owner` is
-    /// from the head of one that seems to be active.
+    /// from the newest head, whether its process runs, has stopped or was killed.
     pub(super) async fn claim(&self, previous_owner: Option<MaintenanceState>) -> Result {
         self.store.put(OWNER, &self.identity).await?;
         self.has_claimed_store.set(true);
         let Some(previous_owner) = previous_owner else { return Ok(()) };
         let local = self.maintenance.get();
-        if local.retention_window_secs.is_some()
-            && local.retention_window_secs == previous_owner.retention_window_secs
+        if local.retention_window_secs == previous_owner.retention_window_secs
             && local.daily_retention_secs == previous_owner.daily_retention_secs
         {
-            // A killed process also appears active. If each restart began a new one-hour grace
-            // period, frequent restarts would stop all pruning.
+            // If each restart began a new grace period, frequent restarts would stop all pruning.
             self.suspend_pruning_for(
                 between(now(), previous_owner.pruning_suspended_until).min(PRUNE_GRACE_PERIOD),
             );
-            warn!("taking over from a follower that was at work, with the same retention");
-        } else {
+        } else if local.retention_window_secs.is_some() {
             self.suspend_pruning();
             warn!(
-                "taking over from a follower that was at work. Retention removes nothing for an hour; check --keep"
+                "the retention differs from the one that the store records. Retention removes nothing for an hour; check --keep"
             );
         }
         Ok(())

@@ -18,6 +18,8 @@ pub struct RestoreReport {
     /// The recorded hashes that the restored data matches, oldest first. It is empty if none could
     /// be compared.
     pub matched: Vec<ClusterHash>,
+    /// The storage version of the database; empty for etcd before 3.6.
+    pub storage_version: String,
 }
 
 /// Restores a target, checks the pages and records of the result, and compares its hash with the
@@ -41,39 +43,41 @@ pub async fn verify_restore(
     hashes.sort_by_key(|hash| (hash.revision, hash.member_count));
     let (earlier, later) =
         hashes.split_at(hashes.partition_point(|hash| hash.revision <= target.revision));
-    let (base_time, matched_hash) = compare(store, target, earlier.iter().rev(), work_dir).await?;
-    let mut matched = Vec::from_iter(matched_hash);
+    let mut report = compare(store, target, earlier.iter().rev(), work_dir).await?;
     let used_base = target
         .base_snapshots
         .iter()
         .copied()
-        .find(|candidate| candidate.restore_point.first_seen_at == base_time);
-    if matched_hash.is_none_or(|hash| hash.revision < target.revision)
+        .find(|candidate| candidate.restore_point.first_seen_at == report.base_time);
+    if report.matched.last().is_none_or(|hash| hash.revision < target.revision)
         && let Some((used_base, next)) = used_base.zip(later.first())
         && next.revision <= timeline.last_restorable_point(used_base).revision
     {
         let later_target =
             Target { timeline, revision: next.revision, base_snapshots: vec![used_base] };
-        let (_, matched_hash) = compare(store, &later_target, later[..1].iter(), work_dir).await?;
-        matched.extend(matched_hash);
+        let later_report = compare(store, &later_target, later[..1].iter(), work_dir).await?;
+        report.matched.extend(later_report.matched);
     }
-    Ok(RestoreReport { base_time, matched })
+    Ok(report)
 }
 
-/// Returns the time of the base that was used, and the first of the hashes that can be compared.
+/// Restores a target, and compares it with the first of the hashes that can be compared.
 async fn compare(
     store: &Store,
     target: &Target<'_>,
     hashes: impl Iterator<Item = &ClusterHash>,
     work_dir: &Path,
-) -> Result<(Nanos, Option<ClusterHash>)> {
+) -> Result<RestoreReport> {
     let file = scratch_file(work_dir)?;
     let base_time = Box::pin(rebuild_in(store, target, &file, "the local copy".as_ref())).await?;
     let database = local_db::open_checked(&file)?;
     local_db::scan(&database, |record| record.change(&database).map(drop))?;
+    let storage_version = local_db::storage_version(&database);
     for hash in hashes {
         match hash.matches(&database, work_dir)? {
-            Some(true) => return Ok((base_time, Some(*hash))),
+            Some(true) => {
+                return Ok(RestoreReport { base_time, matched: vec![*hash], storage_version });
+            }
             Some(false) => {
                 return Err(Error::Inconsistent(format!(
                     "the restored data does not have the hash {} that the cluster had at revision {}. The base of {} or a \
@@ -86,5 +90,5 @@ async fn compare(
             None => {}
         }
     }
-    Ok((base_time, None))
+    Ok(RestoreReport { base_time, matched: Vec::new(), storage_version })
 }

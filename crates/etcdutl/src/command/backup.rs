@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use backend::Reader;
-use backup::{Catalog, PointSpec, Retention, Store, StoreOptions, Target};
+use backup::{Catalog, ExportReport, PointSpec, Retention, Store, StoreOptions, Target};
 use cobra::Input;
 use serde_json::json;
 use stdio::stop::Stop;
@@ -26,21 +26,15 @@ use crate::failure::{Failure, Result};
 use crate::log::{self, BackupEvents};
 use crate::printer::Format;
 
+const EXPORT_ADVICE: &str = "`etcdutl backup export STORE FILE` writes a restore point as a snapshot \
+    file, which the etcdutl of that release restores.";
+
 pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let restore = Restore::of(input)?;
     let point_spec = point(input, "at")?;
     let session = Session::open(input)?;
     let catalog = session.catalog()?;
-    let mut target = session.resolve(&catalog, point_spec)?;
-    if input.changed("base") {
-        let PointSpec::Time(time) = point(input, "base")? else {
-            return Err(invalid(
-                "base",
-                "it must be the time of a base, as `etcdutl backup list STORE` prints it",
-            ));
-        };
-        target = target.with_base(time)?;
-    }
+    let target = session.resolve_with_base(&catalog, point_spec)?;
     // From here on, a signal must not terminate the process, or a partial decrypted database would
     // be left behind.
     let mut stop = session.runtime.block_on(async { Stop::new() })?;
@@ -48,7 +42,8 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
         let base_time =
             session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
-        reject_newer_release(&Reader::of_file(database))?;
+        reject_newer_release(&Reader::of_file(database))
+            .map_err(|failure| failure.with_advice(EXPORT_ADVICE))?;
         Ok(backup::format_time(base_time))
     })?;
     let timeline = target.timeline.id.number;
@@ -59,6 +54,34 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     }
     writeln!(out, "Restored revision {revision}. Restore the other members with these flags:")?;
     Ok(writeln!(out, "--timeline {timeline} --at {revision} --base {base_timestamp}")?)
+}
+
+pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
+    let path = super::path(&input.args[1]);
+    if path.symlink_metadata().is_ok() {
+        let failure = Failure::new(format!("output file {} already exists", super::quoted(path)));
+        return Err(failure.with_advice("Name a new file."));
+    }
+    let point_spec = point(input, "at")?;
+    let session = Session::open(input)?;
+    let catalog = session.catalog()?;
+    let target = session.resolve_with_base(&catalog, point_spec)?;
+    let mut stop = session.runtime.block_on(async { Stop::new() })?;
+    let work_dir = work_dir(input);
+    let ExportReport { base_time, storage_version } = session
+        .wait_or_stop(&mut stop, backup::export(&session.store, &target, &work_dir, path))?;
+    let timeline = target.timeline.id.number;
+    let revision = target.revision;
+    let base = backup::format_time(base_time);
+    if session.is_json {
+        let result = json!({ "timeline": timeline, "revision": revision, "base": base, "storage_version": storage_version });
+        return Ok(writeln!(out, "{result}")?);
+    }
+    writeln!(out, "Saved revision {revision} of timeline {timeline} at {}", path.display())?;
+    if !storage_version.is_empty() {
+        writeln!(out, "Storage version {storage_version}")?;
+    }
+    Ok(())
 }
 
 /// One run of a command, with the store that its first argument names.
@@ -137,6 +160,21 @@ impl<'a> Session<'a> {
         let is_strict = point == PointSpec::Now && self.input.changed("tolerance");
         let point = if is_strict { PointSpec::Time(backup::now()) } else { point };
         self.wait(backup::resolve(&self.store, catalog, point, age(self.input, "tolerance")?))
+    }
+
+    /// Like [`Self::resolve`], for a command that has `--base`.
+    fn resolve_with_base<'c>(&self, catalog: &'c Catalog, at: PointSpec) -> Result<Target<'c>> {
+        let target = self.resolve(catalog, at)?;
+        if !self.input.changed("base") {
+            return Ok(target);
+        }
+        let PointSpec::Time(time) = point(self.input, "base")? else {
+            return Err(invalid(
+                "base",
+                "it must be the time of a base, as `etcdutl backup list STORE` prints it",
+            ));
+        };
+        Ok(target.with_base(time)?)
     }
 }
 

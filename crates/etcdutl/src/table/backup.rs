@@ -8,7 +8,9 @@ use super::member::{
     BUMP, CLUSTER, DATA_DIR, MARK_COMPACTED, NAME, PEER_URLS, SET_ASIDE, TOKEN, WAL_DIR,
 };
 use crate::command::Action;
-use crate::command::backup::{follow, maintenance, prefix, repair, restore, search, verify};
+use crate::command::backup::{
+    export, follow, maintenance, prefix, repair, restore, search, verify,
+};
 
 #[rustfmt::skip]
 pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>", "Makes and restores point-in-time backups", &[
@@ -27,6 +29,8 @@ pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>"
     ]),
     leaf("restore <store> --at {point} --data-dir {output dir}", One, "Restores a member's data directory to a revision or time", restore)
         .flags(&[AT, BASE, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED, SET_ASIDE]),
+    leaf("export <store> <file> --at {point}", Between(2, 2), "Writes a revision or time as a snapshot file, which etcd's own tools restore", export)
+        .flags(&[AT, BASE, TIMELINE, TOLERANCE, WORK_DIR]),
     leaf("repair <store> --data-dir {data dir}", One, "Repairs the corrupted database of a stopped member, keeping its WAL and member ID", repair::run)
         .flags(&[Flag::directory("data-dir", "Path to the member's data directory").required(), WAL_DIR, TIMELINE]),
     leaf("restore-prefix <store> <prefix> --at {point}", Between(2, 2), "Previews or restores the keys with a prefix in a running cluster", prefix::run)

@@ -3,9 +3,11 @@
 
 mod age;
 mod data_loss;
+mod export;
 mod faults;
 mod follow;
 mod formats;
+mod listings;
 mod maintenance;
 mod members;
 mod mock_s3;

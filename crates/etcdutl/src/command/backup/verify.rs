@@ -7,9 +7,10 @@ use cobra::Input;
 use serde_json::json;
 
 use super::maintenance::fail_for_problems;
-use super::{Session, invalid, point, work_dir};
+use super::{EXPORT_ADVICE, Session, invalid, point, work_dir};
 use crate::command::Out;
 use crate::failure::{Failure, Result};
+use crate::log;
 
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let at = if input.bool("restore") { Some(point(input, "at")?) } else { None };
@@ -26,12 +27,14 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 
 fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     let mut problems = Vec::new();
+    let mut newer_bases = Vec::new();
     let mut undecrypted_bases = 0;
     let mut undecrypted_segments = 0;
     for timeline in &catalog.timelines {
         let report =
             session.wait(backup::verify(&session.store, timeline, &work_dir(session.input)))?;
         problems.extend(report.problems);
+        newer_bases.extend(report.newer_bases);
         undecrypted_bases += report.undecrypted_bases;
         undecrypted_segments += report.undecrypted_segments;
     }
@@ -51,9 +54,25 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     }
     loss_result?;
     check_identity(session, catalog)?;
-    let revision = session
-        .wait(backup::resolve(&session.store, catalog, PointSpec::Latest, Duration::ZERO))?
-        .revision;
+    let latest = session.wait(backup::resolve(
+        &session.store,
+        catalog,
+        PointSpec::Latest,
+        Duration::ZERO,
+    ))?;
+    let revision = latest.revision;
+    let latest_base = latest.preferred_base();
+    if let Some((_, version)) = newer_bases.iter().find(|(point, _)| *point == latest_base) {
+        return Err(newer_release_failure(revision, version));
+    }
+    for (point, version) in newer_bases {
+        let message = format!(
+            "this etcdutl cannot restore the base at revision {}, which has the storage version {version} of a newer \
+             release. {EXPORT_ADVICE}",
+            point.revision
+        );
+        log::warn(&message, &[]);
+    }
     if session.is_json {
         let result = json!({ "last_revision": revision, "undecrypted_bases": undecrypted_bases, "undecrypted_segments": undecrypted_segments });
         return Ok(writeln!(out, "{result}")?);
@@ -67,6 +86,15 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
         )?;
     }
     Ok(())
+}
+
+/// The failure for a restore point that has passed all checks, but comes from a newer release.
+fn newer_release_failure(revision: i64, storage_version: &str) -> Failure {
+    let message = format!(
+        "this etcdutl cannot restore revision {revision}, which has the storage version {storage_version} of a newer \
+         release. The checks have found no other problem"
+    );
+    Failure::new(message).with_advice(EXPORT_ADVICE)
 }
 
 /// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.
@@ -92,10 +120,13 @@ fn check_identity(session: &Session<'_>, catalog: &Catalog) -> Result {
 fn restore(session: &Session<'_>, catalog: &Catalog, at: PointSpec, out: Out<'_>) -> Result {
     let target = session.resolve(catalog, at)?;
     let work_dir = work_dir(session.input);
-    let RestoreReport { base_time, matched: matched_hashes } =
+    let RestoreReport { base_time, matched: matched_hashes, storage_version } =
         session.wait(backup::verify_restore(&session.store, &target, &work_dir))?;
     let timeline = target.timeline.id.number;
     let revision = target.revision;
+    if backup::is_newer(&storage_version) {
+        return Err(newer_release_failure(revision, &storage_version));
+    }
     let base_timestamp = format_time(base_time);
     let last_compared = matched_hashes.last().map(|hash| hash.revision);
     if session.is_json {

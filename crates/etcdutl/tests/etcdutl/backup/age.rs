@@ -20,10 +20,22 @@ struct Head {
     restore_point: RestorePoint,
     #[prost(message, repeated, tag = "2")]
     base_snapshots: Vec<RestorePoint>,
+    #[prost(message, required, tag = "25")]
+    maintenance: Maintenance,
+}
+
+#[derive(Message)]
+struct Maintenance {
+    #[prost(uint64, optional, tag = "3")]
+    retention_window_secs: Option<u64>,
+    #[prost(uint64, optional, tag = "4")]
+    daily_retention_secs: Option<u64>,
+    #[prost(int64, tag = "5")]
+    pruning_suspended_until: i64,
 }
 
 /// A bucket whose timeline has a base and a segment for each past day, as the first format wrote
-/// them.
+/// them. Its head records a retention of `keep_days`, and a pause that has ended.
 struct AgedStore {
     setup: Setup,
     s3: MockS3,
@@ -32,7 +44,7 @@ struct AgedStore {
 }
 
 impl AgedStore {
-    fn new(days: i64, revision_bump: i64) -> Self {
+    fn new(days: i64, revision_bump: i64, keep_days: u64) -> Self {
         let mut setup = Setup::new();
         setup.follow("", "stored a base").stop();
         setup.succeeds(&format!(
@@ -61,7 +73,12 @@ impl AgedStore {
             s3.state().objects.insert(key.clone(), bytes);
             key
         };
-        let mut head = Head { restore_point: point, base_snapshots: Vec::new() };
+        let maintenance = Maintenance {
+            retention_window_secs: Some(keep_days * 24 * 3600),
+            daily_retention_secs: Some(0),
+            pruning_suspended_until: point.first_seen_at,
+        };
+        let mut head = Head { restore_point: point, base_snapshots: Vec::new(), maintenance };
         let mut old_keys = BTreeSet::new();
         for age in (1..=days).rev() {
             let revision = point.revision - age;
@@ -86,7 +103,7 @@ impl AgedStore {
 #[test]
 fn the_backup_process_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
     let [young, old] = [60, 1095].map(|days| {
-        let AgedStore { setup, s3, old_keys, head_key } = AgedStore::new(days, 10_000);
+        let AgedStore { setup, s3, old_keys, head_key } = AgedStore::new(days, 10_000, 9999);
         let (listen, address) = metrics_listener(&setup);
         let backup_process =
             setup.follow(&format!("--keep 9999d --merge-after 9999d {listen}"), "following");
@@ -112,7 +129,7 @@ fn the_backup_process_touches_no_more_of_an_old_bucket_than_of_a_young_one() {
 fn a_long_prune_blocks_neither_revisions_nor_base_snapshots() {
     // With the second, the revisions gain a digit, and their names sort in another order.
     for revision_bump in [10_000, 1_000_000_000_002] {
-        let AgedStore { setup, s3, old_keys, .. } = AgedStore::new(40, revision_bump);
+        let AgedStore { setup, s3, old_keys, .. } = AgedStore::new(40, revision_bump, 7);
         s3.state().fault = Fault::Blocks("DELETE");
         let backup_process = setup.follow("--keep 7d", "following");
         eventually("a deletion", || s3.state().blocked > 0);
@@ -150,13 +167,80 @@ fn a_slow_base_outlives_the_sessions_of_the_backup_process() {
 }
 
 #[test]
-fn a_takeover_with_the_same_retention_prunes_at_once() {
+fn a_takeover_or_restart_with_the_same_retention_prunes_at_once() {
     let setup = Setup::new();
-    let _first = setup.follow("--keep 7d", "stored a base");
+    let first = setup.follow("--keep 7d", "stored a base");
     setup.record(2..=3);
     let (listen, address) = metrics_listener(&setup);
-    let _second = setup.follow(&format!("--keep 7d {listen}"), "with the same retention");
-    wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
+    let start = |expected_log| {
+        let backup_process = setup.follow(&format!("--keep 7d {listen}"), expected_log);
+        wait_for_metric(&address, "retention_timestamp_seconds", 1.0);
+        backup_process
+    };
+    start("taking over").stop();
+    drop(first);
+    drop(start("following"));
+    start("following");
+}
+
+#[test]
+fn the_pause_after_a_changed_retention_survives_stops_and_kills_and_does_not_grow() {
+    for (old, new) in
+        [("", "--keep 0s"), ("--keep 7d", "--keep 0s"), ("--keep 7d --keep-daily 30d", "--keep 7d")]
+    {
+        let setup = Setup::new();
+        let first = setup.follow(old, "stored a base");
+        setup.record(2..=2);
+        first.stop();
+        let mut seconds_left = 3600;
+        for (start, is_killed) in [true, false, false, true, true].into_iter().enumerate() {
+            let backup_process = setup.follow(new, "pruning is paused");
+            let log = backup_process.log();
+            assert_eq!(log.contains("removes nothing for an hour"), start == 0, "{log}");
+            let seconds =
+                log.split_once("\"seconds\": ").and_then(|(_, rest)| rest.split_once('}'));
+            let seconds = seconds.expect("a duration").0.parse().expect("a number");
+            assert!((1800..=seconds_left).contains(&seconds), "{log}");
+            seconds_left = seconds;
+            if !is_killed {
+                backup_process.stop();
+            }
+        }
+    }
+}
+
+#[test]
+fn a_pause_survives_a_kill_before_the_first_flush_and_a_new_timeline() {
+    let mut setup = Setup::new();
+    setup.follow("--keep 7d", "stored a base").stop();
+    // Without a flush, only the head of the startup tells the next process about the pause.
+    for is_replaced in [false, true] {
+        let mut flags = "--keep 0s".to_owned();
+        if is_replaced {
+            replace_cluster(&mut setup);
+            let header = setup.call(async |client| client.get("k").await).header.expect("a header");
+            flags = format!("{flags} --accept-cluster-id {:x}", header.cluster_id);
+        }
+        drop(setup.follow(&format!("{flags} --flush-interval 1h"), "following"));
+        let log = setup.follow("--keep 0s", "pruning is paused").log();
+        assert!(!log.contains("removes nothing for an hour"), "{log}");
+    }
+}
+
+#[test]
+fn the_pause_after_a_long_downtime_survives_restarts() {
+    let mut setup = Setup::new();
+    setup.copy_fixture("etcdbak1");
+    setup.succeeds("restore --data-dir new");
+    setup.serve("new");
+    let backup_process = setup.follow("--keep 0s", "ends more than a day ago");
+    setup.record(8..=8);
+    backup_process.stop();
+    for _ in 0..2 {
+        let log = setup.follow("--keep 0s", "pruning is paused").log();
+        assert!(!log.contains("removes nothing for an hour"), "{log}");
+    }
+    setup.assert_restorable(2);
 }
 
 #[test]
