@@ -43,7 +43,7 @@ pub(crate) struct Backlog {
 }
 
 /// What a follower whose log is behind knows of the quorum.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct CatchUp {
     /// The highest commit index in an append, or the end of a candidate's log.
     target_index: u64,
@@ -52,6 +52,14 @@ struct CatchUp {
     /// Set when a peer stops or campaigns. A later commit index proves nothing then, since it may
     /// have been reached before.
     quorum_may_need_it: bool,
+    /// Whether it has confirmed the leader for a read in this tick.
+    has_confirmed_read: bool,
+}
+
+impl CatchUp {
+    fn is_quorum_elsewhere(&self) -> bool {
+        self.ticks_left > 0 && !self.quorum_may_need_it
+    }
 }
 
 impl Backlog {
@@ -109,19 +117,33 @@ impl Backlog {
     /// Records the commit index of an append that ends before that index. Returns whether the
     /// leader can commit without this follower.
     pub(crate) fn record_commit(&mut self, commit: u64) -> bool {
-        let initial = CatchUp { target_index: 0, ticks_left: 0, quorum_may_need_it: false };
-        let catch_up = self.catch_up.get_or_insert(initial);
+        let catch_up = self.catch_up.get_or_insert_default();
         if commit > catch_up.target_index {
             catch_up.target_index = commit;
             catch_up.ticks_left = PREFETCH_TICKS;
         }
-        catch_up.ticks_left > 0 && !catch_up.quorum_may_need_it
+        catch_up.is_quorum_elsewhere()
+    }
+
+    /// Whether to respond to a heartbeat that confirms the leader for a read. A follower that
+    /// catches up does so once per tick, unless the quorum may need it. Each response makes the
+    /// leader send another append, which repeats a megabyte of entries while it probes.
+    pub(crate) fn take_read_confirmation(&mut self) -> bool {
+        match &mut self.catch_up {
+            Some(catch_up) if catch_up.is_quorum_elsewhere() => {
+                !std::mem::replace(&mut catch_up.has_confirmed_read, true)
+            }
+            _ => true,
+        }
     }
 
     /// Records a request for a vote. The cluster may have had no quorum without this follower.
     pub(crate) fn record_candidate(&mut self, last_index: u64) {
-        self.catch_up =
-            Some(CatchUp { target_index: last_index, ticks_left: 0, quorum_may_need_it: true });
+        self.catch_up = Some(CatchUp {
+            target_index: last_index,
+            quorum_may_need_it: true,
+            ..CatchUp::default()
+        });
     }
 
     /// Records that a peer has stopped, so the quorum may need this follower from now on.
@@ -172,6 +194,7 @@ impl Backlog {
         self.catch_up.take_if(|catch_up| catch_up.target_index <= last_index);
         if let Some(catch_up) = &mut self.catch_up {
             catch_up.ticks_left = catch_up.ticks_left.saturating_sub(1);
+            catch_up.has_confirmed_read = false;
         }
         self.ticks_until_warning = self.ticks_until_warning.saturating_sub(1);
     }

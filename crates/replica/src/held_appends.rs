@@ -15,6 +15,9 @@ const OBSOLETE_BYTES_MAX: usize = 4 << 20;
 /// No append is released after this many ticks without a heartbeat. Raft takes an append for a sign
 /// of life, so those that a dead leader has left in the stream would delay the election.
 const SILENT_TICKS: u32 = 3;
+/// The leader probes after a discard, and may repeat the probe. A second append with new entries
+/// shows that this is over. To discard earlier would only start the probing again.
+const PROGRESS_APPENDS: u8 = 2;
 
 /// The appends that have arrived but that Raft has not seen.
 #[derive(Debug, Default)]
@@ -26,6 +29,8 @@ pub(crate) struct HeldAppends {
     paused_streams: Vec<u64>,
     ticks_since_heartbeat: u32,
     obsolete_run: Option<ObsoleteRun>,
+    /// The appends with new entries that must arrive before repeated ones are obsolete again.
+    appends_until_progress: u8,
 }
 
 /// Consecutive appends from one member whose entries were of no use.
@@ -80,11 +85,15 @@ impl HeldAppends {
         self.ticks_since_heartbeat = SILENT_TICKS;
     }
 
-    /// Records an append with entries that Raft gets.
-    pub(crate) fn record_append(&mut self, message: &Message, is_obsolete: bool) {
+    /// Records an append that Raft gets while it has this term and this commit index.
+    pub(crate) fn record_append(&mut self, message: &Message, term: u64, committed: u64) {
+        let Some(last) = message.entries.last() else { return };
         let from = message.from;
         let before = self.obsolete_run.take_if(|run| run.from == from).map_or(0, |run| run.bytes);
-        if is_obsolete {
+        let is_stale = message.term < term;
+        if !is_stale && last.index > committed {
+            self.appends_until_progress = self.appends_until_progress.saturating_sub(1);
+        } else if is_stale || self.appends_until_progress == 0 {
             self.obsolete_run = Some(ObsoleteRun { from, bytes: before + memory_of(message) });
         }
     }
@@ -104,10 +113,12 @@ impl HeldAppends {
         for from in self.paused_streams.drain(..) {
             let is_long =
                 |run: &mut ObsoleteRun| run.from == from && run.bytes > OBSOLETE_BYTES_MAX;
-            out.push(match self.obsolete_run.take_if(is_long) {
-                Some(_) => Effect::DiscardAppends(from),
-                None => Effect::ResumeAppends(from),
-            });
+            if self.obsolete_run.take_if(is_long).is_some() {
+                self.appends_until_progress = PROGRESS_APPENDS;
+                out.push(Effect::DiscardAppends(from));
+            } else {
+                out.push(Effect::ResumeAppends(from));
+            }
         }
     }
 }

@@ -406,6 +406,14 @@ impl Replica {
                 out.push(Effect::SendSnapshot(message));
             }
             _ if message.msg_type == MessageType::HeartbeatResp => {
+                if !message.context.is_empty()
+                    && self
+                        .backlog
+                        .as_mut()
+                        .is_some_and(|backlog| !backlog.take_read_confirmation())
+                {
+                    return;
+                }
                 out.push(Effect::Send(Message {
                     reject_hint: self.advertised_priority(),
                     ..message

@@ -72,29 +72,20 @@ impl Replica {
 
     /// Whether Raft can take an append now. If so, the append is accounted for.
     fn admit_append(&mut self, append: &Message, term: u64, out: &mut Vec<Effect>) -> bool {
-        if append.entries.is_empty() && !self.is_probe(append) {
-            return true;
-        }
-        let last_index = append.entries.last().map_or(append.index, |last| last.index);
         // Raft takes no entries from a former leader.
-        let is_stale = append.term < term;
-        if !is_stale && !self.reserve_backlog(append, last_index, out) {
-            return false;
+        let takes_no_memory =
+            append.term < term || (append.entries.is_empty() && !self.is_probe(append));
+        let is_admitted = takes_no_memory || self.reserve_backlog(append, out);
+        if is_admitted {
+            self.held_appends.record_append(append, term, self.committed);
         }
-        if !append.entries.is_empty() {
-            self.held_appends.record_append(append, is_stale || last_index < self.committed);
-        }
-        true
+        is_admitted
     }
 
     /// Counts an append's entries against the backlog, unless they must wait. Returns whether it
     /// did.
-    fn reserve_backlog(
-        &mut self,
-        append: &Message,
-        last_index: u64,
-        out: &mut Vec<Effect>,
-    ) -> bool {
+    fn reserve_backlog(&mut self, append: &Message, out: &mut Vec<Effect>) -> bool {
+        let last_index = append.entries.last().map_or(append.index, |last| last.index);
         // A probe follows each heartbeat, with the same entries or none, and its response would
         // wait in the queue of the disk.
         if self.is_disk_stalled()

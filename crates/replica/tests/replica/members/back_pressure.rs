@@ -160,25 +160,34 @@ fn a_new_leader_does_not_wait_for_the_appends_of_the_former_one() {
     assert_log_ends_at(&follower, 5);
 }
 
-#[test]
-fn a_stream_of_obsolete_entries_is_discarded() {
-    // The entries of a former leader, those before the commit index, and a repeated probe.
-    for (leader, term, index, is_obsolete) in [(3, 3, 4, true), (2, 2, 1, true), (2, 2, 4, false)] {
-        let mut follower = holding_follower();
-        run(&mut follower, Event::Peer(from(leader, MessageType::Heartbeat, term)));
-        run(&mut follower, snapshot_at(4));
+/// After which of ten appends that follow `index` the follower discards the stream.
+fn discards(follower: &mut Replica, index: u64) -> Vec<u32> {
+    let is_discarded = |_: &u32| {
+        run(follower, huge_append(index, index + 1));
         let committed = follower.committed();
-        run(&mut follower, snapshot_at(committed));
-        let resumed = (0..4).map(|_| {
-            run(&mut follower, huge_append(index, 4));
-            match run(&mut follower, Event::AppendsPaused(2))[..] {
-                [Effect::ResumeAppends(2)] => true,
-                [Effect::DiscardAppends(2)] => false,
-                ref effects => panic!("{effects:?}"),
-            }
-        });
-        assert_eq!(resumed.collect::<Vec<_>>(), [true, true, true, !is_obsolete]);
-    }
+        run(follower, snapshot_at(committed));
+        match run(follower, Event::AppendsPaused(2))[..] {
+            [Effect::ResumeAppends(2)] => false,
+            [Effect::DiscardAppends(2)] => true,
+            ref effects => panic!("{effects:?}"),
+        }
+    };
+    (1..=10).filter(is_discarded).collect()
+}
+
+#[test]
+fn the_stream_of_a_former_leader_is_discarded() {
+    let mut follower = holding_follower();
+    run(&mut follower, Event::Peer(from(3, MessageType::Heartbeat, 3)));
+    assert_eq!(discards(&mut follower, 5), [4, 8]);
+}
+
+#[test]
+fn a_stream_of_repeated_entries_is_discarded_but_not_the_probes_that_follow() {
+    let mut follower = member(1, 7);
+    assert_eq!(discards(&mut follower, 1), [5]);
+    assert!(discards(&mut follower, 2).is_empty());
+    assert_eq!(discards(&mut follower, 3), [5]);
 }
 
 #[test]
@@ -192,4 +201,24 @@ fn repeated_entries_pause_the_stream_while_the_disk_is_stalled() {
     assert!(step(&mut follower, large_append(1, 1)).is_empty());
     assert!(step(&mut follower, Event::AppendsPaused(2)).is_empty());
     assert!(resumes(&settle(&mut follower, writing)));
+}
+
+/// The leader repeats its probe for each response, and heartbeats come as often as reads.
+#[test]
+fn a_follower_that_catches_up_confirms_one_read_per_tick_unless_the_quorum_may_need_it() {
+    let responses = |follower: &mut Replica, context: &'static str| {
+        let heartbeat = Message { context: context.into(), ..from(2, MessageType::Heartbeat, 2) };
+        let effects = (0..10).map(|_| run(follower, Event::Peer(heartbeat.clone())));
+        effects.filter(|effects| sends(effects, MessageType::HeartbeatResp)).count()
+    };
+    let mut follower = member(1, 7);
+    assert_eq!(responses(&mut follower, "a read's"), 10);
+    run(&mut follower, large_append(1, 99));
+    for _ in 0..2 {
+        assert_eq!(responses(&mut follower, "a read's"), 1);
+        assert_eq!(responses(&mut follower, ""), 10);
+        run(&mut follower, Event::Tick);
+    }
+    run(&mut follower, Event::Gone(3));
+    assert_eq!(responses(&mut follower, "a read's"), 10);
 }
