@@ -20,7 +20,7 @@ use stdio::stop::Stop;
 use super::{Session, warn_if_diverged};
 use crate::command::restore::reject_newer_release;
 use crate::command::{Out, path_flag};
-use crate::database::{self, Database, LockTimeout};
+use crate::database::{self, Database, LockTimeout, WalLock};
 use crate::failure::{Failure, Result};
 use crate::{newer_release, progress};
 
@@ -40,6 +40,7 @@ struct Member {
     snapshot_index: u64,
     /// The database, if it opens. It is locked.
     file: Option<ReadTx>,
+    _wal_lock: WalLock,
 }
 
 /// A database that is made from the backup. It may be decrypted, so it does not outlast the
@@ -155,8 +156,8 @@ impl Member {
         let data_dir = path_flag(input, "data-dir").unwrap_or(Path::new(".")).to_owned();
         let wal_dir = path_flag(input, "wal-dir")
             .map_or_else(|| database::wal_dir(&data_dir), Path::to_owned);
-        let file =
-            database::open_for_repair(&database::db_path(&data_dir), LockTimeout::of(input))?;
+        let path = database::db_path(&data_dir);
+        let (file, wal_lock) = database::open_for_repair(&path, &wal_dir, LockTimeout::of(input))?;
         newer_release::reject_directory(&data_dir, &wal_dir, file.as_ref())?;
         if data_dir.is_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
@@ -171,7 +172,7 @@ impl Member {
             Failure::new(format!("a backup cannot repair the log: {error}"))
                 .with_advice(RESTORE_ADVICE)
         })?;
-        Ok(Self { data_dir, wal_dir, wal_metadata: ids, snapshot_index, file })
+        Ok(Self { data_dir, wal_dir, wal_metadata: ids, snapshot_index, file, _wal_lock: wal_lock })
     }
 
     fn is_intact(&self) -> bool {
