@@ -60,4 +60,13 @@ mod frozen {
         mod transport;
         mod wal;
     }
+
+    mod sixth {
+        mod client;
+        mod platform;
+        mod server;
+        mod tls;
+        mod transport;
+        mod wal;
+    }
 }
