@@ -70,7 +70,7 @@ impl PartialFile {
         self.path.parent().filter(|dir| !dir.as_os_str().is_empty()).unwrap_or(Path::new("."))
     }
 
-    /// Removes the other partial files of the target that nobody has locked. One that cannot be
+    /// Removes the other partial files of the target that are not locked. One that cannot be
     /// removed only takes space, so errors are ignored.
     fn remove_abandoned(&self) {
         let own_name = self.path.file_name().unwrap_or_default();
