@@ -63,6 +63,25 @@ fn members_with_deferred_small_commits_converge() {
     assert!(report.counts["deferred small commit"] > 0);
 }
 
+#[test]
+fn followers_with_little_memory_hold_their_leaders_back_under_faults() {
+    let mut pauses = 0;
+    for seed in 1..=3 {
+        let mut rng = Rng::new(seed);
+        let mut plan = Plan {
+            fault_phase_duration: 15 * SECOND,
+            workload_phase_duration: SECOND,
+            latency: None,
+            ..Plan::draw(&mut rng)
+        };
+        plan.settings.log_bytes = Some(200);
+        let report = run::run_plan(seed, plan, rng, &options());
+        assert!(report.violations.is_empty(), "seed {seed}: {:?}", report.violations);
+        pauses += report.counts.get("leader held back").unwrap_or(&0);
+    }
+    assert!(pauses > 0);
+}
+
 fn trace_of(seed: u64) -> String {
     let mut sim = Command::new(env!("CARGO_BIN_EXE_sim"));
     sim.args(["--no-rest", "--long", "--features", "none", "--seed", &seed.to_string()]);
