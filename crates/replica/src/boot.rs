@@ -89,6 +89,8 @@ pub struct Storage<D: Disk> {
     pub wal_dir: PathBuf,
     /// The path of the database.
     pub db: PathBuf,
+    /// The other files.
+    pub files: Files<D>,
 }
 
 /// The parts of a member that come from its data directory.
@@ -229,7 +231,11 @@ fn make_dir<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
     }
     let path = dir.join(".touch");
     let touched = disk.open(&path, Open::Truncate(FILE_MODE)).and_then(|_| disk.remove(&path));
-    touched.map_err(|source| Error::Folder { operation: "open", path, source })
+    match touched {
+        // Another process that starts in this directory has removed the file.
+        Err(source) if source.kind() == io::ErrorKind::NotFound && disk.list(dir).is_ok() => Ok(()),
+        touched => touched.map_err(|source| Error::Folder { operation: "open", path, source }),
+    }
 }
 
 impl<D: Disk> Opened<D> {
@@ -267,9 +273,10 @@ impl<D: Disk> Opened<D> {
         let db = files.database_path();
         let wal = match wal {
             Some(wal) => wal,
-            None => Wal::create(files.disk, &files.wal_dir, ids, options.log)?,
+            None => Wal::create(files.disk.clone(), &files.wal_dir, ids, options.log)?,
         };
-        Ok(Storage { backend, committer, log: wal, snapshotter, wal_dir: files.wal_dir, db })
+        let wal_dir = files.wal_dir.clone();
+        Ok(Storage { backend, committer, log: wal, snapshotter, wal_dir, db, files })
     }
 }
 

@@ -299,24 +299,57 @@ pub fn visit_entries<D: Disk>(
 /// Returns the snapshots recorded in a WAL, oldest first, up to its last commit index. Only for
 /// these is it certain that the WAL continues from them.
 ///
+/// If a crash has come between a snapshot's record and its hard state, the log may have gone on
+/// without that snapshot, even in another cluster after etcd's `--force-new-cluster`. Such a record
+/// is left out, unless the WAL has no other.
+///
+/// DIFF(etcd): etcd starts from it once the commit index has passed it.
+///
 /// # Errors
 /// If the disk fails or the WAL is corrupted other than by a torn tail.
 pub fn valid_snapshots<D: Disk>(disk: &D, dir: &Path) -> Result<Vec<SnapshotRecord>, Error> {
+    let (mut snapshots, commit) = recorded_snapshots(disk, dir)?;
+    snapshots.retain(|snapshot| snapshot.record.index <= commit);
+    if snapshots.iter().any(|snapshot| !snapshot.is_abandoned) {
+        snapshots.retain(|snapshot| !snapshot.is_abandoned);
+    }
+    Ok(snapshots.into_iter().map(|snapshot| snapshot.record).collect())
+}
+
+/// A snapshot record, which may not be committed.
+pub(crate) struct RecordedSnapshot {
+    pub(crate) record: SnapshotRecord,
+    /// Whether an entry that it covers was written after it, before it was committed.
+    is_abandoned: bool,
+}
+
+/// Returns all snapshot records of a WAL in their order, and its last commit index.
+pub(crate) fn recorded_snapshots<D: Disk>(
+    disk: &D,
+    dir: &Path,
+) -> Result<(Vec<RecordedSnapshot>, u64), Error> {
     let files = open_files(disk, dir, &names::newest_segments(disk, dir)?)?;
     let mut decoder = Decoder::new(dir, sources(&files));
-    let mut snapshots = Vec::new();
+    let mut snapshots = Vec::<RecordedSnapshot>::new();
     let mut commit = 0;
     loop {
         let result = match decoder.next()? {
-            Next::Record(RecordType::Snapshot, data) => {
-                snapshot(data).map(|snapshot| snapshots.push(snapshot))
-            }
+            Next::Record(RecordType::Snapshot, data) => snapshot(data)
+                .map(|record| snapshots.push(RecordedSnapshot { record, is_abandoned: false })),
             Next::Record(RecordType::State, data) => state(data).map(|state| commit = state.commit),
+            Next::Record(RecordType::Entry, data) => {
+                let newest_first = snapshots.iter_mut().rev();
+                for snapshot in newest_first.take_while(|snapshot| snapshot.record.index > commit) {
+                    let is_covered = |entry: Entry| entry.index <= snapshot.record.index;
+                    snapshot.is_abandoned =
+                        snapshot.is_abandoned || Entry::decode_slice(data).is_ok_and(is_covered);
+                }
+                Ok(())
+            }
             Next::Record(..) => Ok(()),
             Next::End | Next::Torn => break,
         };
         result.map_err(|reason| decoder.error(reason))?;
     }
-    snapshots.retain(|snapshot: &SnapshotRecord| snapshot.index <= commit);
-    Ok(snapshots)
+    Ok((snapshots, commit))
 }

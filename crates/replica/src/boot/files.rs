@@ -40,6 +40,11 @@ impl<D: Disk> Files<D> {
         self.member_dir.join(JOURNAL)
     }
 
+    /// The path of the fingerprint of the data to which the member was restored.
+    pub fn origin_path(&self) -> PathBuf {
+        self.member_dir.join("origin")
+    }
+
     pub(crate) fn failover_record_path(&self) -> PathBuf {
         self.member_dir.join("takeover")
     }

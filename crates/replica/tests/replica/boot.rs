@@ -419,7 +419,7 @@ fn a_forced_start_leaves_no_uncommitted_snapshot_wherever_the_power_fails() {
 
 /// The forced start of etcd leaves the record in the WAL.
 #[test]
-fn a_snapshot_that_the_log_has_contradicted_is_not_installed() {
+fn a_snapshot_that_the_log_has_gone_on_without_is_not_installed() {
     let disk = with_uncommitted_snapshot(&[]);
     let mut loaded = restart(open(&disk), &Start::Ordinary).expect("a member");
     let later_entries = Vec::from_iter((3..=10).map(|index| entry(index, None)));

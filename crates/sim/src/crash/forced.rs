@@ -25,11 +25,12 @@ pub(super) fn check_image(
     records_disk_ops: bool,
 ) -> Result<Harness, String> {
     // No snapshot of its own hides a leftover of the former cluster. In half of the cases, the
-    // database stays behind, too.
+    // database stays behind, too, and the WAL begins no new segment.
     let mut settings = Settings { snapshot_count: 10_000, ..expected_state.settings.clone() };
     if seed.is_multiple_of(2) {
         settings.batch_interval = Duration::from_secs(60);
         settings.batch_limit = 10_000;
+        settings.segment_bytes = 64 << 10;
     }
     if records_disk_ops {
         disk.record();
