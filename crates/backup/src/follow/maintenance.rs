@@ -19,7 +19,7 @@ use super::status::Failure;
 use crate::catalog::timeline_ids;
 use crate::merge::merge_next;
 use crate::prune::expire;
-use crate::time::{SteadyClock, before};
+use crate::time::before;
 use crate::{MergeStats, Result, Timeline, TimelineId, now};
 
 /// The maximum interval between the starts of two runs.
@@ -59,7 +59,6 @@ async fn next_run(
 async fn prune_loop(context: Context<'_>) -> Infallible {
     let Context { options, writer, status } = context;
     let Some(retention) = options.retention else { return std::future::pending().await };
-    let clock = SteadyClock::start();
     let mut next_run_at = Instant::now();
     let mut last_pruned_timeline = None;
     loop {
@@ -76,8 +75,14 @@ async fn prune_loop(context: Context<'_>) -> Infallible {
             continue;
         }
         let mut daily_only_before = writer.maintenance(id).daily_only_before;
-        match Box::pin(expire(writer.store, id, retention, clock.now(), &mut daily_only_before))
-            .await
+        match Box::pin(expire(
+            writer.store,
+            id,
+            retention,
+            writer.clock.now(),
+            &mut daily_only_before,
+        ))
+        .await
         {
             Ok(pruned) => {
                 writer.update_maintenance(id, |state| state.daily_only_before = daily_only_before);

@@ -16,7 +16,8 @@ use super::Backoff;
 use super::status::Status;
 use crate::format::MaintenanceState;
 use crate::name::OWNER;
-use crate::time::between;
+use crate::prune::STALENESS_MAX;
+use crate::time::{SteadyClock, between};
 use crate::{Error, Nanos, Result, Retention, Store, TimelineId, format_time, now};
 
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -27,6 +28,8 @@ const PRUNE_GRACE_PERIOD: Duration = Duration::from_secs(3600);
 pub(super) struct Writer<'a> {
     pub(super) store: &'a Store,
     status: &'a Status,
+    /// The clock by which this process prunes.
+    pub(super) clock: SteadyClock,
     identity: String,
     has_claimed_store: Cell<bool>,
     pruning_suspended_until: Cell<Instant>,
@@ -41,6 +44,7 @@ impl<'a> Writer<'a> {
         Self {
             store,
             status,
+            clock: SteadyClock::start(),
             identity,
             has_claimed_store: Cell::new(false),
             pruning_suspended_until: Cell::new(Instant::now()),
@@ -70,7 +74,7 @@ impl<'a> Writer<'a> {
 
     fn suspend_pruning_for(&self, duration: Duration) {
         self.pruning_suspended_until.update(|deadline| deadline.max(Instant::now() + duration));
-        let end = now().saturating_add(duration.as_nanos().try_into().unwrap_or(Nanos::MAX));
+        let end = after(now(), duration);
         self.maintenance.update(|state| MaintenanceState {
             pruning_suspended_until: end.max(state.pruning_suspended_until),
             ..state
@@ -101,7 +105,7 @@ impl<'a> Writer<'a> {
     /// What the next head of a timeline records. The retention and the pause apply to every
     /// timeline, and the progress only to that of the last session.
     pub(super) fn maintenance(&self, id: TimelineId) -> MaintenanceState {
-        let state = self.maintenance.get();
+        let state = pause_after_jump(self.maintenance.get(), self.clock.now(), now());
         if self.timeline() == Some(id) {
             state
         } else {
@@ -183,5 +187,34 @@ impl<'a> Writer<'a> {
             ))),
             Err(error) => Err(error),
         }
+    }
+}
+
+/// Records a pause if the wall clock has jumped ahead of the steady one. This process ignores the
+/// jump, but the next one could not see it, because the newest head has the new time, too.
+fn pause_after_jump(state: MaintenanceState, steady: Nanos, wall: Nanos) -> MaintenanceState {
+    if between(steady, wall) <= STALENESS_MAX {
+        return state;
+    }
+    MaintenanceState { pruning_suspended_until: after(wall, PRUNE_GRACE_PERIOD), ..state }
+}
+
+fn after(time: Nanos, duration: Duration) -> Nanos {
+    time.saturating_add(duration.as_nanos().try_into().unwrap_or(Nanos::MAX))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_process_pauses_after_a_forward_jump_of_the_clock() {
+        let pause_after = |jump| {
+            let wall = after(0, jump);
+            let state = pause_after_jump(MaintenanceState::default(), 0, wall);
+            between(wall, state.pruning_suspended_until)
+        };
+        assert_eq!(pause_after(STALENESS_MAX), Duration::ZERO);
+        assert_eq!(pause_after(2 * STALENESS_MAX), PRUNE_GRACE_PERIOD);
     }
 }
