@@ -18,6 +18,7 @@ mod backlog;
 pub mod boot;
 mod forwarded;
 pub mod founding;
+mod handshake;
 mod hashes;
 pub mod heal;
 mod held_appends;

@@ -20,8 +20,7 @@ use bytes::Bytes;
 use platform::Disk;
 
 use crate::boot::Files;
-use crate::heal::History;
-use crate::{Boot, founding};
+use crate::{Boot, founding, handshake};
 
 /// The size of an encoded [`Fingerprint`].
 const FINGERPRINT_BYTES: usize = 12;
@@ -145,11 +144,11 @@ impl Origin {
         Ok(data.map(|data| Self { data, founding_index }))
     }
 
-    /// The handshake that peers receive before this member's messages. `history` is its
-    /// [`History::introduction`], or empty.
+    /// The handshake that peers receive before this member's messages. `history` is the handshake
+    /// with its term history, or empty.
     #[must_use]
     pub fn introduction(&self, history: &[u8]) -> Bytes {
-        History::extend_introduction(history, &self.data.encode())
+        handshake::with_trailer(history, &self.data.encode())
     }
 
     /// The other data with which the sender of this handshake began, if Raft must not receive its
@@ -159,7 +158,7 @@ impl Origin {
         if applied > self.founding_index {
             return None;
         }
-        let remote = Fingerprint::decode(History::extension_of(introduction));
+        let remote = Fingerprint::decode(handshake::split(introduction).1);
         remote.filter(|remote| *remote != self.data)
     }
 }

@@ -15,6 +15,7 @@ use raft::{Entry, EntryId};
 use serde::{Deserialize, Serialize};
 
 use super::reservation::Reservations;
+use crate::handshake;
 use crate::term_start::{self, Opening};
 
 /// The number of terms that are remembered.
@@ -22,11 +23,6 @@ const SPANS_MAX: usize = 256;
 /// The number of terms in the handshake summary ([`History::introduction`]), besides the first. It
 /// must fit into a request header.
 const SUMMARY_TERMS_MAX: usize = 32;
-/// The format version, which is the first byte of a handshake summary. Other versions are not
-/// compared.
-const SUMMARY_VERSION: u8 = 1;
-/// The size of a span in a handshake summary.
-const SPAN_BYTES: usize = 32;
 /// The term of the entries that name the initial members. It has no leader, and so no requests.
 const BOOTSTRAP_TERM: u64 = 1;
 /// The revision of a store without keys.
@@ -51,7 +47,7 @@ impl TermSpan {
         out.put_u64(self.checksum.map_or(NO_CHECKSUM, u64::from));
     }
 
-    fn decode(bytes: &[u8; SPAN_BYTES]) -> Self {
+    fn decode(bytes: &[u8; handshake::RECORD_BYTES]) -> Self {
         let field_at = |position: usize| u64::from_be_bytes(bytes.as_chunks().0[position]);
         Self {
             term: field_at(0),
@@ -74,8 +70,7 @@ impl TermSpan {
 /// The start of the last term and the spans in a [`History::introduction`]; nothing if it has
 /// another format version.
 fn decode_summary(summary: &[u8]) -> impl Iterator<Item = TermSpan> + Clone {
-    let spans = summary.strip_prefix(&[SUMMARY_VERSION]).unwrap_or_default();
-    spans.as_chunks().0.iter().map(TermSpan::decode)
+    handshake::split(summary).0.iter().map(TermSpan::decode)
 }
 
 fn checksums_differ(one: Option<u32>, other: Option<u32>) -> bool {
@@ -356,7 +351,7 @@ impl History {
     pub fn introduction(&self) -> Bytes {
         let Some((newest, earlier)) = self.spans.split_last() else { return Bytes::new() };
         let (old, recent) = earlier.split_at(earlier.len().saturating_sub(SUMMARY_TERMS_MAX));
-        let mut out = vec![SUMMARY_VERSION];
+        let mut out = vec![handshake::VERSION];
         let Opening { term, index, checksum } = self.term_start;
         TermSpan { term, first: index, last: index, checksum }.encode(&mut out);
         for span in old.first().into_iter().chain(recent) {
@@ -364,19 +359,6 @@ impl History {
         }
         TermSpan { last: newest.first, ..*newest }.encode(&mut out);
         out.into()
-    }
-
-    /// Appends `extension` to an introduction, which may be empty. It must be shorter than a span,
-    /// so that it is not taken for one.
-    pub(crate) fn extend_introduction(summary: &[u8], extension: &[u8]) -> Bytes {
-        assert!(extension.len() < SPAN_BYTES, "an extension is shorter than a span");
-        let summary = if summary.is_empty() { &[SUMMARY_VERSION] } else { summary };
-        [summary, extension].concat().into()
-    }
-
-    /// What [`History::extend_introduction`] has appended.
-    pub(crate) fn extension_of(summary: &[u8]) -> &[u8] {
-        summary.strip_prefix(&[SUMMARY_VERSION]).unwrap_or_default().as_chunks::<SPAN_BYTES>().1
     }
 
     /// Whether Raft may receive the messages of a member with this [`History::introduction`].
@@ -536,7 +518,7 @@ mod tests {
 
         #[test]
         fn any_bytes_can_be_decoded_as_a_handshake_summary(bytes: Vec<u8>, terms in terms(1..5)) {
-            let introduction = [&[SUMMARY_VERSION][..], &bytes].concat();
+            let introduction = [&[handshake::VERSION][..], &bytes].concat();
             let admits = history(&log(&[], 0, &terms), 3).admits(&introduction);
             prop_assert!(admits || bytes.len() >= 32);
         }
@@ -613,17 +595,6 @@ mod tests {
         assert!(running.conflicts_with(&restored));
         running.spans.insert(0, restored.spans[0]);
         assert!(restored.admits(&running.introduction()));
-    }
-
-    #[test]
-    fn an_extension_changes_nothing_about_the_history() {
-        let [own, other] = [0, 1].map(|origin| history(&log(&[], origin, &[3, 3]), 2));
-        for summary in [own.introduction(), other.introduction(), Bytes::new()] {
-            let extended = History::extend_introduction(&summary, b"origin");
-            assert_eq!(own.admits(&extended), own.admits(&summary));
-            assert_eq!(History::extension_of(&extended), b"origin");
-            assert_eq!(History::extension_of(&summary), b"");
-        }
     }
 
     #[test]
