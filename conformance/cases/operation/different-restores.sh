@@ -49,3 +49,15 @@ member 3 "$etcd"
 up 3
 equal "$(value 3 a)" later
 eventually all_agree 1 2 3
+
+# A second restore reuses the token, and misses a member, whose log is longer and has a later term.
+stop 1 2 3
+cp earlier.db backup.db
+for number in 1 2; do
+    restore "$number"
+    member "$number" "$etcd"
+done
+up 1 2
+ctl 1 put c acknowledged
+stays_out
+equal "$(value 1 a) $(value 2 c)" 'saved acknowledged'

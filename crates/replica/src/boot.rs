@@ -70,6 +70,7 @@ pub struct Opened<D: Disk> {
     /// Whether a torn record at the end of the WAL was truncated.
     pub is_repaired: bool,
     log: Option<Wal<D>>,
+    began_empty: bool,
     files: Files<D>,
     options: Options,
 }
@@ -100,6 +101,8 @@ pub struct Loaded<D: Disk> {
     pub member_id: u64,
     /// The members at the last applied entry.
     pub cluster: Cluster,
+    /// Whether its WAL proves that the cluster began without data, and not with a restore.
+    pub began_empty: bool,
     /// Its files.
     pub storage: Storage<D>,
     /// The argument for [`crate::Replica::new`].
@@ -262,6 +265,7 @@ impl<D: Disk> Opened<D> {
             logged_ids: None,
             is_repaired: false,
             log: None,
+            began_empty: false,
             files: files.clone(),
             options: options.clone(),
         })

@@ -2,12 +2,12 @@
 //!
 //! Raft assumes that all members are in the same state where their logs begin. A restore breaks
 //! that assumption: the IDs and the first entries depend only on the flags, so Raft cannot tell two
-//! snapshots apart, nor a restored member from an empty one. Members therefore tell each other with
-//! which data their log begins. One that has applied nothing since then takes no messages from a
-//! member that began with other data. Only the members of one origin can thus reach a quorum.
+//! snapshots apart, nor a restored member from an empty one or from one of the former cluster.
+//! Members therefore tell each other with which data their cluster began, and take no messages from
+//! one that began with other data.
 //!
-//! A member whose log begins at a later snapshot tells nothing, because it can bring such a member
-//! up to date only with a copy of its own data.
+//! A member that does not know its origin tells none, and accepts all. It may be a member of etcd,
+//! or one that has joined later.
 //!
 //! DIFF(etcd): etcd's members form a cluster, and each keeps its own data.
 
@@ -18,19 +18,21 @@ use apply::Applier;
 use backend::Bucket;
 use bytes::Bytes;
 use platform::Disk;
+use raft::EntryId;
 
 use crate::boot::Files;
 use crate::{Boot, founding, handshake};
 
-/// The size of an encoded [`Fingerprint`].
-const FINGERPRINT_BYTES: usize = 12;
+/// The size of an encoded [`Origin`].
+const ENCODED_BYTES: usize = 12;
 
-/// Identifies data by its content, whichever tool or member has written the file.
+/// The data with which a cluster began. It is identified by its content, whichever tool or member
+/// has written the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Fingerprint {
-    /// The current revision.
+pub struct Origin {
+    /// Its revision.
     pub revision: i64,
-    /// The CRC-32C of the keys with their history, and of the leases, alarms, users and roles.
+    /// The CRC-32C of its keys with their history, and of its leases, alarms, users and roles.
     pub checksum: u32,
 }
 
@@ -43,14 +45,49 @@ pub enum Error {
     /// Other records cannot be read.
     #[error(transparent)]
     Backend(#[from] backend::Error),
-    /// The file with the fingerprint cannot be read or written.
+    /// The file with the origin cannot be read or written.
     #[error(transparent)]
     Disk(#[from] io::Error),
 }
 
-impl Fingerprint {
-    /// That of a new cluster.
+impl Origin {
+    /// That of a cluster that was not restored.
     pub const EMPTY: Self = Self { revision: 1, checksum: 0 };
+
+    /// Determines the origin of a member that starts. The first start after a restore reads all
+    /// records, and stores the result for later starts. `began_empty` is
+    /// [`Loaded::began_empty`](crate::boot::Loaded::began_empty).
+    ///
+    /// # Errors
+    /// If the database is corrupted, or the disk fails.
+    pub fn establish<D: Disk>(
+        files: &Files<D>,
+        boot: &Boot,
+        began_empty: bool,
+        applier: &Applier,
+    ) -> Result<Option<Self>, Error> {
+        let stored = Self::load(files)?;
+        let (snapshot, applied) = match boot {
+            Boot::Restart { before_first, applied, .. } => (*before_first, *applied),
+            Boot::New(_) | Boot::Join => (EntryId::default(), 0),
+        };
+        if began_empty || snapshot.index == 0 {
+            // A stored origin belongs to files that the member no longer has.
+            if stored.is_some() {
+                files.disk.remove(&files.origin_path())?;
+                files.disk.sync_dir(&files.member_dir)?;
+            }
+            return Ok(began_empty.then_some(Self::EMPTY));
+        }
+        if snapshot.term != founding::TERM || applied > snapshot.index {
+            return Ok(stored);
+        }
+        let origin = Self::of(applier)?;
+        if stored != Some(origin) {
+            files.replace(&files.origin_path(), &origin.encode())?;
+        }
+        Ok(Some(origin))
+    }
 
     /// Reads all records.
     fn of(applier: &Applier) -> Result<Self, Error> {
@@ -78,7 +115,7 @@ impl Fingerprint {
         Ok(Self { revision, checksum })
     }
 
-    /// The fingerprint that the first start after a restore has stored, if there was one.
+    /// What the first start after a restore has stored, if there was one.
     pub(crate) fn load<D: Disk>(files: &Files<D>) -> io::Result<Option<Self>> {
         Ok(files.read(&files.origin_path())?.and_then(|bytes| Self::decode(&bytes)))
     }
@@ -88,77 +125,24 @@ impl Fingerprint {
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (revision, checksum) = <&[u8; FINGERPRINT_BYTES]>::try_from(bytes).ok()?.split_at(8);
+        let (revision, checksum) = <&[u8; ENCODED_BYTES]>::try_from(bytes).ok()?.split_at(8);
         Some(Self {
             revision: i64::from_be_bytes(revision.try_into().ok()?),
             checksum: u32::from_be_bytes(checksum.try_into().ok()?),
         })
     }
-}
-
-/// The data with which a member's log begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Origin {
-    /// The fingerprint of that data.
-    pub data: Fingerprint,
-    /// The last of the entries that add the initial members, which change no data.
-    founding_index: u64,
-}
-
-impl Origin {
-    /// Determines the origin of a member that starts. The first start after a restore reads all
-    /// records, and stores their fingerprint for later starts.
-    ///
-    /// It is `None` if the log begins later, or if etcd has made that first start.
-    ///
-    /// # Errors
-    /// If the database is corrupted, or the disk fails.
-    pub fn establish<D: Disk>(
-        files: &Files<D>,
-        boot: &Boot,
-        applier: &Applier,
-    ) -> Result<Option<Self>, Error> {
-        let empty = |founding_index| Some(Self { data: Fingerprint::EMPTY, founding_index });
-        let (start, entries, applied) = match boot {
-            Boot::New(members) => return Ok(empty(members.len() as u64)),
-            Boot::Join => return Ok(None),
-            Boot::Restart { before_first, entries, applied, .. } => {
-                (before_first, entries, *applied)
-            }
-        };
-        let founding_entries = entries.iter().take_while(|entry| entry.term == founding::TERM);
-        let founding_index = start.index + founding_entries.count() as u64;
-        if start.index == 0 && founding_index > 0 {
-            return Ok(empty(founding_index));
-        }
-        if start.term != founding::TERM {
-            return Ok(None);
-        }
-        let mut data = Fingerprint::load(files)?;
-        if applied <= founding_index {
-            let present = Fingerprint::of(applier)?;
-            if data.replace(present) != Some(present) {
-                files.replace(&files.origin_path(), &present.encode())?;
-            }
-        }
-        Ok(data.map(|data| Self { data, founding_index }))
-    }
 
     /// The handshake that peers receive before this member's messages. `history` is the handshake
     /// with its term history, or empty.
     #[must_use]
-    pub fn introduction(&self, history: &[u8]) -> Bytes {
-        handshake::with_trailer(history, &self.data.encode())
+    pub fn introduction(self, history: &[u8]) -> Bytes {
+        handshake::with_trailer(history, &self.encode())
     }
 
-    /// The other data with which the sender of this handshake began, if Raft must not receive its
-    /// messages for that reason. This member has applied the entries up to `applied`.
+    /// The origin in a peer's handshake, if it is another one. Raft must not receive the messages
+    /// of that peer then.
     #[must_use]
-    pub fn conflict(&self, applied: u64, introduction: &[u8]) -> Option<Fingerprint> {
-        if applied > self.founding_index {
-            return None;
-        }
-        let remote = Fingerprint::decode(handshake::split(introduction).1);
-        remote.filter(|remote| *remote != self.data)
+    pub fn conflict(self, introduction: &[u8]) -> Option<Self> {
+        Self::decode(handshake::split(introduction).1).filter(|remote| *remote != self)
     }
 }

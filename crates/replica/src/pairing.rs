@@ -16,13 +16,13 @@ use backend::{LastRequest, Reader};
 use cluster::{LoggedMembers, RestoreError};
 use platform::Disk;
 use raft::{ConfChange, Entry, EntryId, EntryType};
-use wal::{Replay, SnapshotRecord};
+use wal::{Lookup, Replay, SnapshotRecord};
 
 use self::writes::Overlap;
 pub use self::writes::has_last_write;
 use crate::boot::Files;
 use crate::founding;
-use crate::origin::Fingerprint;
+use crate::origin::Origin;
 
 /// How many entries before the consistent index are searched for the last write, if the WAL has no
 /// older snapshot record.
@@ -155,13 +155,13 @@ impl Database {
             &replay.entries[entries_up_to(&replay.entries, self.applied.index).len()..];
         let revision = mvcc::stored_revision(&self.reader).unwrap_or_default();
         if self.applied.term != founding::TERM
-            || revision <= Fingerprint::EMPTY.revision
+            || revision <= Origin::EMPTY.revision
             || !writes::have_writes(later_entries)
         {
             return false;
         }
         // The member may have started on this database, and been killed before its first commit.
-        let origin = Fingerprint::load(files).ok().flatten();
+        let origin = Origin::load(files).ok().flatten();
         if origin.is_some_and(|origin| origin.revision == revision) {
             return false;
         }
@@ -396,6 +396,14 @@ fn members_changed_by<'a>(entries: impl IntoIterator<Item = &'a Entry>) -> BTree
 fn starts_empty(snapshot_records: &[SnapshotRecord]) -> bool {
     snapshot_records.first().is_some_and(|record| record.index == 0)
         && !snapshot_records.iter().any(may_be_restore)
+}
+
+/// Whether the WAL proves that its cluster began without data. That of a member that has joined by
+/// a snapshot does not, because it lacks the first entry.
+pub(crate) fn began_empty<D: Disk>(files: &Files<D>, snapshot_records: &[SnapshotRecord]) -> bool {
+    let first = Lookup::new(EntryId { term: founding::TERM, index: 1 }, 1, 1);
+    starts_empty(snapshot_records)
+        && first.read(&files.disk, &files.wal_dir).is_ok_and(|excerpt| !excerpt.entries.is_empty())
 }
 
 fn may_be_restore(snapshot: &SnapshotRecord) -> bool {

@@ -40,7 +40,7 @@ impl<D: Disk> Files<D> {
         self.member_dir.join(JOURNAL)
     }
 
-    /// The path of the fingerprint of the data to which the member was restored.
+    /// The path of a restored member's [`Origin`](crate::origin::Origin).
     pub fn origin_path(&self) -> PathBuf {
         self.member_dir.join("origin")
     }

@@ -66,6 +66,7 @@ impl<D: Disk> Opened<D> {
         Ok(Loaded {
             member_id: ids.node_id,
             cluster,
+            began_empty: matches!(boot, Boot::New(_)),
             storage: self.into_storage(&ids)?,
             boot,
             conf_state: ConfState::default(),

@@ -11,7 +11,7 @@ use wal::SnapshotRecord;
 
 use super::restart::newer_database;
 use super::{Error, Files, Opened, Options};
-use crate::pairing::{Database, Mismatch, StaleDatabase};
+use crate::pairing::{Database, Mismatch, StaleDatabase, began_empty};
 
 /// A WAL that matches the database; the argument of [`Opened::open_log`].
 #[derive(Debug)]
@@ -19,6 +19,7 @@ pub struct Inspection {
     /// The newest snapshot.
     pub(super) snapshot_record: SnapshotRecord,
     pub(super) catch_up: CatchUp,
+    pub(super) began_empty: bool,
 }
 
 /// How the database reaches the newest snapshot.
@@ -59,10 +60,12 @@ impl<D: Disk> Opened<D> {
         }
         let snapshot_records = wal::valid_snapshots(disk, wal_dir)?;
         let snapshot_record = snapshot_records.last().cloned().unwrap_or_default();
+        let began_empty = began_empty(&self.files, &snapshot_records);
+        let inspection = |catch_up| {
+            Ok(Some(Inspection { snapshot_record: snapshot_record.clone(), catch_up, began_empty }))
+        };
         let is_older = match newer_database(&self.backend, &self.snapshotter, &snapshot_record) {
-            Ok(Some(path)) => {
-                return Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::Install(path) }));
-            }
+            Ok(Some(path)) => return inspection(CatchUp::Install(path)),
             Ok(None) => false,
             Err(wal::Error::NoDbSnapshot) => true,
             Err(error) => return Err(error.into()),
@@ -80,14 +83,12 @@ impl<D: Disk> Opened<D> {
             if applied > last {
                 return Err(Error::DatabaseAhead { wal_dir: wal_dir.clone(), applied, last });
             }
-            return Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::NotNeeded }));
+            return inspection(CatchUp::NotNeeded);
         }
         let behind_error =
             |reason| Error::DatabaseBehind { applied, snapshot: snapshot_record.index, reason };
         match database.check_stale(disk, wal_dir, &snapshot_records, &replay)? {
-            StaleDatabase::Replayable(entries) => {
-                Ok(Some(Inspection { snapshot_record, catch_up: CatchUp::Replay(entries) }))
-            }
+            StaleDatabase::Replayable(entries) => inspection(CatchUp::Replay(entries)),
             StaleDatabase::Foreign(mismatch) => Err(Error::Foreign(mismatch)),
             StaleDatabase::Gap => Err(behind_error("the WAL lacks entries in between")),
             StaleDatabase::Unproven => {

@@ -54,7 +54,7 @@ impl<D: Disk> Opened<D> {
         inspection: Inspection,
         options: apply::Options,
     ) -> Result<Option<State>, Error> {
-        let Inspection { snapshot_record, catch_up } = inspection;
+        let Inspection { snapshot_record, catch_up, began_empty } = inspection;
         let disk = self.files.disk.clone();
         // Opening fsyncs the WAL. A killed process may have left the record unsynced, and the
         // database must not get ahead of it.
@@ -68,6 +68,7 @@ impl<D: Disk> Opened<D> {
             CatchUp::Replay(entries) => self.replay(&entries, &snapshot_record, options)?,
         }
         self.log = Some(wal);
+        self.began_empty = began_empty;
         self.logged_ids = Some(replay.metadata);
         self.is_repaired = replay.is_repaired;
         State::restore(&mut self.backend, &self.snapshotter, &snapshot_record, replay)
@@ -111,6 +112,7 @@ impl<D: Disk> Opened<D> {
         Ok(Loaded {
             member_id: ids.node_id,
             cluster,
+            began_empty: self.began_empty,
             storage: self.into_storage(&ids)?,
             boot,
             conf_state,

@@ -346,13 +346,14 @@ fn origin(disk: &MemDisk) -> Option<Origin> {
     let mut opened = open(disk).expect("a database");
     let state = opened.read_log().expect("a start").expect("a WAL");
     let loaded = opened.resume(state, &Start::Ordinary).expect("a member");
-    let boot::Loaded { storage, cluster, conf_state, snapshot_index, boot, .. } = loaded;
+    let boot::Loaded { storage, cluster, conf_state, snapshot_index, boot, began_empty, .. } =
+        loaded;
     let options = apply::Options::default();
     let now = Duration::ZERO;
     let (applier, _hub) =
         Applier::restore(storage.backend, options, cluster, conf_state, snapshot_index, now)
             .expect("a state");
-    Origin::establish(&storage.files, &boot, &applier).expect("no fault")
+    Origin::establish(&storage.files, &boot, began_empty, &applier).expect("no fault")
 }
 
 #[test]
@@ -416,19 +417,50 @@ fn members_that_began_with_different_data_reject_each_other() {
     for (local, origin) in origins.iter().enumerate() {
         for (remote, other) in origins.iter().enumerate() {
             let introduction = other.introduction(&[]);
-            assert_eq!(origin.conflict(2, &introduction).is_some(), local != remote);
-            // It has a leader's data by then, whatever it began with.
-            assert_eq!(origin.conflict(3, &introduction), None);
+            assert_eq!(origin.conflict(&introduction).is_some(), local != remote);
         }
-        assert_eq!(origin.conflict(2, &[]), None, "etcd tells nothing");
+        assert_eq!(origin.conflict(&[]), None, "etcd tells nothing");
     }
 
     // Other terms and request IDs have led to the same data.
     let twin = History::twin(&[1, 2]).in_term(5).puts("ab", "1");
     assert_eq!(restore(&twin), origins[1]);
-    // A cluster that was never restored began like an empty backup, until its first snapshot.
-    assert_eq!(origin(&base().beside(base().database(4), 0)), Some(origins[0]));
-    assert_eq!(origin(&base().beside(base().database(4), 3)), None);
+    assert_eq!(origins[0], Origin::EMPTY);
+}
+
+#[test]
+fn a_member_knows_its_origin_for_as_long_as_it_has_the_same_log() {
+    let founded = History::bootstrapped(&[1, 2]);
+    let later = founded.clone().puts("xy", "1");
+    for snapshot in [0, 3] {
+        assert_eq!(origin(&later.beside(later.database(4), snapshot)), Some(Origin::EMPTY));
+    }
+    // It has joined by a snapshot, which may have come from a restored cluster.
+    assert_eq!(origin(&later.beside_with(later.database(4), &[], 3)), None);
+    // etcd has made the first start after the restore.
+    assert_eq!(origin(&later.beside(later.database(4), 2)), None);
+
+    let restored = founded.beside(restored(&founded.clone().puts("ab", "1"), 2), 2);
+    let first = origin(&restored);
+    assert_eq!(first.map(|origin| origin.revision), Some(3));
+    let path = files(&restored).origin_path();
+    let with_stored_origin = |disk: MemDisk| {
+        let mut bytes = [0; 12];
+        restored
+            .open(&path, Open::Read)
+            .expect("a file")
+            .read_exact_at(&mut bytes, 0)
+            .expect("read");
+        disk.open(&path, Open::Truncate(0o600))
+            .expect("a file")
+            .write_all_at(&bytes, 0)
+            .expect("written");
+        disk
+    };
+    assert_eq!(origin(&with_stored_origin(later.beside(later.database(4), 2))), first);
+    let replaced = with_stored_origin(later.beside(later.database(4), 0));
+    assert_eq!(origin(&replaced), Some(Origin::EMPTY));
+    assert!(!replaced.exists(&path).expect("a directory"));
 }
 
 #[test]

@@ -1,13 +1,12 @@
 //! Rejects the messages of members that began with other data, and logs why; see
 //! [`replica::origin`].
 
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use cluster::hex;
 use parking_lot::Mutex;
-use replica::origin::{Fingerprint, Origin};
+use replica::origin::Origin;
 use tracing::error;
 
 /// How often the error is repeated.
@@ -35,18 +34,17 @@ impl OriginCheck {
     }
 
     /// Whether Raft may receive the messages of the member `from`, which has sent this handshake.
-    pub(crate) fn admits(&self, state: &rpc::State, from: u64, introduction: &[u8]) -> bool {
-        let applied = state.applied.load(Ordering::Relaxed);
-        let Some(remote) = self.origin.conflict(applied, introduction) else { return true };
+    pub(crate) fn admits(&self, local_id: u64, from: u64, introduction: &[u8]) -> bool {
+        let Some(remote) = self.origin.conflict(introduction) else { return true };
         let mut logged_at = self.logged_at.lock();
         if logged_at.is_none_or(|time| time.elapsed() >= LOG_INTERVAL) {
             *logged_at = Some(Instant::now());
             error!(
-                "local-member-id" = hex(state.member_id),
-                "local-member-data" = describe(self.origin.data),
+                "local-member-id" = hex(local_id),
+                "local-member-data" = describe(self.origin),
                 "remote-peer-id" = hex(from),
                 "remote-peer-data" = describe(remote),
-                advice = "restore all members from the same snapshot or backup revision, with the same flags. If the others already serve, remove this member, and add it again with an empty data directory",
+                advice = "all members must be restored from the same snapshot or backup revision, with the same flags. Stop the one whose data is wrong, move its data directory away, and restore it like the others. If it has served, remove it and add it again instead",
                 "rejected a member that began with different data"
             );
         }
@@ -54,8 +52,8 @@ impl OriginCheck {
     }
 }
 
-fn describe(data: Fingerprint) -> String {
-    if data == Fingerprint::EMPTY {
+fn describe(data: Origin) -> String {
+    if data == Origin::EMPTY {
         return "not restored".to_owned();
     }
     format!("restored at revision {}, with checksum {:08x}", data.revision, data.checksum)

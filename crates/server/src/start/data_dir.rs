@@ -179,7 +179,7 @@ fn launch_error(err: boot::Error, db_path: &Path) -> LaunchError {
         E::Replay(err) => LaunchError::database(db_path, &err),
         E::DatabaseBehind { .. } => LaunchError::database(db_path, &err),
         E::Foreign(boot::Mismatch::Restored) => LaunchError::Log(format!(
-            "{}: {err}. Move the former cluster's WAL away, and restore again with this member's --wal-dir",
+            "{}: {err}. Move that WAL and the restored data directory away, and restore again with this member's --wal-dir",
             db_path.display()
         )),
         E::Foreign(_) => LaunchError::Log(format!(

@@ -99,10 +99,17 @@ pub(crate) fn restore<D: Disk>(
         corruption::check_at_start(&reader, applier.cluster(), config.request_timeout(), tls)?;
     }
     info!("current-rev" = reader.current_revision(), "kvstore restored");
-    let origin = Origin::establish(&files, &boot, &applier).map_err(|err| match err {
-        origin::Error::Disk(source) => LaunchError::disk("access", &files.origin_path(), source),
-        origin::Error::Keys(_) | origin::Error::Backend(_) => LaunchError::database(&db, &err),
-    })?;
+    let origin =
+        Origin::establish(&files, &boot, loaded.began_empty, &applier).map_err(
+            |err| match err {
+                origin::Error::Disk(source) => {
+                    LaunchError::disk("access", &files.origin_path(), source)
+                }
+                origin::Error::Keys(_) | origin::Error::Backend(_) => {
+                    LaunchError::database(&db, &err)
+                }
+            },
+        )?;
     announce::quota(config);
     let options =
         options::replica(config, extra_settings, resources, member_id, applier.leases(), clock);

@@ -226,9 +226,11 @@ impl Owner for EventReceiver {
     }
 
     fn admits(&self, from: u64, introduction: &[u8]) -> bool {
-        let state = &self.requests.state;
-        let has_same_origin =
-            self.origin_check.as_ref().is_none_or(|check| check.admits(state, from, introduction));
+        let local_id = self.requests.state.member_id;
+        let has_same_origin = self
+            .origin_check
+            .as_ref()
+            .is_none_or(|check| check.admits(local_id, from, introduction));
         if let Some(record) = self.active_heal_record()
             && !record.history.lock().admits(introduction)
         {

@@ -121,8 +121,7 @@ impl World {
         let handshake = &self.nodes[from].healing.handshake;
         let has_diverged =
             process.history.as_ref().is_some_and(|history| !history.admits(handshake));
-        let applied = process.applier.applied_index();
-        let conflict = process.origin.and_then(|origin| origin.conflict(applied, handshake));
+        let conflict = process.origin.and_then(|origin| origin.conflict(handshake));
         let rejects = has_diverged || conflict.is_some();
         self.nodes[to].healing.has_rejected_message |= has_diverged;
         if rejects {

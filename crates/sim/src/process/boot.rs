@@ -173,7 +173,8 @@ impl Process {
             seed,
             log_level: None,
         };
-        let origin = Origin::establish(&files, &loaded.boot, &applier).map_err(disk_error)?;
+        let origin = Origin::establish(&files, &loaded.boot, loaded.began_empty, &applier)
+            .map_err(disk_error)?;
         let replica = Replica::new(options, loaded.boot).map_err(disk_error)?;
         if let Some(forced) = loaded.forced {
             forced.write(&mut log, &snapshotter).map_err(disk_error)?;
