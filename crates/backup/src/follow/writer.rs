@@ -141,7 +141,15 @@ impl<'a> Writer<'a> {
             );
         } else if local.retention_window_secs.is_some() {
             self.suspend_pruning();
+            let describe = |window: Option<u64>| {
+                window.map_or_else(
+                    || "none".to_owned(),
+                    |seconds| gotext::std_duration(Duration::from_secs(seconds)),
+                )
+            };
             warn!(
+                keep = describe(local.retention_window_secs),
+                "previous-keep" = describe(previous_owner.retention_window_secs),
                 "the retention differs from the one that the store records. Retention removes nothing for an hour; check --keep"
             );
         }

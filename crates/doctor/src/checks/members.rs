@@ -27,6 +27,7 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 format!("{} was added, but has never started", member.name()),
                 evidence,
                 [
+                    "# If it runs, its log says why it does not serve, such as a restore to other data.".to_owned(),
                     "# Start it with --initial-cluster-state=existing, or else:".to_owned(),
                     cluster.command(&format!("member remove {id:x}")),
                 ],

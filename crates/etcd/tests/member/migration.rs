@@ -122,10 +122,11 @@ fn log_newer_version(data: &Path) {
 
 #[test]
 fn the_data_of_a_newer_release_is_not_healed_or_called_corrupted() {
+    type Change = fn(&Path);
     let raise_storage = |data: &Path| change(data, &[(META, "storageVersion", Some("3.8.0"))]);
     let raise_cluster = |data: &Path| change(data, &[(CLUSTER, "clusterVersion", Some("3.8.0"))]);
     let segment = "wal/0000000000000000-0000000000000000.wal";
-    let cases: [(fn(&Path), &str); 3] =
+    let cases: [(Change, &str); 3] =
         [(raise_storage, segment), (raise_cluster, segment), (log_newer_version, "snap/db")];
     for (raise_version, unreadable) in cases {
         let scratch = directory("newer-unreadable", &["--self-heal"]);

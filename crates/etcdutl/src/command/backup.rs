@@ -60,6 +60,10 @@ pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
     let path = super::path(&input.args[1]);
     if path.symlink_metadata().is_ok() {
         let failure = Failure::new(format!("output file {} already exists", super::quoted(path)));
+        return Err(failure.with_advice("Name the store first, and then a new file."));
+    }
+    if path.as_os_str() == "-" {
+        let failure = Failure::new("a snapshot cannot be written to standard output");
         return Err(failure.with_advice("Name a new file."));
     }
     let point_spec = point(input, "at")?;

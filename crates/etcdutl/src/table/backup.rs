@@ -1,6 +1,6 @@
 //! The commands for point-in-time backups. The flags for the connection have etcdctl's names.
 
-use cobra::Arguments::{Between, One};
+use cobra::Arguments::{Between, Exactly, One};
 use cobra::{Command, Flag, Kind};
 
 use super::inspection::{leaf, number, text};
@@ -29,7 +29,7 @@ pub(super) const BACKUP: Command<Action> = Command::parent("backup <subcommand>"
     ]),
     leaf("restore <store> --at {point} --data-dir {output dir}", One, "Restores a member's data directory to a revision or time", restore)
         .flags(&[AT, BASE, TIMELINE, TOLERANCE, DATA_DIR, WAL_DIR, CLUSTER, TOKEN, PEER_URLS, NAME, BUMP, MARK_COMPACTED, SET_ASIDE]),
-    leaf("export <store> <file> --at {point}", Between(2, 2), "Writes a revision or time as a snapshot file, which etcd's own tools restore", export)
+    leaf("export <store> <file> --at {point}", Exactly(2), "Writes a revision or time as a snapshot file, which etcd's own tools restore", export)
         .flags(&[AT, BASE, TIMELINE, TOLERANCE, WORK_DIR]),
     leaf("repair <store> --data-dir {data dir}", One, "Repairs the corrupted database of a stopped member, keeping its WAL and member ID", repair::run)
         .flags(&[Flag::directory("data-dir", "Path to the member's data directory").required(), WAL_DIR, TIMELINE]),

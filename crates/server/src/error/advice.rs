@@ -24,7 +24,7 @@ const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, t
 const FILE_LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
 const VERIFY_DATA_DIR: &str = "run `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]`. It changes nothing, and prints the commands that repair the directory";
 const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`";
-const NEWER_RELEASE: &str = "start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
+const NEWER_RELEASE: &str = "keep the data, which is not corrupted, and start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
 const REPLACE_MEMBER: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote ID` unless it is a standby";
 const RESTORE_SNAPSHOT: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir DATA-DIR.restored --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
 
@@ -101,7 +101,7 @@ fn launch_advice(error: &LaunchError) -> String {
         }
         E::Unsupported(_) => {
             return format!(
-                "{CORRECT_SETTING}. If the error is about the storage version, {NEWER_RELEASE}"
+                "if the error names a version, {NEWER_RELEASE}. Otherwise {CORRECT_SETTING}"
             );
         }
     };
