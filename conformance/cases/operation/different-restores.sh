@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
 # A member that was restored from another snapshot, or not at all, stays out of the cluster.
+# Not with etcd: its members would serve together.
 . "$(dirname "$0")/../lib.sh"
 rejection='rejected a member that began with different data'
 back_up "$etcd"

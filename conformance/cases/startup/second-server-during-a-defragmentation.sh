@@ -5,7 +5,7 @@ start "$etcd"
 ctl 1 put a 1
 cluster_of 2
 member 2 "$official/etcd" --data-dir default.etcd
-eventually says snap/db ls -l "/proc/${pids[2]}/fd"
+eventually says "db file is flocked by another process" cat log2
 ctl 1 defrag
 eventually has_ended 2
 ctl 1 put a 2
