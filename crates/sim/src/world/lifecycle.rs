@@ -209,6 +209,11 @@ impl World {
                 {
                     process.findings.clear();
                 }
+                // The members of a control run accept any peer, as those of etcd do. The frequency
+                // caps of the exemptions refer to that baseline.
+                if self.has_operator_errors() && !self.plan.heals() {
+                    process.origin = None;
+                }
                 if let Some(settings) = &self.nodes[node].space {
                     process.configure_space(settings, self.nodes[node].reports_disk_full);
                 }
