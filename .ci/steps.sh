@@ -28,10 +28,12 @@ readonly PART_SUITES=(known-bugs faults faults-chart power soak cases remedies m
 readonly PART_COMPILERS=(lint clippy doc portable client-features oldest-rust semver fuzz)
 readonly PART_SIMULATOR=(sim sim-long sim-mistakes sim-twice sim-found sim-quiet crash sim-known-bugs keep)
 # These parts take too long for --all, so only the weekly workflow has them.
-readonly WEEKLY_PARTS=(soaking fuzzing optimised)
+readonly WEEKLY_PARTS=(soaking fuzzing optimised shipped)
 readonly PART_SOAKING=(toolchain soak-long)
 readonly PART_FUZZING=(toolchain power-long fuzz-long fuzz-http2)
 readonly PART_OPTIMISED=(toolchain tests-optimised)
+# The workflow also runs this part for each push to main, and so before any tag.
+readonly PART_SHIPPED=(toolchain static static-{conformance,cases,faults})
 
 # What some steps never read. Only `tidy`, `site` and the packages read the pages of BACKGROUND.
 readonly BACKGROUND='ARCHITECTURE.md CONTRIBUTING.md docs/internals docs/reference/large-databases.md docs/reference/performance.md'
@@ -339,7 +341,7 @@ step_kube() {
     "$debug/kube" --ours "$target/release/etcd"
 }
 
-# Samples of the long suites.
+# Samples of the long suites. Those with an argument test the binaries in that folder.
 
 step chart-sample 15m 'the values of the Helm chart, and one pod on a real Kubernetes' --needs build --totals 'chart: ' --waits
 step_chart_sample() {
@@ -350,13 +352,13 @@ step_chart_sample() {
 step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: ' --waits
 step_conformance_sample() {
     from_debian curl
-    "$debug/conformance" --ours "$debug/etcd" cli gateway auth turns handover mixed-random spellings
+    "$debug/conformance" --ours "${1:-$debug}/etcd" cli gateway auth turns handover mixed-random spellings
 }
 
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits
 step_cases_sample() {
     from_debian curl
-    "$debug/cases" --ours "$debug/etcd" startup/openshift-pod operation/{signals,different-restores} \
+    "$debug/cases" --ours "${1:-$debug}/etcd" startup/openshift-pod operation/{signals,different-restores} \
         takeover/{authentication-is-on,questions-about-users,restored-and-grown,restored-cluster}
 }
 
@@ -364,10 +366,30 @@ step suite-sample 15m "three of etcd's own tests" --needs build --totals 'suite:
 step_suite_sample() { "$debug/suite" --ours "$debug/etcd" --etcdctl ours common TestKVPut TestTxnSucc TestLeaseGrantAndList; }
 
 step faults-sample 10m 'a leader is killed under load' --needs build --totals 'faults: ' --waits
-step_faults_sample() { "$debug/faults" --ours "$debug/etcd" --story kill-leader; }
+step_faults_sample() { "$debug/faults" --ours "${1:-$debug}/etcd" --story kill-leader; }
 
 step twins-sample 10m 'four kinds of burst at a round trip of 200 ms, beside etcd' --needs build --totals 'twins: ' --busy
 step_twins_sample() { "$debug/twins" --ours "$debug/etcd" --cell continents --burst={locks,times-to-live,watchers,many-streams}; }
+
+# What a release ships. It differs from all other builds in its C library and its LTO.
+
+static_binaries() { echo "$target/dist/linux-$(dpkg --print-architecture)"; }
+
+step static 150m "a release's static binaries, and its archive in an empty root; needs root" --needs build --totals 'dist: ' --always --busy
+step_static() {
+    rustup target add "$(uname -m)-unknown-linux-musl"
+    from_debian "$(uname -m)-linux-musl-gcc" musl-dev
+    "$debug/dist" --check --arch "$(dpkg --print-architecture)" archive
+}
+
+step static-conformance 25m 'conformance-sample with the static binaries' --needs static --totals 'conformance: ' --waits
+step_static_conformance() { step_conformance_sample "$(static_binaries)"; }
+
+step static-cases 15m 'cases-sample with the static binaries' --needs static --totals 'cases: ' --waits
+step_static_cases() { step_cases_sample "$(static_binaries)"; }
+
+step static-faults 10m 'faults-sample with the static binaries' --needs static --totals 'faults: ' --waits
+step_static_faults() { step_faults_sample "$(static_binaries)"; }
 
 # The long suites.
 

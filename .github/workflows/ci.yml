@@ -1,5 +1,6 @@
-# Calls .ci/run, which has all the logic. Changes get the default run. The long suites run each week and on request, with a job for
-# each name that `.ci/run --parts` prints. Each of these jobs draws a fresh seed, and prints the command that repeats it.
+# Calls .ci/run, which has all the logic. Changes get the default run, and a push to main also tests the static binaries of a release.
+# The long suites run each week and on request, with a job for each name that `.ci/run --parts` prints. Each job of a part draws a
+# fresh seed, and prints the command that repeats it.
 name: CI
 
 on:
@@ -35,6 +36,7 @@ jobs:
         run: |
           case $GITHUB_EVENT_NAME in
             schedule | workflow_dispatch) parts=$(bash .ci/run --parts | jq --raw-input . | jq --slurp --compact-output .) ;;
+            push) parts='["default", "shipped"]' ;;
             *) parts='["default"]' ;;
           esac
           echo "parts=$parts" >>"$GITHUB_OUTPUT"
