@@ -15,7 +15,8 @@ const FALLBACK_DELAY: Duration = Duration::from_millis(300);
 /// The minimum timeout for one address, unless less time is left.
 const ATTEMPT_TIMEOUT_MIN: Duration = Duration::from_secs(2);
 
-/// Connects to `host:port` within `time_limit`, which includes the lookup. Sets `TCP_NODELAY`.
+/// Connects to `host:port` within `time_limit`, which includes the lookup. The connection has the
+/// options of [`platform::set_tcp_options`].
 ///
 /// The addresses of each family are tried sequentially, and share the time. The second family
 /// starts when the first has failed, or after 300 ms.
@@ -126,7 +127,7 @@ async fn attempt(source: Option<IpAddr>, mut target: SocketAddr) -> io::Result<T
     if stream.local_addr()? == target {
         return Err(ErrorKind::ConnectionRefused.into());
     }
-    stream.set_nodelay(true)?;
+    platform::set_tcp_options(&stream);
     Ok(stream)
 }
 
@@ -195,6 +196,7 @@ mod tests {
         let from = |source: IpAddr| connect_from(Some(source), &address, Duration::MAX);
         let stream = from([127, 0, 0, 7].into()).await.expect("connected");
         assert!(stream.nodelay().expect("an option"));
+        assert!(socket2::SockRef::from(&stream).keepalive().expect("an option"));
         assert_eq!(listener.accept().await.expect("accepted").1.ip().to_string(), "127.0.0.7");
         let error = from(Ipv6Addr::LOCALHOST.into()).await.expect_err("another family");
         assert_eq!(error.to_string(), format!("address {address}: no suitable address found"));

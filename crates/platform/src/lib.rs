@@ -38,7 +38,6 @@ mod resources;
 #[cfg(unix)]
 pub mod signals;
 mod size;
-#[cfg(unix)]
 mod socket;
 mod system;
 mod usage;
@@ -76,6 +75,7 @@ pub use resources::Resources;
 pub use size::parse_size;
 #[cfg(unix)]
 pub use socket::limit_unsent;
+pub use socket::{set_ping_timeout, set_tcp_options};
 pub use system::{go_target, is_linux, is_unix, random};
 pub use usage::Usage;
 pub use write_behind::WriteBehind;

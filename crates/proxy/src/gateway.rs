@@ -16,7 +16,7 @@ use tokio::task::{JoinSet, spawn_local};
 use tokio::time::timeout;
 use tracing::{debug, info, warn};
 
-use crate::listen::{self, Listener};
+use crate::listen::Listener;
 use crate::{discover, flags};
 
 /// How long a connection attempt runs before the next member is tried in parallel, as in Happy
@@ -122,7 +122,7 @@ impl Remote {
     async fn connect(self: Rc<Self>) -> Option<TcpStream> {
         self.attempt(dial::connect(&self.address, CONNECT_TIMEOUT))
             .await
-            .map(listen::configure_socket)
+            .inspect(platform::limit_unsent)
     }
 
     async fn retry(self: Rc<Self>) {

@@ -4,14 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use daemon::Url;
-use rustix::net::sockopt;
 use tokio::net::{TcpListener, TcpStream};
 use tracing::warn;
 
 /// The delay after a failed accept, which usually means that no descriptor is free.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(500);
-/// The idle time before TCP keep-alive probes start.
-const TCP_KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// An open port.
 pub(crate) struct Listener {
@@ -35,7 +32,11 @@ impl Listener {
     pub(crate) async fn accept(&self) -> (TcpStream, SocketAddr) {
         loop {
             match self.socket.accept().await {
-                Ok((socket, remote)) => return (configure_socket(socket), remote),
+                Ok((socket, remote)) => {
+                    platform::set_tcp_options(&socket);
+                    platform::limit_unsent(&socket);
+                    return (socket, remote);
+                }
                 Err(error) => {
                     warn!(%error, "failed to accept a client");
                     tokio::time::sleep(ACCEPT_BACKOFF).await;
@@ -43,14 +44,4 @@ impl Listener {
             }
         }
     }
-}
-
-/// Turns off Nagle's algorithm and turns on TCP keep-alive.
-pub(crate) fn configure_socket(socket: TcpStream) -> TcpStream {
-    // These only fail on a broken socket, which the first read reports.
-    let _ = socket.set_nodelay(true);
-    platform::limit_unsent(&socket);
-    let _ = sockopt::set_socket_keepalive(&socket, true);
-    let _ = sockopt::set_tcp_keepidle(&socket, TCP_KEEPALIVE);
-    socket
 }

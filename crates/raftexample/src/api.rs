@@ -43,6 +43,7 @@ impl Api {
     pub(crate) async fn serve(self, listener: TcpListener) -> std::io::Result<Infallible> {
         loop {
             let (socket, _) = listener.accept().await?;
+            platform::set_tcp_options(&socket);
             tokio::spawn(self.clone().serve_connection(socket));
         }
     }

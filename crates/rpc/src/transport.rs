@@ -122,7 +122,6 @@ impl Transport {
         let stream = match socket {
             Socket::Tcp(stream) => {
                 stream.set_nonblocking(true)?;
-                stream.set_nodelay(true)?;
                 platform::limit_unsent(&stream);
                 Stream::Tcp(TcpStream::from_std(stream)?)
             }

@@ -6,7 +6,6 @@ use std::os::unix::net::UnixStream;
 
 use tracing::info;
 
-use crate::connect::set_socket_options;
 use crate::event::Caller;
 use crate::io::Connection;
 use crate::secure::Tls;
@@ -32,9 +31,8 @@ pub(crate) async fn open_socket(
     const REJECTED: &str = "rejected connection on peer endpoint";
     let open_tcp = |stream: TcpStream| {
         stream.set_nonblocking(true)?;
-        let stream = tokio::net::TcpStream::from_std(stream)?;
-        set_socket_options(&stream)?;
-        Ok::<_, io::Error>(stream)
+        platform::set_tcp_options(&stream);
+        tokio::net::TcpStream::from_std(stream)
     };
     let open_unix = |stream: UnixStream| {
         stream.set_nonblocking(true)?;

@@ -3,16 +3,12 @@
 use std::io;
 use std::time::Duration;
 
-use rustix::net::sockopt;
-use tokio::net::{TcpStream, UnixStream};
+use tokio::net::UnixStream;
 
 use crate::io::Connection;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
-/// How long a connection may be idle before the kernel probes the other side, and the time between
-/// probes.
-const KEEPALIVE: Duration = Duration::from_secs(30);
 /// The minimum TLS handshake timeout, which is in addition to the dial timeout, as in etcd.
 const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
 
@@ -68,7 +64,6 @@ async fn open(
         return Ok(Box::new(stream));
     }
     let stream = dial::connect_from(tls.and_then(|tls| tls.source), address, timeout).await?;
-    set_socket_options(&stream)?;
     if !url.is_secure() {
         return Ok(Box::new(stream));
     }
@@ -82,14 +77,4 @@ async fn with_timeout<T>(
 ) -> io::Result<T> {
     let result = tokio::time::timeout(timeout, future).await;
     result.unwrap_or_else(|_| Err(io::Error::new(io::ErrorKind::TimedOut, "i/o timeout")))
-}
-
-/// Configures a peer connection: `TCP_NODELAY` sends small messages at once, and TCP keep-alive
-/// detects a dead host.
-pub(crate) fn set_socket_options(stream: &TcpStream) -> io::Result<()> {
-    stream.set_nodelay(true)?;
-    sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, KEEPALIVE)?;
-    sockopt::set_tcp_keepintvl(stream, KEEPALIVE)?;
-    Ok(())
 }

@@ -56,7 +56,7 @@ pub(crate) async fn serve(listener: TcpListener, app: Arc<App>) {
             continue;
         };
         while connections.try_join_next().is_some() {}
-        let _ = socket.set_nodelay(true);
+        platform::set_tcp_options(&socket);
         let app = Arc::clone(&app);
         connections.spawn(async move {
             let service = service_fn(|request| respond(Arc::clone(&app), request));

@@ -59,6 +59,7 @@ async fn accept(listener: TcpListener, status: Arc<Status>) {
             sleep(ACCEPT_BACKOFF).await;
             continue;
         };
+        platform::set_tcp_options(&socket);
         while tasks.try_join_next().is_some() {}
         connections.retain(|task| !task.is_finished());
         if connections.len() >= CONNECTIONS_MAX {

@@ -38,6 +38,9 @@ pub(super) async fn open(
     options: ConnectionOptions,
 ) -> Result<Channel, ConnectFailure> {
     let mut socket = Socket::connect(target, tls, options.connect_timeout).await?;
+    if let (Some(stream), Some(pings)) = (socket.tcp(), options.keep_alive) {
+        platform::set_ping_timeout(stream, pings.time, pings.timeout);
+    }
     let new_connection = if options.paces_responses { Connection::paced } else { Connection::new };
     let mut connection = new_connection(target.authority());
     perform_handshake(&mut socket, &mut connection).await?;

@@ -50,6 +50,20 @@ impl Socket {
         }
     }
 
+    /// The TCP connection, unless this is a Unix socket.
+    pub(crate) fn tcp(&self) -> Option<&TcpStream> {
+        let plain_socket = match self {
+            Self::Plain(plain_socket) => plain_socket,
+            #[cfg(feature = "tls")]
+            Self::Tls(stream) => stream.get_ref(),
+        };
+        match plain_socket {
+            Plain::Tcp(stream) => Some(stream),
+            #[cfg(unix)]
+            Plain::Unix(_) => None,
+        }
+    }
+
     #[cfg(feature = "tls")]
     async fn perform_handshake(
         plain_socket: Plain,

@@ -177,6 +177,7 @@ impl Member {
             // This loop ends with the test's process. Connections that it accepts may go to a
             // reactor that has ended.
             while let Ok((stream, _)) = listener.accept() {
+                let _ = stream.set_nodelay(true);
                 accepted.push(ReactorMessage::Socket(
                     Socket::Tcp(stream),
                     permit.clone(),
@@ -242,6 +243,7 @@ impl Member {
         let permit = self.connections.clone();
         std::thread::spawn(move || {
             let (stream, _) = listener.accept().expect("a client");
+            let _ = stream.set_nodelay(true);
             inbox.push(ReactorMessage::Socket(Socket::Tcp(stream), permit, Port::Client));
         });
         Client::connect(address).await

@@ -54,7 +54,7 @@ impl Listener {
             Self::Tcp(listener) => {
                 let (stream, _) = listener.accept()?;
                 stream.set_nonblocking(true)?;
-                stream.set_nodelay(true)?;
+                platform::set_tcp_options(&stream);
                 Ok(Socket::Tcp(stream))
             }
             Self::Unix(listener, _) => {
@@ -167,5 +167,25 @@ fn accept_all(
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpStream;
+
+    use rustix::net::sockopt;
+
+    use super::*;
+
+    /// The client, metrics, probe and peer ports all accept through a `Listener`.
+    #[test]
+    fn an_accepted_connection_has_tcp_keep_alive() {
+        let listener = Listener::Tcp(TcpListener::bind("127.0.0.1:0").expect("a port"));
+        let _client = TcpStream::connect(listener.address()).expect("connected");
+        let Ok(Socket::Tcp(accepted)) = listener.accept() else { panic!("no TCP connection") };
+        assert!(accepted.nodelay().expect("an option"));
+        assert!(sockopt::socket_keepalive(&accepted).expect("an option"));
+        assert_eq!(sockopt::tcp_keepidle(&accepted), Ok(Duration::from_secs(30)));
     }
 }
