@@ -352,7 +352,8 @@ step_chart_sample() {
 step conformance-sample 25m "etcd's tools, client library, JSON gateway and members" --needs build --totals 'conformance: ' --waits
 step_conformance_sample() {
     from_debian curl
-    "$debug/conformance" --ours "${1:-$debug}/etcd" cli gateway auth turns handover mixed-random spellings
+    from_debian strace
+    "$debug/conformance" --ours "${1:-$debug}/etcd" cli runtime gateway auth turns handover mixed-random spellings
 }
 
 step cases-sample 15m "taking over etcd's directories and clusters" --needs build --totals 'cases: ' --waits

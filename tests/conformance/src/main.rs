@@ -16,7 +16,8 @@
 //! checks that no port answers more than etcd's. `backup` restores points in time from the backups
 //! of both, and `backup-s3` uses a real S3 server. `alerts` has Prometheus evaluate etcd's alert
 //! rules, and `traces` sends spans to OpenTelemetry's receiver. `ui` tests the web UI of
-//! `etcdctl ui` in a browser.
+//! `etcdctl ui` in a browser. `runtime` compares socket options, locks, file modes, signals and
+//! limits under strace.
 
 #![expect(clippy::print_stdout, clippy::print_stderr, reason = "reports for people to read")]
 
@@ -41,6 +42,7 @@ mod normalise;
 mod patroni;
 mod raftexample;
 mod routes;
+mod runtime;
 mod rust;
 mod scenario;
 mod spellings;
@@ -100,6 +102,7 @@ const GROUPS: [(&str, &[Part]); 4] = [
             (backup::LONG, backup::run),
             ("backup-s3", backup::s3::run),
             ("files", files::run),
+            ("runtime", runtime::run),
             ("turns", turns::run),
             ("handover", mixed::handover::run),
             ("raftexample", raftexample::run),
