@@ -7,6 +7,7 @@ use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey as Key, Checksum};
 use object_store::local::LocalFileSystem;
 use object_store::prefix::PrefixStore;
 use object_store::{ClientConfigKey, ObjectStore, RetryConfig};
+use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
 use url::{Host, Url};
 
@@ -55,7 +56,7 @@ pub(crate) fn open(location: &Path, options: &StoreOptions) -> Result<Clients> {
         Some(_) => Err("name a directory, or s3://BUCKET/PREFIX".into()),
         None => {
             // A backup that was already written to such a directory stays readable.
-            let is_probably_remote = if location.is_dir() {
+            let is_probably_remote = if location.is_directory() {
                 options.create && has_scheme(&text)
             } else {
                 looks_remote(&text)
@@ -88,8 +89,8 @@ pub(crate) fn describe(location: &Path) -> Description {
         return Description { name: text.into_owned(), is_new_directory: false };
     }
     let path = text.strip_prefix("file://").map_or(location, Path::new);
-    let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
-    let has_entries = path.read_dir().is_ok_and(|mut entries| entries.next().is_some());
+    let absolute = fs::absolute(path).unwrap_or_else(|_| path.to_owned());
+    let has_entries = fs::read_dir(path).is_ok_and(|mut entries| entries.next().is_some());
     Description { name: absolute.display().to_string(), is_new_directory: !has_entries }
 }
 
@@ -104,24 +105,26 @@ pub(crate) fn endpoint_variable() -> Option<&'static str> {
 /// Fails if the directory for a new store is used for something else.
 fn check_store_dir(path: &Path) -> Result<()> {
     let is_store = |dir: &Path| {
-        let mut entries = dir.read_dir().into_iter().flatten().flatten();
-        dir.join(OWNER).is_file()
+        let mut entries = fs::read_dir(dir).into_iter().flatten().flatten();
+        dir.join(OWNER).is_regular_file()
             && entries
                 .any(|entry| TimelineId::parse(&entry.file_name().to_string_lossy()).is_some())
     };
     if is_store(path) {
         return Ok(());
     }
-    let absolute = std::path::absolute(path)?;
-    let existing =
-        absolute.ancestors().find_map(|ancestor| ancestor.canonicalize().ok()).unwrap_or_default();
+    let absolute = fs::absolute(path)?;
+    let existing = absolute
+        .ancestors()
+        .find_map(|ancestor| fs::canonicalize(ancestor).ok())
+        .unwrap_or_default();
     if let Some(outer) = existing.ancestors().find(|dir| is_store(dir)) {
         return Err(format!(
             "it is inside the store {outer:?}. Name that store, or a directory outside it"
         )
         .into());
     }
-    let is_member = |dir: &Path| dir.ends_with("member") && dir.join("snap").is_dir();
+    let is_member = |dir: &Path| dir.ends_with("member") && dir.join("snap").is_directory();
     if is_member(&path.join("member")) || existing.ancestors().any(is_member) {
         return Err("it belongs to the data directory of a member, and would be lost with it. Name another directory".into());
     }
@@ -158,21 +161,21 @@ fn open_directory(path: &Path, options: &StoreOptions) -> Result<Clients> {
                     --s3-endpoint and --s3-role-credentials"
             .into());
     }
-    if path.to_string_lossy().starts_with('~') && (options.create || !path.is_dir()) {
+    if path.to_string_lossy().starts_with('~') && (options.create || !path.is_directory()) {
         return Err("no shell has expanded the ~. Write the whole path, or begin with ./ for a directory of that name".into());
     }
     if options.create {
         check_store_dir(path)?;
     }
-    if options.create && !path.exists() {
+    if options.create && !path.is_present() {
         OsDisk.create_dir_all(path, 0o700)?;
-        OsDisk.sync_dir(&path.join(".."))?;
+        OsDisk.sync_dir_if_possible(&path.join(".."))?;
     }
     // This names the reason if the path is missing, unreadable or a file.
-    path.read_dir()?;
+    fs::read_dir(path)?;
     let files =
         LocalFileSystem::new_with_prefix(path)?.with_fsync(true).with_automatic_cleanup(true);
-    let lister = Lister::Directory(Directory::new(path.canonicalize()?).into());
+    let lister = Lister::Directory(Directory::new(fs::canonicalize(path)?).into());
     Ok(Clients { objects: Box::new(files), with_checksums: None, lister })
 }
 

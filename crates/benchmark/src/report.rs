@@ -96,10 +96,9 @@ impl Recorder {
 
 /// The CPU time that this process has used.
 pub(crate) fn cpu_time() -> Duration {
-    let used = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    let secs = u64::try_from(used.tv_sec);
-    let nanos = u32::try_from(used.tv_nsec);
-    Duration::new(secs.unwrap_or(0), nanos.unwrap_or(0))
+    use rustix::time::{ClockId, DynamicClockId, clock_gettime_dynamic};
+    let used = clock_gettime_dynamic(DynamicClockId::Known(ClockId::ProcessCPUTime));
+    used.ok().and_then(|used| used.try_into().ok()).unwrap_or_default()
 }
 
 /// The start of a measurement.

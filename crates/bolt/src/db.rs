@@ -94,7 +94,7 @@ impl<D: Disk> Db<D> {
         if is_uninitialised(&file, path)? {
             initialise(&file, path, &options)?;
             let parent = path.parent().unwrap_or(Path::new("."));
-            disk.sync_dir(parent).map_err(Error::disk("sync folder", parent))?;
+            disk.sync_dir_if_possible(parent).map_err(Error::disk("sync folder", parent))?;
         }
         let path = Arc::new(path.to_owned());
         let file = Arc::new(file);
@@ -217,7 +217,7 @@ impl<D: Disk> Db<D> {
         }
         self.file.sync_all().map_err(Error::disk("sync", &self.path))?;
         let parent = self.path.parent().unwrap_or(Path::new("."));
-        self.disk.sync_dir(parent).map_err(Error::disk("sync folder", parent))
+        self.disk.sync_dir_if_possible(parent).map_err(Error::disk("sync folder", parent))
     }
 
     /// Renames the file within its directory, replacing any file of that name, and makes the new
@@ -234,7 +234,7 @@ impl<D: Disk> Db<D> {
         self.snapshots.push(Arc::new(renamed));
         let parent = to.parent().unwrap_or(Path::new("."));
         self.failed = true;
-        self.disk.sync_dir(parent).map_err(Error::disk("sync folder", parent))?;
+        self.disk.sync_dir_if_possible(parent).map_err(Error::disk("sync folder", parent))?;
         self.failed = false;
         Ok(())
     }

@@ -7,6 +7,7 @@ use std::os::unix::fs::FileTypeExt;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::time::Duration;
 
+use platform::fs;
 use rustix::io::Errno;
 use rustix::net::sockopt;
 use socket2::{Domain, Socket, Type};
@@ -65,9 +66,9 @@ pub fn tcp(url: &Url, reuse_port: bool) -> Result<TcpListener, BindError> {
 /// With Go's error message, if the socket is in use, or the path is another kind of file or can't
 /// be bound.
 pub fn unix(path: &str) -> Result<UnixListener, BindError> {
-    let is_socket = std::fs::metadata(path).is_ok_and(|file| file.file_type().is_socket());
-    if is_socket && UnixStream::connect(path).is_err() {
-        let _ = std::fs::remove_file(path);
+    let is_socket = fs::metadata(path).is_ok_and(|file| file.file_type().is_socket());
+    if is_socket && fs::retry_interrupted(|| UnixStream::connect(path)).is_err() {
+        let _ = fs::remove_file(path);
     }
     let result = UnixListener::bind(path).and_then(|listener| {
         listener.set_nonblocking(true)?;

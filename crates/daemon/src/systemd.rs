@@ -67,7 +67,8 @@ impl Manager {
         };
         let socket = UnixDatagram::unbound()?;
         socket.set_nonblocking(delivery == Delivery::Optional)?;
-        socket.send_to_addr(message.as_bytes(), &address).map(drop)
+        platform::fs::retry_interrupted(|| socket.send_to_addr(message.as_bytes(), &address))
+            .map(drop)
     }
 }
 

@@ -2,13 +2,13 @@
 //! same checks as at startup.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::mpsc::Receiver;
 use std::thread;
 
+use platform::fs;
 use server::Config;
 use server::settings::{
     Reconfigurer, SettingsCall, SettingsRefusal, SettingsReply, SettingsRights,

@@ -9,9 +9,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
-use std::{env, fs, io, process};
+use std::{env, io, process};
 
 use platform::Program;
+use platform::fs::{self, Stat as _};
 use server::tls;
 use settings::{Given, Source, Values};
 use tracing::{error, warn};
@@ -198,7 +199,7 @@ pub(crate) fn enforce_same_cluster(options: &mut Options) -> Result<(), String> 
 /// Whether a member has run in this directory, and it is the `previous` one if that is known.
 fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool) -> bool {
     // Self-healing recreates a directory that was deleted while the member was running.
-    let is_emptied = self_heal && !path.join("member/snap/db").exists();
+    let is_emptied = self_heal && !path.join("member/snap/db").is_present();
     let is_same = |previous: DirectoryId| {
         directory_id(path).is_some_and(|id| {
             let (device, _) = id;
@@ -206,7 +207,7 @@ fn is_same_data_dir(path: &Path, previous: Option<DirectoryId>, self_heal: bool)
             id == previous || (is_emptied && device == previous_device)
         })
     };
-    if !path.join("member").is_dir() {
+    if !path.join("member").is_directory() {
         return false;
     }
     match previous {

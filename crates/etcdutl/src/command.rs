@@ -17,6 +17,7 @@ use std::io::Write;
 use std::path::{Path, PathBuf};
 
 use cobra::{Input, Shell};
+use platform::fs::Stat as _;
 use stdio::output;
 
 use crate::failure::{Failure, Result};
@@ -78,7 +79,7 @@ fn path(bytes: &[u8]) -> &Path {
 /// The database that the first argument names, which may be its data directory.
 fn db_path(input: &Input) -> PathBuf {
     let path = path(&input.args[0]);
-    if path.is_dir() { crate::database::db_path(path) } else { path.to_owned() }
+    if path.is_directory() { crate::database::db_path(path) } else { path.to_owned() }
 }
 
 /// The path in a flag; `None` if it is empty.

@@ -3,11 +3,12 @@
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
-use std::{fs, io, thread};
+use std::{io, thread};
 
 use backend::{Backend, Bucket, Committer};
 use bolt::raw::RawFile;
 use cobra::Input;
+use platform::fs::{self, Stat as _};
 use platform::{Open, OsDisk, OsFile};
 use wal::snap::Snapshotter;
 
@@ -106,7 +107,7 @@ fn lock_wal(path: &Path, wal_dir: &Path) -> std::result::Result<WalLock, bolt::E
 pub(crate) fn lock(data_dir: &Path, timeout: LockTimeout) -> Result<(Option<OsFile>, WalLock)> {
     let path = db_path(data_dir);
     timeout.retry(|| {
-        let file = path.is_file().then(|| bolt::open_locked(&OsDisk, &path, Open::Read));
+        let file = path.is_regular_file().then(|| bolt::open_locked(&OsDisk, &path, Open::Read));
         Ok((file.transpose()?, lock_wal(&path, &wal_dir(data_dir))?))
     })
 }
@@ -119,7 +120,7 @@ pub(crate) fn open_for_repair(
     timeout: LockTimeout,
 ) -> Result<(Option<bolt::ReadTx>, WalLock)> {
     timeout.retry(|| {
-        let file = match path.is_file().then(|| bolt::open_to_mend(&OsDisk, path)) {
+        let file = match path.is_regular_file().then(|| bolt::open_to_mend(&OsDisk, path)) {
             Some(Err(bolt::Error::Damaged(_))) => None,
             file => file.transpose()?,
         };

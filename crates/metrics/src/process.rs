@@ -1,6 +1,6 @@
 //! Metrics of this process, with values from the kernel: `process_*`, `os_fd_*` and `go_*`.
 
-use platform::{Resources, Usage};
+use platform::{Limits, Resources, Usage};
 use prometheus::core::Desc;
 use prometheus::proto::MetricFamily;
 
@@ -92,27 +92,5 @@ impl prometheus::core::Collector for ProcessCollector {
             .map(|(source, descriptor)| descriptor.value(value(*source)))
             .chain([go::gc_pauses()])
             .collect()
-    }
-}
-
-/// The limits that the system sets for this process; `None` means no limit.
-struct Limits {
-    virtual_bytes: Option<u64>,
-    open_files: Option<u64>,
-}
-
-impl Limits {
-    #[cfg(unix)]
-    fn read() -> Self {
-        use rustix::process::{Resource, getrlimit};
-        Self {
-            virtual_bytes: getrlimit(Resource::As).current,
-            open_files: getrlimit(Resource::Nofile).current,
-        }
-    }
-
-    #[cfg(not(unix))]
-    fn read() -> Self {
-        Self { virtual_bytes: None, open_files: None }
     }
 }

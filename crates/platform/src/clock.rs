@@ -69,13 +69,21 @@ impl Clock for OsClock {
 #[cfg(unix)]
 #[must_use]
 pub fn uptime() -> Duration {
-    use rustix::time::{ClockId, clock_gettime};
+    use rustix::time::ClockId;
     #[cfg(target_os = "linux")]
-    let time = clock_gettime(ClockId::Boottime);
+    if let Some(time) = read_clock(ClockId::Boottime) {
+        return time;
+    }
     // On macOS this clock goes on during sleep.
-    #[cfg(not(target_os = "linux"))]
-    let time = clock_gettime(ClockId::Monotonic);
-    Duration::try_from(time).unwrap_or_default()
+    read_clock(ClockId::Monotonic).unwrap_or_default()
+}
+
+/// `None` if the kernel lacks the clock or a sandbox rejects it. rustix's `clock_gettime` would
+/// panic then.
+#[cfg(unix)]
+pub(crate) fn read_clock(id: rustix::time::ClockId) -> Option<Duration> {
+    use rustix::time::{DynamicClockId, clock_gettime_dynamic};
+    clock_gettime_dynamic(DynamicClockId::Known(id)).ok()?.try_into().ok()
 }
 
 /// The time since the machine was started, including the time in which it was suspended.

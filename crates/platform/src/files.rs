@@ -33,8 +33,28 @@ pub fn keep_new_files_private() {
 
 /// Gives a file the owner and group of the file that it has replaced. On Windows both inherit their
 /// rights from the directory.
+///
+/// `chown` is not called if it would change nothing or is sure to fail, because a seccomp filter
+/// such as systemd's `~@privileged` kills the process for it.
 pub fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
     native::keep_owner(path, replaced)
+}
+
+/// Like [`keep_owner`], for an open file.
+pub fn keep_file_owner(file: &fs::File, replaced: &Metadata) -> io::Result<()> {
+    native::keep_file_owner(file, replaced)
+}
+
+/// Whether an error of [`Disk::sync_dir`](crate::Disk::sync_dir) means that the fsync was not
+/// attempted. squashfs and EROFS return `EINVAL`, for example. The error `EROFS` does not count,
+/// because ext4 returns it after a disk failure.
+pub(crate) fn is_sync_impossible(error: &io::Error) -> bool {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, Unsupported};
+    #[cfg(unix)]
+    if matches!(error.raw_os_error(), Some(libc::ENOTSUP | libc::ENOTTY)) {
+        return true;
+    }
+    matches!(error.kind(), InvalidInput | PermissionDenied | Unsupported)
 }
 
 /// Whether an error means that the disk is full or a disk quota is exceeded.

@@ -3,8 +3,8 @@
 //!
 //! Production uses [`OsDisk`] and [`OsClock`], tests and the simulator use [`MemDisk`], and
 //! [`Layered`] wraps either. Handles are cheap to clone and may be used from any thread. The crate
-//! makes no decisions: it has no retries, no cache and no paths of its own, and returns every
-//! error.
+//! makes no decisions: it has no cache and no paths of its own, and retries only a call that was
+//! interrupted (see [`fs`]).
 //!
 //! This is the only crate that uses `std::fs` and `Instant::now`. Storage crates are generic over
 //! `D: Disk`, which is chosen once in `server`, so that the same code runs on a simulated disk
@@ -26,8 +26,10 @@ pub mod default_host;
 #[cfg(unix)]
 mod exit;
 mod files;
+pub mod fs;
 mod heap;
 mod layered;
+mod limits;
 mod mem;
 mod os;
 mod partial_file;
@@ -55,11 +57,12 @@ pub use clock::{Clock, OsClock, uptime};
 #[cfg(unix)]
 pub use exit::at_exit;
 pub use files::{
-    CreateMode, Inode, create_locked, is_disk_full, keep_new_files_private, keep_owner,
-    open_folder, open_without_waiting,
+    CreateMode, Inode, create_locked, is_disk_full, keep_file_owner, keep_new_files_private,
+    keep_owner, open_folder, open_without_waiting,
 };
 pub use heap::{keep_heap_trimmed, trim_heap};
 pub use layered::{Call, Layer, Layered, LayeredFile};
+pub use limits::Limits;
 pub use mem::{Fault, Losses, MemDisk, MemFile, MemMap, Moment, Operation, Survival, Unsynced};
 pub use os::{OsDisk, OsFile, OsMap};
 pub use partial_file::PartialFile;
@@ -116,7 +119,16 @@ pub trait Disk: Clone + Send + Sync + 'static {
     fn exists(&self, path: &Path) -> io::Result<bool>;
     /// Fsyncs a directory, which makes its entries durable.
     fn sync_dir(&self, path: &Path) -> io::Result<()>;
-    /// The free space available to a directory, in bytes; `None` if unknown.
+    /// Like [`Disk::sync_dir`], but succeeds if the file system cannot fsync a directory, or this
+    /// process may not open it. This is for directories that etcd does not fsync, so that we run
+    /// wherever it does. An I/O error is still returned.
+    fn sync_dir_if_possible(&self, path: &Path) -> io::Result<()> {
+        match self.sync_dir(path) {
+            Err(error) if files::is_sync_impossible(&error) => Ok(()),
+            result => result,
+        }
+    }
+    /// The free space that this process can use in a directory, in bytes; `None` if unknown.
     fn free_bytes(&self, _path: &Path) -> Option<u64> {
         None
     }

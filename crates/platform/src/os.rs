@@ -8,15 +8,18 @@ mod appender;
 #[cfg(target_os = "linux")]
 pub(crate) mod cache;
 #[cfg(target_os = "linux")]
+mod credentials;
+#[cfg(target_os = "linux")]
 mod direct;
 mod map;
+#[cfg(target_os = "linux")]
+mod reserved_blocks;
 mod sharing;
 #[cfg(unix)]
 pub(crate) mod unix;
 #[cfg(windows)]
 pub(crate) mod windows;
 
-use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
@@ -26,6 +29,7 @@ pub use self::map::OsMap;
 pub(crate) use self::unix as native;
 #[cfg(windows)]
 pub(crate) use self::windows as native;
+use crate::fs::{self, Stat as _, retry_interrupted};
 use crate::{CachedRead, CreateMode, Disk, File, Inode, Open};
 
 /// The operating system's file system.
@@ -90,7 +94,7 @@ impl Disk for OsDisk {
     }
 
     fn create_dir_all(&self, path: &Path, mode: u32) -> io::Result<()> {
-        fs::DirBuilder::new().recursive(true).mode(mode).create(path)
+        fs::create_dir_all_with_mode(path, mode)
     }
 
     fn list(&self, path: &Path) -> io::Result<Vec<String>> {
@@ -105,7 +109,7 @@ impl Disk for OsDisk {
     }
 
     fn exists(&self, path: &Path) -> io::Result<bool> {
-        path.try_exists()
+        fs::exists(path)
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
@@ -120,7 +124,7 @@ impl Disk for OsDisk {
         let id = |metadata| Inode::of(&metadata).map(|inode| inode.id);
         match fs::metadata(path) {
             Err(err) if err.kind() == io::ErrorKind::NotFound => Ok(false),
-            named => Ok(id(named?) == id(file.file.metadata()?)),
+            named => Ok(id(named?) == id(file.file.stat()?)),
         }
     }
 }
@@ -166,12 +170,7 @@ impl File for OsFile {
     type Map = OsMap;
 
     fn read_at(&self, buf: &mut [u8], offset: u64) -> io::Result<usize> {
-        loop {
-            match native::read_at(&self.file, buf, offset) {
-                Err(err) if err.kind() == io::ErrorKind::Interrupted => {}
-                other => return other,
-            }
-        }
+        retry_interrupted(|| native::read_at(&self.file, buf, offset))
     }
 
     fn read_uncached_at(&self, buf: &mut [u8], offset: u64) -> io::Result<()> {
@@ -243,12 +242,12 @@ impl File for OsFile {
     }
 
     fn len(&self) -> io::Result<u64> {
-        Ok(self.file.metadata()?.len())
+        Ok(self.file.stat()?.len())
     }
 
     #[cfg(unix)]
     fn is_unlinked(&self) -> bool {
-        self.file.metadata().is_ok_and(|file| std::os::unix::fs::MetadataExt::nlink(&file) == 0)
+        self.file.stat().is_ok_and(|file| std::os::unix::fs::MetadataExt::nlink(&file) == 0)
     }
 
     fn try_lock(&self) -> io::Result<bool> {

@@ -1,10 +1,10 @@
 //! Writes a file under a temporary name of its own, and renames it when it is complete.
 
 use std::ffi::OsStr;
-use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 
+use crate::fs::{self, File, TryLockError};
 use crate::{CreateMode, Disk, OsDisk};
 
 const SUFFIX: &str = ".part";
@@ -39,8 +39,8 @@ impl PartialFile {
             let file = File::options().write(true).create_new(true).mode(0o600).open(&path)?;
             let partial = Self { path, target: target.to_owned(), file };
             // If the file system has no locks, no other writer gets one either.
-            let is_taken = matches!(partial.file.try_lock(), Err(TryLockError::WouldBlock));
-            if !is_taken && partial.path.try_exists()? {
+            let is_taken = matches!(fs::try_lock(&partial.file), Err(TryLockError::WouldBlock));
+            if !is_taken && fs::exists(&partial.path)? {
                 partial.remove_abandoned();
                 return Ok(partial);
             }
@@ -63,7 +63,7 @@ impl PartialFile {
     /// Replaces the target, and makes the new name durable. The caller has fsynced the file.
     pub fn rename(self) -> io::Result<()> {
         fs::rename(&self.path, &self.target)?;
-        OsDisk.sync_dir(self.dir())
+        OsDisk.sync_dir_if_possible(self.dir())
     }
 
     fn dir(&self) -> &Path {
@@ -81,7 +81,7 @@ impl PartialFile {
                 && target_name(&name) == target_name(own_name)
                 && entry.file_type().is_ok_and(|kind| kind.is_file())
                 && let Ok(file) = File::options().write(true).open(entry.path())
-                && file.try_lock().is_ok()
+                && fs::try_lock(&file).is_ok()
             {
                 let _ = fs::remove_file(entry.path());
             }

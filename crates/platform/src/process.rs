@@ -11,9 +11,13 @@ use std::{fs, io};
 #[cfg(unix)]
 pub fn raise_descriptor_limit() {
     use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let Some(inherited) = crate::Limits::read().open_files else { return };
     let maximum = getrlimit(Resource::Nofile).maximum;
     let current = maximum.into_iter().chain(descriptors_per_process()).min();
-    let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    // A seccomp filter may kill the process even for a call that changes nothing.
+    if current != Some(inherited) {
+        let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
+    }
 }
 
 /// The hard limit of macOS is usually "unlimited", and this one applies instead.
@@ -90,11 +94,18 @@ impl ProcessStart {
     }
 }
 
-/// The name of this machine.
+/// The name of this machine; empty if it is unknown.
 #[cfg(unix)]
 #[must_use]
 pub fn host_name() -> String {
-    rustix::system::uname().nodename().to_string_lossy().into_owned()
+    let mut name = [0_u8; 256];
+    // rustix's `uname` would return uninitialised memory if a seccomp filter rejected the call.
+    // SAFETY: the call writes at most as many bytes as the buffer has.
+    if unsafe { libc::gethostname(name.as_mut_ptr().cast(), name.len()) } != 0 {
+        let name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+        return name.trim_end().to_owned();
+    }
+    String::from_utf8_lossy(name.split(|byte| *byte == 0).next().unwrap_or_default()).into_owned()
 }
 
 /// Identifies this boot of the machine, and the namespaces that give processes their IDs and times.

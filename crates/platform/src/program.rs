@@ -12,9 +12,11 @@ use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{env, fs, ptr};
+use std::{env, ptr};
 
 use rustix::io::{FdFlags, fcntl_setfd};
+
+use crate::fs;
 
 /// The environment variable with the PID and the socket descriptors. The PID distinguishes it from
 /// a copied or inherited value.
@@ -40,7 +42,7 @@ impl Program {
     /// # Errors
     /// If the system does not report the path.
     pub fn find() -> io::Result<Self> {
-        let path = env::current_exe()?;
+        let path = env::current_exe().or_else(|error| executed_path().ok_or(error))?;
         Ok(Self { id: file_id(&path), path, name: name() })
     }
 
@@ -112,6 +114,18 @@ fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>
 struct FileId {
     device: u64,
     inode: u64,
+}
+
+/// The path that was given to `execve`. It needs no `/proc`, which a chroot may lack.
+fn executed_path() -> Option<PathBuf> {
+    #[cfg(target_os = "linux")]
+    {
+        use std::os::unix::ffi::OsStrExt as _;
+        let path = std::ffi::OsStr::from_bytes(rustix::param::linux_execfn().to_bytes());
+        std::path::absolute(path).ok()
+    }
+    #[cfg(not(target_os = "linux"))]
+    None
 }
 
 fn file_id(path: &Path) -> Option<FileId> {

@@ -41,8 +41,9 @@ impl Usage {
 
 #[cfg(unix)]
 fn cpu_seconds() -> f64 {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ProcessCPUTime);
-    std::time::Duration::try_from(time).unwrap_or_default().as_secs_f64()
+    crate::clock::read_clock(rustix::time::ClockId::ProcessCPUTime)
+        .unwrap_or_default()
+        .as_secs_f64()
 }
 
 #[cfg(not(unix))]
@@ -72,7 +73,7 @@ mod linux {
             number(text("/proc/stat").lines().find_map(|line| line.strip_prefix("btime ")));
         let network = network_bytes(&text("/proc/self/net/netstat"));
         Some(Usage {
-            cpu_seconds: seconds(field(14) + field(15)),
+            cpu_seconds: seconds(field(14).saturating_add(field(15))),
             start_time: boot_time as f64 + seconds(field(22)),
             threads: field(20),
             resident_bytes: field(24).saturating_mul(rustix::param::page_size() as u64),

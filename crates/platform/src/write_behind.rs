@@ -54,7 +54,7 @@ fn write_back_chunk(file: &File, offset: u64, keeps_cache: bool) -> io::Result<(
 
     use libc::{SYNC_FILE_RANGE_WAIT_AFTER, SYNC_FILE_RANGE_WAIT_BEFORE, SYNC_FILE_RANGE_WRITE};
 
-    let write = |offset: u64, flags| {
+    let write_once = |offset: u64, flags| {
         let offset = offset.cast_signed();
         let len = CHUNK_BYTES.cast_signed();
         // SAFETY: the descriptor is open, and the call touches no memory.
@@ -70,6 +70,7 @@ fn write_back_chunk(file: &File, offset: u64, keeps_cache: bool) -> io::Result<(
             _ => Err(error),
         }
     };
+    let write = |offset, flags| crate::fs::retry_interrupted(|| write_once(offset, flags));
     if !crate::is_linux() {
         return Ok(());
     }

@@ -75,7 +75,7 @@ impl Origin {
             // A stored origin belongs to files that the member no longer has.
             if stored.is_some() {
                 files.disk.remove(&files.origin_path())?;
-                files.disk.sync_dir(&files.member_dir)?;
+                files.disk.sync_dir_if_possible(&files.member_dir)?;
             }
             return Ok(began_empty.then_some(Self::EMPTY));
         }

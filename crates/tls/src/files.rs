@@ -1,11 +1,11 @@
 //! Reads the files for TLS: with a size limit, and a pipe only once.
 
-use std::fs::{self, File, Metadata};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use platform::Inode;
+use platform::fs::{self, File, Metadata, Stat as _};
 
 use crate::{Error, Options};
 
@@ -130,7 +130,7 @@ pub(crate) fn read_regular(path: &Path, bytes_max: u64) -> Result<Contents, Erro
     // is opened, so the open file is checked too.
     check_regular_file(path, &fs::metadata(path).map_err(failed)?, bytes_max)?;
     let file = platform::open_without_waiting(path).map_err(failed)?;
-    check_regular_file(path, &file.metadata().map_err(failed)?, bytes_max)?;
+    check_regular_file(path, &file.stat().map_err(failed)?, bytes_max)?;
     read_up_to(file, bytes_max).map_err(failed)?.ok_or_else(|| too_large(path, bytes_max))
 }
 

@@ -1,6 +1,5 @@
 //! Hot reloading of files that change.
 
-use std::fs;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -8,6 +7,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use platform::Inode;
+use platform::fs;
 use tracing::warn;
 
 use crate::files::{Contents, read_regular};

@@ -1,12 +1,12 @@
 //! Self-signed certificates of servers, for `--auto-tls`.
 
-use std::fs::{self, DirBuilder, OpenOptions};
 use std::io::{self, Write as _};
 use std::net::IpAddr;
-use std::path::{Path, absolute};
+use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use jiff::Timestamp;
+use platform::fs::{self, OpenOptions, Stat as _};
 use platform::{CreateMode as _, Disk as _, OsDisk};
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
@@ -39,7 +39,7 @@ impl Options {
                 "selfSignedCertValidity is invalid,it should be greater than 0".to_owned(),
             ));
         }
-        let dir = absolute(dir).map_err(|error| Error::Open(dir.to_owned(), error))?;
+        let dir = fs::absolute(dir).map_err(|error| Error::Open(dir.to_owned(), error))?;
         let cert = dir.join("cert.pem");
         let key = dir.join("key.pem");
         let years = years.min(YEARS_MAX);
@@ -53,7 +53,7 @@ impl Options {
             renewal_years: Some(years),
             ..Self::default()
         };
-        if cert.exists() && key.exists() {
+        if cert.is_present() && key.is_present() {
             options.renew(names);
         } else {
             generate(&dir, &cert, &key, names, years)?;
@@ -82,16 +82,16 @@ fn generate(
     names: Vec<SanType>,
     years: u32,
 ) -> Result<(), Error> {
-    let created = DirBuilder::new().recursive(true).mode(0o700).create(dir);
+    let created = fs::create_dir_all_with_mode(dir, 0o700);
     created.map_err(|error| Error::Open(dir.to_owned(), error))?;
     let _lock = lock_dir_of(cert);
-    if cert.exists() && key.exists() {
+    if cert.is_present() && key.is_present() {
         // Another process has created both meanwhile.
         return Ok(());
     }
     let pair = KeyPair::generate_for(&PKCS_ECDSA_P521_SHA512).map_err(failed)?;
     let cert_pem = sign(&pair, names, years)?;
-    if cert.exists() {
+    if cert.is_present() {
         fs::remove_file(cert).map_err(|error| Error::Open(cert.to_owned(), error))?;
     }
     write(key, &pair.serialize_pem(), 0o600)?;
@@ -137,7 +137,7 @@ fn renew_if_due(cert: &Path, key: &Path, mut names: Vec<SanType>, years: u32) ->
 /// `None` where directories cannot be locked.
 fn lock_dir_of(cert: &Path) -> Option<fs::File> {
     let dir = platform::open_folder(cert.parent()?).ok()?;
-    dir.lock().ok().map(|()| dir)
+    fs::retry_interrupted(|| dir.lock()).ok().map(|()| dir)
 }
 
 /// Creates a certificate in PEM.
@@ -188,7 +188,7 @@ fn write(path: &Path, text: &str, mode: u32) -> Result<(), Error> {
         file.write_all(text.as_bytes())?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
-        path.parent().map_or(Ok(()), |dir| OsDisk.sync_dir(dir))
+        path.parent().map_or(Ok(()), |dir| OsDisk.sync_dir_if_possible(dir))
     };
     replace().map_err(|error| Error::Open(path.to_owned(), error))
 }
@@ -200,7 +200,7 @@ fn alternative_name(host: &str) -> Option<SanType> {
     let name = host.rsplit_once(':').map_or(host, |(name, _)| name);
     match address(host).or_else(|| address(name)) {
         Some(address) => Some(SanType::IpAddress(address)),
-        None if name.is_empty() => None,
+        None if name.is_empty() || name.contains(':') => None,
         None => name.try_into().ok().map(SanType::DnsName),
     }
 }

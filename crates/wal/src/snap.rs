@@ -71,7 +71,7 @@ impl<D: Disk> Snapshotter<D> {
         file.sync_all().context("sync", path)?;
         // DIFF(etcd): etcd does not fsync the directory (etcd issue 22314), so that the file may
         // vanish although the WAL has a record of it.
-        self.disk.sync_dir(&self.dir).context("sync", &self.dir)
+        self.disk.sync_dir_if_possible(&self.dir).context("sync", &self.dir)
     }
 
     /// Loads the newest snapshot.
@@ -176,7 +176,7 @@ impl<D: Disk> Snapshotter<D> {
             self.disk.rename(&path, &new_path).context("rename", &path)?;
             new_paths.push(new_path);
         }
-        self.disk.sync_dir(&self.dir).context("sync", &self.dir)?;
+        self.disk.sync_dir_if_possible(&self.dir).context("sync", &self.dir)?;
         Ok(new_paths)
     }
 

@@ -546,17 +546,19 @@ fn sync_inherited<D: Disk>(
         let path = dir.join(segment.name.to_string());
         segment.file.sync_all().context("sync", &path)?;
     }
-    disk.sync_dir(dir).context("sync", dir)?;
+    disk.sync_dir_if_possible(dir).context("sync", dir)?;
     sync_parent(disk, dir)
 }
 
-/// Makes the existence of the WAL's directory durable, by fsyncing its parent. If this process may
-/// not read the parent, as with many mount points, another user created the directory beforehand.
+/// Makes the existence of the WAL's directory durable, by fsyncing its parent. If the directory is
+/// a mount point, its parent may be unreadable or part of a read-only image. It existed beforehand
+/// then.
 fn sync_parent<D: Disk>(disk: &D, dir: &Path) -> Result<(), Error> {
     let parent = dir.parent().filter(|parent| !parent.as_os_str().is_empty());
     let parent = parent.unwrap_or_else(|| Path::new("."));
-    match disk.sync_dir(parent) {
-        Err(err) if err.kind() == std::io::ErrorKind::PermissionDenied => Ok(()),
+    match disk.sync_dir_if_possible(parent) {
+        // This is another file system, since the directory itself has just been fsynced.
+        Err(err) if err.kind() == std::io::ErrorKind::ReadOnlyFilesystem => Ok(()),
         other => other.context("sync", parent),
     }
 }

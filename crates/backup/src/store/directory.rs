@@ -5,12 +5,13 @@
 //! gone, another process has pruned or merged, and a new scan follows.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, ReadDir};
 use std::io::{self, ErrorKind};
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+
+use platform::fs::{self, ReadDir, Stat as _};
 
 use super::{ObjectRange, Store};
 use crate::listing::{Entry, Listing, PAGE_ENTRIES, Sorter};
@@ -150,7 +151,7 @@ impl Directory {
     async fn scan(self: &Arc<Self>, store: &Store, id: TimelineId) -> Result<Listing> {
         let dir = self.root.join(id.to_string());
         let mut sorter = Sorter::new(&store.scratch);
-        let mut remaining = store.on_disk(id, move || if_found(dir.read_dir())).await?;
+        let mut remaining = store.on_disk(id, move || if_found(fs::read_dir(dir))).await?;
         while let Some(mut files) = remaining.take() {
             let this = Arc::clone(self);
             let reading = move || Ok((this.read_names(&mut files)?, files));
@@ -188,9 +189,9 @@ impl Directory {
         let mut paths = self.tracker().temporary_files.clone();
         let owner_files =
             (1..=TEMPORARY_FILES_MAX).map(|number| self.root.join(format!("{OWNER}#{number}")));
-        paths.extend(owner_files.take_while(|path| path.exists()));
+        paths.extend(owner_files.take_while(|path| path.is_present()));
         for path in paths {
-            if let Some(file) = if_found(path.symlink_metadata())? {
+            if let Some(file) = if_found(fs::symlink_metadata(&path))? {
                 let age = file.modified()?.elapsed().unwrap_or_default();
                 if !file.is_file() || age < ABANDONED_AFTER {
                     continue;
@@ -217,7 +218,7 @@ fn is_temporary(file: &str) -> bool {
 fn stat_existing(dir: &Path, names: Vec<ObjectName>) -> io::Result<Vec<Entry>> {
     let mut entries = Vec::new();
     for name in names {
-        let file = if_found(dir.join(name.to_string()).metadata())?;
+        let file = if_found(dir.join(name.to_string()).stat())?;
         entries.extend(
             file.filter(fs::Metadata::is_file)
                 .map(|metadata| Entry { name, bytes: metadata.len() }),

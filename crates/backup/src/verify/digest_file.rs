@@ -3,12 +3,12 @@
 //! The *digest file* is a scratch file with a digest of each change in the segments. So the
 //! segments are read once for all bases, and memory does not grow with them.
 
-use std::fs::File;
 use std::io::{BufRead, BufReader, BufWriter, Read, Seek, SeekFrom, Write};
 use std::path::Path;
 
 use bolt::ReadTx;
 use mvcc::Rev;
+use platform::fs::{File, Stat as _};
 
 use crate::format::fingerprint;
 use crate::{Change, Result, Revision, base_snapshot, hash, local_db};
@@ -98,7 +98,7 @@ impl DigestFile {
 /// Moves ahead to the first record of `revision` or a later one.
 fn skip_to(records: &mut BufReader<&File>, revision: i64) -> Result {
     let mut low = records.stream_position()? / RECORD_BYTES;
-    let mut high = records.get_ref().metadata()?.len() / RECORD_BYTES;
+    let mut high = records.get_ref().stat()?.len() / RECORD_BYTES;
     while low < high {
         let middle = low.midpoint(high);
         records.seek(SeekFrom::Start(middle * RECORD_BYTES))?;

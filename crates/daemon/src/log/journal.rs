@@ -5,6 +5,7 @@ use std::io;
 use std::os::unix::net::UnixDatagram;
 use std::path::Path;
 
+use rustix::io::retry_on_intr;
 use rustix::net::{SendFlags, SocketAddrUnix};
 
 use super::queue::Line;
@@ -36,7 +37,8 @@ impl Journal {
 
     pub(super) fn write(&self, line: &Line) -> io::Result<()> {
         let entry = self.entry(line);
-        match rustix::net::sendto(&self.socket, &entry, SendFlags::empty(), &self.address) {
+        let send = || rustix::net::sendto(&self.socket, &entry, SendFlags::empty(), &self.address);
+        match retry_on_intr(send) {
             #[cfg(target_os = "linux")]
             Err(rustix::io::Errno::MSGSIZE | rustix::io::Errno::NOBUFS) => {
                 self.send_as_file(&entry)
@@ -88,13 +90,15 @@ impl Journal {
         let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(1))];
         let mut control = SendAncillaryBuffer::new(&mut space);
         control.push(SendAncillaryMessage::ScmRights(&files));
-        rustix::net::sendmsg_addr(
-            &self.socket,
-            &self.address,
-            &[],
-            &mut control,
-            SendFlags::empty(),
-        )?;
+        retry_on_intr(|| {
+            rustix::net::sendmsg_addr(
+                &self.socket,
+                &self.address,
+                &[],
+                &mut control,
+                SendFlags::empty(),
+            )
+        })?;
         Ok(())
     }
 }

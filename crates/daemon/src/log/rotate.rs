@@ -3,12 +3,9 @@
 //! A full `etcd.log` is renamed to `etcd-2026-11-21T11-35-00.123.log`. These backups are compressed
 //! and removed on a background thread, so that logging never waits.
 
-use std::fs::{self, DirBuilder, File, Metadata, OpenOptions};
 use std::io::{self, Write as _};
 use std::os::fd::AsFd as _;
-use std::os::unix::fs::{
-    DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _,
-};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, SyncSender};
 use std::thread;
@@ -18,6 +15,7 @@ use flate2::write::GzEncoder;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 use jiff::{SignedDuration, Timestamp};
+use platform::fs::{self, File, Metadata, OpenOptions, Stat as _};
 
 /// The format of the time in the name of a backup.
 const TIME_FORMAT: &str = "%Y-%m-%dT%H-%M-%S%.3f";
@@ -65,7 +63,7 @@ impl RotatedFile {
 
     fn with_max_bytes(path: &Path, rotation: &Rotation, max_bytes: u64) -> io::Result<Self> {
         let file = open_to_append(path, FILE_MODE)?;
-        let len = file.metadata()?.len();
+        let len = file.stat()?.len();
         let zone = if rotation.is_local_time { TimeZone::system() } else { TimeZone::UTC };
         // One waiting signal is enough, because the thread looks at all files.
         let (wake_cleaner, wakeups) = mpsc::sync_channel(1);
@@ -90,7 +88,7 @@ impl RotatedFile {
         if is_full && let Err(err) = self.rotate() {
             // A file that can't be rotated keeps growing, which is better than losing lines. A
             // removed one would only fill the disk.
-            if self.file.metadata()?.nlink() == 0 {
+            if self.file.stat()?.nlink() == 0 {
                 return Err(err);
             }
         }
@@ -102,7 +100,7 @@ impl RotatedFile {
                 failed => {
                     // A full disk may have left a partial line, which would corrupt the next one.
                     let written = (lines.len() - rest.len()) as u64;
-                    let len = self.file.metadata()?.len();
+                    let len = self.file.stat()?.len();
                     let _ = self.file.set_len(len.saturating_sub(written));
                     return failed.and(Err(io::ErrorKind::WriteZero.into()));
                 }
@@ -120,10 +118,10 @@ impl RotatedFile {
                 fs::rename(&self.path, self.unused_backup_path())?;
                 self.file = open_to_append(&self.path, old.permissions().mode())?;
                 // Only root may change the owner of a file.
-                let _ = std::os::unix::fs::fchown(&self.file, Some(old.uid()), Some(old.gid()));
+                let _ = platform::keep_file_owner(&self.file, &old);
             }
             // Opening a pipe again would block if it has no reader.
-            Ok(old) if is_same_file(&old, &self.file.metadata()?) => {}
+            Ok(old) if is_same_file(&old, &self.file.stat()?) => {}
             _ => self.file = open_to_append(&self.path, FILE_MODE)?,
         }
         self.len = 0;
@@ -135,7 +133,7 @@ impl RotatedFile {
         let mut now = Timestamp::now();
         let mut backup = backup_path(&self.path, &self.zone, now);
         // Two rotations may happen within a millisecond.
-        while backup.exists() {
+        while backup.is_present() {
             now += SignedDuration::from_millis(1);
             backup = backup_path(&self.path, &self.zone, now);
         }
@@ -146,7 +144,7 @@ impl RotatedFile {
 /// Opens a file. Creates it with the permissions `mode`, and its directory, if they are missing.
 fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
     if let Some(dir) = path.parent() {
-        DirBuilder::new().recursive(true).mode(DIR_MODE).create(dir)?;
+        fs::create_dir_all_with_mode(dir, DIR_MODE)?;
     }
     OpenOptions::new().create(true).append(true).mode(mode).open(path)
 }
@@ -159,7 +157,7 @@ fn open_to_append(path: &Path, mode: u32) -> io::Result<File> {
 fn may_rename(path: &Path, target: &Metadata) -> bool {
     let is_standard_stream = || {
         [io::stdout().as_fd(), io::stderr().as_fd()].into_iter().any(|stream| {
-            let metadata = stream.try_clone_to_owned().and_then(|fd| File::from(fd).metadata());
+            let metadata = stream.try_clone_to_owned().and_then(|fd| File::from(fd).stat());
             match metadata {
                 Ok(metadata) => is_same_file(&metadata, target),
                 // It may be this stream, so the link is not renamed.
@@ -167,7 +165,8 @@ fn may_rename(path: &Path, target: &Metadata) -> bool {
             }
         })
     };
-    target.is_file() && !(path.is_symlink() && is_standard_stream())
+    let is_link = fs::symlink_metadata(path).is_ok_and(|file| file.is_symlink());
+    target.is_file() && !(is_link && is_standard_stream())
 }
 
 fn is_same_file(a: &Metadata, b: &Metadata) -> bool {
@@ -267,7 +266,7 @@ fn compress(path: &Path) -> io::Result<()> {
     let mut source = File::open(path)?;
     let mut target = path.as_os_str().to_owned();
     target.push(GZIP_SUFFIX);
-    let mode = source.metadata()?.permissions().mode();
+    let mode = source.stat()?.permissions().mode();
     let file =
         OpenOptions::new().create(true).write(true).truncate(true).mode(mode).open(&target)?;
     let mut encoder = GzEncoder::new(file, Compression::default());

@@ -4,6 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use platform::fs::{self, Stat as _};
+
 use super::source::{EnvFileReader, Invocation, Variables, flags_of, read_text};
 
 /// systemd's search path for units and drop-ins, in order of precedence.
@@ -21,7 +23,7 @@ const COMMAND_BYTES_MAX: usize = 2 << 20;
 pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
     let path = Path::new(name_or_path);
     let mut name = path.file_name().unwrap_or_default().to_string_lossy().into_owned();
-    let is_path = path.is_file() || name_or_path.contains('/');
+    let is_path = path.is_regular_file() || name_or_path.contains('/');
     if !is_path && !name.ends_with(".service") {
         name += ".service";
     }
@@ -38,12 +40,12 @@ pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
     let unit = if is_path {
         Some(path.to_owned())
     } else {
-        candidates().find(|candidate| candidate.is_file())
+        candidates().find(|candidate| candidate.is_regular_file())
     };
     let unit = unit.ok_or_else(|| format!("there is no unit {name}; give its name or its path"))?;
     let mut drop_ins = BTreeMap::new();
     for dir in candidates().map(|candidate| PathBuf::from(format!("{}.d", candidate.display()))) {
-        for file in dir.read_dir().into_iter().flatten().flatten() {
+        for file in fs::read_dir(dir).into_iter().flatten().flatten() {
             if file.path().extension().is_some_and(|extension| extension == "conf") {
                 drop_ins.entry(file.file_name()).or_insert_with(|| file.path());
             }
@@ -77,7 +79,7 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Invocati
     }
     for file in values_of("EnvironmentFile")? {
         match file.strip_prefix('-') {
-            Some(optional) if Path::new(optional).try_exists().is_ok_and(|exists| !exists) => {}
+            Some(optional) if fs::exists(optional).is_ok_and(|exists| !exists) => {}
             optional => {
                 invocation.add_env_file(optional.unwrap_or(&file), EnvFileReader::Systemd)?
             }

@@ -18,6 +18,7 @@ mod healing;
 mod healing_operator_errors;
 mod healing_repair;
 mod healing_status;
+mod hosts;
 mod large_hosts;
 mod leaders;
 mod live_settings;

@@ -15,6 +15,7 @@ use std::time::Duration;
 use backend::Reader;
 use backup::{Catalog, ExportReport, PointSpec, Retention, Store, StoreOptions, Target};
 use cobra::Input;
+use platform::fs;
 use serde_json::json;
 use stdio::stop::Stop;
 use tokio::runtime::{Builder, Runtime};
@@ -58,7 +59,7 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
 
 pub(crate) fn export(input: &Input, out: Out<'_>) -> Result {
     let path = super::path(&input.args[1]);
-    if path.symlink_metadata().is_ok() {
+    if fs::symlink_metadata(path).is_ok() {
         let failure = Failure::new(format!("output file {} already exists", super::quoted(path)));
         return Err(failure.with_advice("Name the store first, and then a new file."));
     }

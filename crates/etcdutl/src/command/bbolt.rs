@@ -20,13 +20,14 @@ use std::path::Path;
 use bolt::ReadTx;
 use bolt::raw::RawFile;
 use cobra::Input;
+use platform::fs;
 
 use crate::database::{self, LockTimeout};
 use crate::failure::{Failure, Result};
 
 fn source(input: &Input) -> Result<&Path> {
     let path = super::path(&input.args[0]);
-    if matches!(path.try_exists(), Ok(false)) {
+    if matches!(fs::exists(path), Ok(false)) {
         let path = super::quoted(path);
         return Err(Failure::new(format!("source database file {path} doesn't exist")));
     }

@@ -1,10 +1,10 @@
 //! The command `defrag`: rewrites the database of a stopped member without its free pages.
 
-use std::fs;
 use std::path::Path;
 use std::time::Instant;
 
 use cobra::Input;
+use platform::fs;
 use platform::{Disk, OsDisk};
 use serde_json::Value;
 
@@ -75,7 +75,7 @@ fn replace_after_closing(database: Database) -> Result<(u64, Option<Database>)> 
         drop((copy, database));
         fs::rename(&temporary, &path).map_err(Failure::disk("rename", &temporary))?;
         let dir = path.parent().unwrap_or(&path);
-        OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir))?;
+        OsDisk.sync_dir_if_possible(dir).map_err(Failure::disk("sync", dir))?;
         Ok((size, None))
     };
     replace().inspect_err(|_| drop(fs::remove_file(&temporary)))

@@ -12,6 +12,7 @@ mod stream_decoder;
 use std::path::{Path, PathBuf};
 
 use cobra::Input;
+use platform::fs::Stat as _;
 use platform::{Disk, OsDisk};
 use raft::{Entry, HardState, Snapshot, SnapshotMetadata};
 use wal::{Metadata, Reason, Replay};
@@ -93,7 +94,7 @@ fn segments(wal_dir: &Path) -> Result<Vec<PathBuf>> {
 /// The files of a directory with this suffix, oldest first.
 fn files(dir: &Path, suffix: &str) -> Result<Vec<PathBuf>> {
     let names = OsDisk.list(dir).map_err(Failure::disk("open", dir))?;
-    let regular = |path: PathBuf| match path.is_file() {
+    let regular = |path: PathBuf| match path.is_regular_file() {
         true => Ok(path),
         false => Err(Failure::new(format!("{} is not a regular file", path.display()))),
     };
@@ -121,7 +122,7 @@ fn write_starting_point(input: &Input, snap_dir: &Path, out: Out<'_>) -> Result<
 
 /// The snapshot that `--start-snap` names, or else the newest readable one.
 fn load_snapshot(input: &Input, snap_dir: &Path) -> Result<Option<Snapshot>> {
-    let paths = if snap_dir.exists() { files(snap_dir, ".snap")? } else { Vec::new() };
+    let paths = if snap_dir.is_present() { files(snap_dir, ".snap")? } else { Vec::new() };
     if let Some(name) = path_flag(input, "start-snap") {
         return Ok(Some(wal::snap::read(&OsDisk, &snap_dir.join(name))?));
     }

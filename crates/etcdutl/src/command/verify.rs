@@ -15,6 +15,7 @@ use bolt::{Hole, ReadTx, Scope};
 use cobra::Input;
 use mvcc::Rev;
 use platform::OsDisk;
+use platform::fs::{self, Stat as _};
 
 use super::{Out, db_path, path_flag};
 use crate::database::{self, LockTimeout};
@@ -28,7 +29,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     let path = db_path(input);
     let raw = database::open_raw(&path, LockTimeout::of(input));
     reject_newer_release(input, &path)?;
-    let raw = raw.map_err(|failure| match path.try_exists() {
+    let raw = raw.map_err(|failure| match fs::exists(&path) {
         Ok(true) | Err(_) => failure,
         Ok(false) => failure.with_advice(MISSING),
     })?;
@@ -83,7 +84,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
 /// No finding would prove that the data of a newer release is corrupted.
 fn reject_newer_release(input: &Input, db: &Path) -> Result {
     // Opening a pipe would wait for a writer.
-    let file = match db.is_file().then(|| bolt::open_read_only(&OsDisk, db)) {
+    let file = match db.is_regular_file().then(|| bolt::open_read_only(&OsDisk, db)) {
         Some(Err(bolt::Error::Locked(_))) => return Ok(()),
         file => file.and_then(std::result::Result::ok),
     };

@@ -1,6 +1,7 @@
 //! Tests of the `etcdutl` binary on corrupted, foreign and locked files. `conformance/utl.txt` has
 //! the ordinary cases.
 
+mod hosts;
 mod inspection;
 mod logs;
 mod metrics;

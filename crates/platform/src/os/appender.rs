@@ -6,6 +6,7 @@ use std::io;
 use std::os::unix::fs::FileExt;
 
 use super::direct::{ALIGNMENT, reopen};
+use crate::fs::Stat as _;
 
 /// Longer appends go through the cache. They reach the disk sooner that way, and followers that
 /// fall behind read them again.
@@ -46,7 +47,7 @@ impl std::fmt::Debug for Appender {
 impl Appender {
     /// Prepares to append at `offset`.
     pub(super) fn new(file: &File, offset: u64) -> io::Result<Self> {
-        let file_len = file.metadata()?.len();
+        let file_len = file.stat()?.len();
         let len = (offset % ALIGNMENT as u64) as usize;
         let use_direct_io = offset < file_len && supports_direct_writes(file);
         let direct_file = if use_direct_io { reopen(file, true).ok() } else { None };

@@ -7,6 +7,7 @@ use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 
 use crate::CachedRead;
+use crate::fs::Stat as _;
 
 /// The alignment of memory and of offsets that suits direct access to all common disks.
 pub(super) const ALIGNMENT: usize = 4096;
@@ -83,7 +84,7 @@ fn has_device(file: &File) -> bool {
     const OVERLAY: u32 = 0x794c_7630;
     // These two have a device number with the major 0, like those without a device, but pass direct
     // reads on to one.
-    file.metadata().is_ok_and(|stats| rustix::fs::major(stats.dev()) != 0)
+    file.stat().is_ok_and(|stats| rustix::fs::major(stats.dev()) != 0)
         || rustix::fs::fstatfs(file)
             .is_ok_and(|stats| matches!(stats.f_type as u32, BTRFS | OVERLAY))
 }

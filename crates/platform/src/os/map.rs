@@ -9,6 +9,7 @@ use memmap2::{MmapOptions, MmapRaw};
 use super::native;
 use crate::Map;
 use crate::copies::Copies;
+use crate::fs::Stat as _;
 
 /// A read-only shared memory map of a file.
 #[derive(Debug)]
@@ -22,7 +23,7 @@ pub struct OsMap {
 impl OsMap {
     pub(super) fn new(file: &Arc<fs::File>, len: u64) -> io::Result<Self> {
         // Windows would have to extend the file to map more.
-        let len = if crate::is_unix() { len } else { len.min(file.metadata()?.len()) };
+        let len = if crate::is_unix() { len } else { len.min(file.stat()?.len()) };
         let len = usize::try_from(len).map_err(|_| io::ErrorKind::OutOfMemory)?;
         Ok(Self {
             map: MmapOptions::new().len(len).no_probe_handle().map_raw_read_only(&**file)?,

@@ -53,6 +53,8 @@ mod linux {
     use std::os::fd::AsRawFd;
     use std::os::unix::fs::MetadataExt;
 
+    use crate::fs::{Stat as _, retry_interrupted};
+
     /// The bytes that the exclusive lock covers. No file has more.
     const OWNER_BYTES: Range<libc::off_t> = 0..1 << 62;
     /// The byte whose shared lock means that a file is still being read after the exclusive lock
@@ -72,7 +74,7 @@ mod linux {
         }
         // A network file system may implement `flock` with a range lock, which then is the one that
         // is in the way. The range lock alone excludes both kinds there.
-        file.unlock()?;
+        retry_interrupted(|| file.unlock())?;
         let is_locked = try_range_lock(file);
         if is_locked {
             try_flock()?;
@@ -95,7 +97,7 @@ mod linux {
         };
         // Linux grants a write lease only to the sole opener. Another opener would raise a signal
         // while the lease is held, so one is chosen that is ignored by default.
-        Ok(file.metadata()?.nlink() == 0
+        Ok(file.stat()?.nlink() == 0
             && control(F_SETSIG, libc::SIGURG)
             && control(libc::F_SETLEASE, libc::F_WRLCK)
             && control(libc::F_SETLEASE, libc::F_UNLCK))
@@ -106,7 +108,7 @@ mod linux {
         // closed.
         range_lock(file, libc::F_OFD_SETLK, libc::F_RDLCK, READERS_BYTE)?;
         range_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK, OWNER_BYTES)?;
-        file.unlock()
+        retry_interrupted(|| file.unlock())
     }
 
     pub(super) fn has_readers(file: &File) -> bool {
@@ -131,9 +133,11 @@ mod linux {
             l_pid: 0,
         };
         // SAFETY: the descriptor is open, and these commands read and write one `flock`.
-        match unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) } {
-            -1 => Err(io::Error::last_os_error()),
-            _ => Ok(i32::from(lock.l_type)),
-        }
+        retry_interrupted(|| {
+            match unsafe { libc::fcntl(file.as_raw_fd(), command, &raw mut lock) } {
+                -1 => Err(io::Error::last_os_error()),
+                _ => Ok(i32::from(lock.l_type)),
+            }
+        })
     }
 }

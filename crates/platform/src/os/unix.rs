@@ -3,13 +3,14 @@
 use std::fs::{DirBuilder, File, Metadata, OpenOptions, TryLockError};
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, lchown};
+use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt, fchown, lchown};
 use std::path::Path;
 
 use memmap2::{Advice, MmapRaw, UncheckedAdvice};
-use rustix::io::Errno;
+use rustix::io::{Errno, retry_on_intr};
 
 use crate::Inode;
+use crate::fs::{self, Stat as _, retry_interrupted};
 
 /// The maximum size of a readahead request. Linux truncates a request at the device's limit, which
 /// is seldom lower.
@@ -24,7 +25,31 @@ pub(crate) fn set_dir_mode(builder: &mut DirBuilder, mode: u32) -> &mut DirBuild
 }
 
 pub(crate) fn keep_owner(path: &Path, replaced: &Metadata) -> io::Result<()> {
-    lchown(path, Some(replaced.uid()), Some(replaced.gid()))
+    change_owner(&fs::symlink_metadata(path)?, replaced, |user, group| lchown(path, user, group))
+}
+
+pub(crate) fn keep_file_owner(file: &File, replaced: &Metadata) -> io::Result<()> {
+    change_owner(&file.stat()?, replaced, |user, group| fchown(file, user, group))
+}
+
+/// Calls `chown` if the owners differ, unless this process is known to lack the right.
+fn change_owner(
+    current: &Metadata,
+    wanted: &Metadata,
+    chown: impl Fn(Option<u32>, Option<u32>) -> io::Result<()>,
+) -> io::Result<()> {
+    let (user, group) = (wanted.uid(), wanted.gid());
+    if (current.uid(), current.gid()) == (user, group) {
+        return Ok(());
+    }
+    #[cfg(target_os = "linux")]
+    // On a network file system, the owner may be another user, and the server decides.
+    if super::credentials::Credentials::read()
+        .is_some_and(|own| own.user == current.uid() && !own.may_chown(user, group))
+    {
+        return Err(Errno::PERM.into());
+    }
+    retry_interrupted(|| chown(Some(user), Some(group)))
 }
 
 pub(crate) fn inode(file: &Metadata) -> Option<Inode> {
@@ -40,7 +65,17 @@ pub(super) fn sync_dir(path: &Path) -> io::Result<()> {
 }
 
 pub(super) fn free_bytes(path: &Path) -> Option<u64> {
-    let stats = rustix::fs::statvfs(path).ok().filter(|stats| stats.f_blocks > 0)?;
+    let stats = retry_on_intr(|| rustix::fs::statvfs(path)).ok()?;
+    // Some FUSE and network file systems report zeros.
+    if stats.f_blocks == 0 || stats.f_frsize == 0 {
+        return None;
+    }
+    #[cfg(target_os = "linux")]
+    if crate::is_linux()
+        && let Some(blocks) = super::reserved_blocks::free_blocks(path, &stats)
+    {
+        return Some(blocks.max(stats.f_bavail).saturating_mul(stats.f_frsize));
+    }
     Some(stats.f_bavail.saturating_mul(stats.f_frsize))
 }
 
@@ -99,11 +134,11 @@ fn allocate(file: &File, len: u64) -> Result<(), Errno> {
 
 /// Takes the lock with `flock`, as bbolt does.
 pub(crate) fn try_lock(file: &File, is_shared: bool) -> io::Result<bool> {
-    match if is_shared { file.try_lock_shared() } else { file.try_lock() } {
+    retry_interrupted(|| match if is_shared { file.try_lock_shared() } else { file.try_lock() } {
         Ok(()) => Ok(true),
         Err(TryLockError::WouldBlock) => Ok(false),
         Err(TryLockError::Error(error)) => Err(error),
-    }
+    })
 }
 
 pub(super) fn prefetch(map: &MmapRaw, range: Range<usize>) {
@@ -131,6 +166,12 @@ pub(super) fn lock_in_memory(map: &MmapRaw, range: Range<usize>) -> io::Result<(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn chown_is_not_called_if_the_owner_is_right() {
+        let file = fs::metadata(".").expect("metadata");
+        change_owner(&file, &file, |_, _| panic!("a filter may kill the process")).expect("kept");
+    }
 
     #[test]
     fn only_an_unsupported_preallocation_is_ignored() {

@@ -39,6 +39,10 @@ pub(crate) fn keep_owner(_: &Path, _: &Metadata) -> io::Result<()> {
     Ok(())
 }
 
+pub(crate) fn keep_file_owner(_: &File, _: &Metadata) -> io::Result<()> {
+    Ok(())
+}
+
 pub(crate) fn inode(_: &Metadata) -> Option<Inode> {
     None
 }

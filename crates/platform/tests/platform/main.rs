@@ -3,3 +3,4 @@
 mod behaviour;
 mod cache;
 mod heap;
+mod host;

@@ -65,7 +65,7 @@ impl<D: Disk> Files<D> {
             return Ok(None);
         }
         // The process that wrote it may have exited before it fsynced the directory.
-        self.disk.sync_dir(&self.member_dir)?;
+        self.disk.sync_dir_if_possible(&self.member_dir)?;
         let file = self.disk.open(path, Open::Read)?;
         let mut bytes = vec![0; file.len()?.min(SMALL_FILE_BYTES_MAX) as usize];
         file.read_exact_at(&mut bytes, 0)?;
@@ -79,7 +79,7 @@ impl<D: Disk> Files<D> {
         file.write_all_at(bytes, 0)?;
         file.sync_all()?;
         self.disk.rename(&temporary, path)?;
-        self.disk.sync_dir(&self.member_dir)
+        self.disk.sync_dir_if_possible(&self.member_dir)
     }
 
     /// Creates a directory and its missing parents, durably.
@@ -90,6 +90,6 @@ impl<D: Disk> Files<D> {
             self.make_dir(parent)?;
         }
         self.disk.create_dir_all(dir, DIR_MODE)?;
-        self.disk.sync_dir(parent)
+        self.disk.sync_dir_if_possible(parent)
     }
 }

@@ -69,11 +69,11 @@ impl DatabaseCopy {
         let dir = files.snap_dir();
         let staged_path = dir.join(db_name(self.applied.index));
         disk.rename(&files.copy_path(), &staged_path)?;
-        disk.sync_dir(&dir)?;
+        disk.sync_dir_if_possible(&dir)?;
         self.record_in_wal(files, wal_state).map_err(io::Error::other)?;
         files.quarantine_database()?;
         disk.rename(&staged_path, &files.database_path())?;
-        disk.sync_dir(&dir)
+        disk.sync_dir_if_possible(&dir)
     }
 
     fn record_in_wal<D: Disk>(

@@ -130,7 +130,7 @@ impl<D: Disk> Files<D> {
         let quarantine_dir = self.snap_data_dir(QUARANTINE_DIR).quarantine_dir;
         self.make_dir(&quarantine_dir)?;
         self.disk.rename(&self.database_path(), &quarantine_dir.join("db"))?;
-        self.disk.sync_dir(&quarantine_dir)
+        self.disk.sync_dir_if_possible(&quarantine_dir)
     }
 
     /// Deletes what an earlier replacement has quarantined, so that there is never more than one

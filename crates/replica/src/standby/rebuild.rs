@@ -42,7 +42,7 @@ pub(super) fn source<D: Disk>(
     }
     committer.repeat_commit()?;
     founding::write_log(&files.disk, &cluster, &files.snap_dir(), &files.wal_dir, options)?;
-    Ok(files.disk.sync_dir(&files.snap_dir())?)
+    Ok(files.disk.sync_dir_if_possible(&files.snap_dir())?)
 }
 
 /// The files that these alarms are about are not part of the new cluster. One without a member may
@@ -66,7 +66,7 @@ pub(super) fn follower<D: Disk>(
     options: wal::Options,
 ) -> Result<(), Error> {
     Backend::open(files.disk.clone(), &files.database_path(), backend::Options::default())?;
-    files.disk.sync_dir(&files.snap_dir())?;
+    files.disk.sync_dir_if_possible(&files.snap_dir())?;
     let ids = wal::Metadata { node_id, cluster_id: plan.cluster_id };
     let mut wal = Wal::create(files.disk.clone(), &files.wal_dir, &ids, options)?;
     // Without a term this would look like an interrupted first start, which follows the flags.

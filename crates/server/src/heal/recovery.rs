@@ -7,6 +7,7 @@ use std::{io, thread};
 
 use cluster::{Cluster, InitialCluster, Member, hex};
 use daemon::log::List;
+use platform::fs;
 use platform::{Clock, Disk, File, OsClock, OsDisk, OsFile};
 use replica::heal::{Applicant, Clearance, Files, Join, Obstacle, Precheck, Round, Start, Step};
 use settings::ExtraSettings;
@@ -238,7 +239,7 @@ impl RecoveryLoop<'_> {
         let files = self.files;
         let report = self.report;
         let to_launch_error = |err| disk_error(files, err);
-        let database_bytes = std::fs::metadata(files.database_path()).map_or(0, |file| file.len());
+        let database_bytes = fs::metadata(files.database_path()).map_or(0, |file| file.len());
         let mut log_throttle = LogThrottle::default();
         loop {
             self.repair_pages().map_err(to_launch_error)?;

@@ -129,7 +129,7 @@ pub(crate) struct ConnectionLimits {
 impl ConnectionLimits {
     /// Divides the descriptors of this process among the ports.
     pub(crate) fn from_fd_limit(config: &Config) -> Result<Self, LaunchError> {
-        let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+        let limit = platform::Limits::read().open_files;
         let limit = limit.and_then(|limit| usize::try_from(limit).ok()).unwrap_or(usize::MAX);
         Self::with_fd_limit(limit, config)
     }

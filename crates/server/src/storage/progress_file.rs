@@ -4,12 +4,12 @@
 //! They are not fsynced, and errors are not fatal: without its record, a task only restarts its
 //! period.
 
-use std::fs;
 use std::io::{ErrorKind, Write as _};
 use std::path::PathBuf;
 use std::time::Duration;
 
 use platform::CreateMode as _;
+use platform::fs;
 use tracing::{debug, warn};
 
 use crate::Config;

@@ -4,7 +4,7 @@ use std::path::Path;
 
 use std::io::ErrorKind;
 
-use platform::{Disk, Fault, MemDisk};
+use platform::{Call, Disk, Fault, Layer, Layered, MemDisk};
 use raft::Entry;
 use wal::{Error, Reason, SnapshotRecord, Wal};
 
@@ -491,4 +491,32 @@ fn only_the_newest_copies_of_torn_segments_stay() {
     }
     assert_eq!(wal::purge(&disk, dir(), 2).expect("no fault"), [name(1), name(0)]);
     assert_eq!(wal::purge(&disk, dir(), 0).expect("no fault"), [name(2)]);
+}
+
+/// Fails the fsync of the directory that contains the WAL's directory.
+#[derive(Clone, Debug)]
+struct FailingParent(ErrorKind);
+
+impl Layer for FailingParent {
+    fn before(&self, path: &Path, call: Call<'_>) -> std::io::Result<()> {
+        let is_parent = call == Call::SyncDir && Some(path) == dir().parent();
+        if is_parent { Err(self.0.into()) } else { Ok(()) }
+    }
+}
+
+#[test]
+fn a_parent_that_cannot_be_fsynced_is_accepted_unless_its_disk_fails() {
+    for (error, is_accepted) in [
+        (ErrorKind::InvalidInput, true),
+        (ErrorKind::PermissionDenied, true),
+        (ErrorKind::ReadOnlyFilesystem, true),
+        (ErrorKind::Unsupported, true),
+        (ErrorKind::StorageFull, false),
+        (ErrorKind::Other, false),
+    ] {
+        let disk = Layered::new(disk(), FailingParent(error));
+        let is_created = Wal::create(disk.clone(), dir(), &METADATA, options(4096)).is_ok();
+        let is_opened = Wal::open(disk, dir(), &SnapshotRecord::default(), options(4096)).is_ok();
+        assert_eq!([is_created, is_opened], [is_accepted; 2], "{error}");
+    }
 }

@@ -7,6 +7,7 @@ use std::process::{self, Stdio};
 
 use cobra::{Command, Flag, Kind};
 use doctor::{Finding, NotChecked, Report, Severity};
+use platform::fs;
 use serde::Deserialize;
 
 use crate::exit::{ERROR, Exit};
@@ -133,7 +134,7 @@ fn arguments(session: &Session) -> Result<Vec<String>, Exit> {
     }
     if session.input.changed("config-file") {
         let path = session.input.text("config-file");
-        std::fs::metadata(&path).map_err(|error| Exit::arguments(format!("{path}: {error}")))?;
+        fs::metadata(&path).map_err(|error| Exit::arguments(format!("{path}: {error}")))?;
         arguments.push(format!("--config-file={path}"));
     }
     for (index, arg) in session.args().iter().enumerate() {

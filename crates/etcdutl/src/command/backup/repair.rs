@@ -4,7 +4,6 @@
 
 mod replay;
 
-use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -13,6 +12,7 @@ use backup::{PointSpec, Target};
 use bolt::ReadTx;
 use cobra::Input;
 use mvcc::{CompactionProgress, Rev, Store};
+use platform::fs::{self, Stat as _};
 use platform::{Disk, OsDisk};
 use serde_json::json;
 use stdio::stop::Stop;
@@ -159,7 +159,7 @@ impl Member {
         let path = database::db_path(&data_dir);
         let (file, wal_lock) = database::open_for_repair(&path, &wal_dir, LockTimeout::of(input))?;
         newer_release::reject_directory(&data_dir, &wal_dir, file.as_ref())?;
-        if data_dir.is_file() || !wal::exists(&OsDisk, &wal_dir)? {
+        if data_dir.is_regular_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
             return Err(failure.with_advice(advice).with_advice(RESTORE_ADVICE));
@@ -180,7 +180,7 @@ impl Member {
             let index = backend::ConsistentIndex::of_file(file).unwrap_or_default().index;
             let has_snapshot = || {
                 let name = wal::snap::db_name(self.snapshot_index);
-                database::snap_dir(&self.data_dir).join(name).exists()
+                database::snap_dir(&self.data_dir).join(name).is_present()
             };
             (index >= self.snapshot_index || has_snapshot())
                 && crate::corruption::find(file, bolt::Scope::Buckets).is_empty()
@@ -201,7 +201,7 @@ impl Member {
             platform::keep_owner(path, &dir_metadata).map_err(Failure::disk("chown", path))
         };
         keep_owner(&temp_db.0)?;
-        if path.exists() {
+        if path.is_present() {
             let quarantine_dir = self.data_dir.join(QUARANTINE_DIR);
             OsDisk
                 .create_dir_all(&quarantine_dir, 0o700)
@@ -210,7 +210,7 @@ impl Member {
             fs::rename(&path, quarantine_dir.join("db")).map_err(Failure::disk("rename", &path))?;
         }
         fs::rename(&temp_db.0, &path).map_err(Failure::disk("rename", &temp_db.0))?;
-        OsDisk.sync_dir(&dir).map_err(Failure::disk("sync", &dir))
+        OsDisk.sync_dir_if_possible(&dir).map_err(Failure::disk("sync", &dir))
     }
 }
 

@@ -1,12 +1,11 @@
 //! The commands `bbolt compact` and `bbolt surgery salvage`, which copy the records of a file to a
 //! new one.
 
-use std::fs;
-
 use backend::{AUTH_ENABLED_KEY, Bucket};
 use bolt::{Db, Options, Scope};
 use cobra::Input;
 use platform::OsDisk;
+use platform::fs;
 
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};

@@ -3,14 +3,14 @@
 //! DIFF(etcd): bbolt's tool leaves the file after a failure, lets everyone read the result of a
 //! surgery, and compacts into a file that exists.
 
-use std::fs::{self, File, Permissions};
 use std::io::{Seek, SeekFrom, Write};
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use bolt::raw::RawFile;
 use bolt::surgery::Patch;
 use cobra::Input;
+use platform::fs::{self, File, Permissions};
 use platform::{CreateMode, Disk, OsDisk};
 
 use crate::command::{path_flag, quoted};
@@ -81,12 +81,12 @@ impl<'a> OutputFile<'a> {
     }
 
     pub(super) fn publish_durably(self) -> Result {
-        let path = path::absolute(self.path)?;
+        let path = fs::absolute(self.path)?;
         progress::step("syncing the copy", || self.file.sync_all())
             .map_err(Failure::disk("sync", &self.partial_path))?;
         self.publish()?;
         let dir = path.parent().unwrap_or(&path);
-        OsDisk.sync_dir(dir).map_err(Failure::disk("sync", dir))
+        OsDisk.sync_dir_if_possible(dir).map_err(Failure::disk("sync", dir))
     }
 }
 
@@ -99,7 +99,7 @@ impl Drop for OutputFile<'_> {
 }
 
 fn expect_absent(path: &Path) -> Result {
-    if path.symlink_metadata().is_ok() {
+    if fs::symlink_metadata(path).is_ok() {
         let failure = Failure::new(format!("output file {} already exists", quoted(path)));
         return Err(failure.with_advice("Give --output a new name. No file is ever overwritten."));
     }

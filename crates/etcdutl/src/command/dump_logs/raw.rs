@@ -3,10 +3,10 @@
 //!
 //! DIFF(etcd): the upstream tool stops at the first unreadable record, and exits with 0.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use api::{etcdserverpb, raftpb, walpb};
+use platform::fs;
 use prost::Message as _;
 use raft::{Entry, EntryType};
 use wal::scan::{Finding, Record, RecordType, Scanner};

@@ -4,6 +4,8 @@ use std::env;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use platform::fs::Stat as _;
+
 use crate::failure::{Failure, Result};
 
 /// Where the etcd project publishes its releases.
@@ -12,7 +14,7 @@ const RELEASES: &str = "https://storage.googleapis.com/etcd";
 /// The `etcd` next to this binary, or else the one in `PATH`.
 pub(super) fn installed() -> PathBuf {
     let sibling = env::current_exe().ok().map(|tool| tool.with_file_name("etcd"));
-    sibling.filter(|path| path.is_file()).unwrap_or_else(|| "etcd".into())
+    sibling.filter(|path| path.is_regular_file()).unwrap_or_else(|| "etcd".into())
 }
 
 /// Unpacks an official release into `dir`, and returns its server. curl downloads it, so the

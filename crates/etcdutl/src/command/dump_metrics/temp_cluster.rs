@@ -2,14 +2,13 @@
 //! appear once they are used.
 
 use std::env;
-use std::fs::{self, DirBuilder};
 use std::hash::{BuildHasher, RandomState};
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::process::{self, Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use client::{Client, Config};
-use platform::CreateMode;
+use platform::fs;
 use tokio::time::{sleep, timeout};
 
 use super::catalog::ROUND_TRIP_TIME;
@@ -39,8 +38,8 @@ impl TempCluster {
     /// Creates the directory.
     pub(super) fn new() -> Result<Self> {
         let name = format!("etcdutl-{:x}", RandomState::new().hash_one(process::id()));
-        let dir = path::absolute(env::temp_dir().join(name))?;
-        DirBuilder::new().mode(0o700).create(&dir).map_err(Failure::disk("mkdir", &dir))?;
+        let dir = fs::absolute(env::temp_dir().join(name))?;
+        fs::create_dir_with_mode(&dir, 0o700).map_err(Failure::disk("mkdir", &dir))?;
         Ok(Self { dir, members: Vec::new() })
     }
 

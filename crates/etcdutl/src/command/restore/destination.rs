@@ -1,11 +1,11 @@
 //! The directories that a restore writes to.
 
-use std::fs::{self, DirBuilder, DirEntry, File, TryLockError};
 use std::io::ErrorKind;
-use std::path::{self, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use cobra::Input;
-use platform::{CreateMode, Disk, Open, OsDisk};
+use platform::fs::{self, DirEntry, File, Stat as _, TryLockError};
+use platform::{Disk, Open, OsDisk};
 
 use super::set_aside::{OldDataDir, SEPARATE_WAL_ADVICE};
 use crate::command::{path_flag, quoted};
@@ -87,14 +87,14 @@ impl Destination {
     pub(super) fn create(&mut self) -> Result {
         let member = self.data_dir.join("member");
         // `member` exists if the WAL volume is mounted inside it.
-        let mut dirs = if member.is_dir() { Vec::new() } else { vec![member] };
+        let mut dirs = if member.is_directory() { Vec::new() } else { vec![member] };
         dirs.push(database::snap_dir(&self.data_dir));
-        if self.wal_dir.is_dir() {
+        if self.wal_dir.is_directory() {
             let dir = platform::open_folder(&self.wal_dir)
                 .map_err(Failure::disk("open", &self.wal_dir))?;
             // Windows and some network file systems cannot lock a directory. The check in
             // `start_wal` remains there.
-            if matches!(dir.try_lock(), Err(TryLockError::WouldBlock)) {
+            if matches!(fs::try_lock(&dir), Err(TryLockError::WouldBlock)) {
                 return Err(self.wal_dir_exists().with_advice("Another restore is writing to it."));
             }
             self.existing_wal_dir = Some(dir);
@@ -102,14 +102,14 @@ impl Destination {
             dirs.push(self.wal_dir.clone());
         }
         for dir in dirs {
-            let dir = path::absolute(&dir).map_err(Failure::disk("mkdir", &dir))?;
+            let dir = fs::absolute(&dir).map_err(Failure::disk("mkdir", &dir))?;
             let parent = dir.parent().unwrap_or(&dir);
-            let missing = dir.ancestors().take_while(|dir| !dir.exists()).count();
+            let missing = dir.ancestors().take_while(|dir| !dir.is_present()).count();
             OsDisk.create_dir_all(parent, DIR_MODE).map_err(Failure::disk("mkdir", parent))?;
-            DirBuilder::new().mode(DIR_MODE).create(&dir).map_err(Failure::disk("mkdir", &dir))?;
+            fs::create_dir_with_mode(&dir, DIR_MODE).map_err(Failure::disk("mkdir", &dir))?;
             self.created_dirs.push(dir.clone());
             for changed in parent.ancestors().take(missing) {
-                OsDisk.sync_dir(changed).map_err(Failure::disk("sync", changed))?;
+                OsDisk.sync_dir_if_possible(changed).map_err(Failure::disk("sync", changed))?;
             }
         }
         self.check_wal_dir()
@@ -149,7 +149,7 @@ impl Drop for Destination {
     fn drop(&mut self) {
         // Errors are ignored: the one that has ended the restore is more useful.
         let db_path = database::db_path(&self.data_dir);
-        if !db_path.exists() || self.has_member(&db_path) {
+        if !db_path.is_present() || self.has_member(&db_path) {
             // Any file is another process's, so only empty directories are removed.
             for dir in self.created_dirs.iter().rev() {
                 let _ = fs::remove_dir(dir);
@@ -191,7 +191,7 @@ fn find_data(dir: &Path, wal_dir: &Path) -> Option<String> {
     let mut entries = match fs::read_dir(dir) {
         Ok(entries) => entries,
         // Creating the directory reports a file that is in its way.
-        Err(_) if dir == wal_dir && !dir.exists() => return None,
+        Err(_) if dir == wal_dir && !dir.is_present() => return None,
         Err(error) if error.kind() == ErrorKind::NotFound => return None,
         Err(error) => return Some(unreadable(error)),
     };
@@ -220,6 +220,6 @@ fn belongs_to_volume(entry: &DirEntry) -> bool {
 }
 
 fn leads_to(entry: &DirEntry, wal_dir: &Path) -> bool {
-    let paths = entry.path().canonicalize().ok().zip(wal_dir.canonicalize().ok());
+    let paths = fs::canonicalize(entry.path()).ok().zip(fs::canonicalize(wal_dir).ok());
     is_directory(entry) && paths.is_some_and(|(entry, wal_dir)| wal_dir.starts_with(entry))
 }

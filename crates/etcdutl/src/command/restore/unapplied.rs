@@ -7,6 +7,7 @@ use std::path::Path;
 
 use backend::ConsistentIndex;
 use platform::OsDisk;
+use platform::fs;
 use raft::{Entry, EntryType};
 
 use crate::{database, log};
@@ -27,7 +28,7 @@ pub(super) fn warn(path: &Path, database: &bolt::ReadTx) {
 
 /// The number of requests that only the WAL has. `None` if no WAL continues the database.
 fn count(path: &Path, file: &bolt::ReadTx) -> Option<usize> {
-    let path = path.canonicalize().ok()?;
+    let path = fs::canonicalize(path).ok()?;
     let data_dir = path.ancestors().find(|dir| database::db_path(dir) == path)?;
     let applied = ConsistentIndex::of_file(file).ok()?.index;
     let (replay, _) =

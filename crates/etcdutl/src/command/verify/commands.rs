@@ -6,6 +6,7 @@ use backend::Bucket;
 use bolt::ReadTx;
 use bolt::salvage::{Loss, Salvage, State};
 use cobra::Input;
+use platform::fs;
 use platform::{MemDisk, OsDisk};
 use replica::invariants::{Directory, Finding, check_directory};
 
@@ -175,7 +176,7 @@ fn unused_path(path: &Path, suffix: &str) -> PathBuf {
     let is_free = |end: &String| {
         [with(end), with(&format!("{end}.part"))]
             .iter()
-            .all(|candidate| candidate.symlink_metadata().is_err())
+            .all(|candidate| fs::symlink_metadata(candidate).is_err())
     };
     let mut ends = [String::new()].into_iter().chain((2_u64..).map(|number| format!(".{number}")));
     with(&ends.find(is_free).unwrap_or_default())

@@ -4,6 +4,7 @@ use std::path::Path;
 
 use cobra::Input;
 use platform::OsDisk;
+use platform::fs::Stat as _;
 use replica::invariants::{self, Directory, Finding};
 
 use super::commands::{OTHER_COPY, data_dir};
@@ -34,7 +35,8 @@ pub(super) fn check(input: &Input, file: &bolt::ReadTx) -> Result<Contents> {
     let argument = path(&input.args[0]);
     let snap_dir = file.path().parent().unwrap_or(argument);
     let wal_dir_flag = path_flag(input, "wal-dir");
-    let default_wal_dir = if argument.is_dir() { Some(database::wal_dir(argument)) } else { None };
+    let default_wal_dir =
+        if argument.is_directory() { Some(database::wal_dir(argument)) } else { None };
     let mut directory_findings = Vec::new();
     let mut wal_skip_reason = None;
     match wal_dir_flag.or(default_wal_dir.as_deref()) {

@@ -27,8 +27,8 @@ impl<D: Disk> Files<D> {
             for name in names {
                 self.disk.rename(&dir.join(&name), &quarantine_dir.join(&name))?;
             }
-            self.disk.sync_dir(&quarantine_dir)?;
-            self.disk.sync_dir(&dir)?;
+            self.disk.sync_dir_if_possible(&quarantine_dir)?;
+            self.disk.sync_dir_if_possible(&dir)?;
         }
         Ok(())
     }
@@ -42,11 +42,11 @@ impl<D: Disk> Files<D> {
         }
         // An earlier attempt may have ended between its last rename and the fsyncs.
         for dir in self.data_dirs(name) {
-            self.disk.sync_dir(&dir.quarantine_dir)?;
-            self.disk.sync_dir(&dir.path)?;
+            self.disk.sync_dir_if_possible(&dir.quarantine_dir)?;
+            self.disk.sync_dir_if_possible(&dir.path)?;
         }
-        self.disk.sync_dir(&quarantine_dir)?;
-        self.disk.sync_dir(&self.member_dir)
+        self.disk.sync_dir_if_possible(&quarantine_dir)?;
+        self.disk.sync_dir_if_possible(&self.member_dir)
     }
 
     /// Deletes the WAL, the database and the snapshots.
@@ -56,7 +56,7 @@ impl<D: Disk> Files<D> {
                 self.disk.remove(&dir.join(&name))?;
             }
             if self.disk.exists(&dir)? {
-                self.disk.sync_dir(&dir)?;
+                self.disk.sync_dir_if_possible(&dir)?;
             }
         }
         Ok(())

@@ -18,9 +18,10 @@ pub(super) fn vars(state: &State) -> serde_json::Value {
         _ => "StateFollower",
     };
     let (committed, applied) = state.progress();
-    let limit = rustix::process::getrlimit(rustix::process::Resource::Nofile).current;
+    let limit = platform::Limits::read().open_files;
+    let arguments = std::env::args_os().map(|argument| argument.to_string_lossy().into_owned());
     json!({
-        "cmdline": std::env::args().collect::<Vec<_>>(),
+        "cmdline": arguments.collect::<Vec<_>>(),
         "file_descriptor_limit": limit,
         "memstats": {},
         "raft.status": {

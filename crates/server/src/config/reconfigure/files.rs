@@ -2,9 +2,9 @@
 //! missing revocation list. In a running member, the first would block all further changes, and the
 //! second would lock out every client.
 
-use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 
+use platform::fs::{self, File};
 use tls::Options;
 
 use crate::Config;

@@ -4,11 +4,11 @@
 //! A running command holds a lock in the directory. So a record in a directory without that lock
 //! proves that its learner belongs to a shadow whose command has exited.
 
-use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, ErrorKind, Write as _};
 use std::path::{Path, PathBuf};
 
-use platform::CreateMode as _;
+use platform::fs::{self, File, TryLockError};
+use platform::{CreateMode as _, Disk as _, OsDisk};
 use serde::{Deserialize, Serialize};
 
 use super::failure;
@@ -37,7 +37,7 @@ pub(super) struct ShadowDir {
 impl ShadowDir {
     /// Makes a new directory that only this user can enter.
     pub(super) fn create(path: &Path, record: &Record) -> Result<Self, Exit> {
-        match DirBuilder::new().mode(0o700).create(path) {
+        match fs::create_dir_with_mode(path, 0o700) {
             Err(error) if error.kind() == ErrorKind::AlreadyExists => {
                 return Err(in_use_error(path));
             }
@@ -68,7 +68,7 @@ impl ShadowDir {
     }
 
     fn lock(path: &Path, lock: File) -> Result<Self, Exit> {
-        match lock.try_lock() {
+        match fs::try_lock(&lock) {
             Ok(()) => Ok(Self { path: path.to_owned(), _lock: lock }),
             Err(TryLockError::WouldBlock) => Err(in_use_error(path)),
             Err(TryLockError::Error(error)) => Err(io_failure("lock", path, &error)),
@@ -100,7 +100,7 @@ impl ShadowDir {
             file.write_all(&serde_json::to_vec(record)?)?;
             file.sync_all()?;
             fs::rename(&temporary, &path)?;
-            platform::open_folder(&self.path)?.sync_all()
+            OsDisk.sync_dir_if_possible(&self.path)
         };
         write().map_err(|error| io_failure("write", &path, &error))
     }

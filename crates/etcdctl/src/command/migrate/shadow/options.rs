@@ -1,11 +1,12 @@
 //! Reads and checks the command line of a shadow, before any request is sent to the cluster.
 
+use std::env;
 use std::path::PathBuf;
 use std::time::Duration;
-use std::{env, fs};
 
 use cluster::Url;
 use cobra::{Flag, Kind};
+use platform::fs;
 
 use crate::command::migrate::duration;
 use crate::command::migrate::members::SHADOW_NAME;

@@ -6,7 +6,6 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
-use std::fs::File;
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::PathBuf;
 use std::process::Child;
@@ -14,6 +13,7 @@ use std::time::Duration;
 
 use client::cluster::Member;
 use metrics::Readings;
+use platform::fs::{File, Stat as _};
 use tokio::time::{sleep, timeout};
 
 use super::dir::ShadowDir;
@@ -128,7 +128,7 @@ impl Server {
     pub(super) fn log_summary(&self) -> String {
         let mut tail = Vec::new();
         let _ = File::open(&self.log_path).and_then(|mut file| {
-            file.seek(SeekFrom::Start(file.metadata()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
+            file.seek(SeekFrom::Start(file.stat()?.len().saturating_sub(LOG_TAIL_BYTES)))?;
             file.take(LOG_TAIL_BYTES).read_to_end(&mut tail)
         });
         match last_errors(&String::from_utf8_lossy(&tail)) {
