@@ -221,3 +221,25 @@ fn a_member_reports_weak_suites_and_the_expiry_of_its_certificates() {
         assert_eq!(end.log().matches(part).count(), 1, "{part} in\n{}", end.log());
     }
 }
+
+#[test]
+fn a_self_signed_certificate_has_the_name_of_a_socket_but_not_its_path() {
+    let scratch = Scratch::new("tls-auto-socket");
+    let launch = Launch::bare(&scratch.join(".")).flags(&[
+        "--data-dir=data",
+        "--auto-tls",
+        "--peer-auto-tls",
+        "--listen-client-urls=unixs://client.sock:1,unixs://./path.sock",
+        "--advertise-client-urls=unixs://client.sock:1",
+        "--listen-peer-urls=unixs://peer.sock",
+    ]);
+    launch.start().terminate();
+    for (side, name) in [("client", &b"client.sock"[..]), ("peer", b"peer.sock")] {
+        let pem = std::fs::read(scratch.join(&format!("data/fixtures/{side}/cert.pem")));
+        let der = gotext::pem::blocks(&pem.expect("a file")).next().expect("a certificate").bytes;
+        let contains = |bytes: &[u8]| der.windows(bytes.len()).any(|window| window == bytes);
+        // This is the tag of a DNS name.
+        assert!(contains(&[&[0x82, name.len() as u8], name].concat()), "{side}");
+        assert!(!contains(b"path.sock"));
+    }
+}

@@ -116,7 +116,8 @@ fn or_self_signed<'a>(
         return Ok(configured);
     }
     let dir = config.data_dir().join("fixtures").join(side);
-    let hosts: Vec<&str> = urls.filter(|url| !url.is_unix()).map(Url::address).collect();
+    // As in etcd, `unixs://name:1` gives a name too, but the path of a socket does not.
+    let hosts: Vec<&str> = urls.filter_map(|url| url.address().split('/').next()).collect();
     let mut self_signed = Options::self_signed(&dir, &hosts, config.self_signed_cert_validity)
         .map_err(|error| {
             LaunchError::Tls(format!("failed to get {side} self-signed certs: {error}"))
