@@ -104,3 +104,34 @@ fn a_client_detects_a_server_without_tls() {
     });
     assert_eq!(text, "tls: first record does not look like a TLS handshake");
 }
+
+/// A record with a ClientHello of TLS 1.3 that has these key shares and this last extension.
+fn client_hello(key_shares: &[u8], last_extension: &[u8]) -> Vec<u8> {
+    let with_len = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
+    let extension = |kind: u8, body: &[u8]| [vec![0, kind], with_len(body)].concat();
+    let extensions = [
+        // The version, the group X25519, signatures with P-256, and sessions with a key exchange.
+        extension(43, &[2, 3, 4]),
+        extension(10, &with_len(&[0, 29])),
+        extension(13, &with_len(&[4, 3])),
+        extension(45, &[1, 1]),
+        extension(51, &with_len(key_shares)),
+        last_extension.to_vec(),
+    ];
+    // The legacy version, the random, no session ID, one suite, and no compression.
+    let start = [&[3, 3][..], &[7; 32], &[0, 0, 2, 0x13, 1, 1, 0]].concat();
+    let message =
+        [vec![1, 0], with_len(&[start, with_len(&extensions.concat())].concat())].concat();
+    [vec![22, 3, 3], with_len(&message)].concat()
+}
+
+/// OpenSSL does this with a session from etcd, if our suite has another hash than etcd's.
+#[test]
+fn a_second_hello_may_withdraw_its_session() {
+    // The extension `pre_shared_key`, with a ticket of one byte, its age, and a binder.
+    let session = [&[0, 41, 0, 44, 0, 7, 0, 1, 9, 0, 0, 0, 0, 0, 33, 32][..], &[9; 32]].concat();
+    let key_share = [&[0, 29, 0, 32][..], &[9; 32]].concat();
+    // The first hello has no key share, so the server asks for another.
+    let (error, _) = send(&[client_hello(&[], &session), client_hello(&key_share, &[])].concat());
+    assert_eq!(error, "EOF", "the server accepts both, and waits for the client's Finished");
+}
