@@ -4,7 +4,10 @@
 //! the store therefore lacks the secret that hides the fingerprints of revisions, which the backup
 //! process must compare without a private key.
 
-#![expect(deprecated, reason = "X25519 keys are those that age-keygen makes by default")]
+#![expect(
+    deprecated,
+    reason = "age-keygen made X25519 keys by default until 1.4, and stores use them"
+)]
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -58,7 +61,8 @@ impl Encryption {
             return Err(rejection(format!("there are more than {RECIPIENTS_MAX} recipients")));
         }
         self.encryptor().map(drop).map_err(|_| {
-            rejection("post-quantum keys cannot be mixed with X25519 keys, which would undo their protection")
+            rejection("post-quantum keys cannot be mixed with X25519 keys, which would undo their protection. \
+                       `age-keygen -pq=false` makes an X25519 key, and `age-keygen -pq` a post-quantum one")
         })
     }
 
