@@ -105,6 +105,8 @@ globalThis.searchKeywords = {
     'too many requests, overloaded, rate limiting, throttle clients, backpressure, noisy neighbor, heavy write load, burst, bulk delete blocks, expensive range queries, proposals pending, proposal dropped, 429',
   'reference/performance':
     'benchmark results, how fast, faster than etcd, throughput, writes per second, qps tps ops, p99 latency, speed comparison, load test, resource footprint, failover time',
+  'reference/forward-proxies':
+    'https_proxy, http_proxy, no_proxy, corporate proxy, bastion, jump host, squid, socks, tunnel, 407',
   'reference/proxies':
     'grpc-proxy, tcp gateway, reverse proxy, proxy mode, single stable endpoint, coalesce watches, many watchers, fan out, cache reads, namespace prefix, scale clients, sidecar, haproxy nginx envoy',
   'reference/quotas': 'quota rule syntax, overshoot, soft limit, quota enforcement',

@@ -192,8 +192,11 @@ impl EndpointTable {
         if let Some(error) = &self.last_error {
             return NotConnectedReason::Failed(error.clone());
         }
-        let names: Vec<&str> =
-            self.subchannels.iter().map(|subchannel| subchannel.endpoint.as_str()).collect();
+        let name = |Subchannel { endpoint, .. }: &Subchannel| {
+            let failure = Target::parse(endpoint).ok().and_then(|target| target.proxy_failure());
+            failure.map_or_else(|| endpoint.clone(), |failure| format!("{endpoint} ({failure})"))
+        };
+        let names: Vec<String> = self.subchannels.iter().map(name).collect();
         NotConnectedReason::Connecting(names.join(", "))
     }
 

@@ -10,6 +10,7 @@ use crate::endpoint::Target;
 pub struct ConnectError {
     target: Target,
     failure: ConnectFailure,
+    proxy_failure: Option<Box<str>>,
 }
 
 /// The step at which a connection attempt failed.
@@ -103,7 +104,8 @@ impl ConnectFailure {
     }
 
     pub(crate) fn at(self, target: &Target) -> ConnectError {
-        ConnectError { target: target.clone(), failure: self }
+        let proxy_failure = target.proxy_failure().map(String::into_boxed_str);
+        ConnectError { target: target.clone(), failure: self, proxy_failure }
     }
 }
 
@@ -132,6 +134,13 @@ impl ConnectError {
     #[must_use]
     pub fn cause(&self) -> &str {
         &self.failure.cause
+    }
+
+    /// The proxy that `HTTPS_PROXY` names for the endpoint, and how it has failed. It contains no
+    /// password.
+    #[must_use]
+    pub fn proxy_failure(&self) -> Option<&str> {
+        self.proxy_failure.as_deref()
     }
 
     /// What is wrong with TLS, if that is the cause.
@@ -206,7 +215,8 @@ impl fmt::Display for ConnectError {
                 write!(f, "address {address}: {failure}")
             }
             _ => write!(f, "{}: {failure}", self.target.display_address()),
-        }
+        }?;
+        self.proxy_failure().map_or(Ok(()), |failure| write!(f, " ({failure})"))
     }
 }
 

@@ -1,5 +1,7 @@
 //! Parses endpoints: the address to connect to, and whether to use TLS.
 
+use dial::proxy::{Protocol, Proxies};
+
 use crate::error::{Error, Result};
 
 /// The address of an endpoint, which also determines the `:authority` of requests.
@@ -80,6 +82,12 @@ impl Target {
             Self::Tcp(address) | Self::Invalid(address, _) => address.clone(),
             Self::Unix(path) => format!("unix {path}"),
         }
+    }
+
+    /// The proxy for this target and its last failure, if there is a proxy.
+    pub(crate) fn proxy_failure(&self) -> Option<String> {
+        let Self::Tcp(address) = self else { return None };
+        Proxies::system().failure(Protocol::Grpc, address)
     }
 
     /// The name that the server's certificate must be valid for: the authority up to its last

@@ -166,7 +166,7 @@ async fn connect(
 ) -> Result<Socket, ConnectError> {
     let socket = dial::timeout_awake(
         connect_timeout,
-        Box::pin(Socket::connect(target, tls, connect_timeout)),
+        Socket::connect_for_http(target, tls, connect_timeout),
     )
     .await;
     socket

@@ -162,7 +162,8 @@ pub async fn connect(
         None
     };
     let socket =
-        Socket::connect(&target, connector.as_ref(), client.caller().connect_timeout()).await;
+        Socket::connect_for_http(&target, connector.as_ref(), client.caller().connect_timeout())
+            .await;
     Ok((
         socket.map_err(|error| io::Error::other(error.to_string()))?,
         target.authority().to_owned(),

@@ -4,7 +4,7 @@
 //! [`connect`] is the dialer of all binaries. [`resolve`] finds addresses, [`names_of`] names, and
 //! [`srv`] members. Each takes a timeout, for which [`Duration::MAX`] means none. An IP address
 //! needs no lookup: no file is read, and no thread is started. Lookups work in any runtime, and
-//! code without one passes them to [`wait`].
+//! code without one passes them to [`wait`]. [`proxy`] connects through forward proxies.
 //!
 //! ```
 //! use std::time::Duration;
@@ -35,6 +35,7 @@ mod hosts;
 pub mod mock;
 #[cfg(feature = "resolver")]
 mod order;
+pub mod proxy;
 #[cfg(feature = "resolver")]
 mod resolver;
 #[cfg(feature = "resolver")]

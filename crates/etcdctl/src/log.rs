@@ -10,6 +10,7 @@ use jiff::Timestamp;
 use jiff::tz::TimeZone;
 
 use crate::exit::to_etcd_error;
+use crate::session::CLIENT_LOGGER;
 use crate::{output, printable};
 
 /// The location in etcd's source that a log line names; scripts may depend on it.
@@ -46,9 +47,19 @@ pub(crate) fn record<'a>(
 /// Writes a log line. It may quote a server, so a terminal gets it with more escapes than JSON
 /// requires.
 pub(crate) fn write(record: Record<'_>) {
+    if record.0.logger == Some(CLIENT_LOGGER) && is_below_client_level(record.0.level) {
+        return;
+    }
     let line = record.0.to_json();
     let line = if io::stderr().is_terminal() { printable::escape_json(&line) } else { line };
     output::stderr(&(line + "\n"));
+}
+
+/// `ETCD_CLIENT_DEBUG` sets the level of clientv3's log, so scripts can silence its warnings.
+fn is_below_client_level(level: &str) -> bool {
+    const LEVELS: [&str; 6] = ["info", "warn", "error", "dpanic", "panic", "fatal"];
+    let rank = |name: &str| LEVELS.iter().position(|level| level.eq_ignore_ascii_case(name));
+    std::env::var("ETCD_CLIENT_DEBUG").is_ok_and(|lowest| rank(level) < rank(&lowest))
 }
 
 /// The server to which an RPC was sent.
@@ -107,7 +118,11 @@ fn balancer_error(reason: &str, cause: Option<&ConnectError>) -> String {
         let suffix = reason.strip_prefix(&cause.to_string())?;
         let network = if cause.is_unix_socket() { "unix" } else { "tcp" };
         let detail = format!("{}{suffix}", cause.cause());
-        connection_error(cause.kind(), network, cause.address(), &detail)
+        let message = connection_error(cause.kind(), network, cause.address(), &detail)?;
+        Some(match cause.proxy_failure() {
+            Some(failure) => format!("{message} ({failure})"),
+            None => message,
+        })
     });
     let reason = quote(go_message.unwrap_or_else(|| format!("transport: {reason}")).as_bytes());
     format!("latest balancer error: connection error: desc = {reason}")

@@ -27,6 +27,7 @@ mod metrics;
 mod printable;
 mod printer;
 mod progress;
+mod proxy_warning;
 mod server_binary;
 mod session;
 mod table;
@@ -64,6 +65,7 @@ fn main() -> ExitCode {
         }
         Outcome::Run(action, input) => {
             platform::keep_heap_trimmed();
+            proxy_warning::enable();
             let mut session = Session::new(input, argv.clone());
             match action(&mut session) {
                 Ok(()) => ExitCode::SUCCESS,

@@ -14,7 +14,8 @@ use tokio::task::AbortHandle;
 
 use crate::Config;
 use crate::body::OutBody;
-use crate::connect::connect;
+use crate::connect::{Dialed, connect, name_proxy};
+use crate::forward::Forward;
 use crate::incoming::{MinThroughput, ReadTimeouts, read_body};
 use crate::io::WriteTimeoutIo;
 use crate::secure::Tls;
@@ -29,6 +30,7 @@ pub(crate) struct ClientConnection {
     sender: SendRequest<OutBody>,
     driver: AbortHandle,
     host: HeaderValue,
+    forward: Option<Box<Forward>>,
 }
 
 impl Drop for ClientConnection {
@@ -45,7 +47,7 @@ impl ClientConnection {
         dial_timeout: Duration,
         write_timeout: Duration,
     ) -> io::Result<Self> {
-        let connection = connect(url, tls, dial_timeout).await?;
+        let Dialed { connection, forward } = connect(url, tls, dial_timeout).await?;
         let host = host(url)?;
         let io = TokioIo::new(WriteTimeoutIo::new(connection, write_timeout));
         let (sender, connection) =
@@ -54,7 +56,7 @@ impl ClientConnection {
             // The sender of the request gets the same error.
             let _ = connection.await;
         });
-        Ok(Self { sender, driver: driver.abort_handle(), host })
+        Ok(Self { sender, driver: driver.abort_handle(), host, forward: forward.map(Box::new) })
     }
 
     /// Like [`ClientConnection::open`], for Raft messages.
@@ -79,13 +81,22 @@ impl ClientConnection {
     ) -> Result<Response<Incoming>, SendError> {
         request.headers_mut().insert(HOST, self.host.clone());
         request.headers_mut().insert(USER_AGENT, GO_USER_AGENT);
+        if let Some(forward) = &self.forward {
+            let target = forward.prepare(&request.uri().to_string(), request.headers_mut());
+            *request.uri_mut() =
+                target.parse().map_err(|err| SendError::Unsent(io::Error::other(err)))?;
+        }
         self.sender.ready().await.map_err(|err| SendError::Unsent(to_io(err)))?;
-        self.sender.try_send_request(request).await.map_err(|mut err| {
+        let response = self.sender.try_send_request(request).await.map_err(|mut err| {
             // hyper gives back a request that it has not begun to write.
             let is_unsent = err.take_message().is_some();
             let err = to_io(err.into_error());
             if is_unsent { SendError::Unsent(err) } else { SendError::Lost(err) }
-        })
+        })?;
+        if let Some(forward) = &self.forward {
+            forward.check(&response).map_err(SendError::Lost)?;
+        }
+        Ok(response)
     }
 
     /// Whether another request can be sent over the connection.
@@ -198,8 +209,16 @@ impl Call {
     /// # Errors
     /// If the member is unreachable, or the response is too long or takes too long.
     pub async fn send(self) -> io::Result<Answer> {
-        let timeout = self.timeout;
-        with_timeout(timeout, self.exchange()).await
+        self.in_time(self.exchange()).await
+    }
+
+    /// Applies the timeout of this request to `exchange`.
+    pub(crate) async fn in_time(
+        &self,
+        exchange: impl Future<Output = io::Result<Answer>>,
+    ) -> io::Result<Answer> {
+        let result = tokio::time::timeout(self.timeout, exchange).await;
+        result.unwrap_or_else(|_| Err(name_proxy(&self.url, timed_out())))
     }
 
     /// Like [`Call::send`], but blocks a thread without a runtime. For use before the member's
@@ -212,7 +231,7 @@ impl Call {
         runtime.block_on(self.send())
     }
 
-    async fn exchange(self) -> io::Result<Answer> {
+    async fn exchange(&self) -> io::Result<Answer> {
         let mut connection =
             ClientConnection::open(&self.url, self.tls.as_ref(), self.timeout, self.timeout)
                 .await?;

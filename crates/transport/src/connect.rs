@@ -1,16 +1,29 @@
-//! Opens connections to the URLs of peers.
+//! Opens connections to the URLs of peers, directly or through a proxy.
+
+#[cfg(test)]
+mod tests;
 
 use std::io;
 use std::time::Duration;
 
-use tokio::net::UnixStream;
+use dial::proxy::{Destination, Protocol, Proxies, Route};
+use tokio::net::{TcpStream, UnixStream};
 
+use crate::forward::Forward;
 use crate::io::Connection;
+use crate::probe;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
 
 /// The minimum TLS handshake timeout, which is in addition to the dial timeout, as in etcd.
 const HANDSHAKE_TIMEOUT_MIN: Duration = Duration::from_secs(10);
+
+/// A connection that this member has opened.
+pub(crate) struct Dialed {
+    pub(crate) connection: Box<dyn Connection>,
+    /// Set if the connection ends at a proxy that forwards each request.
+    pub(crate) forward: Option<Forward>,
+}
 
 /// Opens a connection to `url`.
 ///
@@ -21,9 +34,9 @@ pub(crate) async fn connect(
     url: &PeerUrl,
     tls: Option<&Tls>,
     timeout: Duration,
-) -> io::Result<Box<dyn Connection>> {
+) -> io::Result<Dialed> {
     let network = if url.is_unix() { "unix" } else { "tcp" };
-    open(url, tls, timeout).await.map_err(|err| {
+    let result = open(Proxies::system(), url, tls, timeout).await.map_err(|err| {
         if let Some(lookup) = dial::Error::within(&err) {
             return io::Error::new(err.kind(), format!("dial {network}: {lookup}"));
         }
@@ -35,40 +48,105 @@ pub(crate) async fn connect(
             _ => err.to_string(),
         };
         io::Error::new(err.kind(), format!("dial {network} {}: {reason}", url.address()))
-    })
+    });
+    result.map_err(|err| name_proxy(url, err))
+}
+
+/// Adds the proxy for `url` and its last failure to an error, if there is a proxy.
+pub(crate) fn name_proxy(url: &PeerUrl, err: io::Error) -> io::Error {
+    if url.is_unix() { err } else { Proxies::system().explain(protocol(url), url.address(), err) }
+}
+
+fn protocol(url: &PeerUrl) -> Protocol {
+    if url.is_secure() { Protocol::Https } else { Protocol::Http }
 }
 
 async fn open(
+    proxies: &Proxies,
     url: &PeerUrl,
     tls: Option<&Tls>,
     timeout: Duration,
-) -> io::Result<Box<dyn Connection>> {
-    let handshake_timeout = timeout.max(HANDSHAKE_TIMEOUT_MIN);
-    let needs_tls = || io::Error::new(io::ErrorKind::Unsupported, "no TLS was set up for peers");
+) -> io::Result<Dialed> {
+    let handshakes = Handshakes { url, tls, timeout };
     let address = url.address();
     if url.is_unix() {
         let stream = with_timeout(timeout, UnixStream::connect(address)).await?;
-        if url.is_secure() {
-            // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A
-            // path has no name.
-            let host = match address.rsplit_once(':') {
-                Some((host, _)) if !address.contains('/') => host,
-                _ => "localhost",
-            };
-            return with_timeout(
-                handshake_timeout,
-                tls.ok_or_else(needs_tls)?.connect(host, stream),
-            )
-            .await;
+        // As in etcd, the socket of `unixs://name:port` needs a certificate for that name. A path
+        // has no name.
+        let host = match address.rsplit_once(':') {
+            Some((host, _)) if !address.contains('/') => host,
+            _ => "localhost",
+        };
+        return Ok(Dialed { connection: handshakes.with_peer(host, stream).await?, forward: None });
+    }
+    let source = tls.and_then(|tls| tls.source);
+    let destination = Destination::new(protocol(url), address, timeout).with_source(source);
+    Ok(proxies.connect(destination, |stream, route| handshakes.prove(stream, route)).await?)
+}
+
+/// What follows the opening of a socket.
+struct Handshakes<'a> {
+    url: &'a PeerUrl,
+    tls: Option<&'a Tls>,
+    timeout: Duration,
+}
+
+impl Handshakes<'_> {
+    /// Completes a connection, and probes the peer if the route needs that. A TLS handshake is no
+    /// proof: only afterwards does a peer reject a certificate that lacks the proxy's address.
+    async fn prove(&self, stream: TcpStream, route: Route<'_>) -> io::Result<Dialed> {
+        let mut connection = self.on_route(stream, route).await?;
+        if route.needs_proof() {
+            let response = route.probe(&mut connection, probe::PATH).await?;
+            let is_from_peer = response.body.windows(9).any(|bytes| bytes == br#""OK":true"#);
+            if !route.is_direct() && (response.status != 200 || !is_from_peer) {
+                let status = response.status;
+                return Err(io::Error::other(format!("status {status}, which is not from a peer")));
+            }
+            // Some proxies forward only one request on a connection, without saying so.
+            if !response.is_reusable || route.forward().is_some() {
+                connection = self.on_route(route.open().await?, route).await?;
+            }
         }
-        return Ok(Box::new(stream));
+        let forward = route.forward().map(|proxy| Forward::new(proxy, self.url)).transpose()?;
+        Ok(Dialed { connection, forward })
     }
-    let stream = dial::connect_from(tls.and_then(|tls| tls.source), address, timeout).await?;
-    if !url.is_secure() {
-        return Ok(Box::new(stream));
+
+    async fn on_route(
+        &self,
+        stream: TcpStream,
+        route: Route<'_>,
+    ) -> io::Result<Box<dyn Connection>> {
+        let host = host_of(self.url.address());
+        let Some(proxy) = route.tls_proxy() else { return self.with_peer(host, stream).await };
+        // As in etcd, the settings for peers also apply to the TLS of a proxy.
+        let mut stream = self.secure(host_of(&proxy), stream).await?;
+        route.open_tunnel(&mut stream).await?;
+        self.with_peer(host, stream).await
     }
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
-    with_timeout(handshake_timeout, tls.ok_or_else(needs_tls)?.connect(host, stream)).await
+
+    async fn with_peer(
+        &self,
+        host: &str,
+        stream: impl Connection + 'static,
+    ) -> io::Result<Box<dyn Connection>> {
+        if self.url.is_secure() { self.secure(host, stream).await } else { Ok(Box::new(stream)) }
+    }
+
+    async fn secure(
+        &self,
+        host: &str,
+        stream: impl Connection + 'static,
+    ) -> io::Result<Box<dyn Connection>> {
+        let needs_tls =
+            || io::Error::new(io::ErrorKind::Unsupported, "no TLS was set up for peers");
+        let handshake = Box::pin(self.tls.ok_or_else(needs_tls)?.connect(host, stream));
+        with_timeout(self.timeout.max(HANDSHAKE_TIMEOUT_MIN), handshake).await
+    }
+}
+
+fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host)
 }
 
 async fn with_timeout<T>(

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, MissedTickBehavior, interval_at, sleep};
 
-use crate::client::{Answer, Call, ClientConnection, with_timeout};
+use crate::client::{Answer, Call, ClientConnection};
 use crate::config::DEFAULT_IO_TIMEOUT;
 use crate::secure::Tls;
 use crate::url::PeerUrl;
@@ -141,7 +141,7 @@ impl Connections {
     /// # Errors
     /// Those of [`Call::send`]. The wait for a free connection counts towards the timeout.
     pub async fn send(&self, call: Call) -> io::Result<Answer> {
-        with_timeout(call.timeout, async {
+        call.in_time(async {
             let (checked_out, response) = self.start_request(&call).await?;
             let http_response = call.read_response(response).await?;
             checked_out.release();

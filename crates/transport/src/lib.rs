@@ -33,6 +33,7 @@ mod connect;
 mod connections;
 mod endpoints;
 mod event;
+mod forward;
 mod handler;
 mod headers;
 mod incoming;

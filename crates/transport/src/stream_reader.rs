@@ -18,7 +18,7 @@ use self::pause::Resume;
 use self::response::Response;
 use crate::client::{GO_USER_AGENT, host};
 use crate::codec::{AppendDecoder, CodecError, MessageDecoder, is_link_heartbeat};
-use crate::connect::connect;
+use crate::connect::{Dialed, connect};
 use crate::event::Event;
 use crate::headers::{self, RejectedByPeer};
 use crate::hex;
@@ -145,14 +145,19 @@ impl Reader {
             address = format!("{url}{path}"),
             "dial stream reader"
         );
-        let connection = connect(url, config.tls.as_ref(), config.dial_timeout).await?;
+        let Dialed { connection, forward } =
+            connect(url, config.tls.as_ref(), config.dial_timeout).await?;
         let mut request_headers = HeaderMap::new();
         headers::identify(config, &mut request_headers);
         request_headers
             .insert(headers::RAFT_TO, hex(self.peer.id).parse().map_err(io::Error::other)?);
         request_headers.insert(HOST, host(url)?);
         request_headers.insert(USER_AGENT, GO_USER_AGENT);
-        let request = headers::head(&format!("GET {path} HTTP/1.1"), &request_headers);
+        let target = match forward {
+            Some(forward) => forward.prepare(&path, &mut request_headers),
+            None => path,
+        };
+        let request = headers::head(&format!("GET {target} HTTP/1.1"), &request_headers);
         let check_schedule = self.peer.shared().heartbeat_schedule;
         let mut response =
             Response::request(connection, &request, config.read_timeout, check_schedule).await?;

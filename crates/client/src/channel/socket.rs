@@ -5,6 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use dial::proxy::{Destination, Failure, Protocol, Proxies, Route};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 #[cfg(unix)]
@@ -34,13 +35,72 @@ pub(crate) enum Plain {
 }
 
 impl Socket {
-    /// Connects within `timeout`, and then speaks TLS if there is a connector.
-    pub(crate) async fn connect(
-        target: &Target,
+    /// Connects within `timeout`, speaks TLS if there is a connector, and returns the result of
+    /// `handshake`. That has the duties of the one of [`Proxies::connect`]. A Unix socket has no
+    /// route.
+    pub(crate) async fn connect<'a, T, F: Future<Output = Result<T, ConnectFailure>>>(
+        target: &'a Target,
         tls: Option<&Connector>,
         timeout: Duration,
+        handshake: impl Fn(Self, Option<Route<'a>>) -> F,
+    ) -> Result<T, ConnectFailure> {
+        let handshake = &handshake;
+        let establish = move |plain_socket, route| async move {
+            handshake(Self::new(plain_socket, target, tls).await?, route).await
+        };
+        match target {
+            Target::Tcp(address) => Proxies::system()
+                .connect(Destination::new(Protocol::Grpc, address, timeout), |stream, route| {
+                    establish(Plain::Tcp(stream), Some(route))
+                })
+                .await
+                .map_err(|failure| match failure {
+                    Failure::Dial(error) => dial_failure(error),
+                    Failure::Handshake(failure) => failure,
+                }),
+            #[cfg(unix)]
+            Target::Unix(path) => {
+                let stream = UnixStream::connect(path).await.map_err(dial_failure)?;
+                Box::pin(establish(Plain::Unix(stream), None)).await
+            }
+            #[cfg(not(unix))]
+            Target::Unix(_) => Err(ConnectFailure::permanent(
+                ConnectErrorKind::Other,
+                "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
+            )),
+            Target::Invalid(_, reason) => {
+                Err(dial_failure(io::Error::new(ErrorKind::InvalidInput, *reason)))
+            }
+        }
+    }
+
+    /// Connects for HTTP/1.1, on the route that gRPC takes. The future's type is erased, because
+    /// its depth would count towards the recursion limit of every crate that spawns a request.
+    pub(crate) fn connect_for_http<'a>(
+        target: &'a Target,
+        tls: Option<&'a Connector>,
+        timeout: Duration,
+    ) -> Pin<Box<dyn Future<Output = Result<Self, ConnectFailure>> + Send + 'a>> {
+        Box::pin(Self::connect(target, tls, timeout, move |mut socket, route| async move {
+            // A TLS handshake is proof enough.
+            let Some(route) = route.filter(|route| route.needs_proof() && tls.is_none()) else {
+                return Ok(socket);
+            };
+            let response = route.probe(&mut socket, "/version").await;
+            let failure = |error| ConnectFailure::temporary(ConnectErrorKind::Other, error);
+            if response.map_err(failure)?.is_reusable {
+                return Ok(socket);
+            }
+            Ok(Self::Plain(Plain::Tcp(route.open().await.map_err(dial_failure)?)))
+        }))
+    }
+
+    #[cfg_attr(not(feature = "tls"), allow(unused_variables, clippy::unused_async))]
+    async fn new(
+        plain_socket: Plain,
+        target: &Target,
+        tls: Option<&Connector>,
     ) -> Result<Self, ConnectFailure> {
-        let plain_socket = Plain::connect(target, timeout).await?;
         match tls {
             None => Ok(Self::Plain(plain_socket)),
             #[cfg(feature = "tls")]
@@ -80,29 +140,12 @@ impl Socket {
     }
 }
 
-impl Plain {
-    async fn connect(target: &Target, timeout: Duration) -> Result<Self, ConnectFailure> {
-        let result = match target {
-            Target::Tcp(address) => dial::connect(address, timeout).await.map(Self::Tcp),
-            #[cfg(unix)]
-            Target::Unix(path) => UnixStream::connect(path).await.map(Self::Unix),
-            #[cfg(not(unix))]
-            Target::Unix(_) => {
-                return Err(ConnectFailure::permanent(
-                    ConnectErrorKind::Other,
-                    "Unix sockets are not supported on this system; use an http:// or https:// endpoint",
-                ));
-            }
-            Target::Invalid(_, reason) => Err(io::Error::new(ErrorKind::InvalidInput, *reason)),
-        };
-        result.map_err(|error| {
-            let kind = match dial::Error::within(&error) {
-                Some(dial::Error::Lookup { .. }) => ConnectErrorKind::Lookup,
-                _ => ConnectErrorKind::Dial,
-            };
-            ConnectFailure::temporary(kind, error)
-        })
-    }
+fn dial_failure(error: io::Error) -> ConnectFailure {
+    let kind = match dial::Error::within(&error) {
+        Some(dial::Error::Lookup { .. }) => ConnectErrorKind::Lookup,
+        _ => ConnectErrorKind::Dial,
+    };
+    ConnectFailure::temporary(kind, error)
 }
 
 /// Implements reading and writing by delegating to the value in each variant.

@@ -9,6 +9,7 @@ use std::io;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use dial::proxy::{Destination, Protocol, Proxies};
 use futures_util::future::join_all;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -16,6 +17,7 @@ use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
 use rustls::{
     CertificateError, ClientConfig, DigitallySignedStruct, Error, NamedGroup, SignatureScheme,
 };
+use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::URLS_MAX;
@@ -68,7 +70,13 @@ pub async fn common_name_at(url: &str, timeout: Duration) -> io::Result<String> 
 
 async fn chain(url: &str, timeout: Duration) -> io::Result<Vec<Certificate>> {
     let address = url.trim_start_matches(SCHEME).split('/').next().unwrap_or_default();
-    let socket = dial::connect(address, timeout).await?;
+    let proxies = Proxies::system();
+    let destination = Destination::new(Protocol::Grpc, address, timeout);
+    let chain = proxies.connect(destination, |socket, _| read_chain(socket, address)).await;
+    chain.map_err(|failure| proxies.explain(Protocol::Grpc, address, failure.into()))
+}
+
+async fn read_chain(socket: TcpStream, address: &str) -> io::Result<Vec<Certificate>> {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     // No SNI is sent for an IP address.
     let name = ServerName::try_from(host.to_owned());

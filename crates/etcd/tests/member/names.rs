@@ -26,7 +26,7 @@ fn run_in_namespaces(test: &str) {
     let inside = || {
         let mut command = Command::new("unshare");
         command.args(["--map-root-user", "--net", "--mount", "sh", "-c", setup, "sh"]);
-        command.current_dir(scratch.path()).env(IS_INSIDE, "1");
+        command.current_dir(scratch.path()).env(IS_INSIDE, "1").env("NO_PROXY", "*");
         command
     };
     if !works(inside().arg("true")) {

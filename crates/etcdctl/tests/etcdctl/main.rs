@@ -4,6 +4,7 @@
 mod commands;
 mod completion;
 mod discovery;
+mod forward_proxies;
 mod lost_leases;
 mod mirror;
 mod mock;

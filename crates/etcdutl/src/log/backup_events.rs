@@ -1,4 +1,4 @@
-//! Writes the events of the crate `backup` to the log.
+//! Writes the events of the crate `backup`, and the warnings about proxies, to the log.
 
 use std::fmt::Debug;
 
@@ -6,12 +6,13 @@ use serde_json::Value;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Metadata, Subscriber, span};
 
-/// A subscriber that ignores spans, and the events of other crates.
+/// A subscriber that ignores spans, and all other events.
 pub(crate) struct BackupEvents;
 
 impl Subscriber for BackupEvents {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && metadata.target().starts_with("backup::")
+        let target = metadata.target();
+        metadata.is_event() && (target.starts_with("backup::") || target.starts_with("dial::proxy"))
     }
 
     fn event(&self, event: &Event<'_>) {

@@ -86,7 +86,10 @@ impl Launch {
             command.arg(program("etcd"));
         }
         command.args(&self.arguments).current_dir(&self.dir);
-        let is_hidden = |key: &str| key.starts_with("ETCD_") && key != THREADS_VARIABLE;
+        let is_hidden = |key: &str| {
+            (key.starts_with("ETCD_") && key != THREADS_VARIABLE)
+                || key.to_ascii_uppercase().ends_with("_PROXY")
+        };
         for (key, _) in std::env::vars().filter(|(key, _)| is_hidden(key)) {
             command.env_remove(key);
         }

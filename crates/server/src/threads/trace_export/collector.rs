@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use api::otlp::{EXPORT_PATH, ExportRequest, ExportResponse, PartialSuccess};
 use api::{Code, Status};
 use bytes::Bytes;
+use dial::proxy::{Destination, Protocol, Proxies};
 use grpc::{End, Field, Kind, Next};
 use prost::Message as _;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -98,21 +99,35 @@ struct Connection {
 
 impl Connection {
     async fn open(address: &str) -> io::Result<Self> {
-        let (socket, authority): (Box<dyn transport::Connection>, _) = match Target::parse(address)
-        {
-            Target::Unix(path) => (Box::new(UnixStream::connect(path).await?), "localhost"),
-            Target::Tcp(address) => {
-                (Box::new(dial::connect(address, DIAL_TIMEOUT).await?), address)
+        match Target::parse(address) {
+            Target::Unix(path) => {
+                Self::establish(Box::new(UnixStream::connect(path).await?), "localhost").await
             }
-        };
-        Ok(Self { socket, grpc: grpc::Connection::new(authority), opened_at: Instant::now() })
+            Target::Tcp(address) => {
+                let proxies = Proxies::system();
+                let destination = Destination::new(Protocol::Grpc, address, DIAL_TIMEOUT);
+                proxies
+                    .connect(destination, |stream, _| Self::establish(Box::new(stream), address))
+                    .await
+                    .map_err(|failure| proxies.explain(Protocol::Grpc, address, failure.into()))
+            }
+        }
+    }
+
+    async fn establish(
+        socket: Box<dyn transport::Connection>,
+        authority: &str,
+    ) -> io::Result<Self> {
+        let mut connection =
+            Self { socket, grpc: grpc::Connection::new(authority), opened_at: Instant::now() };
+        while !connection.grpc.is_established() {
+            connection.exchange().await?;
+        }
+        Ok(connection)
     }
 
     /// Returns the response, which is empty after an error, and the RPC's status.
     async fn call(&mut self, request: &ExportRequest) -> io::Result<(Bytes, End)> {
-        while !self.grpc.is_established() {
-            self.exchange().await?;
-        }
         let [content_type, te] = grpc::REQUIRED_FIELDS;
         let fields = [content_type, te, Field::indexed("user-agent", USER_AGENT.as_bytes())];
         let call = self.grpc.start(EXPORT_PATH, &fields, Kind::Unary, RESPONSE_BYTES_MAX);
