@@ -203,17 +203,34 @@ impl HttpConnector for Connector {
 #[derive(Debug)]
 struct Service(HttpClient);
 
+impl Service {
+    /// Errors quote the body of a response. It is dropped if it repeats a proxy's credentials, as
+    /// the error page of a proxy may.
+    async fn execute(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        let response = self.0.execute(request).await?;
+        if response.status().as_u16() < 400 {
+            return Ok(response);
+        }
+        let (parts, body) = response.into_parts();
+        let mut body = body.bytes().await.unwrap_or_default();
+        if String::from_utf8_lossy(&body).to_lowercase().contains("proxy-authorization") {
+            body.clear();
+        }
+        Ok(HttpResponse::from_parts(parts, body.into()))
+    }
+}
+
 #[async_trait::async_trait]
 impl HttpService for Service {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         let Some(ListRequest { marker }) = request.extensions_mut().remove() else {
-            return self.0.execute(request).await;
+            return self.execute(request).await;
         };
         if let Some(marker) = marker {
             let added = marker.add_to(&mut request);
             added.map_err(|error| HttpError::new_boxed(HttpErrorKind::Unknown, error))?;
         }
-        let (mut parts, body) = self.0.execute(request).await?.into_parts();
+        let (mut parts, body) = self.execute(request).await?.into_parts();
         let xml = body.bytes().await?;
         parts.extensions.insert(ListResponse(xml.clone()));
         Ok(HttpResponse::from_parts(parts, xml.into()))

@@ -169,3 +169,25 @@ fn corrupting_proxy(endpoint: String) -> String {
     });
     address
 }
+
+#[test]
+fn an_error_page_that_repeats_the_password_of_a_proxy_is_not_shown() {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let proxy = listener.local_addr().expect("an address");
+    thread::spawn(move || -> io::Result<()> {
+        loop {
+            let mut client = listener.accept()?.0;
+            let mut request = [0; 4096];
+            let length = client.read(&mut request)?;
+            write!(client, "HTTP/1.0 407 No\r\nContent-Length: {length}\r\n\r\n")?;
+            client.write_all(&request[..length])?;
+        }
+    });
+    let mut command = std::process::Command::new(env!("CARGO_BIN_EXE_etcdutl"));
+    command.env_clear().env("HTTP_PROXY", format!("http://me:s3cret@{proxy}"));
+    command.env("AWS_ACCESS_KEY_ID", "a").env("AWS_SECRET_ACCESS_KEY", "b");
+    command.args(["backup", "list", "s3://bucket", &format!("--s3-endpoint=http://{proxy}")]);
+    let output = process::output_of(command.env("AWS_ALLOW_HTTP", "true"));
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("407 Proxy") && !error.contains("bWU6czNjcmV0"), "{error}");
+}
