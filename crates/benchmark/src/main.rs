@@ -31,6 +31,8 @@ fn print_stderr(text: &str) {
 }
 
 fn main() -> ExitCode {
+    platform::set_up_process();
+    stdio::stop::exit_on_signals();
     let args: Vec<Vec<u8>> = env::args_os().skip(1).map(OsStringExt::into_vec).collect();
     if stdio::version::is_flag(&args) {
         stdio::version::print_for_flag(&format!("benchmark version: {}", api::ETCD_VERSION));

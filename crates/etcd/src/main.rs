@@ -64,8 +64,8 @@ const RAISE_LIMITS_ADVICE: &str =
     "raise the limits on open files and threads that `ulimit -a` shows";
 
 fn main() -> ExitCode {
+    platform::set_up_process();
     tune_allocator();
-    platform::raise_descriptor_limit();
     let inherited_action = restart::take_options().map(|options| Action::Run(Box::new(options)));
     #[cfg(feature = "failpoints")]
     if let Err(err) = start_failpoints() {

@@ -2,8 +2,7 @@
 //!
 //! SIGTERM and SIGINT stop the member gracefully, and further ones do not cut that short. While the
 //! member is still starting there is nothing to stop, so they terminate the process immediately.
-//! Most other signals are ignored, as in Go programs; they may be sent to a whole process group, or
-//! by mistake.
+//! [`platform::set_up_process`] has made most other signals harmless.
 //!
 //! DIFF(etcd): SIGHUP reloads the configuration file, if there is one. etcd exits on SIGHUP.
 
@@ -12,17 +11,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use platform::signals::FAULT;
-use signal_hook::consts::{
-    SIGABRT, SIGALRM, SIGHUP, SIGINT, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTERM, SIGTRAP, SIGUSR1,
-    SIGUSR2, SIGVTALRM, SIGXCPU, SIGXFSZ,
-};
+use signal_hook::consts::{SIGABRT, SIGHUP, SIGINT, SIGQUIT, SIGSYS, SIGTERM, SIGTRAP};
 use signal_hook::low_level::emulate_default_handler;
 use signal_hook::{flag, iterator};
 use stdio::stop::is_first_process;
 
-/// Signals that terminate a process by default, but that Go programs ignore.
-const IGNORED_SIGNALS: [i32; 8] =
-    [SIGUSR1, SIGUSR2, SIGALRM, SIGXCPU, SIGXFSZ, SIGVTALRM, SIGPROF, SIGIO];
 /// Signals that terminate Go programs with exit code 2 and a stack trace.
 const FATAL_SIGNALS: [i32; 5] = [SIGQUIT, SIGTRAP, SIGABRT, FAULT_SIGNAL, SIGSYS];
 /// The platform's additional fault signal, and Go's name for it.
@@ -70,8 +63,7 @@ impl ImmediateExit {
     }
 }
 
-/// Installs the handlers for all signals. SIGHUP terminates the process unless it `reloads` its
-/// settings.
+/// Installs the member's handlers. SIGHUP terminates the process unless it `reloads` its settings.
 pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
     // Registered first, because a signal that reached only the handlers below would be lost.
     let reload_signal = if reloads { Some(SIGHUP) } else { None };
@@ -87,10 +79,6 @@ pub(crate) fn catch(reloads: bool) -> io::Result<(Signals, ImmediateExit)> {
         } else {
             flag::register_conditional_default(signal, Arc::clone(&is_restarting))?;
         }
-    }
-    let ignored_flag = Arc::new(AtomicBool::new(false));
-    for signal in IGNORED_SIGNALS.into_iter().chain(platform::signals::ignored()) {
-        flag::register(signal, Arc::clone(&ignored_flag))?;
     }
     platform::Program::accept_signals();
     let is_starting = Arc::new(AtomicBool::new(true));

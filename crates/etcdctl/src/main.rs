@@ -43,7 +43,8 @@ use crate::exit::Exit;
 use crate::session::Session;
 
 fn main() -> ExitCode {
-    stdio::stop::end_first_process_on_signal();
+    platform::set_up_process();
+    stdio::stop::exit_on_signals();
     let argv = stdio::words::arguments();
     let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {

@@ -26,7 +26,8 @@ use cobra::Outcome;
 use stdio::output;
 
 fn main() -> ExitCode {
-    stdio::stop::end_first_process_on_signal();
+    platform::set_up_process();
+    stdio::stop::exit_on_signals();
     let argv = stdio::words::arguments();
     let arguments = argv.get(1..).unwrap_or_default();
     if stdio::version::is_flag(arguments) {

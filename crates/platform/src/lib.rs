@@ -41,6 +41,7 @@ mod resources;
 pub mod signals;
 mod size;
 mod socket;
+mod startup;
 mod system;
 mod usage;
 mod write_behind;
@@ -79,6 +80,7 @@ pub use size::parse_size;
 #[cfg(unix)]
 pub use socket::limit_unsent;
 pub use socket::{set_ping_timeout, set_tcp_options};
+pub use startup::{set_up_process, user_command};
 pub use system::{go_target, is_linux, is_unix, random};
 pub use usage::Usage;
 pub use write_behind::WriteBehind;

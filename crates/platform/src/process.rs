@@ -3,7 +3,13 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
+#[cfg(unix)]
+use std::sync::OnceLock;
 use std::{fs, io};
+
+/// The soft limit on descriptors before it was first raised. The inner `None` means no limit.
+#[cfg(unix)]
+static INHERITED_DESCRIPTOR_LIMIT: OnceLock<Option<u64>> = OnceLock::new();
 
 /// Raises the soft limit on descriptors as far as the system permits, as Go's runtime does. The
 /// usual limit, 1,024 on Linux and 256 on macOS, allows too few clients. After a failure the old
@@ -16,8 +22,25 @@ pub fn raise_descriptor_limit() {
     let current = maximum.into_iter().chain(descriptors_per_process()).min();
     // A seccomp filter may kill the process even for a call that changes nothing.
     if current != Some(inherited) {
+        INHERITED_DESCRIPTOR_LIMIT.get_or_init(|| Some(inherited));
         let _ = setrlimit(Resource::Nofile, Rlimit { current, maximum });
     }
+}
+
+/// Gives the child process the soft limit that [`raise_descriptor_limit`] has replaced.
+#[cfg(unix)]
+pub(crate) fn restore_descriptor_limit(command: &mut Command) {
+    use std::os::unix::process::CommandExt as _;
+
+    use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+    let Some(&current) = INHERITED_DESCRIPTOR_LIMIT.get() else { return };
+    let restore = move || {
+        // This fails if the hard limit has been lowered below the old soft one.
+        let _ = setrlimit(Resource::Nofile, Rlimit { current, ..getrlimit(Resource::Nofile) });
+        Ok(())
+    };
+    // SAFETY: between fork and exec, `restore` only makes two system calls.
+    unsafe { command.pre_exec(restore) };
 }
 
 /// The hard limit of macOS is usually "unlimited", and this one applies instead.
@@ -49,7 +72,8 @@ pub fn end_with_parent(command: &mut Command) -> &mut Command {
         use rustix::process::{Signal, getpid, getppid, set_parent_process_death_signal};
         let parent = getpid();
         let set_death_signal = move || {
-            set_parent_process_death_signal(Some(Signal::KILL))?;
+            // A sandbox may reject the call. The child then outlives a kill, as on other systems.
+            let _ = set_parent_process_death_signal(Some(Signal::KILL));
             // The parent may have exited before that call.
             if getppid() == Some(parent) { Ok(()) } else { Err(rustix::io::Errno::SRCH.into()) }
         };

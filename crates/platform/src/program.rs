@@ -85,18 +85,27 @@ impl Program {
         take_once(&env::var(HANDOVER_VARIABLE).unwrap_or_default(), &IS_TAKEN)
     }
 
-    /// Unblocks all signals on this thread, including those that became pending during the re-exec.
+    /// Unblocks signals on this thread, including those that became pending during the re-exec.
+    /// Those of job control stay as they were inherited.
     pub fn accept_signals() {
         mask_signals(libc::SIG_UNBLOCK);
     }
 }
 
+/// Whether [`Program::restart`] has started this process image.
+pub(crate) fn is_restarted() -> bool {
+    env::var(HANDOVER_VARIABLE).is_ok_and(|handover| own_descriptors(&handover).is_some())
+}
+
+/// The descriptors in `handover`, if it is meant for this process.
+fn own_descriptors(handover: &str) -> Option<&str> {
+    handover.strip_prefix(&format!("{} ", process::id()))
+}
+
 /// Reads and closes the sockets that `handover` names. Their numbers may belong to other files
 /// afterwards, so only the call that sets `is_taken` touches them.
 fn take_once(handover: &str, is_taken: &AtomicBool) -> io::Result<Option<Vec<u8>>> {
-    let Some(descriptors) = handover.strip_prefix(&format!("{} ", process::id())) else {
-        return Ok(None);
-    };
+    let Some(descriptors) = own_descriptors(handover) else { return Ok(None) };
     if is_taken.swap(true, Ordering::Relaxed) {
         return Ok(None);
     }
@@ -158,9 +167,12 @@ fn inherited_socket(descriptor: RawFd) -> io::Result<UnixStream> {
 
 fn mask_signals(how: libc::c_int) {
     let mut all_signals = MaybeUninit::uninit();
-    // SAFETY: the first call initialises the set, and the second only reads it.
+    // SAFETY: the first call initialises the set that the others use.
     unsafe {
         libc::sigfillset(all_signals.as_mut_ptr());
+        for job_control in [libc::SIGTSTP, libc::SIGTTIN, libc::SIGTTOU] {
+            libc::sigdelset(all_signals.as_mut_ptr(), job_control);
+        }
         libc::pthread_sigmask(how, all_signals.as_ptr(), ptr::null_mut());
     }
 }

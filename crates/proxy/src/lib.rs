@@ -8,7 +8,6 @@ mod flags;
 mod gateway;
 mod grpc_proxy;
 mod listen;
-mod signals;
 
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -16,14 +15,16 @@ use std::process::ExitCode;
 use cobra::{Input, Outcome};
 use daemon::log::LogOptions;
 use stdio::output;
+use stdio::stop::{self, Stop};
 use tokio::runtime::LocalRuntime;
-use tracing::Level;
+use tracing::{Level, info};
 
 use flags::Mode;
 
 /// Runs a proxy until a signal terminates it. `arguments` begin with `grpc-proxy` or `gateway`.
 /// `background` runs on the proxy's thread meanwhile.
 pub fn main(arguments: &[String], background: impl Future<Output = ()> + 'static) -> ExitCode {
+    stop::exit_on_signals();
     match flags::interpret(arguments) {
         Outcome::Run(mode, input) => match run(mode, &input, background) {
             Ok(()) => {
@@ -80,9 +81,11 @@ fn run(
     runtime.spawn_local(background);
     runtime.block_on(async {
         launch(mode, input).await?;
+        let mut stop =
+            Stop::unless_ignored().map_err(|error| format!("cannot wait for signals: {error}"))?;
         daemon::systemd::ready();
-        signals::wait_for_shutdown()
-            .await
-            .map_err(|error| format!("cannot wait for signals: {error}"))
+        let signal = stop.wait_for_name().await;
+        info!(signal, "received signal; shutting down");
+        Ok(())
     })
 }

@@ -52,6 +52,7 @@ fn log(text: &str) {
 }
 
 fn main() -> ExitCode {
+    platform::set_up_process();
     let mut arguments = std::env::args();
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();

@@ -7,9 +7,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
 #[cfg(unix)]
+use platform::signals::is_interrupt_ignored;
+#[cfg(unix)]
+use signal_hook::consts::{SIGINT, SIGQUIT, SIGTERM};
+#[cfg(unix)]
+use signal_hook::flag::register_conditional_shutdown;
+#[cfg(unix)]
 use tokio::signal::unix::{Signal, SignalKind, signal};
 #[cfg(windows)]
 use tokio::signal::windows::{self, CtrlBreak, CtrlC, CtrlClose, CtrlShutdown};
+
+/// The exit code of a Go program after SIGQUIT.
+#[cfg(unix)]
+const EXIT_QUIT: i32 = 2;
 
 /// Whether no [`Stop`] has been created yet. Like signal handlers, this is process-wide.
 #[cfg(unix)]
@@ -23,20 +33,21 @@ pub fn is_first_process() -> bool {
     std::process::id() == 1
 }
 
-/// Makes PID 1 in a container exit on Ctrl-C and SIGTERM, until a [`Stop`] catches them. Any other
-/// process is terminated by the signal's default action. The exit code is 128 plus the signal
-/// number.
-pub fn end_first_process_on_signal() {
+/// Makes a tool or a proxy exit on the signals that end a Go program.
+///
+/// SIGQUIT leaves no core file, which would have passwords and keys. PID 1 in a container exits on
+/// Ctrl-C and SIGTERM with 128 plus the signal number, until a [`Stop`] catches them. Any other
+/// process is terminated by their default action.
+pub fn exit_on_signals() {
+    #[cfg(unix)]
+    let _ = register_conditional_shutdown(SIGQUIT, EXIT_QUIT, Arc::new(AtomicBool::new(true)));
     #[cfg(unix)]
     if is_first_process() {
-        for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
+        let interrupt = (!is_interrupt_ignored()).then_some(SIGINT);
+        for signal in interrupt.into_iter().chain([SIGTERM]) {
             let has_no_handler = Arc::clone(&HAS_NO_HANDLER);
             // This fails only for signals that cannot be caught.
-            let _ = signal_hook::flag::register_conditional_shutdown(
-                signal,
-                128 + signal,
-                has_no_handler,
-            );
+            let _ = register_conditional_shutdown(signal, 128 + signal, has_no_handler);
         }
     }
 }
@@ -45,7 +56,7 @@ pub fn end_first_process_on_signal() {
 /// and a shutdown.
 #[derive(Debug)]
 pub struct Stop(
-    #[cfg(unix)] (Signal, Signal),
+    #[cfg(unix)] (Option<Signal>, Signal),
     #[cfg(windows)] (CtrlC, CtrlBreak, CtrlClose, CtrlShutdown),
 );
 
@@ -53,7 +64,7 @@ impl Stop {
     /// Installs the signal handlers. Must be called inside a runtime.
     pub fn new() -> io::Result<Self> {
         #[cfg(unix)]
-        let signals = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let signals = (Some(signal(SignalKind::interrupt())?), signal(SignalKind::terminate())?);
         #[cfg(unix)]
         HAS_NO_HANDLER.store(false, Ordering::SeqCst);
         #[cfg(windows)]
@@ -66,22 +77,39 @@ impl Stop {
         Ok(Self(signals))
     }
 
+    /// Like [`Stop::new`], but SIGINT stays ignored if the parent has ignored it. This is for
+    /// commands in which etcd has no handler, and so survives the Ctrl-C of a script.
+    pub fn unless_ignored() -> io::Result<Self> {
+        #[cfg(unix)]
+        if is_interrupt_ignored() {
+            let terminate = signal(SignalKind::terminate())?;
+            HAS_NO_HANDLER.store(false, Ordering::SeqCst);
+            return Ok(Self((None, terminate)));
+        }
+        Self::new()
+    }
+
     /// Waits for the next signal.
     pub async fn wait(&mut self) {
+        self.wait_for_name().await;
+    }
+
+    /// Waits for the next signal, and returns Go's name for it.
+    pub async fn wait_for_name(&mut self) -> &'static str {
         let Self(signals) = self;
         #[cfg(unix)]
         let (interrupt, terminate) = signals;
         #[cfg(unix)]
         tokio::select! {
-            _ = interrupt.recv() => {}
-            _ = terminate.recv() => {}
+            Some(()) = async { interrupt.as_mut()?.recv().await } => "interrupt",
+            _ = terminate.recv() => "terminated",
         }
         #[cfg(windows)]
         tokio::select! {
-            _ = signals.0.recv() => {}
-            _ = signals.1.recv() => {}
-            _ = signals.2.recv() => {}
-            _ = signals.3.recv() => {}
+            _ = signals.0.recv() => "interrupt",
+            _ = signals.1.recv() => "interrupt",
+            _ = signals.2.recv() => "terminated",
+            _ = signals.3.recv() => "terminated",
         }
     }
 }

@@ -5,7 +5,8 @@ use super::Finding;
 /// Our crates, from the lowest rank to the highest. A crate may only depend on those of lower
 /// ranks.
 const RANKS: &[&[&str]] = &[
-    &["platform", "failpoints", "gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
+    &["platform"],
+    &["failpoints", "gotext", "hotspots", "known-bugs", "shell", "stdio", "urls"],
     &["api", "cobra", "dial", "http2", "raft", "settings", "x509"],
     &["bolt", "daemon", "env", "grpc", "http2-fuzz", "jwt", "raft-node", "tls", "wal"],
     &["backend"],

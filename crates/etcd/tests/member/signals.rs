@@ -1,9 +1,12 @@
 //! Tests that each signal has the same effect as on etcd.
 
+use std::fs;
+use std::process::Command;
+
 use api::etcdserverpb as pb;
 use rustix::process::Signal;
-use testkit::Scratch;
 use testkit::etcd::{Launch, Server};
+use testkit::{Port, Process, Scratch, must};
 
 /// Signals that Go programs ignore, by their numbers on Linux.
 const IGNORED: [i32; 14] = [10, 12, 13, 14, 17, 18, 23, 24, 25, 26, 27, 28, 29, 30];
@@ -49,6 +52,38 @@ fn a_hang_up_ends_the_process_unless_its_parent_has_ignored_it() {
     server.send(Signal::HUP);
     server.client().put(b"a", b"b").expect("it goes on");
     assert_eq!(server.terminate().signal(), Some(15));
+}
+
+/// A shell script starts a command in the background with SIGINT ignored.
+#[test]
+fn a_proxy_ends_only_on_the_signals_that_end_etcds() {
+    let [port, endpoint] = [Port::reserve(), Port::reserve()];
+    let mut command = Command::new("env");
+    command.args(["--default-signal", "--ignore-signal=INT", "--block-signal=TERM"]);
+    command.args([env!("CARGO_BIN_EXE_etcd"), "gateway", "start"]);
+    command.args(["--listen-addr", &port.address(), "--endpoints", &endpoint.address()]);
+    let mut start = || {
+        let mut gateway = must(Process::spawn(&mut command));
+        assert!(must(gateway.wait_for_line(|line| line.contains("ready to proxy"))).is_some());
+        gateway
+    };
+    let mut gateway = start();
+    must(gateway.signal(Signal::QUIT));
+    assert_eq!(must(gateway.finish()).code(), 2);
+
+    let mut gateway = start();
+    for signal in IGNORED.map(named).into_iter().chain([Signal::INT]) {
+        must(gateway.signal(signal));
+    }
+    let status = fs::read_to_string(format!("/proc/{}/status", gateway.pid())).expect("a status");
+    // Only SIGINT and SIGPIPE are ignored.
+    let ignored = status.lines().find(|line| line.starts_with("SigIgn:")).expect("a line");
+    assert!(ignored.ends_with("0001002"), "{ignored}");
+    must(gateway.signal(Signal::TERM));
+    // The signal may arrive before the handler is installed.
+    let end = must(gateway.finish());
+    assert!(end.status.success() || end.signal() == Some(15), "{:?}: {}", end.status, end.log());
+    assert!(!end.log().contains("interrupt"), "{}", end.log());
 }
 
 #[test]

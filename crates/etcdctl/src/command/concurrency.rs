@@ -142,6 +142,10 @@ impl Stop {
         stdio::stop::Stop::new().map(Self).map_err(|error| Exit::new(ERROR, error))
     }
 
+    pub(super) fn unless_ignored() -> Result<Self, Exit> {
+        stdio::stop::Stop::unless_ignored().map(Self).map_err(|error| Exit::new(ERROR, error))
+    }
+
     /// Opens a session. Without a response from a server, this can be interrupted.
     async fn open_session(
         &mut self,

@@ -95,7 +95,7 @@ impl Job<'_> {
     }
 
     fn command(&self) -> Command {
-        let mut command = Command::new(os_str(self.program));
+        let mut command = platform::user_command(os_str(self.program));
         self.add_arguments_and_variables(command.stdin(Stdio::null()));
         command
     }

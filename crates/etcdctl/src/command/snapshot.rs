@@ -30,7 +30,7 @@ pub(crate) fn save(session: &mut Session) -> Result<(), Exit> {
     let started_at = Instant::now();
     let bar = Progress::new("snapshot", Unit::Bytes);
     let mut has_started = false;
-    let mut stop = session.wait(async { Stop::new() })?;
+    let mut stop = session.wait(async { Stop::unless_ignored() })?;
     let saved = session.wait(async {
         let saving = client.snapshot_save(&file, |progress| {
             if !has_started {

@@ -3,7 +3,6 @@
 
 use std::env;
 use std::io::{self, BufRead};
-use std::process::Command as Process;
 
 use client::{Client, Error, EtcdError, Watch, Watcher};
 use cobra::{Flag, Input, Kind};
@@ -148,7 +147,7 @@ fn execute(exec: &[Vec<u8>], revision: i64, event: &client::Event) -> Result<(),
     let Some((program, arguments)) = exec.split_first() else { return Ok(()) };
     let kv = event.kv.clone().unwrap_or_default();
     let kind = event.r#type().as_str_name();
-    let status = Process::new(os_str(program))
+    let status = platform::user_command(os_str(program))
         .args(arguments.iter().map(|argument| os_str(argument)))
         .env("ETCD_WATCH_REVISION", revision.to_string())
         .env("ETCD_WATCH_EVENT_TYPE", gotext::quote(kind.as_bytes()))

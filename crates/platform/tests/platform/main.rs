@@ -4,3 +4,4 @@ mod behaviour;
 mod cache;
 mod heap;
 mod host;
+mod startup;

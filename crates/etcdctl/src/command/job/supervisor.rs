@@ -11,7 +11,7 @@
 use std::io;
 use std::os::fd::AsFd as _;
 use std::os::unix::net;
-use std::process::{Command, ExitCode, ExitStatus, Stdio};
+use std::process::{ExitCode, ExitStatus, Stdio};
 
 use platform::uptime;
 use rustix::process::{Pid, setsid};
@@ -80,7 +80,7 @@ async fn serve(program: &[u8], arguments: &[Vec<u8>]) -> io::Result<()> {
         return Ok(());
     }
     platform::adopt_orphans();
-    let mut command = Command::new(os_str(program));
+    let mut command = platform::user_command(os_str(program));
     command.args(arguments.iter().map(|argument| os_str(argument))).stdin(Stdio::null());
     let tree = match platform::end_with_parent(&mut command).spawn() {
         Ok(child) => ProcessTree::new(Pid::from_child(&child)),

@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command};
+use std::process::Child;
 
 use client::concurrency::Session;
 use stdio::words::os_str;
@@ -51,7 +51,8 @@ pub(super) async fn run(
 }
 
 fn spawn_supervisor(job: &Job<'_>, socket: UnixStream) -> io::Result<Child> {
-    let mut command = Command::new(platform::own_binary());
+    // The supervisor passes the limits that it inherits on to the job.
+    let mut command = platform::user_command(platform::own_binary());
     command.arg0("etcdctl").arg(supervisor::ARGUMENT).arg(os_str(job.program));
     job.add_arguments_and_variables(&mut command);
     command.stdin(OwnedFd::from(socket)).spawn()

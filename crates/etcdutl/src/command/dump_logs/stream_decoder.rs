@@ -2,7 +2,7 @@
 //! values.
 
 use std::io::{BufRead, BufReader, Read, Write};
-use std::process::{ChildStdout, Command, Stdio};
+use std::process::{ChildStdout, Stdio};
 use std::thread;
 
 use data_encoding::HEXLOWER;
@@ -19,7 +19,7 @@ const LINE_BYTES_MAX: u64 = 256 << 20;
 /// it.
 pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> Result {
     let mut args = command.split(' ');
-    let mut decoder = Command::new(args.next().unwrap_or_default());
+    let mut decoder = platform::user_command(args.next().unwrap_or_default());
     let mut child = decoder.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
     let (mut stdin, stdout) = child.stdin.take().zip(child.stdout.take()).expect("both are piped");
     thread::scope(|scope| {
