@@ -1,6 +1,10 @@
 //! How the commands that etcd does not have are listed and suggested, and their exit codes for an
 //! invalid command line.
 
+use std::process::Command;
+
+use testkit::process::output_of;
+
 use crate::mock::etcdctl;
 
 #[test]
@@ -83,5 +87,17 @@ fn doctor_usage_errors_exit_with_the_unknown_code() {
     ] {
         let run = etcdctl(&line.split(' ').collect::<Vec<_>>());
         assert!(run.code == 3 && run.stderr.starts_with("Error: "), "{line}: {run:?}");
+    }
+}
+
+#[test]
+fn a_variable_sets_the_level_of_the_client_log() {
+    for (level, warns) in [("", true), ("true", true), ("warn", true), ("ERROR", false)] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.args(["get", "a", "--endpoints=unix:///missing/a", "--command-timeout=100ms"]);
+        let output = output_of(command.env("ETCD_CLIENT_DEBUG", level));
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(stderr.contains(r#""logger":"etcd-client""#), warns, "{level}: {stderr}");
+        assert!(stderr.contains("Error: "), "{level}: {stderr}");
     }
 }
