@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
+use libc::{SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO};
 use platform::fs::{self, Stat as _};
 use platform::{
     Call, Disk, File, Layer, Layered, Limits, Map, MemDisk, Open, OsDisk, Program, Resources, Usage,
@@ -16,7 +17,6 @@ use testkit::Scratch;
 /// Fails all system calls of this thread with `errno`, except those with which a thread allocates,
 /// panics and exits.
 fn reject_system_calls(errno: i32) {
-    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
     let allowed = [
         libc::SYS_brk,
         libc::SYS_close,
@@ -35,13 +35,19 @@ fn reject_system_calls(errno: i32) {
         libc::SYS_tgkill,
         libc::SYS_write,
     ];
+    install_filter(&allowed, SECCOMP_RET_ALLOW, SECCOMP_RET_ERRNO | errno.cast_unsigned());
+}
+
+/// Gives this thread a seccomp filter with one action for these calls, and one for all others.
+fn install_filter(calls: &[libc::c_long], action: u32, default_action: u32) {
+    use libc::{BPF_ABS, BPF_JEQ, BPF_JMP, BPF_LD, BPF_RET, BPF_W};
     let instruction = |code: u32, jf, k| libc::sock_filter { code: code as u16, jt: 0, jf, k };
     let mut filter = vec![instruction(BPF_LD | BPF_W | BPF_ABS, 0, 0)];
-    for number in allowed {
+    for &number in calls {
         filter.push(instruction(BPF_JMP | BPF_JEQ, 1, number as u32));
-        filter.push(instruction(BPF_RET, 0, libc::SECCOMP_RET_ALLOW));
+        filter.push(instruction(BPF_RET, 0, action));
     }
-    filter.push(instruction(BPF_RET, 0, libc::SECCOMP_RET_ERRNO | errno.cast_unsigned()));
+    filter.push(instruction(BPF_RET, 0, default_action));
     let program = libc::sock_fprog { len: filter.len() as u16, filter: filter.as_mut_ptr() };
     let mode = libc::c_ulong::from(libc::SECCOMP_MODE_FILTER);
     let [on, unused]: [libc::c_ulong; 2] = [1, 0];
@@ -90,6 +96,17 @@ fn no_query_panics_if_the_host_rejects_it() {
     let _guard = crate::behaviour::FILE_LOCKS.lock();
     let output = testkit::must(testkit::process::run(&mut child, b"", testkit::PATIENCE));
     assert!(output.text().contains("1 passed"), "{}", output.text());
+}
+
+#[test]
+fn a_child_starts_even_if_it_cannot_be_tied_to_its_parent() {
+    let _guard = crate::behaviour::FILE_LOCKS.lock();
+    let run = || {
+        let rejection = SECCOMP_RET_ERRNO | libc::EPERM.cast_unsigned();
+        install_filter(&[libc::SYS_prctl], rejection, SECCOMP_RET_ALLOW);
+        platform::end_with_parent(&mut Command::new("true")).status()
+    };
+    assert!(std::thread::spawn(run).join().expect("no panic").expect("a child").success());
 }
 
 /// Fails each call with this error number.
