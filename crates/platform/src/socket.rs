@@ -78,7 +78,7 @@ pub fn limit_unsent(socket: &impl AsFd) {
 mod tests {
     use std::net::{TcpListener, TcpStream};
 
-    use super::*;
+    use super::{Duration, SockRef, set_ping_timeout, set_tcp_options};
 
     fn connection() -> TcpStream {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
