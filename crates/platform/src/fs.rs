@@ -2,13 +2,19 @@
 //!
 //! FUSE and network file systems can fail any call with that error, even if the signal's handler
 //! has `SA_RESTART`. The standard library retries only `open`, `fsync`, `fdatasync`, `ftruncate`,
-//! `chmod`, and the functions that read or write a whole buffer. This module re-exports `std::fs`,
+//! `chmod`, and the functions that read or write a whole buffer. This module re-exports those,
 //! and replaces the other functions that we use. [`Stat`] replaces the methods that call `stat`.
 
 #[cfg(unix)]
 mod directory;
 
-pub use std::fs::*;
+use std::fs::DirBuilder;
+#[cfg(not(unix))]
+pub use std::fs::{DirEntry, ReadDir, read_dir, remove_dir_all};
+pub use std::fs::{
+    File, Metadata, OpenOptions, Permissions, TryLockError, read, read_to_string, set_permissions,
+    write,
+};
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
@@ -93,6 +99,11 @@ pub fn absolute(path: impl AsRef<Path>) -> io::Result<PathBuf> {
     retry_interrupted(|| std::path::absolute(&path))
 }
 
+/// See [`std::fs::read_link`].
+pub fn read_link(path: impl AsRef<Path>) -> io::Result<PathBuf> {
+    retry_interrupted(|| std::fs::read_link(&path))
+}
+
 /// See [`std::fs::rename`].
 pub fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
     retry_interrupted(|| std::fs::rename(&from, &to))
@@ -111,6 +122,11 @@ pub fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
 /// See [`std::fs::remove_dir`].
 pub fn remove_dir(path: impl AsRef<Path>) -> io::Result<()> {
     retry_interrupted(|| std::fs::remove_dir(&path))
+}
+
+/// See [`std::fs::create_dir_all`].
+pub fn create_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
+    create_dir_all_with_mode(path.as_ref(), 0o777)
 }
 
 /// Creates a directory that must not exist yet, with these permission bits.

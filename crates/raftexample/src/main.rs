@@ -53,7 +53,7 @@ fn log(text: &str) {
 
 fn main() -> ExitCode {
     platform::set_up_process();
-    let mut arguments = std::env::args();
+    let mut arguments = std::env::args_os().map(|text| text.to_string_lossy().into_owned());
     let program = arguments.next().unwrap_or_default();
     let arguments: Vec<String> = arguments.collect();
     let options = match Options::parse(&arguments) {

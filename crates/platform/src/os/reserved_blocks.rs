@@ -1,7 +1,7 @@
 //! The blocks that ext4 reserves for a user, who is root by default. `f_bavail` leaves them out.
 //!
-//! On other file systems, `f_bfree` may include space that nobody can use. With overlayfs and NFS,
-//! it is unknown who can.
+//! On other file systems, `f_bfree` may include space that no process can use. With overlayfs and
+//! NFS, it is unknown which can.
 
 use std::fs::File;
 use std::io::{BufRead as _, BufReader, ErrorKind};

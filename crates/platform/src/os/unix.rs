@@ -38,7 +38,8 @@ fn change_owner(
     wanted: &Metadata,
     chown: impl Fn(Option<u32>, Option<u32>) -> io::Result<()>,
 ) -> io::Result<()> {
-    let (user, group) = (wanted.uid(), wanted.gid());
+    let user = wanted.uid();
+    let group = wanted.gid();
     if (current.uid(), current.gid()) == (user, group) {
         return Ok(());
     }
