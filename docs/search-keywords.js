@@ -63,7 +63,7 @@ globalThis.searchKeywords = {
   'tasks/self-healing':
     'automatic repair, auto recovery, enable self-heal, self-heal alarm, reset member',
   'tasks/slow-requests':
-    'apply request took too long, read-only range request, slow fdatasync, failed to send out heartbeat on time, server is likely overloaded, request timed out, leader flapping, frequent elections, latency spikes, slow disk, clock difference drift',
+    'apply request took too long, read-only range request, slow fdatasync, failed to send out heartbeat on time, server is likely overloaded, request timed out, leader flapping, frequent elections, latency spikes, slow disk, clock difference drift, mtu black hole, large writes hang',
   'tasks/standby':
     'dr site, secondary datacenter, asynchronous replication, active passive, read replica, site failover, failback',
   'tasks/upgrade':

@@ -25,6 +25,7 @@ mod held_appends;
 pub mod invariants;
 pub mod lazy;
 mod leases;
+mod links;
 mod log_cache;
 mod log_writer;
 mod member_type;
@@ -45,7 +46,8 @@ pub use hashes::to_hash;
 pub use log_writer::LogWriter;
 pub use member_type::has_added_itself;
 pub use message::{
-    ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, Proposal, ReadDelay,
+    ConfProposal, Effect, Event, LeaseAnswer, LeaseQuestion, LogStep, Persist, ProbeOutcome,
+    Proposal, ReadDelay,
 };
 pub use replica::{
     Boot, BootError, HELD_PROPOSALS_MAX, INFLIGHT_MESSAGES_MAX, Options, Promoter, Replica,

@@ -103,6 +103,13 @@ pub enum Event {
     /// leader, the other members elect a new one at once. They do so with pre-votes, which do no
     /// harm if the member is alive after all.
     Gone(u64),
+    /// The result of an [`Effect::Probe`].
+    Probed {
+        /// The receiver.
+        to: u64,
+        /// What became of the probe.
+        outcome: ProbeOutcome,
+    },
     /// The snapshot of an [`Effect::SendSnapshot`] was sent, or sending it has failed.
     SnapshotSent {
         /// The receiver.
@@ -132,6 +139,9 @@ pub enum Effect {
     /// Send a message to another member. If this is not possible, drop it and report
     /// [`Event::Unreachable`].
     Send(raft::Message),
+    /// Send this member a message that is larger than a packet, on a connection of its own.
+    /// [`Event::Probed`] must follow.
+    Probe(u64),
     /// Continue to read the paused append stream from this member.
     ResumeAppends(u64),
     /// Replace the paused append stream from this member by a new one, and read that.
@@ -190,6 +200,17 @@ pub enum Effect {
     ReadDelayed(ReadDelay),
     /// Log messages from Raft.
     Log(Vec<raft::LogLine>),
+}
+
+/// What became of an [`Effect::Probe`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    /// The member has received it.
+    Delivered,
+    /// The member has accepted the connection, but the message did not get through.
+    Lost,
+    /// It could not be sent, or was rejected, which says nothing about large messages.
+    Failed,
 }
 
 /// A lease request for the leader, which tracks lease expiry.

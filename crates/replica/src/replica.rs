@@ -1,6 +1,7 @@
 //! Drives the Raft node: turns its output into effects, and events into its input.
 
 mod back_pressure;
+mod black_holes;
 mod catch_up;
 mod leadership;
 mod leases;
@@ -23,12 +24,14 @@ use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::held_appends::HeldAppends;
 use crate::leases::Leases;
+use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::message::{Effect, Event, Proposal};
 use crate::reads::Reads;
 use crate::wal_writes::PendingWalWrites;
 
 use back_pressure::FORWARDED_PROPOSAL_ID;
+use black_holes::{Abdication, HAS_GIVEN_WAY};
 use leadership::{Candidacy, Leadership};
 use log::{AppendAck, LeaderAck};
 use placement::Placement;
@@ -89,6 +92,8 @@ pub struct Replica {
     keep_log_until: u64,
     leadership: Leadership,
     placement: Placement,
+    links: Links,
+    abdication: Option<Abdication>,
     committed: u64,
     /// The members that have exited since a leader was last heard from.
     exited_peers: BTreeSet<u64>,
@@ -208,6 +213,7 @@ impl Replica {
                 out.extend(self.reads.tick().map(Effect::ReadDelayed));
                 self.probe_overdue(out);
                 self.campaign_if_due();
+                self.tick_links(out);
                 self.tick_placement(out);
             }
             Event::Propose(proposals) => self.queue_proposals(proposals, out),
@@ -231,6 +237,7 @@ impl Replica {
                 {
                     self.exited_peers.clear();
                 }
+                self.record_contact(&message);
                 if self.backlog.is_some() && !self.admit_message(&mut message, out) {
                     return;
                 }
@@ -263,8 +270,10 @@ impl Replica {
                     backlog.record_stopped_peer();
                 }
                 self.held_appends.record_stopped_peer();
+                self.links.record_stopped_peer(id);
                 self.handle_peer_exit(id);
             }
+            Event::Probed { to, outcome } => self.handle_probed(to, outcome, out),
             Event::SnapshotSent { to, status } => self.handle_snapshot_sent(to, status),
             Event::TransferLeader(id) => self.node.transfer_leader(id),
             Event::ShortOfSpace(successors) => self.handle_short_of_space(&successors, out),
@@ -289,15 +298,15 @@ impl Replica {
             *ticks = ticks.saturating_sub(1);
             *ticks > 0
         });
-        let status = self.node.basic_status();
-        if !self.is_disk_stalled() {
+        if self.is_leader() {
             self.node.tick();
-        } else if status.soft_state.lead == status.id {
+            if self.is_disk_stalled() {
+                self.transfer_if_disk_stalled(out);
+            }
+        } else if self.may_campaign() {
             self.node.tick();
-            self.transfer_if_disk_stalled(out);
         } else {
-            // Time goes on, but this member does not start an election, because its own vote would
-            // be late.
+            // Time goes on, but this member does not start an election.
             self.node.tick_quiesced();
         }
     }
@@ -416,6 +425,7 @@ impl Replica {
                 }
                 out.push(Effect::Send(Message {
                     reject_hint: self.advertised_priority(),
+                    index: if self.abdication.is_some() { HAS_GIVEN_WAY } else { 0 },
                     ..message
                 }));
             }

@@ -7,7 +7,7 @@ use crate::corruption::{DATA_LOSS_EVENTS, MEMBER_REPLACED_EVENT};
 use crate::features::Features;
 use crate::nemesis::KINDS;
 use crate::run::Options;
-use crate::{backups, healing, housekeeping, operator_errors, space, standby};
+use crate::{backups, bottlenecks, healing, housekeeping, operator_errors, space, standby};
 
 /// The number of seeds after which every event must have occurred; `None` if the seeds do not
 /// choose the features.
@@ -20,7 +20,7 @@ pub fn seeds_needed(options: &Options) -> Option<u64> {
 }
 
 /// Events other than faults that are counted, and must happen.
-const NON_FAULT_EVENTS: [&str; 33] = [
+const NON_FAULT_EVENTS: [&str; 34] = [
     "starved process",
     "slow leader",
     "priority leadership transfer",
@@ -40,6 +40,7 @@ const NON_FAULT_EVENTS: [&str; 33] = [
     "lost message",
     "duplicated message",
     "blocked message",
+    "message too large",
     "installed snapshot",
     "entries read from the WAL",
     "leader held back",
@@ -76,6 +77,7 @@ pub fn missing_events(
             &standby::EVENTS,
             &backups::EVENTS,
             &housekeeping::EVENTS,
+            &bottlenecks::EVENTS,
         ]
         .concat(),
     };

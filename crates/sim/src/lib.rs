@@ -19,6 +19,7 @@
 //! liveness is checked: the members must serve requests and converge before a deadline.
 
 pub mod backups;
+pub mod bottlenecks;
 pub mod check;
 pub mod clients;
 pub mod corruption;

@@ -593,6 +593,7 @@ impl World {
         self.faults_enabled = false;
         self.clients.faults_ended_at = Some(self.now);
         self.net.unblock();
+        self.net.remove_bottlenecks();
         self.net.quality.loss = 0;
         self.net.quality.duplication = 0;
         self.net.quality.straggler_rate = 0;

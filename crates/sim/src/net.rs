@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use raft::Message;
+use raft::{Message, MessageType};
+use replica::ProbeOutcome;
 
 use crate::plan::{NetworkConfig, SECOND};
 use crate::rng::Rng;
@@ -16,6 +17,15 @@ const WRITE_TIMEOUT: u64 = 5 * SECOND;
 const RECORDED_MAX: usize = 400;
 /// The transfer of a database that takes longer than this counts as slow.
 const SLOW_STREAM: u64 = 3 * SECOND;
+
+/// The size of the transport's MTU probe.
+const PROBE_BYTES: usize = 9216;
+/// The time after which the transport gives up the dial for a probe.
+const PROBE_DIAL_TIMEOUT: u64 = 3 * SECOND;
+/// The time after which the receiver gives up a probe of which nothing arrives.
+pub(crate) const PROBE_READ_TIMEOUT: u64 = 5 * SECOND;
+/// The time after which the transport gives up any probe.
+const PROBE_TIMEOUT: u64 = 10 * SECOND;
 
 /// What happens to a message that is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +58,18 @@ pub struct Throttle {
     pub delay: u64,
 }
 
+/// What a link does to large messages, while heartbeats pass as usual.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Bottleneck {
+    /// Nothing.
+    #[default]
+    None,
+    /// It loses the messages that are larger than this, as an MTU black hole does.
+    BlackHole { mtu: usize },
+    /// Appends queue up on a connection of their own, which takes this long to transmit a byte.
+    Thin { nanos_per_byte: u64 },
+}
+
 /// The link from one member to another.
 #[derive(Debug, Default)]
 struct Link {
@@ -62,6 +84,9 @@ struct Link {
     is_clogged: bool,
     held_messages: Vec<Envelope>,
     throttle: Throttle,
+    bottleneck: Bottleneck,
+    /// When a thin link will have transmitted the appends sent so far.
+    appends_free_at: u64,
     /// The latest time at which a message sent so far arrives.
     last_arrival_at: u64,
     /// When a slow link will have transmitted everything sent so far.
@@ -73,6 +98,10 @@ struct Link {
 impl Link {
     fn loses_all(&self) -> bool {
         self.is_blocked || self.is_broken || self.is_severed
+    }
+
+    fn is_too_large(&self, bytes: impl FnOnce() -> usize) -> bool {
+        matches!(self.bottleneck, Bottleneck::BlackHole { mtu } if bytes() > mtu)
     }
 
     /// When the link will have transmitted a message that is sent now, after those before it.
@@ -106,6 +135,8 @@ pub struct Network {
     pub duplicated: u64,
     /// Messages lost to a partition.
     pub blocked: u64,
+    /// Messages lost in a black hole.
+    pub too_large: u64,
     /// Messages rejected because too many were in flight.
     pub rejected: u64,
     /// Databases whose transfer was slow.
@@ -124,6 +155,7 @@ impl Network {
             lost: 0,
             duplicated: 0,
             blocked: 0,
+            too_large: 0,
             rejected: 0,
             slow_snapshot_transfers: 0,
             rng,
@@ -184,6 +216,41 @@ impl Network {
         self.link(from, to).throttle = throttle;
     }
 
+    /// Sets what a link does to large messages. That outlasts [`Network::unblock`].
+    pub fn set_bottleneck(&mut self, from: usize, to: usize, bottleneck: Bottleneck) {
+        self.link(from, to).bottleneck = bottleneck;
+    }
+
+    /// Lets large messages pass on all links again.
+    pub fn remove_bottlenecks(&mut self) {
+        self.links.values_mut().for_each(|link| link.bottleneck = Bottleneck::None);
+    }
+
+    /// What becomes of an MTU probe, and how long that takes. It draws no random number.
+    pub fn probe(&mut self, from: usize, to: usize, now: u64) -> (ProbeOutcome, u64) {
+        if !self.is_open(from, to) || !self.is_open(to, from) {
+            return (ProbeOutcome::Failed, PROBE_DIAL_TIMEOUT);
+        }
+        let delay = self.quality.max_delay;
+        let link = self.link(from, to);
+        if link.is_too_large(|| PROBE_BYTES) {
+            return (ProbeOutcome::Lost, PROBE_READ_TIMEOUT);
+        }
+        let nanos_per_byte = match link.bottleneck {
+            // The probe shares the link with the appends.
+            Bottleneck::Thin { nanos_per_byte } => 2 * nanos_per_byte,
+            _ => link.throttle.nanos_per_byte,
+        };
+        let time = 4 * (delay + link.throttle.delay)
+            + link.free_at.saturating_sub(now)
+            + nanos_per_byte * PROBE_BYTES as u64;
+        if time > PROBE_TIMEOUT {
+            (ProbeOutcome::Lost, PROBE_TIMEOUT)
+        } else {
+            (ProbeOutcome::Delivered, time)
+        }
+    }
+
     /// Whether messages get through at the moment.
     #[must_use]
     pub fn is_open(&self, from: usize, to: usize) -> bool {
@@ -209,6 +276,10 @@ impl Network {
         let link = self.links.entry((from, to)).or_default();
         if link.loses_all() {
             self.blocked += 1;
+            return Sent::Lost;
+        }
+        if link.is_too_large(|| message.encoded_len()) {
+            self.too_large += 1;
             return Sent::Lost;
         }
         if link.in_flight >= limit || link.transmitted_at(now, message) > now + WRITE_TIMEOUT {
@@ -239,6 +310,13 @@ impl Network {
         let is_ordered = self.quality.ordered;
         let link = self.link(from, to);
         link.in_flight += 1;
+        if let Bottleneck::Thin { nanos_per_byte } = link.bottleneck
+            && message.msg_type == MessageType::App
+        {
+            link.appends_free_at =
+                link.appends_free_at.max(now) + nanos_per_byte * message.encoded_len() as u64;
+            return link.appends_free_at + delay;
+        }
         let mut at = now + delay;
         if link.throttle != Throttle::default() {
             link.free_at = link.transmitted_at(now, message).min(now + WRITE_TIMEOUT);
@@ -269,7 +347,8 @@ impl Network {
     /// How long the transfer of a database takes, which has a connection of its own; `None` if it
     /// does not get through.
     pub fn stream(&mut self, from: usize, to: usize, bytes: usize) -> Option<u64> {
-        if !self.is_open(from, to) || self.rng.chance(self.quality.loss) {
+        let is_too_large = self.link(from, to).is_too_large(|| bytes);
+        if is_too_large || !self.is_open(from, to) || self.rng.chance(self.quality.loss) {
             return None;
         }
         let time = self.delay() + self.quality.snapshot_nanos_per_byte * bytes as u64;

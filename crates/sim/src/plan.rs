@@ -6,6 +6,7 @@ use std::time::Duration;
 use cluster::Version;
 use replica::admission::WINDOW;
 
+use crate::bottlenecks::Scenario;
 use crate::features::{Feature, Features};
 use crate::membership::Change;
 use crate::nemesis::{Fault, KINDS};
@@ -152,6 +153,10 @@ pub struct Plan {
     pub settings: Settings,
     /// If set, the run ends with request bursts under these latencies.
     pub latency: Option<Latency>,
+    /// If set, one member's links lose all larger messages during the other faults.
+    pub black_hole_mtu: Option<usize>,
+    /// If set, this scenario takes the place of the faults.
+    pub bottleneck_scenario: Option<Scenario>,
 }
 
 impl Plan {
@@ -312,6 +317,8 @@ impl Plan {
             has_users,
             features: Features::default(),
             schedule: None,
+            black_hole_mtu: None,
+            bottleneck_scenario: None,
             settings: Settings {
                 election_ticks: *rng.pick(&[10, 10, 5]),
                 tick: Duration::from_millis(*rng.pick(&[100, 100, 50])),
@@ -357,6 +364,9 @@ impl Plan {
     #[must_use]
     pub(crate) fn for_seed(mut self, seed: u64) -> Self {
         self.settings.small_batches_wait = seed > 100 && seed % 4 == 1;
+        if seed > 100 && seed % 10 == 7 {
+            self.black_hole_mtu = Some(*Rng::new(seed).pick(&[200, 600, 1400]));
+        }
         self
     }
 

@@ -59,6 +59,8 @@ pub enum Output {
     Send(Message),
     /// A message with the database of a snapshot.
     SendSnapshot(Message, Bytes),
+    /// An MTU probe of the link to the member with this ID.
+    Probe(u64),
     /// The response to a proposal.
     Reply(Reply),
     /// A proposal that was rejected.

@@ -146,6 +146,11 @@ pub fn run(seed: u64, options: &Options) -> Report {
     if crate::housekeeping::has_scenario(seed) && report.violations.is_empty() {
         report.append_with_counts(crate::housekeeping::run(seed, options));
     }
+    if let Some(scenario) = crate::bottlenecks::Scenario::of_seed(seed)
+        && report.violations.is_empty()
+    {
+        report.append_with_counts(scenario.run(seed, options));
+    }
     report
 }
 
@@ -183,6 +188,7 @@ pub(crate) fn report(seed: u64, mut world: World, inconclusive: u64) -> Report {
         ("lost message", world.net.lost),
         ("duplicated message", world.net.duplicated),
         ("blocked message", world.net.blocked),
+        ("message too large", world.net.too_large),
         ("installed snapshot", world.observer.snapshot_installs),
         ("stalled leader", world.observer.stalled_leader_transfers),
         ("slow leader", world.observer.slow_leader_transfers),
@@ -238,9 +244,13 @@ impl World {
         if self.plan.features.has(Feature::Backups) {
             self.step_backups();
         }
-        match self.has_standbys() {
-            true => self.run_disaster_recovery(),
-            false => self.run_until(self.plan.fault_phase_duration),
+        if self.has_standbys() {
+            self.run_disaster_recovery();
+        } else if let Some(scenario) = self.plan.bottleneck_scenario {
+            self.check_bottleneck(scenario);
+        } else {
+            self.open_planned_black_hole();
+            self.run_until(self.plan.fault_phase_duration);
         }
         self.end_all_faults();
         let faults_ended_at = self.now;
@@ -393,7 +403,7 @@ impl World {
     }
 
     /// Whether the leader has the highest priority of all voters.
-    fn has_preferred_leader(&self) -> bool {
+    pub(crate) fn has_preferred_leader(&self) -> bool {
         let priority = |node: usize| {
             self.plan.settings.priority_of(self.nodes[node].identity.metadata.node_id)
         };

@@ -11,6 +11,7 @@ use std::sync::Arc;
 
 use cluster::standby::{Question, Sighting};
 use cluster::{Cluster, InitialCluster};
+use replica::ProbeOutcome;
 
 use self::clusters::ClusterRecords;
 use self::delivery::SnapshotTransfer;
@@ -43,6 +44,8 @@ pub enum Action {
     CheckSlowLeader { node: usize, incarnation: u64 },
     /// A message arrives.
     Deliver { from: usize, to: usize, envelope: Box<Envelope> },
+    /// A member learns what became of its MTU probe.
+    Probed { node: usize, incarnation: u64, to: u64, outcome: ProbeOutcome },
     /// The transfer of a snapshot ends, unless it was broken off before.
     TransferDone(u64),
     /// A member's RPC layer handles the oldest of the outputs in flight to it.
@@ -325,6 +328,9 @@ impl World {
             Action::Timer { node, incarnation, timer } => self.timer(node, incarnation, timer),
             Action::CheckSlowLeader { node, incarnation } => self.check_pace(node, incarnation),
             Action::Deliver { from, to, envelope } => self.deliver(from, to, envelope),
+            Action::Probed { node, incarnation, to, outcome } => {
+                self.finish_probe(node, incarnation, to, outcome)
+            }
             Action::TransferDone(number) => self.finish_snapshot(number),
             Action::Disarm => self.disarm_while_clients_run(),
             Action::PromoteLearner { learner_id, tries_left } => {

@@ -41,6 +41,7 @@ mod io;
 mod keep_alive_batch;
 mod metrics;
 mod mismatch;
+mod mtu_probe;
 mod non_member;
 mod peer;
 mod pipeline;

@@ -22,6 +22,7 @@ use crate::hex;
 use crate::io::Connection;
 use crate::metrics::Metrics;
 use crate::mismatch::MismatchLogLimiter;
+use crate::mtu_probe;
 use crate::peer::Peer;
 use crate::probe;
 use crate::schedule::AlignedSchedule;
@@ -335,6 +336,20 @@ impl Transport {
     #[must_use]
     pub fn open_streams(&self, id: u64) -> usize {
         self.shared.peer(id).map_or(0, |peer| peer.open_streams())
+    }
+
+    /// Tests whether a message that is larger than a packet reaches a member, on a connection of
+    /// its own. The result is false if the member accepts the connection but the message does not
+    /// get through for seconds, as with an MTU black hole. Must be awaited within a tokio runtime.
+    ///
+    /// # Errors
+    /// If the member is unknown, cannot be connected to, or rejects the message.
+    pub fn probe_mtu(&self, id: u64) -> impl Future<Output = io::Result<bool>> + Send + use<> {
+        let peer = self.shared.peer(id);
+        async move {
+            let peer = peer.ok_or(io::ErrorKind::NotFound)?;
+            mtu_probe::send(&peer).await
+        }
     }
 
     /// Sends a request outside the Raft protocol to another member.

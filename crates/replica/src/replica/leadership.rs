@@ -57,6 +57,12 @@ impl Replica {
         self.wal_writes.oldest_age_ticks() >= u64::from(self.options.election_ticks)
     }
 
+    /// Whether this member should start an election. With a stalled disk its own vote would be
+    /// late, and behind a black hole it could not commit.
+    pub(super) fn may_campaign(&self) -> bool {
+        !self.is_disk_stalled() && !self.abstains()
+    }
+
     /// Transfers the leadership if the other members have committed entries without this member's
     /// disk, and so can continue without it. A leader applies an entry, and responds to its client,
     /// only after persisting the entry itself.
@@ -135,7 +141,7 @@ impl Replica {
         }
         let is_due = ticks.start == 0;
         *ticks = ticks.start.saturating_sub(1)..ticks.end - 1;
-        if is_due && !self.is_disk_stalled() {
+        if is_due && self.may_campaign() {
             // Raft rejects it if this member must not start an election now.
             let _ = self.node.campaign();
         }
@@ -158,12 +164,13 @@ impl Replica {
         self.node.with_progress(|id, progress| {
             let is_eligible =
                 id != self.options.id && !progress.is_learner && progress.recent_active;
-            let candidate = (progress.match_index, std::cmp::Reverse(id));
+            let candidate =
+                (progress.match_index, !self.links.has_given_way(id), std::cmp::Reverse(id));
             if is_eligible && best.is_none_or(|best| candidate > best) {
                 best = Some(candidate);
             }
         });
-        best.map(|(_, std::cmp::Reverse(id))| id)
+        best.map(|(_, _, std::cmp::Reverse(id))| id)
     }
 
     pub(super) fn transfer_leadership(&mut self) {

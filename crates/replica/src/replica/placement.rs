@@ -194,8 +194,8 @@ impl Replica {
         let is_behind = self.committed.saturating_sub(self.applied) > UNAPPLIED_MAX;
         let is_cooling_down =
             self.placement.cooldown_rounds > 0 || self.placement.low_space_ticks > 0;
-        let is_ineligible =
-            is_cooling_down || self.is_stopping || self.is_disk_stalled() || is_behind;
+        let cannot_commit = self.is_disk_stalled() || self.abdication.is_some();
+        let is_ineligible = is_cooling_down || self.is_stopping || cannot_commit || is_behind;
         if is_ineligible { 0 } else { self.options.leader_priority }
     }
 
@@ -254,7 +254,7 @@ impl Replica {
         }
     }
 
-    fn may_transfer(&self) -> bool {
+    pub(super) fn may_transfer(&self) -> bool {
         self.is_leader() && !self.is_stopping && self.node.basic_status().lead_transferee == 0
     }
 }

@@ -13,6 +13,7 @@ use crate::apply_progress::ApplyProgress;
 use crate::backlog::Backlog;
 use crate::forwarded::Forwarded;
 use crate::held_appends::HeldAppends;
+use crate::links::Links;
 use crate::log_cache::LogCache;
 use crate::reads::Reads;
 use crate::wal_writes::PendingWalWrites;
@@ -172,6 +173,8 @@ impl Replica {
             wal_writes: PendingWalWrites::default(),
             backlog,
             held_appends: HeldAppends::default(),
+            links: Links::new(options.election_ticks),
+            abdication: None,
             options,
             node,
             pending_proposals: VecDeque::new(),

@@ -1,6 +1,7 @@
 //! The behavior of a follower and of a leader, tested with hand-made messages.
 
 mod back_pressure;
+mod black_holes;
 mod catch_up;
 mod early_change;
 mod elections;

@@ -184,6 +184,9 @@ impl Member {
             Effect::SendSnapshot(message) => {
                 let _ = write!(text, "send snapshot to {}", message.to);
             }
+            Effect::Probe(to) => {
+                let _ = write!(text, "probe {to}");
+            }
             Effect::Install(snapshot) => {
                 let _ = write!(text, "install {}", snapshot.metadata.index);
             }

@@ -6,6 +6,7 @@
 
 mod apply_outbox;
 mod heartbeats;
+mod link_prober;
 mod log_reader;
 mod observer;
 mod timer;
@@ -31,6 +32,7 @@ use tokio::runtime::Handle;
 use tracing::{debug, error, info, warn};
 
 use self::apply_outbox::ApplyOutbox;
+use self::link_prober::LinkProber;
 use self::log_reader::LogReader;
 use self::observer::Observer;
 use self::timer::Timer;
@@ -96,6 +98,7 @@ pub(crate) fn start(
         applied: Arc::clone(&shared.applied),
         disk,
         log_reader: LogReader { wal_dir, consensus: shared.consensus.clone() },
+        link_prober: LinkProber::new(shared.consensus.clone(), &shared.metrics),
         pending_appends: Unwritten::default(),
         apply: ApplyOutbox::new(shared.apply.clone()),
         inboxes: Arc::clone(&shared.inboxes),
@@ -137,6 +140,7 @@ struct Consensus<C> {
     applied: Arc<AppliedIndex>,
     disk: Sender<DiskInput>,
     log_reader: LogReader,
+    link_prober: LinkProber,
     pending_appends: Unwritten,
     apply: ApplyOutbox,
     inboxes: Arc<[Arc<Inbox>]>,
@@ -196,6 +200,7 @@ impl<C: Clock> Consensus<C> {
                 next_tick = Some((tick_at + self.tick).max(now));
                 self.replica.handle(Event::Tick, &mut effects);
                 self.publish_connections();
+                self.link_prober.publish(&self.replica);
                 self.promote_learner();
                 if self.should_advance_ticks && now < advance_until {
                     self.advance_ticks(&mut effects);
@@ -378,6 +383,7 @@ impl<C: Clock> Consensus<C> {
             }
             Effect::Apply(entries) => self.apply.send(apply::Input::Entries(entries)),
             Effect::Send(message) => self.outgoing_messages.push(message),
+            Effect::Probe(to) => self.link_prober.probe(&self.peers.transport, to),
             Effect::ResumeAppends(from) => self.peers.transport.resume_appends(from),
             Effect::DiscardAppends(from) => self.peers.transport.discard_appends(from),
             Effect::SendSnapshot(message) => match &self.monitor {

@@ -51,6 +51,17 @@ impl World {
         });
     }
 
+    /// Writes the first of the clients' keys through a member.
+    pub(crate) fn put_key(&mut self, node: usize) {
+        let op = Op::Put { key: 0, value: self.clients.next_number() };
+        self.send_extra_request(BULK_CLIENT + 1, node, &op, SECOND);
+    }
+
+    /// Writes a value of this size through a member.
+    pub(crate) fn put_large(&mut self, node: usize, bytes: u64) {
+        self.put_bulk(BULK_CLIENT, node, bytes, 5 * SECOND);
+    }
+
     fn put_bulk(&mut self, client: usize, node: usize, bytes: u64, timeout: u64) {
         let op = Op::PutBulk { value: self.clients.next_number(), bytes };
         self.send_extra_request(client, node, &op, timeout);

@@ -550,6 +550,7 @@ impl Harness {
                 | Output::CommandResponse(..)
                 | Output::LeaseResponse(..)
                 | Output::WatchResponse(_)
+                | Output::Probe(_)
                 | Output::Removed => {}
             }
         }

@@ -79,6 +79,7 @@ impl Process {
                 observer.on_send(self.id, &message);
                 out.push(Output::Send(message));
             }
+            Effect::Probe(to) => out.push(Output::Probe(to)),
             Effect::ResumeAppends(from) | Effect::DiscardAppends(from) => {
                 let discards = matches!(effect, Effect::DiscardAppends(_));
                 observer.held_back_leaders += u64::from(self.resume_appends(from, discards));

@@ -2,10 +2,10 @@
 
 use bytes::Bytes;
 use raft::{Message, SnapshotStatus};
-use replica::Event;
+use replica::{Event, ProbeOutcome};
 
 use super::{Action, World};
-use crate::net::{Envelope, Sent};
+use crate::net::{Envelope, PROBE_READ_TIMEOUT, Sent};
 use crate::plan::MS;
 use crate::process::{Exit, Stage};
 use crate::trace;
@@ -58,6 +58,39 @@ impl World {
             self.after(at - self.now, Action::Deliver { from, to, envelope: envelope.clone() });
         }
         self.after(arrival - self.now, Action::Deliver { from, to, envelope });
+    }
+
+    /// Probes a link. A member that simulates etcd never does, and so never gives way.
+    pub(super) fn send_probe(&mut self, node: usize, to: u64) {
+        if self.nodes[node].simulates_etcd {
+            return;
+        }
+        let peer = self.node_of(node, to).filter(|peer| self.nodes[*peer].process.is_some());
+        let (outcome, time) = match peer {
+            None => (ProbeOutcome::Failed, MS),
+            Some(peer) if self.nodes[peer].paused_until > self.now + PROBE_READ_TIMEOUT => {
+                (ProbeOutcome::Lost, PROBE_READ_TIMEOUT)
+            }
+            Some(peer) => self.net.probe(node, peer, self.now),
+        };
+        let incarnation = self.nodes[node].incarnation;
+        self.after(time, Action::Probed { node, incarnation, to, outcome });
+    }
+
+    /// Tells the replica directly, which only logs it and acts at its next tick. To schedule its
+    /// stage would draw a random number, so a probe without any effect would change the run.
+    pub(super) fn finish_probe(
+        &mut self,
+        node: usize,
+        incarnation: u64,
+        to: u64,
+        outcome: ProbeOutcome,
+    ) {
+        let host = &mut self.nodes[node];
+        if let Some(process) = host.process.as_mut().filter(|_| host.incarnation == incarnation) {
+            self.trace.log(self.now, || format!("m{node} has probed {to:x}: {outcome:?}"));
+            process.replica.handle(Event::Probed { to, outcome }, &mut Vec::new());
+        }
     }
 
     /// Sends a message that always arrives, after the usual delay.

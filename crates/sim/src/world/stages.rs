@@ -216,6 +216,7 @@ impl World {
                 Output::SendSnapshot(message, database) => {
                     self.send_snapshot(node, message, database);
                 }
+                Output::Probe(to) => self.send_probe(node, to),
                 // As in etcd, it stays for a moment, so that the others learn that the removal is
                 // committed.
                 Output::Removed => {

@@ -1,5 +1,6 @@
 //! Short runs of each kind of simulation.
 
+mod bottlenecks;
 mod crash;
 mod features;
 mod healing;

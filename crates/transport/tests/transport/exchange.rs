@@ -2,6 +2,7 @@
 
 mod connections;
 mod handshake_metadata;
+mod mtu_probe;
 mod node;
 mod pauses;
 mod requests;
