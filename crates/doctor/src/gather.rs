@@ -100,6 +100,7 @@ impl From<client::Error> for Failure {
     fn from(error: client::Error) -> Self {
         let is_denied = matches!(error.code(), Code::PermissionDenied | Code::Unauthenticated)
             || error.is(EtcdError::UserEmpty);
+        let is_timeout = matches!(error, client::Error::DeadlineExceeded { connection: None });
         let text = match error {
             client::Error::DeadlineExceeded { connection: Some(reason) } => reason,
             client::Error::DeadlineExceeded { connection: None } => "no answer in time".to_owned(),
@@ -109,7 +110,7 @@ impl From<client::Error> for Failure {
             error if is_denied => format!("{error}; log in as a user with the role root"),
             error => error.to_string(),
         };
-        Self { text, is_denied }
+        Self { text, is_denied, is_timeout }
     }
 }
 
@@ -263,6 +264,9 @@ pub(crate) async fn metrics(client: &Client, url: &str) -> Result<Readings, Fail
     let to_failure =
         |reason: String| Failure::new(format!("no metrics at {url}/metrics: {reason}"));
     let response = client.http(url, "/metrics", None).await;
-    let response = response.map_err(|error| to_failure(Failure::from(error).text))?;
+    let response = response.map_err(Failure::from).map_err(|failure| Failure {
+        is_timeout: failure.is_timeout,
+        ..to_failure(failure.text)
+    })?;
     Readings::from_response(response.status, &response.body).map_err(to_failure)
 }

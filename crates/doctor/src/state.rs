@@ -32,11 +32,13 @@ pub(crate) struct Failure {
     pub(crate) text: String,
     /// Whether the member has responded, and rejected this user.
     pub(crate) is_denied: bool,
+    /// Whether the request has timed out, without an error of its connection.
+    pub(crate) is_timeout: bool,
 }
 
 impl Failure {
     pub(crate) fn new(text: impl Into<String>) -> Self {
-        Self { text: text.into(), is_denied: false }
+        Self { text: text.into(), is_denied: false, is_timeout: false }
     }
 }
 

@@ -36,6 +36,13 @@ const PEER_RTT_METRIC: &str = "etcd_network_peer_round_trip_time_seconds";
 /// probes take longer.
 const SLOW_RTT_SECONDS: f64 = 0.1024;
 
+/// Has a series for each peer to which a member's large messages are lost. etcd has no such metric.
+const BLACK_HOLE_METRIC: &str = "etcd_network_peer_black_hole";
+const MTU_REMEDY: [&str; 2] = [
+    "# Find the largest packet that passes, with ping -M do -s SIZE. If it is below the MTU of the interfaces, lower that,",
+    "# or set the sysctl net.ipv4.tcp_mtu_probing=1 on all members. See docs/tasks/slow-requests.md.",
+];
+
 /// The leader changes too often if it has changed this many times, and more than once in an hour on
 /// average.
 const LEADER_CHANGES_MIN: i64 = 4;
@@ -139,6 +146,7 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
     if cluster.members.len() == 1 {
         return results.skip("the only member has no peers");
     }
+    black_holes(cluster, results);
     let mut evidence = Vec::new();
     // Standbys are meant to be far away, and no write waits for them.
     let non_standbys =
@@ -172,6 +180,56 @@ pub(super) fn network(cluster: &Cluster<'_>, results: &mut CheckResults) {
                 "# Look for a saturated link or a busy machine. If the members are far apart, set --heartbeat-interval",
                 "# on all of them to the round trip, and --election-timeout to ten times that. After that, use --skip=network.",
             ],
+        );
+    }
+}
+
+/// Reports the links on which a leader, or a former one, has found that large messages are lost.
+/// The same black hole can hide that member's metrics from the doctor.
+fn black_holes(cluster: &Cluster<'_>, results: &mut CheckResults) {
+    let mut severity = Warning;
+    let mut evidence = Vec::new();
+    for node in &cluster.reachable {
+        if [&node.first, &node.last]
+            .iter()
+            .all(|sample| sample.metrics.as_ref().is_err_and(|failure| failure.is_timeout))
+        {
+            results.add_finding(
+                Warning,
+                format!(
+                    "large responses of {} do not arrive, perhaps because of a wrong MTU",
+                    node.name()
+                ),
+                [format!(
+                    "its status arrives from {}, but its metrics have timed out twice",
+                    node.url
+                )],
+                MTU_REMEDY,
+            );
+        }
+        let Ok(metrics) = &node.last.metrics else { continue };
+        for id in metrics.texts(BLACK_HOLE_METRIC, "To") {
+            let mut members = cluster.members.iter();
+            let Some(peer) = members.find(|peer| format!("{:x}", peer.entry.id) == id) else {
+                continue;
+            };
+            if !peer.entry.is_learner {
+                severity = Critical;
+            }
+            evidence.push(format!(
+                "small messages from {} have reached {} at {}, but large ones do not",
+                node.name(),
+                peer.name(),
+                peer.entry.peer_urls.join(",")
+            ));
+        }
+    }
+    if !evidence.is_empty() {
+        results.add_finding(
+            severity,
+            "large messages between members are lost, probably because of a wrong MTU",
+            evidence,
+            MTU_REMEDY,
         );
     }
 }

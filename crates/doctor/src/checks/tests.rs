@@ -572,6 +572,34 @@ fn a_disk_is_slow_by_its_fraction_of_slow_fsyncs() {
 }
 
 #[test]
+fn a_black_hole_names_both_members_and_the_mtu() {
+    let state_with = |peer: &str| {
+        with_third_member(|observation| {
+            observation.last.metrics =
+                parse_metrics(&format!("etcd_network_peer_black_hole{{To=\"{peer}\"}} 1\n"));
+        })
+    };
+    let state = state_with("2");
+    assert_eq!(findings_of(&state), [("network", Critical)]);
+    let finding = report(&state).findings.remove(0);
+    assert!(finding.summary.contains("MTU"), "{finding:?}");
+    assert!(finding.evidence.contains("from m3 have reached m2"), "{finding:?}");
+    assert!(findings_of(&state_with("9")).is_empty(), "that member has been removed");
+}
+
+#[test]
+fn metrics_that_always_time_out_suggest_a_black_hole() {
+    for (first, last, count) in [(true, true, 1), (false, true, 0), (false, false, 0)] {
+        let state = with_third_member(|observation| {
+            let failure = |is_timeout| Err(Failure { is_timeout, ..Failure::new("no metrics") });
+            observation.first.metrics = failure(first);
+            observation.last.metrics = failure(last);
+        });
+        assert_eq!(findings_of(&state), vec![("network", Warning); count]);
+    }
+}
+
+#[test]
 fn dropped_log_lines_are_a_warning_only_while_they_grow() {
     for (before, severity) in [(7, Info), (6, Warning)] {
         let state = with_third_member(|observation| {
