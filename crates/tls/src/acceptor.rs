@@ -75,8 +75,8 @@ struct CachedConfig {
     authorities: Option<Arc<Authorities>>,
     sessions: Arc<SessionValidity>,
     config: Arc<ServerConfig>,
-    /// For clients that offer a post-quantum key exchange. It shares the sessions of `config`.
-    hybrid_config: Arc<ServerConfig>,
+    /// For clients that prefer P-384. It shares the sessions of `config`.
+    p384_config: Arc<ServerConfig>,
 }
 
 impl CachedConfig {
@@ -96,17 +96,16 @@ impl CachedConfig {
             config.send_tls13_tickets = 1;
             Ok(config)
         };
-        let config = Arc::new(config_with(options.provider())?);
-        let mut hybrid = config_with(key_exchange::requiring_hybrids(options.provider()))?;
-        hybrid.session_storage = Arc::clone(&config.session_storage);
-        Ok(Self { authorities, sessions, config, hybrid_config: Arc::new(hybrid) })
+        let config = Arc::new(config_with(key_exchange::without_p384(options.provider()))?);
+        let mut p384_config = config_with(options.provider())?;
+        p384_config.session_storage = Arc::clone(&config.session_storage);
+        Ok(Self { authorities, sessions, config, p384_config: Arc::new(p384_config) })
     }
 
     /// The configuration for a client that offers these groups.
     fn config(&self, offered_groups: &[NamedGroup]) -> Arc<ServerConfig> {
-        let has_hybrid =
-            key_exchange::supports_any_group(self.hybrid_config.crypto_provider(), offered_groups);
-        Arc::clone(if has_hybrid { &self.hybrid_config } else { &self.config })
+        let prefers_p384 = key_exchange::prefers_p384(offered_groups);
+        Arc::clone(if prefers_p384 { &self.p384_config } else { &self.config })
     }
 }
 
@@ -308,7 +307,8 @@ impl Acceptor {
         let hello = match hello::read(&mut socket).await? {
             Hello::Valid(accepted) => accepted,
             Hello::InvalidSni(received) => {
-                let config = shared.config_for_invalid_sni().map_err(io::Error::other)?;
+                let groups = hello::offered_groups(&received).await.unwrap_or_default();
+                let config = shared.config_for_invalid_sni(&groups).map_err(io::Error::other)?;
                 let accepting = hello::accept_invalid_sni(socket, &received, config, server_name);
                 return Box::pin(accepting).await.map(Box::new);
             }
@@ -382,11 +382,18 @@ impl Shared {
 
     /// A configuration for one handshake of [`hello::accept_invalid_sni`]. Its session cannot be
     /// resumed.
-    fn config_for_invalid_sni(&self) -> Result<Arc<ServerConfig>, Error> {
+    fn config_for_invalid_sni(
+        &self,
+        offered_groups: &[NamedGroup],
+    ) -> Result<Arc<ServerConfig>, Error> {
         let Self { options, protocols, identity, .. } = self;
         let verifier =
             client_verifier(options, self.authorities.as_ref().map(Bundle::get), Arc::default());
-        let provider = transcript::provider(options.provider());
+        let mut provider = options.provider();
+        if !key_exchange::prefers_p384(offered_groups) {
+            provider = key_exchange::without_p384(provider);
+        }
+        let provider = transcript::provider(provider);
         let verifier = transcript::verifier(verifier);
         let mut config = base_config(options, protocols, identity, provider, verifier)?;
         config.session_storage = Arc::new(NoServerSessionStorage {});

@@ -2,13 +2,13 @@
 //!
 //! The first are *hybrids* of a curve and ML-KEM, which protect recorded traffic against quantum
 //! computers. They need TLS 1.3. A client sends a key share of the first group. rustls adds one of
-//! that hybrid's curve, so a server without hybrids needs no second `ClientHello`.
+//! the first curve, so a server without hybrids needs no second `ClientHello`.
 
+use rustls::NamedGroup;
 use rustls::crypto::aws_lc_rs::kx_group::{
     SECP256R1, SECP256R1MLKEM768, SECP384R1, X25519, X25519MLKEM768,
 };
-use rustls::crypto::{ActiveKeyExchange, CryptoProvider, SupportedKxGroup};
-use rustls::{Error, NamedGroup, ProtocolVersion};
+use rustls::crypto::{CryptoProvider, SupportedKxGroup};
 
 type Group = &'static dyn SupportedKxGroup;
 
@@ -31,48 +31,24 @@ fn groups_for_godebug(godebug: &str) -> Vec<Group> {
     groups
 }
 
-/// The same provider, with only its hybrids for TLS 1.3.
+/// The same provider without P-384.
 ///
-/// Go's server takes a hybrid wherever the client lists it, and rustls takes the first of the
-/// client's groups that it has. So a server uses this provider for the clients that offer a hybrid.
-pub(crate) fn requiring_hybrids(mut provider: CryptoProvider) -> CryptoProvider {
-    static CURVES: [OnlyTls12; 3] = [OnlyTls12(X25519), OnlyTls12(SECP256R1), OnlyTls12(SECP384R1)];
-    provider.kx_groups.retain(|group| !group.usable_for_version(ProtocolVersion::TLSv1_2));
-    for curve in &CURVES {
-        provider.kx_groups.push(curve);
-    }
+/// Like Go's server, rustls takes a hybrid wherever the client lists it. But it then prefers P-384,
+/// which is slow, and costs a round trip because few clients send a key share for it. So a server
+/// uses this provider unless the client [prefers P-384](prefers_p384) too.
+pub(crate) fn without_p384(mut provider: CryptoProvider) -> CryptoProvider {
+    provider.kx_groups.retain(|group| group.name() != NamedGroup::secp384r1);
     provider
 }
 
-/// Whether a provider can use one of a client's groups in TLS 1.3.
-pub(crate) fn supports_any_group(provider: &CryptoProvider, offered: &[NamedGroup]) -> bool {
-    provider.kx_groups.iter().any(|group| {
-        group.usable_for_version(ProtocolVersion::TLSv1_3) && offered.contains(&group.name())
-    })
-}
-
-/// A curve that is kept for handshakes that negotiate TLS 1.2.
-#[derive(Debug)]
-struct OnlyTls12(Group);
-
-impl SupportedKxGroup for OnlyTls12 {
-    fn start(&self) -> Result<Box<dyn ActiveKeyExchange>, Error> {
-        self.0.start()
-    }
-
-    fn name(&self) -> NamedGroup {
-        self.0.name()
-    }
-
-    fn usable_for_version(&self, version: ProtocolVersion) -> bool {
-        version == ProtocolVersion::TLSv1_2
-    }
+/// Whether P-384 is the first of our curves among a client's groups.
+pub(crate) fn prefers_p384(offered: &[NamedGroup]) -> bool {
+    use NamedGroup::{X25519, secp256r1, secp384r1};
+    offered.iter().find(|group| [X25519, secp256r1, secp384r1].contains(group)) == Some(&secp384r1)
 }
 
 #[cfg(test)]
 mod tests {
-    use rustls::crypto::aws_lc_rs::default_provider;
-
     use super::*;
 
     #[test]
@@ -85,12 +61,10 @@ mod tests {
             ("tlsmlkem=0,tlsmlkem=1", [true, true]),
             ("tlsmlkem,tlsmlkem=00,xtlsmlkem=0,,", [true, true]),
         ] {
-            let inner =
-                CryptoProvider { kx_groups: groups_for_godebug(godebug), ..default_provider() };
-            assert!(supports_any_group(&inner, &[NamedGroup::X25519]), "{godebug}");
-            let strict = requiring_hybrids(inner);
-            let found =
-                hybrids.map(|hybrid| supports_any_group(&strict, &[NamedGroup::X25519, hybrid]));
+            let groups = groups_for_godebug(godebug);
+            let has = |name| groups.iter().any(|group| group.name() == name);
+            assert!(has(NamedGroup::X25519), "{godebug}");
+            let found = hybrids.map(has);
             assert_eq!(found, expected, "{godebug}");
         }
     }

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use rustls::server::Accepted;
-use rustls::{HandshakeKind, PeerMisbehaved, ServerConfig, ServerConnection};
+use rustls::{HandshakeKind, NamedGroup, PeerMisbehaved, ServerConfig, ServerConnection};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWriteExt as _, ReadBuf};
 use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor};
@@ -28,6 +28,8 @@ const CLIENT_HELLO: u8 = 1;
 /// The type of the extension with the server name, and a type from the range for private use.
 const SNI_EXTENSION: [u8; 2] = [0, 0];
 const IGNORED_EXTENSION: [u8; 2] = [0xff, 0x5e];
+/// The type of the extension with the groups for the key exchange.
+const GROUPS_EXTENSION: [u8; 2] = [0, 10];
 /// The limits of rustls for a `ClientHello` and for the contents of a record.
 const HELLO_BYTES_MAX: usize = 1 << 16;
 const RECORD_BYTES_MAX: usize = 1 << 14;
@@ -57,6 +59,18 @@ pub(super) async fn read(socket: &mut impl Socket) -> io::Result<Hello> {
     // The client may have disconnected already.
     let _ = socket.write_all(&alert).await;
     Err(error)
+}
+
+/// The groups that the client offers in the bytes of [`Hello::InvalidSni`].
+pub(super) async fn offered_groups(mut received: &[u8]) -> Option<Vec<NamedGroup>> {
+    let mut hello = Vec::new();
+    while !is_complete(&hello) {
+        hello.extend(read_record(&mut received).await.ok()?.1);
+    }
+    let mut all = extensions(&hello)?.into_iter().filter_map(|extension| hello.get(extension));
+    // The list follows the type and two lengths.
+    let list = all.find(|extension| extension.starts_with(&GROUPS_EXTENSION))?.get(6..)?;
+    Some(list.as_chunks().0.iter().map(|group| u16::from_be_bytes(*group).into()).collect())
 }
 
 /// Performs the handshake that began with the bytes of [`Hello::InvalidSni`]. `config` must be one

@@ -105,14 +105,14 @@ fn a_client_detects_a_server_without_tls() {
     assert_eq!(text, "tls: first record does not look like a TLS handshake");
 }
 
-/// A record with a ClientHello of TLS 1.3 that has these key shares and this last extension.
-fn client_hello(key_shares: &[u8], last_extension: &[u8]) -> Vec<u8> {
+/// A record with a ClientHello of TLS 1.3 that has these groups, key shares and last extension.
+fn client_hello(groups: &[u8], key_shares: &[u8], last_extension: &[u8]) -> Vec<u8> {
     let with_len = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
     let extension = |kind: u8, body: &[u8]| [vec![0, kind], with_len(body)].concat();
     let extensions = [
-        // The version, the group X25519, signatures with P-256, and sessions with a key exchange.
+        // The version, the groups, signatures with P-256, and sessions with a key exchange.
         extension(43, &[2, 3, 4]),
-        extension(10, &with_len(&[0, 29])),
+        extension(10, &with_len(groups)),
         extension(13, &with_len(&[4, 3])),
         extension(45, &[1, 1]),
         extension(51, &with_len(key_shares)),
@@ -132,6 +132,21 @@ fn a_second_hello_may_withdraw_its_session() {
     let session = [&[0, 41, 0, 44, 0, 7, 0, 1, 9, 0, 0, 0, 0, 0, 33, 32][..], &[9; 32]].concat();
     let key_share = [&[0, 29, 0, 32][..], &[9; 32]].concat();
     // The first hello has no key share, so the server asks for another.
-    let (error, _) = send(&[client_hello(&[], &session), client_hello(&key_share, &[])].concat());
+    let (error, _) = send(
+        &[client_hello(&[0, 29], &[], &session), client_hello(&[0, 29], &key_share, &[])].concat(),
+    );
     assert_eq!(error, "EOF", "the server accepts both, and waits for the client's Finished");
+}
+
+#[test]
+fn an_invalid_server_name_does_not_change_the_choice_of_the_curve() {
+    const X25519: u8 = 29;
+    const P384: u8 = 24;
+    let name = [0, 0, 0, 8, 0, 6, 0, 0, 3, b'a', b':', b'1'];
+    for [first, second] in [[X25519, P384], [P384, X25519]] {
+        let (_, response) = send(&client_hello(&[0, first, 0, second], &[], &name));
+        // This extension of a HelloRetryRequest asks for a key share of one group.
+        let request = [0, 51, 0, 2, 0, first];
+        assert!(response.windows(6).any(|bytes| bytes == request), "{response:?}");
+    }
 }

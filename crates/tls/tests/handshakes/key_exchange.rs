@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use rustls::HandshakeKind::{Full, FullWithHelloRetryRequest};
+use rustls::client::{KeyShareSelection, KeyShareSelector};
 use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::crypto::aws_lc_rs::kx_group::{
     SECP256R1, SECP256R1MLKEM768, SECP384R1, X25519, X25519MLKEM768,
@@ -25,6 +26,20 @@ fn own_options(dir: &TestDir) -> Options {
 
 fn provider(kx_groups: Vec<&'static dyn SupportedKxGroup>) -> Arc<CryptoProvider> {
     Arc::new(CryptoProvider { kx_groups, ..default_provider() })
+}
+
+/// Sends a key share for the first group only, as most clients do.
+#[derive(Debug)]
+struct FirstGroup;
+
+impl KeyShareSelector for FirstGroup {
+    fn select_key_shares(
+        &self,
+        _: Option<usize>,
+        _: &[&'static dyn SupportedKxGroup],
+    ) -> KeyShareSelection {
+        KeyShareSelection::new().with(0)
+    }
 }
 
 /// The two ends of a connection.
@@ -83,17 +98,22 @@ fn a_server_takes_a_hybrid_wherever_the_client_lists_it() {
         (None, vec![SECP256R1, X25519], SECP256R1, Full),
         // The server of rustls 0.23.49 prefers P-384, which costs such a client a round trip.
         (None, vec![X25519, SECP256R1, SECP384R1], X25519, Full),
+        (None, vec![SECP384R1, X25519], SECP384R1, Full),
+        (None, vec![SECP384R1, X25519MLKEM768], X25519MLKEM768, FullWithHelloRetryRequest),
+        (Some(Version::V12), vec![SECP256R1, SECP384R1], SECP256R1, Full),
+        (Some(Version::V12), vec![X25519MLKEM768, SECP384R1], SECP384R1, Full),
         (Some(Version::V12), vec![X25519MLKEM768, X25519], X25519, Full),
     ] {
         options.max_version = max_version;
         let server = Acceptor::new(&options, &[]).expect("a server");
         let mut roots = RootCertStore::empty();
         roots.add(CertificateDer::from_pem_file(&trusted).expect("a file")).expect("an authority");
-        let config = ClientConfig::builder_with_provider(provider(groups))
+        let mut config = ClientConfig::builder_with_provider(provider(groups))
             .with_safe_default_protocol_versions()
             .expect("versions")
             .with_root_certificates(roots)
             .with_no_client_auth();
+        config.kx_selector = &FirstGroup;
         let client = TlsConnector::from(Arc::new(config));
         run(async {
             let (client_socket, server_socket) = sockets().await;
