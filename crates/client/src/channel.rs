@@ -21,6 +21,7 @@ use std::time::Duration;
 use api::error::transport::streaming_message_larger_than_max;
 use api::{Code, Status};
 use bytes::Bytes;
+use dial::proxy::{Protocol, Proxies};
 use grpc::{CallId, Connection, End, Kind, Next, Unopened};
 use prost::Message;
 use rustc_hash::FxHashMap;
@@ -159,7 +160,12 @@ impl Channel {
         dial::timeout_awake(options.connect_timeout, Box::pin(driver::open(target, tls, options)))
             .await
             .unwrap_or_else(|_| Err(ConnectFailure::timed_out()))
-            .map_err(|failure| failure.at(target))
+            .map_err(|failure| {
+                if let Target::Tcp(address) = target {
+                    Proxies::system().warn_of_failure(Protocol::Grpc, address);
+                }
+                failure.at(target)
+            })
     }
 
     /// Whether the connection accepts no new RPCs.

@@ -168,8 +168,8 @@ impl Proxies {
             variable.warning.call_once(|| {
                 warn!(
                     variable = variable.name,
-                    "ignoring an invalid proxy URL; use http://USER:PASSWORD@HOST:PORT, with \
-                     special characters percent-encoded"
+                    "ignoring an invalid proxy URL; use http://USER:PASSWORD@HOST:PORT, without \
+                     spaces or quotes, and with special characters percent-encoded"
                 );
             });
         }
@@ -190,6 +190,16 @@ impl Proxies {
     pub fn explain(&self, protocol: Protocol, address: &str, error: io::Error) -> io::Error {
         let Some(failure) = self.failure(protocol, address) else { return error };
         io::Error::new(error.kind(), format!("{} ({failure})", gotext::os_error(&error)))
+    }
+
+    /// Warns that a connection has failed, if `address` has a proxy and there has been no warning
+    /// about it. This is for callers that keep trying, and so return no error.
+    pub fn warn_of_failure(&self, protocol: Protocol, address: &str) {
+        let Some(variable) = self.variable(protocol, address) else { return };
+        let Some(error) = self.failure(protocol, address) else { return };
+        variable.warning.call_once(|| {
+            warn!(address, error, "failed to connect through the proxy, and directly");
+        });
     }
 
     fn variable(&self, protocol: Protocol, address: &str) -> Option<&Variable> {

@@ -154,11 +154,11 @@ mod tests {
         assert_eq!(findings("mvcc", "backend.workspace = true\nbytes = \"1\"\n"), "");
         assert_eq!(
             findings("mvcc", "lease.workspace = true\n"),
-            "Cargo.toml:6: mvcc (rank 5) must not depend on lease (rank 5)\n"
+            "Cargo.toml:6: mvcc (rank 6) must not depend on lease (rank 6)\n"
         );
         assert_eq!(
             findings("bolt", "[target.'cfg(unix)'.dependencies.rpc]\npath = \"x\"\n"),
-            "Cargo.toml:6: bolt (rank 2) must not depend on rpc (rank 9)\n"
+            "Cargo.toml:6: bolt (rank 3) must not depend on rpc (rank 10)\n"
         );
         assert_eq!(findings("mvcc", "[dev-dependencies]\nrpc.workspace = true\n"), "");
     }
@@ -167,8 +167,8 @@ mod tests {
     fn the_proxy_uses_no_part_of_a_member() {
         assert_eq!(
             findings("proxy", "rpc.workspace = true\nserver.workspace = true\n"),
-            "Cargo.toml:6: proxy (rank 9) must not depend on rpc (rank 9)\n\
-             Cargo.toml:7: proxy (rank 9) must not depend on server (rank 10)\n"
+            "Cargo.toml:6: proxy (rank 10) must not depend on rpc (rank 10)\n\
+             Cargo.toml:7: proxy (rank 10) must not depend on server (rank 11)\n"
         );
     }
 

@@ -41,7 +41,10 @@ pub(super) async fn connect(
 ) -> io::Result<()> {
     match request(stream, &format!("CONNECT {address}"), address, authorization).await?.status {
         200..300 => Ok(()),
-        407 => Err(io::Error::other("status 407: the user or password is missing or wrong")),
+        // Some proxies use 401 for a wrong password.
+        status @ (401 | 407) => Err(io::Error::other(format!(
+            "status {status}: the user or password is missing or wrong"
+        ))),
         status => Err(io::Error::other(format!("status {status} in response to CONNECT"))),
     }
 }

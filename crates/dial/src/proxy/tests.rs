@@ -170,6 +170,7 @@ async fn a_failing_proxy_is_bypassed_or_named() {
     let (_socket, closed) = closed_port();
     for (response, then, reason) in [
         ("HTTP/1.1 407 s3cret\r\n\r\ns3cret", "wait", Some("status 407")),
+        ("HTTP/1.1 401 No\r\n\r\n", "wait", Some("status 401: the user or password")),
         ("HTTP/1.1 503 No\r\n\r\n", "wait", Some("status 503")),
         ("s3cret", "wait", Some("not valid HTTP")),
         ("HTTP/1.1 200 OK\r\n", "repeat", Some("not valid HTTP")),

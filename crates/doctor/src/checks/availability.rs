@@ -70,7 +70,7 @@ fn unreachable_endpoints(cluster: &Cluster<'_>, results: &mut CheckResults) {
         summary,
         unreachable.iter().map(|(url, failure)| format!("{url}: {}", failure.text)),
         [
-            "# Check --endpoints, --cacert, --cert and --key, and that the members run.",
+            "# Check --endpoints, --cacert, --cert and --key, any proxy that is named above, and that the members run.",
             "# After a restart, etcd answers only once a majority of the members runs.",
             "# Members that are far apart also need an --election-timeout of ten round trips, in milliseconds.",
         ],

@@ -39,8 +39,8 @@ const SLOW_RTT_SECONDS: f64 = 0.1024;
 /// Has a series for each peer to which a member's large messages are lost. etcd has no such metric.
 const BLACK_HOLE_METRIC: &str = "etcd_network_peer_black_hole";
 const MTU_REMEDY: [&str; 2] = [
-    "# Find the largest packet that passes, with ping -M do -s SIZE. If it is below the MTU of the interfaces, lower that,",
-    "# or set the sysctl net.ipv4.tcp_mtu_probing=1 on all members. See docs/tasks/slow-requests.md.",
+    "# Find the largest SIZE that passes with ping -M do -s SIZE PEER, between the members and from this host to them.",
+    "# Then lower the MTU of the interfaces to SIZE plus 28. See docs/tasks/slow-requests.md.",
 ];
 
 /// The leader changes too often if it has changed this many times, and more than once in an hour on
@@ -197,7 +197,7 @@ fn black_holes(cluster: &Cluster<'_>, results: &mut CheckResults) {
             results.add_finding(
                 Warning,
                 format!(
-                    "large responses of {} do not arrive, perhaps because of a wrong MTU",
+                    "large responses of {} do not reach this host, perhaps because of a wrong MTU at either end",
                     node.name()
                 ),
                 [format!(

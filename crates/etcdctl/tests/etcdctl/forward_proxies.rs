@@ -7,7 +7,7 @@ use std::thread;
 
 use testkit::etcd::Launch;
 use testkit::process::output_of;
-use testkit::{Port, Scratch};
+use testkit::{Port, Process, Scratch, must};
 
 use crate::mock::{Mock, Run};
 
@@ -64,4 +64,19 @@ fn a_member_is_reached_through_a_proxy_or_in_spite_of_it() {
     }
     let neither = etcdctl(&failing, &closed, "get a --command-timeout=1s");
     assert!(neither.code != 0 && neither.stderr.contains(&failing), "{neither:?}");
+}
+
+#[test]
+fn a_command_that_keeps_trying_names_the_proxy() {
+    let scratch = Scratch::new("failing-proxy");
+    let closed = Port::reserve();
+    let failing = Mock::new(407, "").endpoint;
+    for line in ["watch a", "lock a", "snapshot save a.db"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+        command.env_clear().env("HTTPS_PROXY", &failing).current_dir(scratch.path());
+        command.arg(format!("--endpoints=0.0.0.0:{}", closed.number())).args(line.split(' '));
+        let mut process = must(Process::spawn(&mut command));
+        let warning = must(process.wait_for_line(|line| line.contains("status 407")));
+        assert!(warning.is_some(), "{line}");
+    }
 }

@@ -22,7 +22,7 @@ const ABSTAIN_ROUNDS: u32 = 5;
 /// double with each attempt.
 const RETRY_ROUNDS: u32 = 30;
 
-const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the network carries. Test the path with `ping -M do -s SIZE`, and lower the MTU of the members' interfaces, or set the sysctl net.ipv4.tcp_mtu_probing=1";
+const MTU_ADVICE: &str = "The likely cause is an MTU that is larger than the network carries. Find the largest SIZE that passes with `ping -M do -s SIZE PEER`, and lower the MTU of the members' interfaces to SIZE plus 28";
 
 /// The state of a member that has given way, or would have to if it led, until one of its links is
 /// repaired.
