@@ -95,7 +95,10 @@ impl Socket {
         }))
     }
 
-    #[cfg_attr(not(feature = "tls"), allow(unused_variables, clippy::unused_async))]
+    #[cfg_attr(
+        not(feature = "tls"),
+        allow(unused_variables, clippy::unused_async, reason = "there is no handshake")
+    )]
     async fn new(
         plain_socket: Plain,
         target: &Target,
