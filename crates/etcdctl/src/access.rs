@@ -6,7 +6,7 @@ use tls::{Connector, Options};
 
 use crate::exit::{ERROR, Exit};
 use crate::log::Peer;
-use crate::{output, terminal};
+use crate::{output, password, terminal};
 
 /// The user's credentials.
 #[derive(Clone)]
@@ -170,6 +170,9 @@ fn credentials(input: &Input, target: Target) -> Result<Credentials, Exit> {
     } else {
         (user, terminal::read_password(prompt, |error| Exit::new(ERROR, error))?)
     };
+    if !name.is_empty() {
+        password::check(&password);
+    }
     // As in upstream etcdctl, authentication requires both a name and a password.
     Ok(match name.is_empty() || password.is_empty() {
         true => Credentials::Anonymous,

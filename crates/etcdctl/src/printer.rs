@@ -11,6 +11,9 @@ mod tests;
 
 pub(crate) use simple::range_text;
 
+use api::etcdserverpb::RangeResponse;
+use api::mvccpb::KeyValue;
+
 use crate::command_output::CommandOutput;
 use crate::exit::{BAD_FEATURE, Exit};
 
@@ -71,5 +74,41 @@ impl Printer {
             },
             Format::Table => table::print(output).ok_or_else(|| unsupported("table")),
         }
+    }
+
+    /// Formats one key of a range, for output between the parts of [`Self::around_keys`].
+    pub(crate) fn key_of_range(self, kv: KeyValue, is_first: bool) -> Vec<u8> {
+        match self.format {
+            Format::Fields => fields::key_of_range(self.hex, &kv),
+            Format::Json => json::key_of_range(&kv, is_first).into_bytes(),
+            // These print only the keys of a response without other fields. A format that cannot
+            // print ranges is reported by `around_keys`.
+            Format::Simple | Format::Protobuf | Format::Table => {
+                let response = RangeResponse { kvs: vec![kv], ..RangeResponse::default() };
+                self.print(&CommandOutput::Get(&response)).unwrap_or_default()
+            }
+        }
+    }
+
+    /// Formats what precedes and what follows the keys of a range. `summary` is the response
+    /// without its keys.
+    ///
+    /// # Errors
+    /// If the format does not support ranges.
+    pub(crate) fn around_keys(
+        self,
+        summary: &RangeResponse,
+        has_keys: bool,
+    ) -> Result<[Vec<u8>; 2], Exit> {
+        let print = |response: &RangeResponse| self.print(&CommandOutput::Get(response));
+        Ok(match self.format {
+            Format::Fields if has_keys => fields::around_keys(self.hex, summary),
+            Format::Json if has_keys => json::around_keys(summary).map(String::into_bytes),
+            Format::Protobuf => [
+                print(&RangeResponse { header: summary.header, ..RangeResponse::default() })?,
+                print(&RangeResponse { header: None, ..summary.clone() })?,
+            ],
+            _ => [print(summary)?, Vec::new()],
+        })
     }
 }

@@ -211,6 +211,17 @@ impl Session {
         self.duration("dial-timeout")
     }
 
+    /// The size above which no request is sent. It is known before [`Self::configure`], which may
+    /// prompt for a password.
+    pub(crate) fn send_bytes_max(&self) -> usize {
+        const FLAG: &str = "max-request-bytes";
+        let mut input = self.input.clone();
+        if let Some(value) = env::var_os(variable(FLAG)).filter(|_| input.int(FLAG) == 0) {
+            let _ = input.set_from_environment(FLAG, value.as_encoded_bytes());
+        }
+        byte_limit(&input, FLAG).unwrap_or(client::SEND_BYTES_MAX)
+    }
+
     fn duration(&self, name: &str) -> Duration {
         Duration::from_nanos(u64::try_from(self.input.nanos(name)).unwrap_or_default())
     }
@@ -298,9 +309,8 @@ impl Session {
         // either.
         let keep_alive_interval = self.duration("keepalive-time").max(Duration::from_secs(10));
         config = config.keep_alive(keep_alive_interval, self.duration("keepalive-timeout"));
-        let byte_limit = |name| usize::try_from(self.input.int(name)).ok().filter(|&max| max > 0);
-        let max_send_bytes = byte_limit("max-request-bytes");
-        let max_receive_bytes = byte_limit("max-recv-bytes");
+        let max_send_bytes = byte_limit(&self.input, "max-request-bytes");
+        let max_receive_bytes = byte_limit(&self.input, "max-recv-bytes");
         if let Some(max_receive_bytes) = max_receive_bytes {
             // The limit for requests must not be above the one for responses.
             let max_send_bytes = client::SEND_BYTES_MAX.min(max_receive_bytes);
@@ -382,6 +392,11 @@ impl Session {
     pub(crate) fn is_simple(&self) -> bool {
         self.printer.format == Format::Simple
     }
+}
+
+/// The value of a flag that limits a size; `None` for the default.
+fn byte_limit(input: &Input, flag: &str) -> Option<usize> {
+    usize::try_from(input.int(flag)).ok().filter(|&max| max > 0)
 }
 
 /// The environment variable for a flag.

@@ -2,13 +2,24 @@
 
 use crate::exit::{Exit, INVALID_INPUT};
 
+/// More words than any request has, even with a comment. Each costs memory besides its text.
+const WORDS_MAX: usize = 1 << 16;
+
+/// A word of a line, without its quotes.
+#[derive(Debug)]
+pub(crate) struct Word {
+    pub(crate) text: Vec<u8>,
+    /// Whether it was in quotes, and no unquoted text touches its end.
+    pub(crate) is_quoted: bool,
+}
+
 /// Splits a line into words. Quoted words may contain spaces; text in double quotes is unescaped as
 /// in Go.
 ///
 /// # Errors
-/// If text in double quotes is invalid in Go.
-pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Exit> {
-    let mut tokens = Vec::new();
+/// If text in double quotes is invalid in Go, or there are too many words.
+pub(crate) fn split(line: &[u8]) -> Result<Vec<Word>, Exit> {
+    let mut words = Vec::new();
     let mut at = 0;
     while let Some(rest) = line.get(at..).filter(|rest| !rest.is_empty()) {
         let length = match rest {
@@ -22,16 +33,66 @@ pub(crate) fn split(line: &[u8]) -> Result<Vec<Vec<u8>>, Exit> {
             continue;
         };
         let token = &rest[..length];
-        tokens.push(match token {
+        if words.len() == WORDS_MAX {
+            let message = format!("a line has more than {WORDS_MAX} words; quote its value");
+            return Err(Exit::new(INVALID_INPUT, message));
+        }
+        let is_quoted = is_quote(token[0])
+            && rest.get(length).is_none_or(|&next| is_blank(next) || is_quote(next));
+        let text = match token {
             [b'\'', text @ .., b'\''] => text.to_vec(),
             [b'"', ..] => {
                 unquote(token).ok_or_else(|| Exit::new(INVALID_INPUT, "invalid syntax"))?
             }
             token => token.to_vec(),
-        });
+        };
+        words.push(Word { text, is_quoted });
         at += length;
     }
-    Ok(tokens)
+    Ok(words)
+}
+
+/// The words as the arguments of a command line.
+pub(crate) fn texts(words: &[Word]) -> Vec<Vec<u8>> {
+    words.iter().map(|word| word.text.clone()).collect()
+}
+
+/// Looks for characters that seem to separate or to quote one of `arguments`, but belong to it.
+/// Returns the warning.
+pub(crate) fn lookalike(words: &[Word], arguments: &[Vec<u8>]) -> Option<&'static str> {
+    let unquoted = words.iter().filter(|word| !word.is_quoted);
+    unquoted.filter(|word| arguments.iter().take(2).any(|text| *text == word.text)).find_map(|word| {
+        let text = String::from_utf8_lossy(&word.text);
+        if text.contains(|c: char| c.is_whitespace() || c == '\u{feff}') {
+            Some("an invisible character counts as a part of a word; remove it, or quote the word")
+        } else if text.starts_with(['“', '”', '„', '‘', '’']) {
+            Some("typographic quotes count as a part of a word; use straight quotes")
+        } else {
+            None
+        }
+    })
+}
+
+/// Removes blanks from both ends like Go's `TrimSpace`, including those of Unicode.
+pub(crate) fn trim(text: &[u8]) -> &[u8] {
+    let text = trim_start(text);
+    let last = text.utf8_chunks().last().filter(|chunk| chunk.invalid().is_empty());
+    let end = last.map_or("", |chunk| chunk.valid());
+    &text[..text.len() - (end.len() - end.trim_end().len())]
+}
+
+fn trim_start(text: &[u8]) -> &[u8] {
+    let start = valid_start(text);
+    &text[start.len() - start.trim_start().len()..]
+}
+
+/// The text up to the first byte that is not UTF-8.
+fn valid_start(text: &[u8]) -> &str {
+    text.utf8_chunks().next().map_or("", |chunk| chunk.valid())
+}
+
+fn is_quote(byte: u8) -> bool {
+    matches!(byte, b'"' | b'\'')
 }
 
 pub(crate) fn is_blank(byte: u8) -> bool {
@@ -118,6 +179,8 @@ pub(crate) struct Condition {
     pub(crate) key: Vec<u8>,
     pub(crate) operator: Vec<u8>,
     pub(crate) value: Vec<u8>,
+    /// The text after the value, which has no effect.
+    pub(crate) rest: Vec<u8>,
 }
 
 /// Parses a condition; the error is the message to print.
@@ -145,21 +208,23 @@ pub(crate) fn condition(line: &[u8]) -> Result<Condition, String> {
 fn scan(text: &[u8], condition: &mut Condition) -> Option<()> {
     let text = scan_quoted(text, &mut condition.key)?;
     let text = text.strip_prefix(b")")?;
-    if !is_blank(*text.first()?) {
+    if !valid_start(text).starts_with(char::is_whitespace) {
         return None;
     }
-    let text = text.trim_ascii_start();
-    let end = text.iter().position(|&byte| is_blank(byte)).unwrap_or(text.len());
+    let text = trim_start(text);
+    let end = valid_start(text).find(char::is_whitespace);
+    let end = end.or_else(|| text.iter().position(|&byte| is_blank(byte))).unwrap_or(text.len());
     if end == 0 {
         return None;
     }
     condition.operator = text[..end].to_vec();
-    scan_quoted(&text[end..], &mut condition.value).map(drop)
+    condition.rest = trim(scan_quoted(&text[end..], &mut condition.value)?).to_vec();
+    Some(())
 }
 
 /// Parses `"text"` or `` `text` ``; returns the text after it.
 fn scan_quoted<'t>(text: &'t [u8], out: &mut Vec<u8>) -> Option<&'t [u8]> {
-    let text = text.trim_ascii_start();
+    let text = trim_start(text);
     match text.first()? {
         b'`' => {
             let end = text.iter().skip(1).position(|&byte| byte == b'`')?;
@@ -193,7 +258,7 @@ mod tests {
         ] {
             let tokens = split(line.as_bytes()).map(|tokens| {
                 let tokens: Vec<_> =
-                    tokens.iter().map(|w| String::from_utf8_lossy(w).into_owned()).collect();
+                    tokens.iter().map(|w| String::from_utf8_lossy(&w.text).into_owned()).collect();
                 tokens.join("|")
             });
             assert_eq!(tokens.as_deref(), Ok(expected), "{line}");
@@ -217,6 +282,7 @@ mod tests {
             ("mod(\"key1\") > \"0\"", "mod|key1|>|0"),
             ("val( \"a b\")  !=   \"c\" rest", "val|a b|!=|c"),
             ("value(`a`) = \"\"", "value|a|=|"),
+            ("val(\u{a0}\"a\")\u{a0}=\u{3000}\"b\"", "val|a|=|b"),
             ("mod", "malformed comparison: mod"),
             ("mod(key) > \"0\"", "malformed comparison: mod(key) > \"0\"; got mod(\"\")  \"\""),
             ("mod(\"a\") >", "malformed comparison: mod(\"a\") >; got mod(\"a\") > \"\""),

@@ -16,6 +16,9 @@ use self::unix::{read_hidden, unbuffered_stdin};
 #[cfg(windows)]
 use self::windows::{read_hidden, unbuffered_stdin};
 
+/// The longest line that is read as a password. Only its first 72 bytes matter to the server.
+pub const LINE_BYTES_MAX: usize = 64 << 10;
+
 /// What the user has typed.
 #[derive(Clone, Copy, Debug)]
 enum Key {
@@ -59,6 +62,10 @@ fn edit(keys: impl Iterator<Item = io::Result<Key>>) -> io::Result<String> {
     let mut line = Vec::new();
     for key in keys {
         match key? {
+            Key::Byte(_) if line.len() == LINE_BYTES_MAX => {
+                let message = format!("a password cannot be longer than {LINE_BYTES_MAX} bytes");
+                return Err(io::Error::new(ErrorKind::InvalidData, message));
+            }
             Key::Byte(byte) => line.push(byte),
             // Remove all bytes of the last UTF-8 character.
             Key::EraseCharacter => while line.pop().is_some_and(|byte| byte & 0xc0 == 0x80) {},
@@ -79,5 +86,12 @@ mod tests {
         let mut input = &b"secret\r\nnext"[..];
         assert_eq!(read_line(&mut input, Key::Byte).expect("a slice is read").trim(), "secret");
         assert_eq!(input, b"next");
+    }
+
+    #[test]
+    fn a_line_without_an_end_is_refused() {
+        let input = io::repeat(b'a').take(2 * LINE_BYTES_MAX as u64);
+        let error = read_line(input, Key::Byte).expect_err("it is too long");
+        assert_eq!(error.kind(), ErrorKind::InvalidData);
     }
 }

@@ -1,17 +1,18 @@
 //! The commands `get`, `put`, `del` and `compaction`.
 
-use std::io::Read;
 use std::thread;
 use std::time::Duration;
 
+use api::etcdserverpb::RangeResponse;
 use client::{Delete, Get, Kv, Op, Put, SortOrder, SortTarget};
 use cobra::{Flag, Input, Kind};
 
 use crate::command_output::CommandOutput;
 use crate::exit::{BAD_FEATURE, ERROR, Exit};
-use crate::output;
-use crate::printer::Format;
+use crate::printer::{Format, Printer};
 use crate::session::Session;
+use crate::spool::Spool;
+use crate::{output, stdin};
 
 #[rustfmt::skip]
 pub(crate) const GET: &[Flag] = &[
@@ -53,36 +54,68 @@ pub(crate) fn get(session: &mut Session) -> Result<(), Exit> {
     range(&session.input, Get::new).map(drop)?;
     let client = session.timed_client()?;
     let get = range(&session.input, |key| client.get(key))?;
-    let response = if session.input.bool("stream") {
-        session.wait(collect_stream(get))?
-    } else {
-        session.rpc("KV/Range", get)?
-    };
+    session.printer.values_only = session.input.bool("print-value-only");
+    if !session.input.bool("stream") {
+        let response = session.rpc("KV/Range", get)?;
+        check_format(session)?;
+        return session.print(&CommandOutput::Get(&response));
+    }
+    let range = session.wait(spool_stream(get, session.printer))?;
+    check_format(session)?;
+    let [before, after] = session.printer.around_keys(&range.summary, range.has_keys)?;
+    output::stdout(&before);
+    range.keys.drain(output::stdout).map_err(|error| spool_failure(&error))?;
+    output::stdout(&after);
+    Ok(())
+}
+
+/// Rejects flags of `get` that are for another format. Upstream etcdctl does so after the RPC.
+fn check_format(session: &Session) -> Result<(), Exit> {
     if session.input.bool("count-only") && session.printer.format != Format::Fields {
         return Err(Exit::arguments("--count-only is only for `--write-out=fields`"));
     }
-    if session.input.bool("print-value-only") {
-        if !session.is_simple() {
-            return Err(Exit::arguments("print-value-only is only for `--write-out=simple`"));
-        }
-        session.printer.values_only = true;
+    if session.printer.values_only && !session.is_simple() {
+        return Err(Exit::arguments("print-value-only is only for `--write-out=simple`"));
     }
-    session.print(&CommandOutput::Get(&response))
+    Ok(())
 }
 
-/// Combines the chunks of a streamed range into one response.
-async fn collect_stream(
-    get: Get<client::Client>,
-) -> client::Result<api::etcdserverpb::RangeResponse> {
+/// A range that has been received completely.
+#[derive(Default)]
+struct SpooledRange {
+    /// The response without its keys.
+    summary: RangeResponse,
+    /// The output for the keys.
+    keys: Spool,
+    has_keys: bool,
+}
+
+/// Receives a streamed range. Nothing is printed yet, because the header comes last, a stream that
+/// fails must print nothing, and a slow reader must not keep the stream open until a compaction
+/// ends it.
+///
+/// DIFF(etcd): upstream etcdctl holds all keys in memory.
+async fn spool_stream(get: Get<client::Client>, printer: Printer) -> Result<SpooledRange, Exit> {
     let mut stream = get.stream().await?;
-    let mut merged = api::etcdserverpb::RangeResponse::default();
+    let mut range = SpooledRange::default();
     while let Some(chunk) = stream.next().await? {
-        merged.header = chunk.header.or(merged.header);
-        merged.more |= chunk.more;
-        merged.count = merged.count.max(chunk.count);
-        merged.kvs.extend(chunk.kvs);
+        range.summary.header = chunk.header.or(range.summary.header);
+        range.summary.more |= chunk.more;
+        range.summary.count = range.summary.count.max(chunk.count);
+        for kv in chunk.kvs {
+            let text = printer.key_of_range(kv, !range.has_keys);
+            range.keys.push(&text).map_err(|error| spool_failure(&error))?;
+            range.has_keys = true;
+        }
     }
-    Ok(merged)
+    Ok(range)
+}
+
+fn spool_failure(error: &std::io::Error) -> Exit {
+    Exit::new(
+        ERROR,
+        format!("cannot read the temporary file ({error}); set TMPDIR to another disk"),
+    )
 }
 
 /// Makes a range request from flags and arguments.
@@ -211,27 +244,24 @@ pub(crate) fn is_serializable(consistency: &str, reported_value: &str) -> Result
 }
 
 pub(crate) fn put(session: &mut Session) -> Result<(), Exit> {
-    let put = put_request(&session.input, read_value)?;
+    let put = put_request(&session.input, || stdin::value(session.send_bytes_max()))?;
+    if session.args().len() > 2 {
+        // DIFF(etcd): upstream etcdctl ignores them silently.
+        output::stderr(
+            "Warning: the words after the value are ignored; quote a key or value that has blanks\n",
+        );
+    }
     let client = session.timed_client()?;
     let response =
         session.rpc("KV/Put", async { client.execute(Op::Put(put)).await?.try_into() })?;
     session.print(&CommandOutput::Put(&response))
 }
 
-/// Reads all of standard input.
-fn read_value() -> Vec<u8> {
-    let mut value = Vec::new();
-    match std::io::stdin().lock().read_to_end(&mut value) {
-        Ok(_) => value,
-        Err(_) => Vec::new(),
-    }
-}
-
 /// Makes a put request from flags and arguments. `read_missing_value` provides the value if there
 /// is no argument for it.
 pub(crate) fn put_request(
     input: &Input,
-    read_missing_value: impl FnOnce() -> Vec<u8>,
+    read_missing_value: impl FnOnce() -> Result<Vec<u8>, Exit>,
 ) -> Result<Put, Exit> {
     let usage_error =
         || Exit::arguments("put command needs 1 argument and input from stdin or 2 arguments");
@@ -245,7 +275,7 @@ pub(crate) fn put_request(
         }
         Some(value) => value.clone(),
         None if ignore_value => Vec::new(),
-        None => match read_missing_value() {
+        None => match read_missing_value()? {
             value if value.is_empty() => return Err(usage_error()),
             value => value,
         },

@@ -1,14 +1,15 @@
 //! The command `txn`, which reads conditions and operations line by line.
 
-use std::io::{self, BufRead};
-
+use api::etcdserverpb::RequestOp;
 use client::{Compare, Comparison, Get, Op};
 use cobra::{Command, Outcome, Program};
+use prost::Message as _;
 
 use super::kv;
 use crate::command_output::CommandOutput;
 use crate::exit::{Exit, INVALID_INPUT};
-use crate::tokenizer::{self, Condition};
+use crate::stdin::{self, Lines};
+use crate::tokenizer::{self, Condition, Word};
 use crate::{output, session::Session};
 
 /// The operations that a line can contain.
@@ -62,40 +63,117 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             output::line(text);
         }
     };
-    let mut input = io::stdin().lock();
+    let send_bytes_max = session.send_bytes_max();
+    let mut script = Script { lines: Lines::new(send_bytes_max), send_bytes_max, request_bytes: 0 };
     let mut txn = client.txn();
     prompt("compares:");
-    while let Some(line) = read_line(&mut input)? {
-        txn = txn.when(compare(&line)?);
+    while let Some(line) = script.read_line()? {
+        txn = txn.when(script.compare(&line)?);
     }
     prompt("success requests (get, put, del):");
-    while let Some(line) = read_line(&mut input)? {
-        txn = txn.then(operation(&line)?);
+    while let Some(line) = script.read_line()? {
+        txn = txn.then(script.operation(&line)?);
     }
     prompt("failure requests (get, put, del):");
-    while let Some(line) = read_line(&mut input)? {
-        txn = txn.otherwise(operation(&line)?);
+    while let Some(line) = script.read_line()? {
+        txn = txn.otherwise(script.operation(&line)?);
+    }
+    if !is_comment(tokenizer::trim(script.lines.unread())) {
+        script.warn("the third empty line ends the transaction, and the text after it is ignored");
     }
     let response = session.rpc("KV/Txn", txn)?;
     session.print(&CommandOutput::Txn(&response))
 }
 
-/// Reads a line and trims it; `None` for an empty line, which ends a section.
-fn read_line(input: &mut impl BufRead) -> Result<Option<Vec<u8>>, Exit> {
-    let mut line = Vec::new();
-    let read = input.read_until(b'\n', &mut line);
-    read.map_err(|error| Exit::new(INVALID_INPUT, error))?;
-    if line.pop() != Some(b'\n') {
-        return Err(Exit::new(INVALID_INPUT, "EOF"));
-    }
-    let line = line.trim_ascii();
-    Ok(if line.is_empty() { None } else { Some(line.to_vec()) })
+/// The text of a transaction.
+///
+/// DIFF(etcd): upstream etcdctl silently ignores surplus words and lines.
+struct Script {
+    lines: Lines,
+    send_bytes_max: usize,
+    /// A lower bound for the size of the request so far.
+    request_bytes: usize,
 }
 
-fn compare(line: &[u8]) -> Result<Compare, Exit> {
+impl Script {
+    /// Reads a line and trims it; `None` for an empty line, which ends a section.
+    fn read_line(&mut self) -> Result<Option<Vec<u8>>, Exit> {
+        let line = self.lines.read()?.ok_or_else(|| Exit::new(INVALID_INPUT, "EOF"))?;
+        match tokenizer::trim(&line) {
+            [] => Ok(None),
+            _ if self.request_bytes > self.send_bytes_max => {
+                Err(stdin::too_large(self.send_bytes_max))
+            }
+            line => Ok(Some(line.to_vec())),
+        }
+    }
+
+    fn warn(&self, problem: &str) {
+        output::stderr(&format!("Warning: line {}: {problem}\n", self.lines.number));
+    }
+
+    fn compare(&mut self, line: &[u8]) -> Result<Compare, Exit> {
+        /// The tags and lengths of a comparison and of its value.
+        const OVERHEAD_BYTES: usize = 4;
+        let condition =
+            tokenizer::condition(line).map_err(|text| Exit::new(INVALID_INPUT, text))?;
+        self.request_bytes += OVERHEAD_BYTES + condition.key.len();
+        if condition.target.starts_with(b"val") {
+            self.request_bytes += condition.value.len();
+        }
+        if !is_comment(&condition.rest) {
+            self.warn("the text after the comparison is ignored; write one comparison on a line");
+        }
+        compare(line, condition)
+    }
+
+    fn operation(&mut self, line: &[u8]) -> Result<Op, Exit> {
+        let words = tokenizer::split(line)?;
+        let (operation, arguments) = operation(line, &words)?;
+        if matches!(operation, Op::Put(_)) && is_value_cut(&words, &arguments) {
+            let message = format!(
+                "line {}: only a part of the value would be stored; enclose the key and the value in straight quotes, and separate them with a plain space",
+                self.lines.number
+            );
+            return Err(Exit::new(INVALID_INPUT, message));
+        }
+        if let [_, last, surplus, ..] = &arguments[..]
+            && !(is_quoted(&words, last) && is_comment(surplus))
+        {
+            self.warn("the words after the second argument are ignored; quote one that has blanks");
+        }
+        if let Some(problem) = tokenizer::lookalike(&words, &arguments) {
+            self.warn(problem);
+        }
+        self.request_bytes += RequestOp::from(operation.clone()).encoded_len();
+        Ok(operation)
+    }
+}
+
+/// Whether ignored text is empty, or is evidently not meant to have an effect.
+fn is_comment(text: &[u8]) -> bool {
+    matches!(text, [] | [b';' | b','] | [b'#', ..] | [b'/', b'/', ..])
+}
+
+fn is_quoted(words: &[Word], argument: &[u8]) -> bool {
+    words.iter().any(|word| word.is_quoted && word.text == argument)
+}
+
+/// Whether a put would lose a part of its value for lack of quotes.
+fn is_value_cut(words: &[Word], arguments: &[Vec<u8>]) -> bool {
+    let [key, value, surplus @ ..] = arguments else { return false };
+    // After a no-break space, the opening quote of the value is a part of the key.
+    let key_text = String::from_utf8_lossy(key);
+    let has_opening_quote =
+        key_text.split(char::is_whitespace).skip(1).any(|part| part.starts_with(['"', '\'']));
+    let has_surplus = surplus.first().is_some_and(|word| !is_comment(word));
+    has_opening_quote && !is_quoted(words, key) || has_surplus && !is_quoted(words, value)
+}
+
+fn compare(line: &[u8], condition: Condition) -> Result<Compare, Exit> {
     let invalid = |reason: String| Exit::new(INVALID_INPUT, reason);
     let line_text = String::from_utf8_lossy(line);
-    let Condition { target, key, operator, value } = tokenizer::condition(line).map_err(invalid)?;
+    let Condition { target, key, operator, value, .. } = condition;
     let number = |base| {
         gotext::parse_int(&String::from_utf8_lossy(&value), base)
             .map_err(|_| invalid(format!("invalid txn compare request: {line_text}")))
@@ -137,18 +215,20 @@ fn compare(line: &[u8]) -> Result<Compare, Exit> {
     }
 }
 
-fn operation(line: &[u8]) -> Result<Op, Exit> {
+/// Returns the operation, and the words that are its arguments.
+fn operation(line: &[u8], words: &[Word]) -> Result<(Op, Vec<Vec<u8>>), Exit> {
     let line_text = String::from_utf8_lossy(line);
     let invalid = |kind: &str| Exit::new(INVALID_INPUT, format!("invalid txn {kind}: {line_text}"));
-    let tokens = tokenizer::split(line)?;
-    if tokens.len() < 2 {
+    if words.len() < 2 {
         return Err(invalid("compare request"));
     }
-    match LINE.interpret(&tokens) {
+    match LINE.interpret(&tokenizer::texts(words)) {
         // The value is not read from standard input, since that contains the lines.
-        Outcome::Run(Kind::Put, input) => Ok(kv::put_request(&input, Vec::new)?.into()),
-        Outcome::Run(Kind::Get, input) => Ok(kv::range(&input, Get::new)?.into()),
-        Outcome::Run(Kind::Delete, input) => Ok(kv::delete_request(&input)?.into()),
+        Outcome::Run(Kind::Put, input) => {
+            Ok((kv::put_request(&input, || Ok(Vec::new()))?.into(), input.args))
+        }
+        Outcome::Run(Kind::Get, input) => Ok((kv::range(&input, Get::new)?.into(), input.args)),
+        Outcome::Run(Kind::Delete, input) => Ok((kv::delete_request(&input)?.into(), input.args)),
         Outcome::Print(text) => {
             // Only the usage is printed, without the error message before it.
             let usage = text.stderr.find("\nUsage:").map(|at| &text.stderr[at + 1..]);

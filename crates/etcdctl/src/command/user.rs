@@ -1,11 +1,11 @@
 //! The command `user`: users, their passwords and their roles.
 
-use std::io::{self, BufRead as _};
+use std::io;
 
 use crate::command_output::CommandOutput;
 use crate::exit::Exit;
 use crate::session::Session;
-use crate::{output, terminal, tokenizer};
+use crate::{output, password, terminal};
 
 /// Returns the only argument, or an error with the message `message`.
 fn only_argument(session: &Session, message: &str) -> Result<String, Exit> {
@@ -25,11 +25,14 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
             Some(("", _)) => return Err(Exit::arguments("empty user name is not allowed")),
             Some((user, password)) => (user.to_owned(), Some(password.to_owned())),
             None => {
-                let password = password(session, &name)?;
+                let password = read_new_password(session, &name)?;
                 (name, Some(password))
             }
         }
     };
+    if let Some(password) = &password {
+        password::check(password);
+    }
     let client = session.client()?;
     let response = match password {
         Some(password) => session.rpc("Auth/UserAdd", client.user_add(&user, password))?,
@@ -40,14 +43,9 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
 
 /// Reads a new password: typed twice, or with `--interactive=false` the first word of a line on
 /// standard input.
-fn password(session: &Session, user: &str) -> Result<String, Exit> {
+fn read_new_password(session: &Session, user: &str) -> Result<String, Exit> {
     if !session.input.bool("interactive") {
-        let mut line = Vec::new();
-        // If nothing can be read, the password is empty, and the server decides about it.
-        let _ = io::stdin().lock().read_until(b'\n', &mut line);
-        let mut tokens = line.split(|byte| tokenizer::is_blank(*byte));
-        let token = tokens.find(|token| !token.is_empty()).unwrap_or_default();
-        return Ok(String::from_utf8_lossy(token).into_owned());
+        return Ok(password::first_word(io::stdin().lock()));
     }
     let read_password = |prompt: String| {
         let failed = |error| Exit::arguments(format!("failed to ask password: {error}"));
@@ -59,6 +57,8 @@ fn password(session: &Session, user: &str) -> Result<String, Exit> {
     }
     let second = read_password(format!("Type password of {user} again for confirmation: "))?;
     if first != second {
+        // A byte order mark is only on the first line, so it may be the difference.
+        password::check(&first);
         return Err(Exit::arguments("given passwords are different"));
     }
     Ok(first)
@@ -96,7 +96,8 @@ pub(crate) fn list(session: &mut Session) -> Result<(), Exit> {
 
 pub(crate) fn passwd(session: &mut Session) -> Result<(), Exit> {
     let user = only_argument(session, "user passwd command requires user name as its argument")?;
-    let password = password(session, &user)?;
+    let password = read_new_password(session, &user)?;
+    password::check(&password);
     let client = session.client()?;
     let call = client.user_change_password(user, password);
     let response = session.rpc("Auth/UserChangePassword", call)?;

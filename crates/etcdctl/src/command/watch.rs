@@ -2,7 +2,6 @@
 //! watches line by line.
 
 use std::env;
-use std::io::{self, BufRead};
 
 use client::{Client, Error, EtcdError, Watch, Watcher};
 use cobra::{Flag, Input, Kind};
@@ -14,6 +13,7 @@ use crate::command_output::{CommandOutput, WatchOutput};
 use crate::exit::{ERROR, Exit, INTERRUPTED, INVALID_INPUT};
 use crate::printer::Printer;
 use crate::session::Session;
+use crate::stdin::Lines;
 use crate::table::PROGRAM;
 use crate::{log, output, tokenizer};
 
@@ -238,7 +238,7 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
     let printer = session.printer;
     session.wait(async {
         let (exit_tx, mut exit_rx) = mpsc::unbounded_channel();
-        let mut lines = read_lines();
+        let mut lines = read_lines(Lines::new(session.send_bytes_max()));
         loop {
             // The end of standard input and a failed command make the process exit; the end of a
             // watch does not.
@@ -246,9 +246,11 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
                 line = lines.recv() => line,
                 Some(exit) = exit_rx.recv() => return Err(exit),
             };
-            let line = line
-                .ok_or_else(|| Exit::new(INVALID_INPUT, "error reading watch request line: EOF"))?;
-            let tokens = tokenizer::split(&line)?;
+            let line = line.ok_or_else(|| {
+                Exit::new(INVALID_INPUT, "error reading watch request line: EOF")
+            })??;
+            let words = tokenizer::split(&line)?;
+            let tokens = tokenizer::texts(&words);
             let line_text = String::from_utf8_lossy(&line);
             match tokens.first().map(Vec::as_slice) {
                 None => output::stderr(&format!(
@@ -261,6 +263,9 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
                 }
                 Some(b"watch") => {
                     let (arguments, input) = parse_watch_line(&tokens, environment)?;
+                    if let Some(problem) = tokenizer::lookalike(&words, &arguments.watch) {
+                        output::stderr(&format!("Warning: {problem}\n"));
+                    }
                     match request(&client, &input, &arguments.watch) {
                         Err(reason) => {
                             output::stderr(&format!("Invalid command {line_text} ({reason})\n"));
@@ -288,14 +293,12 @@ fn interactive(session: &mut Session, environment: &Environment) -> Result<(), E
 }
 
 /// Reads lines from standard input in a thread, which runs until the process exits.
-fn read_lines() -> mpsc::UnboundedReceiver<Vec<u8>> {
-    let (lines, receiver) = mpsc::unbounded_channel();
+fn read_lines(mut lines: Lines) -> mpsc::Receiver<Result<Vec<u8>, Exit>> {
+    let (sender, receiver) = mpsc::channel(1);
     std::thread::spawn(move || {
-        let mut input = io::stdin().lock();
-        loop {
-            let mut line = Vec::new();
-            let read = input.read_until(b'\n', &mut line);
-            if read.is_err() || line.pop() != Some(b'\n') || lines.send(line).is_err() {
+        while let Some(line) = lines.read().transpose() {
+            let is_error = line.is_err();
+            if sender.blocking_send(line).is_err() || is_error {
                 return;
             }
         }

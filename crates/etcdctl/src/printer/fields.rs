@@ -25,6 +25,20 @@ pub(super) fn print(hex: bool, output: &CommandOutput<'_>) -> Option<Vec<u8>> {
     Some(printer.out)
 }
 
+pub(super) fn key_of_range(hex: bool, kv: &KeyValue) -> Vec<u8> {
+    let mut printer = Fields { hex, out: Vec::new() };
+    printer.key_value("", kv);
+    printer.out
+}
+
+pub(super) fn around_keys(hex: bool, summary: &pb::RangeResponse) -> [Vec<u8>; 2] {
+    let mut printer = Fields { hex, out: Vec::new() };
+    printer.header(summary.header.as_ref());
+    let before = std::mem::take(&mut printer.out);
+    printer.end_of_range(summary);
+    [before, printer.out]
+}
+
 struct Fields {
     hex: bool,
     out: Vec<u8>,
@@ -179,6 +193,10 @@ impl Fields {
     fn get(&mut self, response: &pb::RangeResponse) {
         self.header(response.header.as_ref());
         response.kvs.iter().for_each(|kv| self.key_value("", kv));
+        self.end_of_range(response);
+    }
+
+    fn end_of_range(&mut self, response: &pb::RangeResponse) {
         field!(self.out, "More", "{}", response.more);
         field!(self.out, "Count", "{}", response.count);
     }

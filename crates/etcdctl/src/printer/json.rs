@@ -176,6 +176,17 @@ fn get(response: &pb::RangeResponse) -> String {
         .end()
 }
 
+pub(super) fn key_of_range(kv: &KeyValue, is_first: bool) -> String {
+    format!("{}{}", if is_first { "" } else { "," }, key_value(kv))
+}
+
+pub(super) fn around_keys(summary: &pb::RangeResponse) -> [String; 2] {
+    // An empty key marks the place of the keys. Nothing else in a range is an array.
+    let text = get(&pb::RangeResponse { kvs: vec![KeyValue::default()], ..summary.clone() });
+    let (before, after) = text.split_once("[{}]").expect("the array has the empty key");
+    [format!("{before}["), format!("]{after}\n")]
+}
+
 fn delete(response: &pb::DeleteRangeResponse) -> String {
     with_header(response.header.as_ref())
         .number_omitempty("deleted", response.deleted)

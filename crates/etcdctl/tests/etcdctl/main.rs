@@ -5,6 +5,7 @@ mod commands;
 mod completion;
 mod discovery;
 mod forward_proxies;
+mod input;
 mod lost_leases;
 mod mirror;
 mod mock;

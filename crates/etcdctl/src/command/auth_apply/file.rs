@@ -145,7 +145,10 @@ fn permissions(entries: Vec<PermissionEntry>) -> Result<Vec<Permission>, &'stati
 fn read_password(path: &Path) -> Result<String, String> {
     match read_text(path)?.trim_end_matches(['\r', '\n']) {
         "" => Err(format!("the password in {} is empty", path.display())),
-        password => Ok(password.to_owned()),
+        password => {
+            crate::password::check(password);
+            Ok(password.to_owned())
+        }
     }
 }
 

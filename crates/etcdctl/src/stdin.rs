@@ -1,0 +1,86 @@
+//! Reads values and lines from standard input, but no more than a request can hold.
+//!
+//! DIFF(etcd): upstream etcdctl reads input of any length, and ignores its encoding.
+
+use std::io::{self, BufRead, BufReader, Read, Stdin};
+
+use crate::exit::{ERROR, Exit, INVALID_INPUT};
+use crate::output;
+
+const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
+
+/// The refusal of input that has not been read to its end. It has the exit code and the beginning
+/// of the client's own refusal.
+pub(crate) fn too_large(send_bytes_max: usize) -> Exit {
+    let message = format!(
+        "rpc error: code = ResourceExhausted desc = trying to send message larger than max ({send_bytes_max} bytes); send less, or raise --max-request-bytes here and on the members"
+    );
+    Exit::new(ERROR, message)
+}
+
+/// Reads all input as one value, which is empty if reading fails.
+pub(crate) fn value(send_bytes_max: usize) -> Result<Vec<u8>, Exit> {
+    // A value that is only somewhat too large gets the client's error, which has its exact size.
+    let bytes_max = (send_bytes_max as u64).saturating_mul(2);
+    let mut value = Vec::new();
+    match io::stdin().take(bytes_max.saturating_add(1)).read_to_end(&mut value) {
+        Ok(len) if len as u64 > bytes_max => return Err(too_large(send_bytes_max)),
+        Ok(_) => {}
+        Err(_) => value.clear(),
+    }
+    let marks = [UTF8_MARK, b"\xff\xfe", b"\xfe\xff"];
+    if marks.iter().any(|mark| value.starts_with(mark)) {
+        output::stderr(
+            "Warning: the value begins with a byte order mark, which is stored with it; if it is text, save it as UTF-8 without one\n",
+        );
+    } else if value.strip_suffix(b"\r\n").is_some_and(|line| !line.contains(&b'\n')) {
+        output::stderr(
+            "Warning: the value ends with CRLF, which is stored with it; pass it as an argument to store it without\n",
+        );
+    }
+    Ok(value)
+}
+
+/// The lines of a transaction or of an interactive watch.
+pub(crate) struct Lines {
+    input: BufReader<Stdin>,
+    send_bytes_max: usize,
+    /// The number of the line that was read last, from 1.
+    pub(crate) number: usize,
+}
+
+impl Lines {
+    pub(crate) fn new(send_bytes_max: usize) -> Self {
+        Self { input: BufReader::new(io::stdin()), send_bytes_max, number: 0 }
+    }
+
+    /// Reads a line without its line feed and byte order mark; `None` if the input ends first.
+    pub(crate) fn read(&mut self) -> Result<Option<Vec<u8>>, Exit> {
+        // An escape sequence has up to ten characters for one byte. The rest is for blanks, flags
+        // and comments.
+        let bytes_max = (self.send_bytes_max.max(client::SEND_BYTES_MAX) as u64).saturating_mul(11);
+        let mut line = Vec::new();
+        let read = self.input.by_ref().take(bytes_max).read_until(b'\n', &mut line);
+        let len = read.map_err(|error| Exit::new(INVALID_INPUT, error))?;
+        let is_complete = line.pop_if(|byte| *byte == b'\n').is_some();
+        if !is_complete && len as u64 == bytes_max {
+            return Err(too_large(self.send_bytes_max));
+        }
+        self.number += 1;
+        if self.number == 1 {
+            if let [0xff, 0xfe, ..] | [0xfe, 0xff, ..] | [0, ..] | [_, 0, ..] = line[..] {
+                let message = "the input is UTF-16 or binary; save it as UTF-8";
+                return Err(Exit::new(INVALID_INPUT, message));
+            }
+            if line.starts_with(UTF8_MARK) {
+                line.drain(..UTF8_MARK.len());
+            }
+        }
+        Ok(is_complete.then_some(line))
+    }
+
+    /// The input that has arrived after the last line. This does not wait for more.
+    pub(crate) fn unread(&self) -> &[u8] {
+        self.input.buffer()
+    }
+}

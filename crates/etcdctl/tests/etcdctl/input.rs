@@ -1,0 +1,135 @@
+//! Input as people save it, and input or output that is large. These tests have a member in their
+//! own process.
+
+use std::process::Command;
+
+use testkit::etcd::embedded::{self, Cluster};
+use testkit::process::{self, Output};
+
+/// Runs a command line whose words are separated by single spaces.
+fn run(endpoint: &str, variables: &[(&str, &str)], line: &str, input: &[u8]) -> Output {
+    let mut command = Command::new(env!("CARGO_BIN_EXE_etcdctl"));
+    command.env_clear().envs(variables.iter().copied());
+    command.args(["--endpoints", endpoint, "--dial-timeout=60s", "--command-timeout=60s"]);
+    process::run(command.args(line.split(' ')), input, testkit::PATIENCE).expect("etcdctl runs")
+}
+
+/// Checks the exit code, and that standard error has `message`, or is empty if that is.
+#[track_caller]
+fn assert_ends(output: &Output, code: i32, message: &str) {
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert!(stderr.contains(message) && stderr.is_empty() == message.is_empty(), "{stderr}");
+    assert_eq!(output.code, code, "{stderr}");
+}
+
+#[test]
+fn a_doubtful_password_is_kept_with_a_warning_that_does_not_show_it() {
+    let mut config = embedded::config();
+    config.bcrypt_cost = 4;
+    let cluster = Cluster::start("input-passwords", 1, &config);
+    let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
+    assert_ends(&run("user add root:root", b""), 0, "");
+    assert_ends(&run("user add ann:", b""), 0, "is empty");
+    assert_ends(&run("user add bob:s3cret\r", b""), 0, "carriage return");
+    assert_ends(&run("user add eve", b"\xef\xbb\xbfs3cret\ns3cret\n"), 128, "byte order mark");
+    assert_eq!(run("auth enable", b"").code, 0);
+    assert_ends(&run("--user=ann get a", b"\n"), 1, "is empty");
+    for (input, stored, warning) in [
+        (&b" s3cret \r\n"[..], &b"s3cret"[..], ""),
+        (b"\xc2\xa0s3cret\xe3\x80\x80\n", b"s3cret", "invisible blank"),
+        (b"s3\xc2\xa0cret\n", b"s3\xc2\xa0cret", "invisible character"),
+        (b"s3cret and more\n", b"s3cret", "only the first"),
+        (b"\xef\xbb\xbfs3cret\r\n", b"\xef\xbb\xbfs3cret", "byte order mark"),
+        (b"\xff\xfes\x003\0\r\0\n\0", b"\xff\xfes\x003\0", "UTF-16"),
+        (b"s3cr\xe9t\n", b"s3cr\xe9t", "not UTF-8"),
+    ] {
+        let output = run("--user=root:root user passwd ann --interactive=false", input);
+        assert_ends(&output, 0, warning);
+        assert!(!String::from_utf8_lossy(&output.stderr).contains("s3"));
+        assert_eq!(run("--user=ann user get ann", stored).code, 0, "{}", input.escape_ascii());
+    }
+}
+
+#[test]
+fn a_transaction_is_read_as_it_was_meant_or_with_a_message() {
+    let cluster = Cluster::start("input-txn", 1, &embedded::config());
+    let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
+    for (script, stored, message) in [
+        ("\u{feff}ver(\"k\") = \"0\"\r\n\r\nput k 'a b'\r\n\r\n\r\n", "a b\n", ""),
+        ("\u{a0}\n\u{a0}put k a\u{3000}\n\u{b}\n\n", "a\n", ""),
+        ("ver(\"k\") = \"0\" # new\n\nput k \"a\" # why\n\n\n", "a\n", ""),
+        ("\nput k a # why\n\n\n", "a\n", "Warning: line 2"),
+        ("\nput k \"a\" b\n\n\n", "a\n", "Warning: line 2"),
+        ("\nput k “a”\n\n\n", "“a”\n", "typographic"),
+        ("ver(\"k\") = \"0\" && ver(\"l\") = \"1\"\n\nput k a\n\n\n", "a\n", "Warning: line 1"),
+        ("\nput k a\n\n\nput k b\n", "a\n", "Warning: line 4"),
+        ("\nput k a b\n\n\n", "", "Error: line 2"),
+        ("\nput k \"{\"a\":1}\"\n\n\n", "", "Error: line 2"),
+        ("\nput k\u{a0}\"a b\"\n\n\n", "", "Error: line 2"),
+        ("v\0e\0r\0\n\0", "", "UTF-16"),
+    ] {
+        let code = if stored.is_empty() { 3 } else { 0 };
+        assert_ends(&run("txn", script.as_bytes()), code, message);
+        assert_eq!(run("get k --print-value-only", b"").text(), stored, "{script:?}");
+        assert_eq!(run("del k", b"").code, 0);
+    }
+    assert_ends(&run("watch -i", b"\xff\xfew\0\n\0"), 3, "UTF-16");
+    assert_ends(&run("watch -i", "\u{feff}watch k\u{a0}\n".as_bytes()), 3, "invisible");
+    for (value, warning) in [("\u{feff}a", "byte order mark"), ("a\r\n", "CRLF"), ("a\n", "")] {
+        assert_ends(&run("put k", value.as_bytes()), 0, warning);
+        assert_eq!(run("get k --print-value-only", b"").text(), format!("{value}\n"));
+    }
+}
+
+#[test]
+fn only_input_that_the_client_cannot_send_is_refused_early() {
+    const EARLY: &str = "raise --max-request-bytes";
+    let mut config = embedded::config();
+    config.max_request_bytes = 8 << 20;
+    let cluster = Cluster::start("input-limit", 1, &config);
+    let endpoint = cluster.endpoint(0);
+    let value = "v".repeat(5 << 20);
+    for (line, input) in
+        [("put k", value.clone()), ("txn", format!("\nput k {value}\nget l\n\n\n"))]
+    {
+        let input = input.as_bytes();
+        assert_ends(&run(&endpoint, &[], line, input), 1, EARLY);
+        assert_ends(
+            &run(&endpoint, &[], &format!("{line} --max-request-bytes=6000000"), input),
+            0,
+            "",
+        );
+        assert_ends(
+            &run(&endpoint, &[("ETCDCTL_MAX_REQUEST_BYTES", "6000000")], line, input),
+            0,
+            "",
+        );
+    }
+    let txn = |input: String| run(&endpoint, &[], "txn --max-request-bytes=1000", input.as_bytes());
+    assert_ends(&txn(format!("\nput k \"{}\"\nget l\n\n\n", "\\U00000041".repeat(950))), 0, "");
+    // These have no end, which would be the error if they were read completely.
+    assert_ends(&txn("ver(\"k\") = \"0\"\n".repeat(1000)), 1, EARLY);
+    assert_ends(&txn("v".repeat(23 << 20)), 1, EARLY);
+}
+
+#[test]
+fn a_streamed_range_is_printed_like_any_other() {
+    let cluster = Cluster::start("input-stream", 1, &embedded::config());
+    let run = |line: &str, input: &[u8]| run(&cluster.endpoint(0), &[], line, input);
+    let puts: Vec<_> = (0..50).map(|i| format!("put k{i} [{{}}]{i}\n")).collect();
+    assert_ends(&run("txn", format!("\n{}\n\n", puts.concat()).as_bytes()), 0, "");
+    for format in ["simple", "simple --hex", "fields", "json", "protobuf", "table"] {
+        for range in [
+            "k --prefix",
+            "k --prefix --limit=2 --print-value-only",
+            "k --prefix --limit=30",
+            "none",
+        ] {
+            let line = format!("get {range} -w {format}");
+            let whole = run(&line, b"");
+            let streamed = run(&format!("{line} --stream"), b"");
+            assert_eq!(streamed.text(), whole.text(), "{line}");
+            assert_eq!((streamed.code, streamed.stderr), (whole.code, whole.stderr), "{line}");
+        }
+    }
+}
