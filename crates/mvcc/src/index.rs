@@ -29,6 +29,9 @@ use tree::{LiveCount, Part, ScanRange, Tree, in_direction};
 use crate::Rev;
 use crate::rev::LATEST_REVISION;
 
+/// The bytes of keys after which a chunk of a walk ends, since callers copy them under the lock.
+const WALK_BYTES_MAX: usize = 1 << 20;
+
 /// All keys with at least one revision that is not compacted.
 #[derive(Debug, Default)]
 pub(crate) struct Index {
@@ -133,14 +136,14 @@ impl Cursor {
 
     /// Moves past the next `keys_max` keys of `span`. Calls `visit` for each leaf that has some of
     /// them, with their positions. The keys of a node do not count if `is_skipped` returns true for
-    /// its live count.
+    /// its live count. `visit` can end the chunk after its leaf with `Break`.
     fn advance<'t>(
         &mut self,
         tree: &'t Tree,
         span: &Span<'_>,
         mut keys_max: usize,
         is_skipped: impl Fn(LiveCount) -> bool,
-        mut visit: impl FnMut(&'t Leaf, Range<usize>),
+        mut visit: impl FnMut(&'t Leaf, Range<usize>) -> ControlFlow<()>,
     ) {
         let is_backward = self.is_backward;
         self.resume(tree, span, &is_skipped, |part| {
@@ -152,7 +155,9 @@ impl Cursor {
             keys_max -= count;
             if count > 0 {
                 let start = if is_backward { range.end - count } else { range.start };
-                visit(leaf, start..start + count);
+                if visit(leaf, start..start + count).is_break() {
+                    keys_max = 0;
+                }
             }
             if count == range.len() {
                 return None;
@@ -172,7 +177,8 @@ impl Cursor {
     ) -> Vec<(Vec<u8>, Range<usize>)> {
         let mut parts = Vec::new();
         self.advance(tree, span, keys_max, is_skipped, |leaf, range| {
-            parts.push((leaf.key(range.start), range))
+            parts.push((leaf.key(range.start), range));
+            ControlFlow::Continue(())
         });
         parts
     }
@@ -253,7 +259,7 @@ impl Index {
 
     /// Calls `visit` for the keys of `span` that exist at revision `at_rev`, starting at `cursor`
     /// and in its direction. Looks at no more than `keys_max` keys, and not into nodes whose keys
-    /// were all deleted up to `at_rev`.
+    /// were all deleted up to `at_rev`. It begins no leaf after [`WALK_BYTES_MAX`] of keys.
     pub(crate) fn walk(
         &self,
         span: &Span<'_>,
@@ -263,6 +269,7 @@ impl Index {
         mut visit: impl FnMut(&[u8], KeyState),
     ) {
         let mut key = Vec::new();
+        let mut bytes = 0;
         let is_backward = cursor.is_backward;
         let is_empty = |live_count: LiveCount| live_count.is_empty_at(at_rev);
         let mut hiding_deletion = self.deletion_hiding(span, at_rev);
@@ -281,10 +288,12 @@ impl Index {
                     if hiding_deletion
                         .is_none_or(|pending_deletion| !pending_deletion.contains(&key))
                     {
+                        bytes += key.len();
                         visit(&key, state);
                     }
                 }
             }
+            if bytes < WALK_BYTES_MAX { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
         });
     }
 

@@ -97,9 +97,24 @@ impl Reader {
     pub fn range_chunk(
         &self,
         args: &RangeArgs<'_>,
+        sink: impl FnMut(Row<'_>),
+    ) -> Result<RangeChunk, Error> {
+        self.range_chunk_while(args, |_| true, sink)
+    }
+
+    /// Like [`Reader::range_chunk`], but the chunk ends before the first record whose size `fits`
+    /// rejects, so it may be empty. `fits` gets the sizes in key order, possibly while the index is
+    /// locked.
+    ///
+    /// # Errors
+    /// As [`Reader::range`].
+    pub fn range_chunk_while(
+        &self,
+        args: &RangeArgs<'_>,
+        mut fits: impl FnMut(usize) -> bool,
         mut sink: impl FnMut(Row<'_>),
     ) -> Result<RangeChunk, Error> {
-        self.read(|view| view.range_chunk(args, &mut sink))
+        self.read(|view| view.range_chunk(args, &mut fits, &mut sink))
     }
 
     /// Reads one record at the current revision.

@@ -91,40 +91,68 @@ impl View<'_> {
         Ok(result)
     }
 
-    /// Reads the next records of a range, without counting the keys after the limit.
+    /// Reads the next records of a range while `fits` accepts their sizes, without counting the
+    /// keys after them.
     pub(crate) fn range_chunk(
         &self,
         args: &RangeArgs<'_>,
+        fits: &mut dyn FnMut(usize) -> bool,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<RangeChunk, Error> {
         let (at_rev, span) = self.resolve(args)?;
         let mut chunk = RangeChunk { revision: self.current_rev, rows: 0, next: None };
         let Some(span) = span else { return Ok(chunk) };
+        if args.in_key_order() {
+            self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, sink)?;
+            return Ok(chunk);
+        }
+        // The sort can begin only when the end of the chunk is known.
+        self.chunk_in_key_order(args, &span, at_rev, &mut chunk, fits, &mut |_| ())?;
+        if chunk.rows > 0 {
+            let RangeArgs { key, sort_order, sort_target, keys_only, .. } = *args;
+            let range_end = chunk.next.as_deref().unwrap_or(args.range_end);
+            let all = RangeArgs { key, range_end, revision: at_rev, ..RangeArgs::default() };
+            self.range(&RangeArgs { sort_order, sort_target, keys_only, ..all }, sink)?;
+        }
+        Ok(chunk)
+    }
+
+    fn chunk_in_key_order(
+        &self,
+        args: &RangeArgs<'_>,
+        span: &Span<'_>,
+        at_rev: i64,
+        chunk: &mut RangeChunk,
+        fits: &mut dyn FnMut(usize) -> bool,
+        sink: &mut dyn FnMut(Row<'_>),
+    ) -> Result<(), Error> {
         let mut cursor = Cursor::default();
         let mut pending = PendingRecords::default();
-        let mut sorter = Sorter::new(args);
         let limit = args.limit();
+        let is_from_index = args.is_from_index();
         while !cursor.is_done() && chunk.next.is_none() {
             let keys_max = KEYS_PER_LOCK.min((limit - chunk.rows).saturating_add(1));
             let index = self.shared.index.read();
-            index.walk(&span, &mut cursor, at_rev, keys_max, |key, state| {
-                if chunk.rows < limit {
+            index.walk(span, &mut cursor, at_rev, keys_max, |key, state| {
+                if chunk.next.is_some() {
+                    return;
+                }
+                if chunk.rows < limit
+                    && (!is_from_index || fits(index_kv(key, &state).encoded_len()))
+                {
                     chunk.rows += 1;
-                    if args.in_key_order() {
-                        pending.push(args, key, &state);
-                    } else {
-                        sorter.push(key, &state);
-                    }
-                } else if chunk.next.is_none() {
+                    pending.push(args, key, &state);
+                } else {
                     chunk.next = Some(key.to_vec());
                 }
             });
             drop(index);
-            pending.send(args, self.backend, sink)?;
-            sorter.flush(self.backend)?;
+            if let Some((unsent, key)) = pending.send_while(args, self.backend, fits, sink)? {
+                chunk.rows -= unsent;
+                chunk.next = Some(key);
+            }
         }
-        self.send_sorted(args, sorter, sink)?;
-        Ok(chunk)
+        Ok(())
     }
 
     /// Reads the record of a key at revision `at_rev`, which the caller has checked.
@@ -293,7 +321,19 @@ impl PendingRecords {
         backend: &backend::Reader,
         sink: &mut dyn FnMut(Row<'_>),
     ) -> Result<(), Error> {
-        let mut result = Ok(());
+        self.send_while(args, backend, &mut |_| true, sink).map(drop)
+    }
+
+    /// Sends the records, up to the first one from the backend whose size `fits` rejects. Returns
+    /// how many are left out in that case, and the key of the first.
+    fn send_while(
+        &mut self,
+        args: &RangeArgs<'_>,
+        backend: &backend::Reader,
+        fits: &mut (impl FnMut(usize) -> bool + ?Sized),
+        sink: &mut dyn FnMut(Row<'_>),
+    ) -> Result<Option<(usize, Vec<u8>)>, Error> {
+        let mut result = Ok(None);
         let mut start = 0;
         for &end in &self.record_ends {
             sink(Row::Made(&self.encoded[start..end]));
@@ -303,8 +343,14 @@ impl PendingRecords {
             backend.get_many(&self.keys, |position, record| {
                 let record =
                     record.unwrap_or_else(|| missing_record(rev_of(&self.keys[position].1)));
-                result = send_record(args, record, sink);
-                if result.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                result = if !fits(record.len()) {
+                    decode(&record).map(|kv| Some((self.keys.len() - position, kv.key.to_vec())))
+                } else if let Err(error) = send_record(args, record, sink) {
+                    Err(error)
+                } else {
+                    return ControlFlow::Continue(());
+                };
+                ControlFlow::Break(())
             })?;
         }
         self.record_ends.clear();

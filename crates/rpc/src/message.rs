@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use api::etcdserverpb::ResponseHeader;
 use api::frame::{PREFIX_BYTES, TooLarge, prefix};
+use api::response::RangeResponseRef;
 use api::splice::{SPLICE_MIN, Splices};
 use api::wire::{Encode, append_varint};
 use bytes::Bytes;
@@ -48,9 +49,9 @@ pub(crate) struct RangeCounts {
     pub(crate) count: i64,
 }
 
-/// Headroom for the frame's prefix, for the tag and the length of the header, and for the longest
-/// header.
-const HEADROOM_BYTES: usize = PREFIX_BYTES + 2 + 4 * 11;
+/// Headroom for the frame's prefix, for the tag and the length of a nested response and of the
+/// header, and for the longest header.
+const HEADROOM_BYTES: usize = PREFIX_BYTES + 6 + 2 + 4 * 11;
 /// A frame without large key-value pairs is copied to the output if it is shorter than this.
 const COPY_BYTES_MAX: usize = 32 << 10;
 /// Key-value pairs are collected in buffers of this size. One buffer for all would be copied
@@ -109,7 +110,7 @@ impl Frame {
     /// Appends a field with a key-value pair. A long key-value pair is not copied.
     pub(crate) fn row(&mut self, field: u8, kv: &Row<'_>) {
         if self.bytes.len() > CHUNK_BYTES - COPIED_KV_BYTES_MAX {
-            self.start_chunk();
+            self.start_chunk(CHUNK_BYTES);
         }
         self.bytes.push(tag(field, WIRE_LENGTH_DELIMITED));
         append_varint(&mut self.bytes, kv.len() as u64);
@@ -122,8 +123,8 @@ impl Frame {
 
     /// Keeps the fields so far without a copy, and continues in a new buffer.
     #[cold]
-    fn start_chunk(&mut self) {
-        let full_chunk = std::mem::replace(&mut self.bytes, Vec::with_capacity(CHUNK_BYTES));
+    pub(crate) fn start_chunk(&mut self, capacity: usize) {
+        let full_chunk = std::mem::replace(&mut self.bytes, Vec::with_capacity(capacity));
         self.bytes.resize(HEADROOM_BYTES, 0);
         self.splices.absorb(&full_chunk.into(), HEADROOM_BYTES);
     }
@@ -144,6 +145,25 @@ impl Frame {
         let len = header_len + end - HEADROOM_BYTES + self.splices.bytes();
         self.start = HEADROOM_BYTES - header_len - PREFIX_BYTES;
         self.bytes[self.start..self.start + PREFIX_BYTES].copy_from_slice(&prefix(len)?);
+        self.message_len = len;
+        Ok(len)
+    }
+
+    /// As [`Frame::finish`], for a response that is the only field of the message.
+    pub(crate) fn finish_nested(
+        &mut self,
+        field: u8,
+        header: Option<ResponseHeader>,
+    ) -> Result<usize, TooLarge> {
+        let head = RangeResponseRef { header, ..RangeResponseRef::default() };
+        let fields_len = self.bytes.len() - HEADROOM_BYTES + self.splices.bytes();
+        let mut front = vec![tag(field, WIRE_LENGTH_DELIMITED)];
+        append_varint(&mut front, (head.encoded_len() + fields_len) as u64);
+        head.encode(&mut front);
+        let len = front.len() + fields_len;
+        front.splice(..0, prefix(len)?);
+        self.start = HEADROOM_BYTES - front.len();
+        self.bytes[self.start..HEADROOM_BYTES].copy_from_slice(&front);
         self.message_len = len;
         Ok(len)
     }

@@ -7,6 +7,9 @@
 //!
 //! One slow client can hold all of that memory. So paginated and single-key ranges have a spare
 //! budget, which long lists cannot use.
+//!
+//! A range stream sends smaller chunks while memory is short, and waits only for a single large
+//! key-value pair. Streams have a spare budget of their own for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +26,8 @@ const STEP_BYTES: usize = 128 << 10;
 /// The spare budget is the main budget divided by this, and one response may use the same fraction
 /// of the spare budget.
 const SPARE_BUDGET_DIVISOR: usize = 4;
+/// The spare budget of range streams is the main budget divided by this.
+const STREAM_BUDGET_DIVISOR: usize = 8;
 /// How long a range may wait for memory.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The interval between warnings that ranges are waiting for memory.
@@ -43,6 +48,8 @@ pub struct RangeMemory {
     bytes: usize,
     /// The same for the spare memory.
     spare_budget: Arc<Semaphore>,
+    /// The same for the spare memory of range streams.
+    stream_budget: Arc<Semaphore>,
     last_warned_at: Arc<Mutex<Option<Instant>>>,
 }
 
@@ -72,9 +79,11 @@ impl RangeMemory {
     #[must_use]
     pub fn new(bytes: usize) -> Self {
         let bytes = bytes.min(u32::MAX as usize).min(Semaphore::MAX_PERMITS);
-        let [main_budget, spare_budget] =
-            [bytes, bytes / SPARE_BUDGET_DIVISOR].map(Semaphore::new).map(Arc::new);
-        Self { main_budget, bytes, spare_budget, last_warned_at: Arc::default() }
+        let [main_budget, spare_budget, stream_budget] =
+            [bytes, bytes / SPARE_BUDGET_DIVISOR, bytes / STREAM_BUDGET_DIVISOR]
+                .map(Semaphore::new)
+                .map(Arc::new);
+        Self { main_budget, bytes, spare_budget, stream_budget, last_warned_at: Arc::default() }
     }
 
     /// Checks that a response of this size can ever fit.
@@ -101,6 +110,30 @@ impl RangeMemory {
         // The range may have grown meanwhile, and gets no more memory while others wait.
         let bytes = bytes.saturating_add(bytes / 16).min(self.bytes);
         let fits_spare = bytes <= self.bytes / SPARE_BUDGET_DIVISOR / SPARE_BUDGET_DIVISOR;
+        self.wait_for(bytes, &self.spare_budget, fits_spare).await
+    }
+
+    /// Reserves memory for a chunk of a range stream, unless that leaves less than half of it to
+    /// the ranges, which cannot do with less than they need.
+    pub(crate) fn try_reserve_chunk(&self, bytes: usize) -> Option<RangeReservation> {
+        if self.main_budget.available_permits() < self.bytes / 2 + bytes {
+            return None;
+        }
+        Some(RangeReservation { memory: self.clone(), permit: self.try_acquire(bytes)? })
+    }
+
+    /// Waits for the memory of a chunk that cannot be smaller.
+    pub(crate) async fn reserve_chunk(&self, bytes: usize) -> Result<RangeReservation, Status> {
+        let fits_spare = bytes <= self.bytes / STREAM_BUDGET_DIVISOR;
+        self.wait_for(bytes.min(self.bytes), &self.stream_budget, fits_spare).await
+    }
+
+    async fn wait_for(
+        &self,
+        bytes: usize,
+        spare_budget: &Arc<Semaphore>,
+        fits_spare: bool,
+    ) -> Result<RangeReservation, Status> {
         let acquire =
             |budget: &Arc<Semaphore>| Arc::clone(budget).acquire_many_owned(permits(bytes));
         let timeout = async {
@@ -110,7 +143,7 @@ impl RangeMemory {
         let permit = tokio::select! {
             biased;
             Ok(permit) = acquire(&self.main_budget) => permit,
-            Ok(permit) = acquire(&self.spare_budget), if fits_spare => permit,
+            Ok(permit) = acquire(spare_budget), if fits_spare => permit,
             () = timeout => return Err(NO_MEMORY),
         };
         Ok(RangeReservation { memory: self.clone(), permit })
@@ -158,6 +191,7 @@ impl RangeReservation {
     /// Returns a function that distributes this reservation over the chunks of a response, which
     /// total `bytes`, so that memory is released as the client reads.
     pub(crate) fn distribute_over(mut self, mut bytes: usize) -> impl FnMut(Bytes) -> Bytes {
+        drop(self.permit.split(self.permit.num_permits().saturating_sub(bytes)));
         move |chunk| {
             bytes = bytes.saturating_sub(chunk.len());
             let permit = self.permit.split(self.permit.num_permits().saturating_sub(bytes));

@@ -26,9 +26,9 @@ use crate::reactor_state::{Attachment, ReactorState, ReadOp};
 use crate::task::{ResponseBudget, WorkerResult, cancelled};
 
 // The protobuf field numbers of `RangeResponse`.
-const KVS_FIELD: u8 = 2;
-const MORE_FIELD: u8 = 3;
-const COUNT_FIELD: u8 = 4;
+pub(super) const KVS_FIELD: u8 = 2;
+pub(super) const MORE_FIELD: u8 = 3;
+pub(super) const COUNT_FIELD: u8 = 4;
 
 /// `Range`: served at once if it is serializable, which means that this member's own state is good
 /// enough.

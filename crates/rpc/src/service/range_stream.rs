@@ -4,16 +4,16 @@ use api::Error;
 use api::error::transport;
 use api::etcdserverpb::ResponseHeader;
 use api::request::RangeRequestRef;
-use api::response::{RangeResponseRef, RangeStreamResponseRef};
 use http2::Account;
-use mvcc::{RangeArgs, RangeResult, Reader, SortOrder, SortTarget};
+use mvcc::{RangeArgs, RangeResult, Reader, Row, SortOrder, SortTarget};
 use platform::Yielder;
-use tokio::sync::oneshot;
+use tokio::sync::{mpsc, oneshot};
 
-use super::kv::{check_range, unmarshal_error};
+use super::kv::{COUNT_FIELD, KVS_FIELD, MORE_FIELD, check_range, unmarshal_error};
 use super::{CallStream, Next, Result, StreamProgress, reject_learner, store_error, submit};
 use crate::call::users::CredentialsId;
 use crate::call::{CallInfo, CallKey};
+use crate::member::range_memory::RangeReservation;
 use crate::message::Frame;
 use crate::observe::operation;
 use crate::reactor_state::{ReactorState, ReadOp};
@@ -26,7 +26,7 @@ pub(crate) struct RangeStream {
     credentials: CredentialsId,
     cursor: Cursor,
     /// The chunk that a worker thread is reading.
-    pending_chunk: Option<oneshot::Receiver<Result<Option<Chunk>>>>,
+    pending_chunk: Option<oneshot::Receiver<Result<Read>>>,
     /// Whether the next chunk has turned out too large, and the stream waits for
     /// [`RangeStream::resume`].
     is_paused: bool,
@@ -34,11 +34,22 @@ pub(crate) struct RangeStream {
     is_counted: bool,
 }
 
-/// A response, and the position after it unless it is the last one.
+/// The result of reading the next chunk.
 #[derive(Debug)]
-struct Chunk {
-    frame: Frame,
-    next: Option<Cursor>,
+enum Read {
+    /// A response, and the position after it unless it is the last one.
+    Chunk(Box<Frame>, Option<Cursor>),
+    /// The first key-value pair has this size, which is more than the chunk was allowed.
+    TooLarge(usize),
+}
+
+/// The memory that the next chunk may use.
+#[derive(Debug)]
+struct Allowance {
+    bytes: usize,
+    /// A chunk of one key-value pair may have this size.
+    single_kv_bytes: usize,
+    reservation: Option<RangeReservation>,
 }
 
 /// The part of the range that is not sent yet.
@@ -54,6 +65,7 @@ struct Cursor {
     sort_target: SortTarget,
     /// The number of key-value pairs that may still be sent.
     remaining_kvs: usize,
+    /// The most key-value pairs in the next chunk. It doubles while chunks are small, as in etcd.
     kvs_per_chunk: usize,
     /// The number of key-value pairs that were sent.
     count: usize,
@@ -69,6 +81,12 @@ const UNLIMITED: usize = usize::MAX;
 
 /// The number of key-value pairs in the first chunk.
 const FIRST_CHUNK_KVS: usize = 10;
+/// The size of a chunk's key-value pairs, unless a single one is larger.
+const CHUNK_BYTES_MAX: usize = 2 << 20;
+/// The most bytes that a tag and a length add to a key-value pair below 256 MiB.
+const KV_OVERHEAD_BYTES: usize = 5;
+/// The protobuf field number of the response in a `RangeStreamResponse`.
+const RESPONSE_FIELD: u8 = 1;
 /// After this many key-value pairs, other threads get a chance to run.
 const YIELD_INTERVAL_KVS: usize = 200;
 
@@ -139,19 +157,25 @@ impl RangeStream {
     ) -> Result<StreamProgress> {
         // The user may have lost the permission since the stream started.
         reactor.users.check_range(self.credentials, &self.cursor.key, &self.cursor.range_end)?;
-        let chunk = match &mut self.pending_chunk {
+        let mut read = match &mut self.pending_chunk {
             _ if self.is_paused => None,
             Some(pending) => pending.try_recv().ok(),
             None => self.start_chunk(reactor, call),
         };
-        let Some(chunk) = chunk.transpose()? else { return Ok(StreamProgress::Idle) };
+        if let Some(Ok(Read::TooLarge(bytes))) = read
+            && bytes <= self.cursor.remaining_bytes
+        {
+            self.start_large_chunk(reactor, call, bytes);
+            read = None;
+        }
+        let Some(read) = read.transpose()? else { return Ok(StreamProgress::Idle) };
         self.pending_chunk = None;
-        let Some(Chunk { frame, next }) = chunk else {
+        let Read::Chunk(frame, next) = read else {
             self.is_paused = true;
             return Ok(StreamProgress::Paused);
         };
         reactor.users.check_unchanged(self.credentials)?;
-        reactor.frame = frame;
+        reactor.frame = *frame;
         self.is_counted = false;
         let Some(next) = next else { return Ok(StreamProgress::LastMessage) };
         self.cursor = next;
@@ -170,31 +194,81 @@ impl RangeStream {
     }
 
     /// Returns the result of [`Cursor::read`] if the next chunk can be read at once.
-    fn start_chunk(
-        &mut self,
-        reactor: &ReactorState,
-        call: CallKey,
-    ) -> Option<Result<Option<Chunk>>> {
+    fn start_chunk(&mut self, reactor: &ReactorState, call: CallKey) -> Option<Result<Read>> {
         if !std::mem::replace(&mut self.is_counted, true) {
             reactor.link.metrics.mvcc_range_total.inc();
         }
-        let cursor = self.cursor.clone();
-        let reader = reactor.link.reader.clone();
-        let header = reactor.header(0);
-        let chunk_bytes = reactor.link.limits.max_request_bytes;
-        if !reactor.is_inline && reader.is_short(&cursor.args()) {
-            return Some(cursor.read(&reader, header, chunk_bytes));
+        let allowance = match &reactor.link.state.range_memory {
+            None => {
+                Allowance { single_kv_bytes: UNLIMITED, ..Allowance::new(CHUNK_BYTES_MAX, None) }
+            }
+            Some(memory) => match memory.try_reserve_chunk(CHUNK_BYTES_MAX) {
+                None => Allowance::new(Account::SMALL_BYTES_MAX, None),
+                reservation => Allowance::new(CHUNK_BYTES_MAX, reservation),
+            },
+        };
+        let reader = &reactor.link.reader;
+        if !reactor.is_inline && reader.is_short(&self.cursor.args()) {
+            return Some(self.cursor.clone().read(reader, reactor.header(0), allowance));
         }
+        self.prepare_worker(reactor, call).start(Ok(allowance));
+        None
+    }
+
+    /// Reads a key-value pair of this size once there is memory for it.
+    fn start_large_chunk(&mut self, reactor: &ReactorState, call: CallKey, bytes: usize) {
+        let mut worker = self.prepare_worker(reactor, call);
+        let Some(memory) = reactor.link.state.range_memory.clone() else {
+            return worker.start(Ok(Allowance::new(bytes, None)));
+        };
+        tokio::spawn(async move {
+            let reservation = tokio::select! {
+                reservation = memory.reserve_chunk(bytes) => reservation,
+                () = worker.sender.closed() => return,
+            };
+            worker.start(reservation.map(|reservation| Allowance::new(bytes, Some(reservation))));
+        });
+    }
+
+    fn prepare_worker(&mut self, reactor: &ReactorState, call: CallKey) -> Worker {
         let (sender, pending) = oneshot::channel();
         self.pending_chunk = Some(pending);
-        let to_reactor = reactor.tasks.to_reactor.clone();
+        Worker {
+            cursor: self.cursor.clone(),
+            reader: reactor.link.reader.clone(),
+            header: reactor.header(0),
+            call,
+            sender,
+            to_reactor: reactor.tasks.to_reactor.clone(),
+        }
+    }
+}
+
+/// What a worker thread needs to read the next chunk.
+struct Worker {
+    cursor: Cursor,
+    reader: Reader,
+    header: ResponseHeader,
+    call: CallKey,
+    sender: oneshot::Sender<Result<Read>>,
+    to_reactor: mpsc::UnboundedSender<TaskMessage>,
+}
+
+impl Worker {
+    fn start(self, allowance: Result<Allowance>) {
+        let Self { cursor, reader, header, call, sender, to_reactor } = self;
+        let read = move |allowance| cursor.read(&reader, header, allowance);
         tokio::task::spawn_blocking(move || {
-            if !sender.is_closed() && sender.send(cursor.read(&reader, header, chunk_bytes)).is_ok()
-            {
+            if !sender.is_closed() && sender.send(allowance.and_then(read)).is_ok() {
                 let _ = to_reactor.send(TaskMessage::StreamReady(call));
             }
         });
-        None
+    }
+}
+
+impl Allowance {
+    fn new(bytes: usize, reservation: Option<RangeReservation>) -> Self {
+        Self { bytes, single_kv_bytes: bytes, reservation }
     }
 }
 
@@ -214,56 +288,68 @@ impl Cursor {
         }
     }
 
-    /// Reads the next chunk; `None` if it exceeds `remaining_bytes`. Later chunks approach the size
-    /// `chunk_bytes`.
+    /// Reads the next chunk, within the allowance and `remaining_bytes`.
     fn read(
         mut self,
         reader: &Reader,
         header: ResponseHeader,
-        chunk_bytes: usize,
-    ) -> Result<Option<Chunk>> {
+        allowance: Allowance,
+    ) -> Result<Read> {
+        let mut frame = Frame::default();
+        frame.start_message();
         if self.count_only {
             let RangeResult { revision, count, .. } = self.count_remaining(reader)?;
-            let header = Some(ResponseHeader { revision, ..header });
-            let response = RangeResponseRef { header, count, ..Default::default() };
-            return Chunk::new(response, None).map(Some);
+            frame.number(COUNT_FIELD, count.cast_unsigned());
+            return finish(frame, Some(ResponseHeader { revision, ..header }), None, None);
         }
-        let mut kvs = Vec::new();
+        let bytes_max = allowance.bytes.min(self.remaining_bytes);
+        let single_kv_bytes_max = allowance.single_kv_bytes.min(self.remaining_bytes);
         let mut bytes = 0;
+        let mut rejected_bytes = None;
+        let fits = |kv_bytes| {
+            let total = bytes + kv_bytes + KV_OVERHEAD_BYTES;
+            if total > if bytes == 0 { single_kv_bytes_max } else { bytes_max } {
+                rejected_bytes = Some(total - bytes);
+                return false;
+            }
+            bytes = total;
+            true
+        };
+        let mut kv_count = 0;
         let yielder = Yielder::default();
         let chunk = reader
-            .range_chunk(&self.args(), |kv| {
-                bytes += kv.len();
-                if bytes > self.remaining_bytes {
-                    return;
-                }
-                kvs.push(kv.to_owned());
-                if kvs.len() % YIELD_INTERVAL_KVS == 0 {
+            .range_chunk_while(&self.args(), fits, |kv| {
+                // The chunk may wait for the client, so it must not refer to the database file.
+                frame.row(KVS_FIELD, &if kv.is_in_file() { Row::Made(&kv) } else { kv });
+                kv_count += 1;
+                if kv_count % YIELD_INTERVAL_KVS == 0 {
                     yielder.yield_if_due();
                 }
             })
             .map_err(|error| store_error(&error))?;
-        let Some(remaining_bytes) = self.remaining_bytes.checked_sub(bytes) else {
-            return Ok(None);
-        };
-        self.remaining_bytes = remaining_bytes;
+        match rejected_bytes {
+            Some(kv_bytes) if chunk.rows == 0 => return Ok(Read::TooLarge(kv_bytes)),
+            // Records are looked up in batches, and few should be looked up in vain.
+            Some(_) => self.kvs_per_chunk = chunk.rows,
+            None if bytes <= bytes_max / 2 => self.kvs_per_chunk *= 2,
+            None => {}
+        }
+        self.remaining_bytes -= bytes;
         let revision = *self.header_revision.get_or_insert(chunk.revision);
         if self.revision <= 0 {
             self.revision = revision;
         }
         self.count += chunk.rows;
         self.remaining_kvs -= chunk.rows.min(self.remaining_kvs);
-        self.adapt_chunk_size(bytes, chunk_bytes);
         let more = chunk.next.is_some();
         self.key = chunk.next.unwrap_or_default();
-        let response = RangeResponseRef { kvs: &kvs, ..RangeResponseRef::default() };
         if more && self.remaining_kvs > 0 {
-            return Chunk::new(response, Some(self)).map(Some);
+            return finish(frame, None, allowance.reservation, Some(self));
         }
         let unsent_count = if more { self.count_remaining(reader)?.count } else { 0 };
-        let count = i64::try_from(self.count).unwrap_or(i64::MAX) + unsent_count;
-        let header = Some(ResponseHeader { revision, ..header });
-        Chunk::new(RangeResponseRef { header, more, count, ..response }, None).map(Some)
+        frame.number(MORE_FIELD, u64::from(more));
+        frame.number(COUNT_FIELD, self.count as u64 + unsent_count.cast_unsigned());
+        finish(frame, Some(ResponseHeader { revision, ..header }), allowance.reservation, None)
     }
 
     /// Counts the keys from `key` to the end of the range.
@@ -271,27 +357,26 @@ impl Cursor {
         let args = RangeArgs { count_only: true, ..self.args() };
         reader.range(&args, |_| ()).map_err(|error| store_error(&error))
     }
-
-    /// Doubles the size of the next chunk if the last one was small, and halves it if the last one
-    /// was large.
-    fn adapt_chunk_size(&mut self, last_bytes: usize, chunk_bytes: usize) {
-        if last_bytes < chunk_bytes / 2 {
-            self.kvs_per_chunk = self.kvs_per_chunk.saturating_mul(2);
-        } else if last_bytes > chunk_bytes.saturating_mul(2) {
-            self.kvs_per_chunk = (self.kvs_per_chunk / 2).max(1);
-        }
-    }
 }
 
-impl Chunk {
-    fn new(range_response: RangeResponseRef<'_>, next: Option<Cursor>) -> Result<Self> {
-        let mut frame = Frame::default();
-        frame.set(&RangeStreamResponseRef { range_response }).map_err(|error| {
-            transport::streaming_message_larger_than_max(
-                error.len as u64,
-                api::frame::MESSAGE_BYTES_MAX as u64,
-            )
-        })?;
-        Ok(Self { frame, next })
+/// Completes a chunk. Its reservation is released as the client reads it.
+fn finish(
+    mut frame: Frame,
+    header: Option<ResponseHeader>,
+    reservation: Option<RangeReservation>,
+    next: Option<Cursor>,
+) -> Result<Read> {
+    if let Some(reservation) = reservation
+        && frame.len() > Account::SMALL_BYTES_MAX
+    {
+        frame.start_chunk(0);
+        frame.wrap_kv_chunks(|bytes| reservation.distribute_over(bytes));
     }
+    frame.finish_nested(RESPONSE_FIELD, header).map_err(|error| {
+        transport::streaming_message_larger_than_max(
+            error.len as u64,
+            api::frame::MESSAGE_BYTES_MAX as u64,
+        )
+    })?;
+    Ok(Read::Chunk(Box::new(frame), next))
 }

@@ -38,6 +38,106 @@ async fn send_request(member: &Member) -> Call {
     call
 }
 
+/// Starts to stream a range, and reads nothing.
+async fn open_stream(client: &Client, request: &pb::RangeRequest) -> Call {
+    let mut call = client.open("/etcdserverpb.KV/RangeStream", &[]).await;
+    call.send_bytes(frame(request), true);
+    call
+}
+
+/// Reads a stream to its end. Returns the merged response, and the size of the largest chunk.
+async fn read_stream(mut call: Call) -> (pb::RangeResponse, usize) {
+    let mut merged = pb::RangeStreamResponse::default();
+    let mut largest = 0;
+    let end = loop {
+        match call.next_bytes().await {
+            Ok(chunk) => {
+                largest = largest.max(chunk.len());
+                prost::Message::merge(&mut merged, chunk).expect("a chunk");
+            }
+            Err(end) => break end,
+        }
+    };
+    assert_eq!(end.code, 0, "{}", end.message);
+    (merged.range_response.expect("a response"), largest)
+}
+
+#[tokio::test]
+async fn chunks_are_bounded_when_large_pairs_follow_small_ones() {
+    use pb::range_request::SortTarget;
+
+    let (_member, client) = Member::start_with_client().await;
+    for row in 0..70 {
+        put(&client, format!("l{row:02}"), 1).await;
+    }
+    for row in 0..10 {
+        put(&client, format!("lk{row}{}", "k".repeat(300_000)), 1).await;
+        put(&client, format!("lv{row}"), 500_000).await;
+    }
+    for sort_target in [SortTarget::Key, SortTarget::Mod, SortTarget::Value] {
+        for (keys_only, limit) in [(false, 0), (true, 0), (false, 88), (true, 78)] {
+            let in_key_order = pb::RangeRequest { keys_only, limit, ..list() };
+            let request =
+                pb::RangeRequest { sort_target: sort_target as i32, ..in_key_order.clone() };
+            let (mut streamed, largest) = read_stream(open_stream(&client, &request).await).await;
+            assert!(largest <= (2 << 20) + 100, "{largest} bytes for {request:?}");
+            if sort_target != SortTarget::Key {
+                streamed.kvs.sort_by(|a, b| a.key.cmp(&b.key));
+            }
+            assert!(streamed == client.call(RANGE, &in_key_order).await.ok(), "{request:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_stream_goes_on_while_a_list_and_other_streams_are_not_read() {
+    // The list holds all of the memory. The second kind of pair needs the streams' spare budget.
+    for (row_bytes, unread_streams) in [(50_000, 20), (200_000, 0)] {
+        let (member, client) = start((5_000_000 / row_bytes, row_bytes)).await;
+        let mut holder = send_request(&member).await;
+        holder.head().await;
+        let mut unread = Vec::new();
+        for _ in 0..unread_streams {
+            unread.push(open_stream(&client, &list()).await);
+        }
+        let (streamed, largest) = read_stream(open_stream(&client, &list()).await).await;
+        assert_eq!(streamed.kvs.len(), 5_000_000 / row_bytes);
+        assert!(largest < 210_000, "{largest} bytes without a reservation");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_is_read_only_when_its_large_value_fits() {
+    let (member, client) = start((5, 1_000_000)).await;
+    let mut holder = send_request(&member).await;
+    holder.head().await;
+    open_stream(&client, &list()).await.reset();
+    let waiting = open_stream(&client, &list()).await;
+    let mut revision = 0;
+    for _ in 0..50 {
+        revision = put(&client, "k".to_owned(), 1).await;
+    }
+    holder.reset();
+    let (streamed, _) = read_stream(waiting).await;
+    assert_eq!((streamed.kvs.len(), streamed.header.expect("a header").revision), (5, revision));
+}
+
+#[tokio::test]
+async fn twenty_streams_of_mixed_values_share_the_memory_while_puts_go_on() {
+    let (_member, client) = start((70, 10)).await;
+    for (row, bytes) in [1_000_000, 100, 300_000, 50_000, 1_000_000].into_iter().enumerate() {
+        put(&client, format!("lv{row}"), bytes).await;
+    }
+    let mut streams = tokio::task::JoinSet::new();
+    for _ in 0..20 {
+        streams.spawn(read_stream(open_stream(&client, &list()).await));
+        put(&client, "k".to_owned(), 1).await;
+    }
+    for (streamed, _) in streams.join_all().await {
+        assert_eq!((streamed.kvs.len(), streamed.count), (75, 75));
+    }
+}
+
 #[tokio::test]
 async fn a_list_is_read_only_when_its_response_fits() {
     for shape in SHAPES {
