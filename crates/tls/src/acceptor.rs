@@ -342,7 +342,10 @@ impl Acceptor {
             )
             .await?;
         }
-        shared.crl.as_ref().map_or(Ok(()), |revoked| revoked.check(chain))
+        match &shared.crl {
+            Some(revoked) => revoked.check(chain).await,
+            None => Ok(()),
+        }
     }
 
     #[cfg(test)]

@@ -124,17 +124,19 @@ impl<T> HotReloaded<T> {
         }
     }
 
+    /// Returns the current value, unless that takes reading the files or waiting for a thread that
+    /// reads them.
+    pub(crate) fn get_if_unchanged(&self) -> Option<Arc<T>> {
+        let file_versions = self.sources.file_versions();
+        self.state.try_lock()?.value_for(&file_versions)
+    }
+
     /// Returns the current value; if the files are invalid, the last valid one.
     pub(crate) fn get(&self) -> Arc<T> {
         let mut state = self.state.lock();
         let file_versions = self.sources.file_versions();
-        let is_large = || {
-            file_versions.iter().flatten().any(|file_version| file_version.size > REREAD_BYTES_MAX)
-        };
-        if state.file_versions == file_versions
-            && (state.is_stable || (is_large() && !is_stable(&file_versions)))
-        {
-            return Arc::clone(&state.value);
+        if let Some(value) = state.value_for(&file_versions) {
+            return value;
         }
         state.is_stable = is_stable(&file_versions);
         state.file_versions = file_versions;
@@ -153,6 +155,18 @@ impl<T> HotReloaded<T> {
             }
         }
         Arc::clone(&state.value)
+    }
+}
+
+impl<T> State<T> {
+    /// The value, if files with these versions need not be read.
+    fn value_for(&self, file_versions: &[Option<FileVersion>]) -> Option<Arc<T>> {
+        let is_large = || {
+            file_versions.iter().flatten().any(|file_version| file_version.size > REREAD_BYTES_MAX)
+        };
+        let is_current = self.file_versions == file_versions
+            && (self.is_stable || (is_large() && !is_stable(file_versions)));
+        is_current.then(|| Arc::clone(&self.value))
     }
 }
 
