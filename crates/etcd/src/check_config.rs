@@ -19,8 +19,9 @@ use std::process::ExitCode;
 use serde_json::{Value, json};
 use server::{LaunchError, LaunchOptions};
 
-use self::source::{Invocation, Source};
+use self::source::{Invocation, Source, Variables};
 use crate::commandline::{FlagError, UsageError};
+use crate::file::budget::Budget;
 use crate::options::{self, Action, Options, OptionsError};
 use crate::{Environment, commandline};
 
@@ -29,7 +30,7 @@ pub(crate) const USAGE: &str = "  etcd check-config [--env-file=PATH... | --unit
 ";
 
 /// An error or a warning about the settings.
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Problem {
     stops_start: bool,
     message: String,
@@ -73,9 +74,18 @@ pub(crate) fn main(arguments: &[String], process_env: Environment) -> ExitCode {
     let mut problems: Vec<_> = invocation.warnings.into_iter().map(Problem::warning).collect();
     problems.extend(check(&invocation.flags, &invocation.variables.into_iter().collect()));
     let would_start = problems.iter().all(|problem| !problem.stops_start);
-    let problems: Vec<Value> = problems.iter().map(Problem::to_json).collect();
-    println!("{}", json!({"starts": would_start, "problems": problems}));
+    // A tree of all problems would take many times the memory of their text.
+    let problems: Vec<_> = problems.iter().map(|problem| problem.to_json().to_string()).collect();
+    println!(r#"{{"problems":[{}],"starts":{would_start}}}"#, problems.join(","));
     if would_start { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+/// Reads `text` as each kind of source, without access to files. Returns how many accept it.
+pub(crate) fn parse_as_each_source(text: &str) -> usize {
+    let env_file = env_file::read(text.as_bytes(), &mut Variables::new(), &mut Budget::default());
+    let unit = [text.replace("EnvironmentFile", "Unused")];
+    let unit = unit::parse("etcd@1.service", "host", &unit, Budget::default());
+    [env_file.is_ok(), unit.is_ok(), pod::parse(text).is_ok()].into_iter().map(usize::from).sum()
 }
 
 /// The settings of the sources, which take the place of this process's own variables.

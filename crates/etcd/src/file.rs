@@ -4,10 +4,12 @@
 //! accepts some unambiguous forms that etcd rejects: numbers in quotes, durations written as for
 //! flags, and a single string instead of a list.
 
+pub(crate) mod budget;
 mod go_fields;
 mod value;
 pub(crate) mod yaml;
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::rc::Rc;
@@ -16,19 +18,30 @@ use settings::{Declaration, FileSection, Given, Source, Values, table};
 use stdio::encoding::decode;
 
 use crate::options::Diagnostic;
+use budget::Budget;
 use value::to_text;
 use yaml::{Node, Value};
 
 /// The largest accepted size of a configuration file.
 const FILE_BYTES_MAX: u64 = 1 << 20;
+/// Only this many errors are reported.
+const ERRORS_MAX: usize = 100;
+/// Only this many unknown keys are reported, and as many warnings.
+const DIAGNOSTICS_MAX: usize = 1000;
+/// A longer message loses its middle, which is part of a quoted value.
+const MESSAGE_BYTES_MAX: usize = 4 << 10;
 
 /// The result of reading a file.
 #[derive(Debug, Default)]
 pub(crate) struct Contents {
     pub(crate) values: Values,
     pub(crate) diagnostics: Vec<Diagnostic>,
-    /// All errors, each with its line number.
+    /// The errors, each with its line number.
     errors: Vec<String>,
+    /// The index of each setting's last assignment in `values`.
+    last_assignments: BTreeMap<&'static str, usize>,
+    unknown_key_count: usize,
+    warning_count: usize,
 }
 
 /// Reads a file. The error is a message to log.
@@ -51,10 +64,10 @@ pub(crate) fn read_bytes(path: &str) -> io::Result<Vec<u8>> {
     Ok(bytes)
 }
 
-fn parse(bytes: &[u8]) -> Result<Contents, String> {
+pub(crate) fn parse(bytes: &[u8]) -> Result<Contents, String> {
     let mut contents = Contents::default();
     let text = decode(bytes)?;
-    let Some(root) = yaml::parse(&text)? else { return Ok(contents) };
+    let Some(root) = yaml::parse(&text, &mut Budget::default())? else { return Ok(contents) };
     contents.check_later_documents(&text, root.line);
     match &root.value {
         Value::Section(entries) => contents.read_root(entries),
@@ -67,18 +80,32 @@ fn parse(bytes: &[u8]) -> Result<Contents, String> {
             ));
         }
     }
+    let omitted = contents.unknown_key_count + contents.warning_count - contents.diagnostics.len();
+    if omitted > 0 {
+        contents.diagnostics.push(Diagnostic::Warning(format!(
+            "the configuration file has {omitted} more unknown keys or warnings; correct the first {DIAGNOSTICS_MAX} to see them"
+        )));
+    }
     if contents.errors.is_empty() { Ok(contents) } else { Err(contents.errors.join("; ")) }
 }
 
 /// Sorts the entries so that the ones that take effect come last. Of keys that differ only in
 /// letter case, that is the lowercase one. Of equal keys, only the last is kept.
 fn in_precedence_order(entries: &[(String, Rc<Node>)]) -> Vec<&(String, Rc<Node>)> {
-    let is_last =
-        |index: usize| entries[index + 1..].iter().all(|(key, _)| *key != entries[index].0);
-    let mut effective_entries: Vec<_> =
-        (0..entries.len()).filter(|&index| is_last(index)).map(|index| &entries[index]).collect();
-    effective_entries.sort_by(|(a, _), (b, _)| a.cmp(b));
-    effective_entries
+    let mut last_entries = BTreeMap::new();
+    last_entries.extend(entries.iter().map(|entry| (&entry.0, entry)));
+    last_entries.into_values().collect()
+}
+
+/// Shortens a message that quotes a huge value. The key is at its start, and the cause at its end.
+pub(crate) fn shorten(message: &str) -> String {
+    if message.len() <= MESSAGE_BYTES_MAX {
+        return message.to_owned();
+    }
+    let half = MESSAGE_BYTES_MAX / 2;
+    let start = (0..=half).rev().find_map(|end| message.get(..end));
+    let end = (message.len() - half..).find_map(|start| message.get(start..));
+    format!("{}...{}", start.unwrap_or_default(), end.unwrap_or_default())
 }
 
 /// The form in which Go compares keys: in lowercase, where the long s and the Kelvin sign count as
@@ -88,6 +115,31 @@ fn fold_case(key: &str) -> String {
 }
 
 impl Contents {
+    fn assign(&mut self, assignment: Given) {
+        self.last_assignments.insert(assignment.setting.name, self.values.0.len());
+        self.values.0.push(assignment);
+    }
+
+    fn add_error(&mut self, message: &str) {
+        if self.errors.len() < ERRORS_MAX {
+            self.errors.push(shorten(message));
+        }
+    }
+
+    fn add_unknown_key(&mut self, key: &str, line: usize) {
+        self.unknown_key_count += 1;
+        if self.unknown_key_count <= DIAGNOSTICS_MAX {
+            self.diagnostics.push(Diagnostic::unknown_key(&shorten(key), line));
+        }
+    }
+
+    fn add_warning(&mut self, message: String) {
+        self.warning_count += 1;
+        if self.warning_count <= DIAGNOSTICS_MAX {
+            self.diagnostics.push(Diagnostic::Warning(message));
+        }
+    }
+
     fn read_root(&mut self, entries: &[(String, Rc<Node>)]) {
         self.check_repeated_prefix_quotas(entries);
         let (go_field_entries, setting_entries): (Vec<_>, Vec<_>) = in_precedence_order(entries)
@@ -104,7 +156,7 @@ impl Contents {
                     self.read_value(setting, key.clone(), node);
                 }
                 _ if node.is_null() => {}
-                _ => self.diagnostics.push(Diagnostic::unknown_key(key, node.line)),
+                _ => self.add_unknown_key(key, node.line),
             }
         }
         for (key, node) in go_field_entries {
@@ -118,9 +170,9 @@ impl Contents {
         let lines = (1..).zip(text.lines()).skip(first_line);
         let mut later_lines = lines.skip_while(|(_, line)| !line.starts_with("---"));
         if let Some((line, _)) = later_lines.find(|(_, line)| fold_case(line).starts_with(key)) {
-            self.diagnostics.push(Diagnostic::Warning(format!(
+            self.add_warning(format!(
                 "line {line}: {key} is not read after a line ---; remove that line"
-            )));
+            ));
         }
     }
 
@@ -136,7 +188,7 @@ impl Contents {
             .any(|text| Some(&text) != effective.as_ref())
         {
             let line = last.line;
-            self.diagnostics.push(Diagnostic::Warning(format!("line {line}: {key} is given twice, and only the last counts; put all rules into one")));
+            self.add_warning(format!("line {line}: {key} is given twice, and only the last counts; put all rules into one"));
         }
     }
 
@@ -147,8 +199,7 @@ impl Contents {
             Value::Scalar { text, .. } if text.is_empty() || node.is_null() => return,
             _ => {
                 let line = node.line;
-                self.errors
-                    .push(format!("line {line}: {section_path} must be a section with keys"));
+                self.add_error(&format!("line {line}: {section_path} must be a section with keys"));
                 return;
             }
         };
@@ -162,7 +213,7 @@ impl Contents {
             } else if let Some(setting) = section.setting(&name) {
                 self.read_value(setting, path, node);
             } else {
-                self.diagnostics.push(Diagnostic::unknown_key(&path, node.line));
+                self.add_unknown_key(&path, node.line);
             }
         }
     }
@@ -171,10 +222,10 @@ impl Contents {
         match to_text(setting, node) {
             Ok(Some(text)) => {
                 let source = Source::File { key, line: node.line };
-                self.values.0.push(Given { setting, text, source });
+                self.assign(Given { setting, text, source });
             }
             Ok(None) => {}
-            Err(reason) => self.errors.push(format!("line {}: {key}: {reason}", node.line)),
+            Err(reason) => self.add_error(&format!("line {}: {key}: {reason}", node.line)),
         }
     }
 }

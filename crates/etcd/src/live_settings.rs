@@ -26,7 +26,7 @@ use crate::{file, size};
 /// The capacity of the request queue. Further clients are told to retry.
 pub(crate) const REQUESTS_MAX: usize = 16;
 
-/// The maximum number of unknown keys in a reload response. All of them are logged.
+/// The maximum number of unknown keys in a reload response. The log has more.
 const UNKNOWN_KEYS_MAX: usize = 100;
 
 static CRL_SETTINGS: [&Setting<Optional<PathBuf>>; 2] =
@@ -171,9 +171,12 @@ impl LiveSettings {
                     });
                 Ok(reply.with_warnings(warnings))
             }
-            Err(rejection) if unknown_keys.is_empty() => Err(rejection),
+            Err(reason) if unknown_keys.is_empty() => {
+                Err(file::shorten(&reason.to_string()).into())
+            }
             // A mistyped key leaves its setting at the default, which may be the cause.
             Err(reason) => {
+                let reason = file::shorten(&reason.to_string());
                 Err(format!("{reason}; the file has the unknown keys {unknown_keys:?}").into())
             }
         }

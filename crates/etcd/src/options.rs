@@ -221,9 +221,10 @@ impl Options {
 
 /// A warning for each setting that has no meaning outside of Go.
 fn no_effect_warnings(values: &Values) -> impl Iterator<Item = Diagnostic> {
-    values.0.iter().filter_map(|assignment| match assignment.setting.destination {
+    let changed: Vec<_> = settings::all().filter(|setting| values.is_changed(setting)).collect();
+    values.0.iter().filter_map(move |assignment| match assignment.setting.destination {
         // DIFF(etcd): etcd has the components that these flags control.
-        Destination::Nowhere(reason) if values.is_changed(assignment.setting) => {
+        Destination::Nowhere(reason) if changed.contains(&assignment.setting) => {
             Some(Diagnostic::Warning(format!("{assignment} has no effect: {reason}")))
         }
         _ => None,

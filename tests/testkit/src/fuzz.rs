@@ -3,6 +3,8 @@
 
 #[cfg(feature = "x509")]
 pub mod chain;
+#[cfg(unix)]
+pub mod configuration;
 pub mod pem;
 #[cfg(feature = "raft")]
 pub mod raft_step;

@@ -5,13 +5,15 @@
 //! shell expands `$NAME` and `${NAME}`, and ends a value at a space.
 
 use super::source::Variables;
-
-/// The maximum length of a value. Variable expansion could otherwise double it on each line.
-const VALUE_BYTES_MAX: usize = 128 << 10;
+use crate::file::budget::Budget;
 
 /// Adds the assignments in a file to `variables`, and returns warnings. Messages never include
 /// values, which may be passwords.
-pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String>, String> {
+pub(super) fn read(
+    bytes: &[u8],
+    variables: &mut Variables,
+    budget: &mut Budget,
+) -> Result<Vec<String>, String> {
     // The result must apply to what the member really gets, so input that systemd or a shell would
     // misread is not corrected.
     let text = stdio::encoding::decode(bytes)?;
@@ -29,7 +31,7 @@ pub(super) fn read(bytes: &[u8], variables: &mut Variables) -> Result<Vec<String
         );
     }
     let text = text.replace("\r\n", "\n");
-    let mut parser = Parser { rest: &text, line: 1, is_shell };
+    let mut parser = Parser { rest: &text, line: 1, is_shell, budget };
     let mut warnings = Vec::new();
     loop {
         parser.take_while(char::is_whitespace);
@@ -66,6 +68,7 @@ struct Parser<'a> {
     rest: &'a str,
     line: usize,
     is_shell: bool,
+    budget: &'a mut Budget,
 }
 
 impl<'a> Parser<'a> {
@@ -93,7 +96,12 @@ impl<'a> Parser<'a> {
             name = self.take_while(is_name_char);
         }
         match self.next_if(|c| c == '=') {
-            Some(_) if !name.is_empty() => Ok((name, Some(self.value(variables)?))),
+            Some(_) if !name.is_empty() => {
+                let value = self.value(variables)?;
+                self.budget.spend_on(name)?;
+                self.budget.spend_on(&value)?;
+                Ok((name, Some(value)))
+            }
             None if is_exported && !name.is_empty() => Ok((name, None)),
             _ => Err("expected NAME=value".to_owned()),
         }
@@ -174,9 +182,7 @@ impl<'a> Parser<'a> {
                     .to_owned(),
             );
         };
-        if value.len() + expansion.len() > VALUE_BYTES_MAX {
-            return Err(format!("a value has at most {VALUE_BYTES_MAX} bytes"));
-        }
+        self.budget.spend(expansion.len())?;
         value.push_str(expansion);
         Ok(())
     }

@@ -1,15 +1,26 @@
 //! Extracts a member's command line and environment from a pod manifest, such as kubeadm's.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use super::source::{Invocation, Variables, flags_of, is_server};
+use crate::file::budget::Budget;
 use crate::file::yaml::{self, Node, Value};
 
-/// The maximum total size of the arguments and environment after expansion. This is Linux's limit.
-const EXPANDED_BYTES_MAX: usize = 2 << 20;
+/// The single values that Kubernetes accepts in a `fieldRef`.
+const FIELD_PATHS: [&str; 7] = [
+    "metadata.name",
+    "metadata.namespace",
+    "metadata.uid",
+    "spec.nodeName",
+    "spec.serviceAccountName",
+    "status.hostIP",
+    "status.podIP",
+];
 
 pub(super) fn parse(manifest: &str) -> Result<Invocation, String> {
-    let pod = yaml::parse(manifest)?.ok_or("it is empty")?;
+    let mut expander = Expander::default();
+    let pod = yaml::parse(manifest, &mut expander.budget)?.ok_or("it is empty")?;
     let containers = items(&pod, "spec.containers");
     let runs_server = |container_node: &&Rc<Node>| {
         text(container_node, "name") == Some("etcd")
@@ -20,17 +31,20 @@ pub(super) fn parse(manifest: &str) -> Result<Invocation, String> {
     if !items(container, "envFrom").is_empty() {
         return Err(unresolved_value_error("envFrom"));
     }
-    let mut expander = Expander::default();
+    let pod_fields = BTreeMap::from(FIELD_PATHS.map(|path| (path, text(&pod, path))));
     for variable in items(container, "env") {
         let name = text(variable, "name").ok_or("a variable has no name")?;
         let value =
             match (field(variable, "valueFrom"), text(variable, "valueFrom.fieldRef.fieldPath")) {
                 (None, _) => expander.expand(text(variable, "value").unwrap_or_default())?,
-                (_, path) => match path.and_then(|path| text(&pod, path)) {
-                    Some(value) => value.to_owned(),
+                (_, path) => match path.and_then(|path| *pod_fields.get(path)?) {
+                    Some(value) => {
+                        expander.budget.spend_on(value)?;
+                        value.to_owned()
+                    }
                     None if name.starts_with("ETCD_") => return Err(unresolved_value_error(name)),
                     None => {
-                        expander.unresolved_names.push(name.to_owned());
+                        expander.unresolved_names.insert(name.to_owned());
                         continue;
                     }
                 },
@@ -59,8 +73,8 @@ fn unresolved_value_error(name: &str) -> String {
 struct Expander {
     variables: Variables,
     /// The variables whose values are not in the manifest.
-    unresolved_names: Vec<String>,
-    expanded_bytes: usize,
+    unresolved_names: BTreeSet<String>,
+    budget: Budget,
 }
 
 impl Expander {
@@ -72,9 +86,7 @@ impl Expander {
                 Some((&inner[..end], &inner[end + 1..]))
             });
             let (part, tail) = match reference {
-                Some((name, _))
-                    if self.unresolved_names.iter().any(|unresolved| unresolved == name) =>
-                {
+                Some((name, _)) if self.unresolved_names.contains(name) => {
                     return Err(unresolved_value_error(name));
                 }
                 Some((name, tail)) if self.variables.contains_key(name) => {
@@ -82,10 +94,7 @@ impl Expander {
                 }
                 _ => ("$", after.strip_prefix('$').unwrap_or(after)),
             };
-            self.expanded_bytes += part.len();
-            if self.expanded_bytes > EXPANDED_BYTES_MAX {
-                return Err("the command and its variables are too long".to_owned());
-            }
+            self.budget.spend_on(part)?;
             text.extend([before, part]);
             rest = tail;
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use super::{env_file, pod, unit};
+use crate::file::budget::Budget;
 
 pub(super) type Variables = BTreeMap<String, String>;
 
@@ -18,6 +19,8 @@ pub(super) struct Invocation {
     /// The working directory, if the source names one.
     pub(super) directory: Option<PathBuf>,
     pub(super) warnings: Vec<String>,
+    /// All files of a source share it.
+    pub(super) budget: Budget,
 }
 
 /// What reads an environment file for the member.
@@ -75,7 +78,7 @@ fn read_env_files(sources: &[Source<'_>]) -> Result<Invocation, String> {
     }
     let in_files = |reason: &str| format!("{}: {reason}", paths.join(", "));
     if let Some(flags) = invocation.variables.get(FLAGS_VARIABLE) {
-        invocation.flags = unit::split_args(flags)
+        invocation.flags = unit::split_args(flags, &mut invocation.budget)
             .map_err(|reason| in_files(&format!("{FLAGS_VARIABLE}: {reason}")))?;
     }
     if invocation.flags.is_empty()
@@ -99,7 +102,7 @@ fn read_process(id: &str) -> Result<Invocation, String> {
         variables: pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         flags: flags_of(start.arguments)?,
         directory: Some(start.directory),
-        warnings: Vec::new(),
+        ..Invocation::default()
     })
 }
 
@@ -107,17 +110,24 @@ impl Invocation {
     pub(super) fn add_env_file(&mut self, path: &str, reader: EnvFileReader) -> Result<(), String> {
         let in_file = |reason: String| format!("{path}: {reason}");
         let mut bytes = read_bytes(path)?;
+        self.budget.spend(bytes.len()).map_err(|exceeded| in_file(exceeded.into()))?;
         let is_exported = |line: &[u8]| line.trim_ascii_start().starts_with(b"export ");
         let lines = || bytes.split(|byte| *byte == b'\n');
         if reader == EnvFileReader::Systemd && lines().any(is_exported) {
-            self.warnings
-                .push(in_file("systemd ignores the lines that begin with export".to_owned()));
+            self.warn(in_file("systemd ignores the lines that begin with export".to_owned()))?;
             let remaining_lines: Vec<_> =
                 lines().map(|line| if is_exported(line) { &[] } else { line }).collect();
             bytes = remaining_lines.join(&b'\n');
         }
-        let warnings = env_file::read(&bytes, &mut self.variables).map_err(in_file)?;
-        self.warnings.extend(warnings.into_iter().map(in_file));
+        let warnings =
+            env_file::read(&bytes, &mut self.variables, &mut self.budget).map_err(in_file)?;
+        warnings.into_iter().try_for_each(|warning| self.warn(in_file(warning)))
+    }
+
+    /// Adds a warning, which may be many times as long as the line that causes it.
+    pub(super) fn warn(&mut self, warning: String) -> Result<(), String> {
+        self.budget.spend(warning.len())?;
+        self.warnings.push(warning);
         Ok(())
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 
 fn variables(text: &str) -> Result<String, String> {
     let mut variables = BTreeMap::new();
-    let warnings = env_file::read(text.as_bytes(), &mut variables)?;
+    let warnings = env_file::read(text.as_bytes(), &mut variables, &mut Budget::default())?;
     let pairs = variables.iter().map(|(name, value)| format!("{name}=<{value}>"));
     Ok(pairs.chain(warnings).collect::<Vec<_>>().join(" "))
 }
@@ -43,7 +43,7 @@ fn what_cannot_be_read_is_named_by_its_line() {
         ("B=1\nexport A=`B`", "line 2: only a shell knows"),
         ("B=1\nexport A=${B:-2}", "line 2: only a shell knows"),
         ("export A=$HOME", "line 1: only a shell knows"),
-        (&doubling, "line 18: a value has at most"),
+        (&doubling, "line 20: the configuration expands to more than 4194304 bytes"),
     ] {
         let error = variables(text).expect_err(text);
         assert!(error.starts_with(expected), "{error}");
@@ -138,7 +138,8 @@ fn a_unit_is_read_as_by_systemd() {
         ("EnvironmentFile=/no/such/file", "/no/such/file: no such file"),
     ] {
         let files = [unit.to_owned(), format!("[Service]\n{drop_in}")];
-        let actual = describe(unit::parse("etcd@1.service", "h.example", &files));
+        let actual =
+            describe(unit::parse("etcd@1.service", "h.example", &files, Budget::default()));
         assert!(actual.starts_with(expected), "{drop_in}: {actual}");
     }
 }
@@ -162,7 +163,7 @@ fn a_pod_is_read_as_by_the_kubelet() {
         (format!("env: [{}]", secret("ETCD_NAME")), "only Kubernetes knows the value of ETCD_NAME"),
         ("envFrom: [{}]".to_owned(), "only Kubernetes knows the value of envFrom"),
         ("command: [sh, -c, etcd]".to_owned(), "it runs sh, not the server"),
-        (format!("env: [{doubling}]"), "the command and its variables are too long"),
+        (format!("env: [{doubling}]"), "the configuration expands to more than 4194304 bytes"),
     ] {
         let pod = format!(
             "metadata: {{name: p}}\nspec: {{containers: [{{name: a}}, {{name: etcd, {fields}}}]}}"
@@ -183,10 +184,36 @@ fn lines_that_systemd_ignores_are_named() {
         file.display()
     );
     let invocation =
-        unit::parse("etcd.service", "h", &[unit, "Environment=C=3".to_owned()]).expect("a unit");
+        unit::parse("etcd.service", "h", &[unit, "Environment=C=3".to_owned()], Budget::default())
+            .expect("a unit");
     assert_eq!(Vec::from_iter(invocation.variables.keys()), ["ETCD_B"]);
     let warnings = invocation.warnings.join("\n");
     for start in ["with --token;", "with Environment;", "with export"] {
         assert!(warnings.contains(start), "{warnings}");
+    }
+}
+
+#[test]
+fn all_files_of_a_source_share_one_budget() {
+    let scratch = testkit::Scratch::new("budget");
+    let write = |name: &str, text: &str| {
+        std::fs::write(scratch.join(name), text).expect("a file");
+        scratch.join(name).display().to_string()
+    };
+    let comment = format!("#{}\nETCD_A=1\n", "x".repeat(1_000_000));
+    let env_file = write("etcd.env", &comment);
+    let read_env_files = |count| source::read(&vec![Source::EnvFile(&env_file); count]);
+    assert!(read_env_files(4).is_ok());
+    let service = "[Service]\nExecStart=/etcd\n";
+    let includes = format!("EnvironmentFile={env_file}\n").repeat(5);
+    let including_unit = write("a.service", &format!("{service}{includes}"));
+    let extended_unit = write("b.service", service);
+    std::fs::create_dir(scratch.join("b.service.d")).expect("a directory");
+    for number in 0..5 {
+        write(&format!("b.service.d/{number}.conf"), &comment);
+    }
+    for result in [read_env_files(5), unit::read(&including_unit), unit::read(&extended_unit)] {
+        let error = describe(result);
+        assert!(error.contains("expands to more than 4194304 bytes"), "{error}");
     }
 }

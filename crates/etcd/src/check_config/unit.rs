@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use platform::fs::{self, Stat as _};
 
 use super::source::{EnvFileReader, Invocation, Variables, flags_of, read_text};
+use crate::file::budget::Budget;
 
 /// systemd's search path for units and drop-ins, in order of precedence.
 const UNIT_DIRS: [&str; 5] = [
@@ -16,8 +17,6 @@ const UNIT_DIRS: [&str; 5] = [
     "/usr/lib/systemd/system",
     "/lib/systemd/system",
 ];
-/// The maximum size of a command after variable expansion. This is Linux's limit.
-const COMMAND_BYTES_MAX: usize = 2 << 20;
 
 /// Reads a unit, given its name or its path.
 pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
@@ -52,32 +51,44 @@ pub(super) fn read(name_or_path: &str) -> Result<Invocation, String> {
         }
     }
     let files = [unit].into_iter().chain(drop_ins.into_values());
-    let texts: Result<Vec<_>, _> =
-        files.map(|candidate| read_text(&candidate.to_string_lossy())).collect();
-    parse(&name, &platform::host_name(), &texts?)
+    let mut budget = Budget::default();
+    let mut texts = Vec::new();
+    for file in files {
+        let text = read_text(&file.to_string_lossy())?;
+        budget.spend(text.len()).map_err(|exceeded| format!("{}: {exceeded}", file.display()))?;
+        texts.push(text);
+    }
+    parse(&name, &platform::host_name(), &texts, budget)
         .map_err(|reason| format!("{name_or_path}: {reason}"))
 }
 
 /// `files` holds the contents of the unit and its drop-ins, in order.
-pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Invocation, String> {
-    let mut invocation = Invocation::default();
-    let assignments: Vec<_> =
-        files.iter().flat_map(|text| service_section(text, &mut invocation.warnings)).collect();
+pub(super) fn parse(
+    name: &str,
+    host: &str,
+    files: &[String],
+    budget: Budget,
+) -> Result<Invocation, String> {
+    let mut invocation = Invocation { budget, ..Invocation::default() };
+    let mut assignments = Vec::new();
+    for text in files {
+        assignments.extend(service_section(text, &mut invocation)?);
+    }
     // An empty assignment clears the list.
-    let values_of = |key: &str| -> Result<Vec<String>, String> {
+    let values_of = |key: &str, budget: &mut Budget| -> Result<Vec<String>, String> {
         let values: Vec<_> =
             assignments.iter().filter(|(name, _)| name == key).map(|(_, value)| value).collect();
         let effective = values.rsplit(|value| value.is_empty()).next().unwrap_or_default();
-        effective.iter().map(|value| expand_specifiers(value, name, host)).collect()
+        effective.iter().map(|value| expand_specifiers(value, name, host, budget)).collect()
     };
-    for line in values_of("Environment")? {
-        for assignment in split_args(&line)? {
+    for line in values_of("Environment", &mut invocation.budget)? {
+        for assignment in split_args(&line, &mut invocation.budget)? {
             let (name, value) =
                 assignment.split_once('=').ok_or("Environment= needs NAME=value")?;
             invocation.variables.insert(name.to_owned(), value.to_owned());
         }
     }
-    for file in values_of("EnvironmentFile")? {
+    for file in values_of("EnvironmentFile", &mut invocation.budget)? {
         match file.strip_prefix('-') {
             Some(optional) if fs::exists(optional).is_ok_and(|exists| !exists) => {}
             optional => {
@@ -85,12 +96,13 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Invocati
             }
         }
     }
-    let [command] = &values_of("ExecStart")?[..] else {
+    let [command] = &values_of("ExecStart", &mut invocation.budget)?[..] else {
         return Err("expected one ExecStart= in the section [Service]; a drop-in must clear the old one with an empty ExecStart=".to_owned());
     };
-    let command = split_args(command.trim_start_matches(['-', '+', '!']))?;
-    invocation.flags = flags_of(expand_variables(&command, &invocation.variables)?)?;
-    let directory = values_of("WorkingDirectory")?.pop();
+    let command = split_args(command.trim_start_matches(['-', '+', '!']), &mut invocation.budget)?;
+    let command = expand_variables(&command, &invocation.variables, &mut invocation.budget)?;
+    invocation.flags = flags_of(command)?;
+    let directory = values_of("WorkingDirectory", &mut invocation.budget)?.pop();
     invocation.directory =
         Some(directory.as_deref().map_or("/", |dir| dir.trim_start_matches('-')).into());
     Ok(invocation)
@@ -98,7 +110,10 @@ pub(super) fn parse(name: &str, host: &str, files: &[String]) -> Result<Invocati
 
 /// The keys and values of the section `[Service]`. A warning names only the start of a line, since
 /// the rest may be a password.
-fn service_section(text: &str, warnings: &mut Vec<String>) -> Vec<(String, String)> {
+fn service_section(
+    text: &str,
+    invocation: &mut Invocation,
+) -> Result<Vec<(String, String)>, String> {
     let lines = text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';']));
     let joined = lines.collect::<Vec<_>>().join("\n").replace("\\\n", " ");
     let mut section = None;
@@ -109,17 +124,23 @@ fn service_section(text: &str, warnings: &mut Vec<String>) -> Vec<(String, Strin
             section = Some(line);
         } else if section.is_none() || line.starts_with('-') {
             let start = key.split(' ').next().unwrap_or(key);
-            warnings.push(format!(
+            invocation.warn(format!(
                 "systemd ignores the line that begins with {start}; a heading such as [Service] or a backslash is missing before it"
-            ));
+            ))?;
         } else if section == Some("[Service]") {
+            invocation.budget.spend_on(key)?;
             assignments.push((key.trim().to_owned(), value.trim().to_owned()));
         }
     }
-    assignments
+    Ok(assignments)
 }
 
-fn expand_specifiers(text: &str, name: &str, host: &str) -> Result<String, String> {
+fn expand_specifiers(
+    text: &str,
+    name: &str,
+    host: &str,
+    budget: &mut Budget,
+) -> Result<String, String> {
     let stem = name.trim_end_matches(".service");
     let (prefix, instance) = stem.split_once('@').unwrap_or((stem, ""));
     let mut expanded = String::new();
@@ -129,7 +150,7 @@ fn expand_specifiers(text: &str, name: &str, host: &str) -> Result<String, Strin
             expanded.push(c);
             continue;
         }
-        expanded += match characters.next() {
+        let part = match characters.next() {
             Some('%') | None => "%",
             Some('H') => host,
             Some('l') => host.split('.').next().unwrap_or(host),
@@ -143,13 +164,22 @@ fn expand_specifiers(text: &str, name: &str, host: &str) -> Result<String, Strin
                 ));
             }
         };
+        budget.spend(part.len())?;
+        expanded += part;
     }
     Ok(expanded)
 }
 
 /// Splits a string at spaces outside quotes, as systemd does.
-pub(super) fn split_args(text: &str) -> Result<Vec<String>, String> {
+pub(super) fn split_args(text: &str, budget: &mut Budget) -> Result<Vec<String>, String> {
     let mut args = Vec::new();
+    let mut finish = |arg: Option<String>| -> Result<(), String> {
+        if let Some(arg) = arg {
+            budget.spend_on(&arg)?;
+            args.push(arg);
+        }
+        Ok(())
+    };
     let mut arg: Option<String> = None;
     let mut quote = None;
     let mut characters = text.chars();
@@ -161,28 +191,30 @@ pub(super) fn split_args(text: &str) -> Result<Vec<String>, String> {
                 arg.get_or_insert_default();
             }
             '\\' => arg.get_or_insert_default().extend(characters.next()),
-            c if c.is_whitespace() && quote.is_none() => args.extend(arg.take()),
+            c if c.is_whitespace() && quote.is_none() => finish(arg.take())?,
             c => arg.get_or_insert_default().push(c),
         }
     }
-    args.extend(arg);
+    finish(arg)?;
     if quote.is_none() { Ok(args) } else { Err("a quotation mark is not closed".to_owned()) }
 }
 
 /// A word `$NAME` becomes the words of that variable. `${NAME}` stays within its word.
-fn expand_variables(command: &[String], variables: &Variables) -> Result<Vec<String>, String> {
-    let mut expanded_bytes = 0;
-    let mut value = |name: &str| {
+fn expand_variables(
+    command: &[String],
+    variables: &Variables,
+    budget: &mut Budget,
+) -> Result<Vec<String>, String> {
+    let value = |name: &str, budget: &mut Budget| {
         let value = variables.get(name).map_or("", String::as_str);
-        expanded_bytes += value.len();
-        if expanded_bytes <= COMMAND_BYTES_MAX { Ok(value) } else { Err("the command is too long") }
+        budget.spend_on(value).map(|()| value)
     };
     let mut expanded = Vec::new();
     for arg in command {
         if let Some(name) =
             arg.strip_prefix('$').filter(|reference| !reference.starts_with(['{', '$']))
         {
-            expanded.extend(split_args(value(name)?)?);
+            expanded.extend(split_args(value(name, budget)?, budget)?);
             continue;
         }
         let mut text = String::new();
@@ -191,7 +223,7 @@ fn expand_variables(command: &[String], variables: &Variables) -> Result<Vec<Str
             let (part, tail) = match after.strip_prefix('{') {
                 Some(inner) => {
                     let (name, tail) = inner.split_once('}').ok_or("a ${ is not closed")?;
-                    (value(name)?, tail)
+                    (value(name, budget)?, tail)
                 }
                 None => ("$", after.strip_prefix('$').unwrap_or(after)),
             };

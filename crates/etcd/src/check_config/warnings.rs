@@ -1,5 +1,6 @@
 //! Collects the warnings that a function logs.
 
+use std::collections::HashSet;
 use std::fmt;
 use std::sync::mpsc::{self, Sender};
 
@@ -12,13 +13,8 @@ use super::Problem;
 pub(super) fn collect<T>(work: impl FnOnce() -> T) -> (T, Vec<Problem>) {
     let (sender, lines) = mpsc::channel();
     let result = tracing::subscriber::with_default(Collector(sender), work);
-    let mut warnings = Vec::new();
-    for warning in lines.try_iter() {
-        if !warnings.contains(&warning) {
-            warnings.push(warning);
-        }
-    }
-    (result, warnings)
+    let mut seen = HashSet::new();
+    (result, lines.try_iter().filter(|warning| seen.insert(warning.clone())).collect())
 }
 
 struct Collector(Sender<Problem>);

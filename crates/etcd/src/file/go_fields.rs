@@ -10,8 +10,8 @@ use settings::{Declaration, Given, Setting, Source, table};
 
 use super::value::{parse_integer, scalar, to_text};
 use super::yaml::{Node, Value};
-use super::{Contents, fold_case, in_precedence_order};
-use crate::options::{Diagnostic, join_names};
+use super::{Contents, ERRORS_MAX, fold_case, in_precedence_order};
+use crate::options::join_names;
 
 /// Lists of Go's `url.URL`, and their flags. The key with the flag's name takes precedence.
 static URL_FIELDS: [(&str, &Setting<Urls>); 6] = [
@@ -79,7 +79,7 @@ impl Contents {
                 self.read_tls_field(side, &fold_case(field), &format!("{key}.{field}"), node);
             }
         } else {
-            self.errors.push(format!("line {}: {key} must be a section with keys", node.line));
+            self.add_error(&format!("line {}: {key} must be a section with keys", node.line));
         }
     }
 
@@ -101,7 +101,7 @@ impl Contents {
                 let Some((_, replacement)) =
                     OVERRIDDEN_TLS_FIELDS.iter().find(|(field, _)| *field == name)
                 else {
-                    return self.diagnostics.push(Diagnostic::unknown_key(key, node.line));
+                    return self.add_unknown_key(key, node.line);
                 };
                 let replacement = format!("{side}-transport-security.{replacement}");
                 return self.warn_without_effect(key, node, &replacement);
@@ -128,10 +128,10 @@ impl Contents {
             let number = number.ok_or(type_error)?;
             match CipherSuite::name_of(number) {
                 Some(name) => names.push(name),
-                None => self.diagnostics.push(Diagnostic::Warning(format!(
+                None => self.add_warning(format!(
                     "{key} (line {}): skipping the unknown cipher suite {number:#06x}",
                     node.line
-                ))),
+                )),
             }
         }
         // An empty list would allow all suites.
@@ -154,26 +154,31 @@ impl Contents {
         let text = match text {
             Ok(Some(text)) if !text.is_empty() => text,
             Ok(_) => return,
-            Err(reason) => return self.errors.push(format!("line {line}: {key}: {reason}")),
+            Err(reason) => return self.add_error(&format!("line {line}: {key}: {reason}")),
         };
         if let Some(other) = self.non_empty_value(flag).filter(|other| other.text != text) {
-            let error = format!("line {line}: {key} contradicts {other}; remove one of them");
-            return self.errors.push(error);
+            // Any number of keys may contradict one huge value, which each error would copy.
+            if self.errors.len() < ERRORS_MAX {
+                self.add_error(&format!(
+                    "line {line}: {key} contradicts {other}; remove one of them"
+                ));
+            }
+            return;
         }
         let source = Source::File { key: key.to_owned(), line };
-        self.values.0.push(Given { setting: flag, text, source });
+        self.assign(Given { setting: flag, text, source });
     }
 
     /// The value of a flag, unless it is missing or empty.
     fn non_empty_value(&self, flag: &Declaration) -> Option<&Given> {
-        let last = self.values.0.iter().rfind(|assignment| assignment.setting == flag);
-        last.filter(|assignment| !assignment.text.is_empty())
+        let last = &self.values.0[*self.last_assignments.get(flag.name)?];
+        Some(last).filter(|assignment| !assignment.text.is_empty())
     }
 
     fn warn_without_effect(&mut self, key: &str, node: &Node, replacement: &str) {
         let text =
             format!("{key} (line {}) has no effect, as in etcd; use {replacement}", node.line);
-        self.diagnostics.push(Diagnostic::Warning(text));
+        self.add_warning(text);
     }
 }
 
@@ -197,5 +202,5 @@ fn urls(flag: &Declaration, node: &Node) -> Result<Option<String>, String> {
     let type_error =
         || format!("expected a list of sections with Scheme and Host; or use {}", flag.name);
     let text = texts.ok_or_else(type_error)?.join(",");
-    to_text(flag, &Node { line: node.line, value: Value::Scalar { text, is_plain: false } })
+    to_text(flag, &Node::new(node.line, Value::Scalar { text, is_plain: false }))
 }

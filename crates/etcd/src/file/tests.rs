@@ -246,9 +246,47 @@ fn errors_come_together_and_name_key_line_and_value() {
 }
 
 #[test]
-fn depth_is_bounded() {
-    let text = "[".repeat(100_000);
-    assert!(read(text.as_bytes()).is_err());
+fn depth_is_bounded_with_and_without_aliases() {
+    let brackets =
+        |levels: usize| format!("x: {}{}", "[".repeat(levels - 1), "]".repeat(levels - 1));
+    let dashes = |levels: usize| format!("x:\n{}a", "- ".repeat(levels - 1));
+    let aliases = |levels: usize| {
+        let lines = (3..=levels).map(|level| format!("x: &{level} [*{}]\n", level - 1));
+        format!("x: &2 []\n{}", lines.collect::<String>())
+    };
+    for shape in [&brackets as &dyn Fn(usize) -> String, &dashes, &aliases] {
+        check(&shape(100), "");
+        for levels in [101, 60_000] {
+            let error = read(shape(levels).as_bytes()).expect_err("too deep");
+            assert!(error.contains("more than 100 levels"), "{error}");
+        }
+    }
+}
+
+#[test]
+fn own_keys_win_over_merged_ones_and_an_earlier_merge_over_a_later_one() {
+    check(
+        "name: a\n<<: {name: b, wal-dir: b}\n<<: {wal-dir: c, data-dir: c}",
+        "data-dir=c name=a wal-dir=b",
+    );
+}
+
+#[test]
+fn the_largest_useful_lists_fit_into_the_budget() {
+    let rules = (0..4096).map(|number| format!("- /{number:0200}/ keys=1\n")).collect::<String>();
+    let hosts = (0..50_000).map(|number| format!("- host{number}.example\n")).collect::<String>();
+    configuration(&format!("prefix-quotas:\n{rules}host-whitelist:\n{hosts}")).expect("valid");
+}
+
+#[test]
+fn reports_are_bounded() {
+    let keys = (0..1500).map(|number| format!("k{number}: 1\n")).collect::<String>();
+    let diagnostics = parse(keys.as_bytes()).expect("valid").diagnostics;
+    assert!(
+        matches!(&diagnostics[1000..], [Diagnostic::Warning(text)] if text.contains("500 more"))
+    );
+    let error = read(format!("pre-vote: {}", "€".repeat(100_000)).as_bytes()).expect_err("invalid");
+    assert!(error.len() < 5000 && error.ends_with("is not true or false"), "{error}");
 }
 
 /// The configuration that a file results in, and its warnings.

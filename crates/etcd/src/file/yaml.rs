@@ -2,14 +2,19 @@
 //!
 //! Scalars keep their original text, because their meaning depends on the setting: `010` can be a
 //! name or a number. Each value has its line number, for error messages.
+//!
+//! An alias shares its node, but costs as much as a copy. The budget therefore also bounds any
+//! traversal of the tree, and the recursion of `Drop`.
 
 use std::collections::HashMap;
 use std::rc::Rc;
 
-use granit_parser::{Event, Options, Parser, ScalarStyle, ScanError, Span, StrInput};
+use granit_parser::{
+    ErrorKind, Event, Marker, Options, Parser, ScalarStyle, ScanError, Span, StrInput,
+};
 
-/// The deepest nesting of values. Settings need three levels.
-const DEPTH_MAX: usize = 32;
+use super::budget::{Budget, DEPTH_MAX, Exceeded};
+
 /// The parser's anchor ID for a node that has no anchor.
 const NO_ANCHOR: usize = 0;
 
@@ -18,6 +23,8 @@ const NO_ANCHOR: usize = 0;
 pub(crate) struct Node {
     pub(crate) line: usize,
     pub(crate) value: Value,
+    /// The levels of lists and sections in the value.
+    depth: usize,
 }
 
 #[derive(Debug)]
@@ -33,6 +40,17 @@ pub(crate) enum Value {
 }
 
 impl Node {
+    pub(super) fn new(line: usize, value: Value) -> Self {
+        let depth = match &value {
+            Value::Scalar { .. } => 0,
+            Value::List(items) => 1 + items.iter().map(|item| item.depth).max().unwrap_or(0),
+            Value::Section(entries) => {
+                1 + entries.iter().map(|(_, node)| node.depth).max().unwrap_or(0)
+            }
+        };
+        Self { line, value, depth }
+    }
+
     /// Whether the value is empty: `key:`, `~` or `null`.
     pub(crate) fn is_null(&self) -> bool {
         let Value::Scalar { text, is_plain: true } = &self.value else { return false };
@@ -41,17 +59,25 @@ impl Node {
 }
 
 /// Parses the first document of a string; `None` if the text has no document.
-pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, String> {
+pub(crate) fn parse(text: &str, budget: &mut Budget) -> Result<Option<Rc<Node>>, String> {
     let mut options = Options::default();
     options.emit_comments = false;
+    // These bound the recursion of the reader, which knows a node's depth only at its end.
     options.flow_nesting_limit = DEPTH_MAX;
     options.block_nesting_limit = DEPTH_MAX;
     let parser = Parser::new_from_str_with_options(text, options);
-    let mut reader = Reader { parser, anchors: HashMap::new() };
+    let mut reader = Reader { parser, anchors: HashMap::new(), budget };
     reader.document().map_err(|err| {
         let line = err.marker().line();
-        format!("line {line}: {}{}", err.info(), hint(text, line))
+        match err.kind() {
+            ErrorKind::RecursionLimitExceeded => format!("line {line}: {}", Exceeded::Depth),
+            _ => format!("line {line}: {}{}", err.info(), hint(text, line)),
+        }
     })
+}
+
+fn exceeded_at(start: Marker) -> impl Fn(Exceeded) -> ScanError {
+    move |exceeded| ScanError::new(start, exceeded.to_string())
 }
 
 /// A hint for errors in this line or the one before, if one of them has characters that editors do
@@ -69,8 +95,9 @@ pub(super) fn hint(text: &str, line: usize) -> &'static str {
 
 struct Reader<'a> {
     parser: Parser<'a, StrInput<'a>>,
-    /// The nodes that aliases refer to.
-    anchors: HashMap<usize, Rc<Node>>,
+    /// The nodes that aliases refer to, with their expanded sizes.
+    anchors: HashMap<usize, (Rc<Node>, usize)>,
+    budget: &'a mut Budget,
 }
 
 impl<'a> Reader<'a> {
@@ -91,12 +118,14 @@ impl<'a> Reader<'a> {
     /// Parses the node that begins with `event`.
     fn node(&mut self, event: Event<'a>, span: Span) -> Result<Rc<Node>, ScanError> {
         let start = span.start;
+        let spent_before = self.budget.spent_bytes();
         let (value, anchor) = match event {
             Event::Alias(anchor) => {
-                let node = self.anchors.get(&anchor).cloned();
-                return node.ok_or_else(|| {
+                let (node, bytes) = self.anchors.get(&anchor).ok_or_else(|| {
                     ScanError::new(start, "an alias refers to a node that contains it")
-                });
+                })?;
+                self.budget.spend(*bytes).map_err(exceeded_at(start))?;
+                return Ok(Rc::clone(node));
             }
             Event::Scalar(text, style, anchor, tag) => {
                 let is_plain = style == ScalarStyle::Plain && tag.is_none();
@@ -119,18 +148,28 @@ impl<'a> Reader<'a> {
             Event::MappingStart(_, anchor, _) => (self.section()?, anchor),
             other => return Err(ScanError::new(start, format!("unexpected {other:?}"))),
         };
-        let node = Rc::new(Node { line: start.line(), value });
+        let text = if let Value::Scalar { text, .. } = &value { text.as_str() } else { "" };
+        self.budget.spend_on(text).map_err(exceeded_at(start))?;
+        let node = Rc::new(Node::new(start.line(), value));
+        if node.depth > DEPTH_MAX {
+            return Err(exceeded_at(start)(Exceeded::Depth));
+        }
         if anchor != NO_ANCHOR {
-            self.anchors.insert(anchor, Rc::clone(&node));
+            let bytes = self.budget.spent_bytes() - spent_before;
+            self.anchors.insert(anchor, (Rc::clone(&node), bytes));
         }
         Ok(node)
     }
 
     fn section(&mut self) -> Result<Value, ScanError> {
-        let mut entries: Vec<(String, Rc<Node>)> = Vec::new();
+        let mut entries = Vec::new();
+        let mut merges = Vec::new();
         loop {
             let (event, span) = self.next()?;
             if event == Event::MappingEnd {
+                // The last of equal keys counts. Keys of the section itself take precedence over
+                // merged ones, and an earlier merge over a later one.
+                entries.splice(..0, merges.into_iter().rev().flatten());
                 return Ok(Value::Section(entries));
             }
             let start = span.start;
@@ -138,15 +177,13 @@ impl<'a> Reader<'a> {
             let (event, span) = self.next()?;
             let value = self.node(event, span)?;
             match (&key.value, &value.value) {
-                // Keys of the section itself take precedence over merged ones.
                 (Value::Scalar { text, is_plain: true }, Value::Section(merged))
                     if text == "<<" =>
                 {
-                    let is_new = |(key, _): &&(String, Rc<Node>)| {
-                        entries.iter().all(|(other, _)| other != key)
-                    };
-                    let merged: Vec<_> = merged.iter().filter(is_new).cloned().collect();
-                    entries.splice(..0, merged);
+                    for (key, _) in merged {
+                        self.budget.spend_on(key).map_err(exceeded_at(start))?;
+                    }
+                    merges.push(merged.clone());
                 }
                 (Value::Scalar { text, .. }, _) => entries.push((text.clone(), value)),
                 _ => return Err(ScanError::new(start, "a key must be a string")),

@@ -8,6 +8,7 @@ use server::{AutoCompaction, Config, Url};
 use settings::{Declaration, Values, table};
 
 use super::{Diagnostic, default_host, discovery, logging, security, traces};
+use crate::file::budget::Budget;
 
 /// Minimum timeout for reads and writes between members. As in etcd, lower values are raised to it.
 const RAFT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
@@ -26,7 +27,7 @@ pub(super) fn read(values: &Values, diagnostics: &mut Vec<Diagnostic>) -> Result
         default_host::find,
     );
     if config.initial_cluster == table::INITIAL_CLUSTER.default {
-        config.initial_cluster = single_member_cluster(&config);
+        config.initial_cluster = single_member_cluster(&config)?;
     }
     raise_raft_timeout(&mut config.raft_read_timeout, &table::RAFT_READ_TIMEOUT, diagnostics);
     raise_raft_timeout(&mut config.raft_write_timeout, &table::RAFT_WRITE_TIMEOUT, diagnostics);
@@ -103,11 +104,13 @@ fn advertise_default_host(
 
 /// The member's own name and advertised URLs, with which etcd replaces the default of
 /// `--initial-cluster`.
-fn single_member_cluster(config: &Config) -> String {
+fn single_member_cluster(config: &Config) -> Result<String, String> {
     // A member with an empty name is not in this list, and is rejected for that reason.
     let name = if config.name.is_empty() { table::NAME.default } else { &config.name };
+    // The name is repeated for each URL.
+    Budget::default().spend(name.len().saturating_mul(config.advertise_peer_urls.len()))?;
     let pairs = config.advertise_peer_urls.iter().map(|url| format!("{name}={url}"));
-    pairs.collect::<Vec<_>>().join(",")
+    Ok(pairs.collect::<Vec<_>>().join(","))
 }
 
 /// The auto-compaction setting. A number without a unit means hours or revisions, depending on the

@@ -1,5 +1,7 @@
 //! The log settings.
 
+use std::collections::HashSet;
+use std::mem::discriminant;
 use std::path::PathBuf;
 
 use serde_json::Value;
@@ -9,6 +11,8 @@ use settings::{Values, table};
 
 /// The entry of `--log-outputs` for systemd's journal.
 const JOURNAL: &str = "systemd/journal";
+/// The longest JSON text for log rotation. Its tree can take a hundred times as much memory.
+const ROTATION_BYTES_MAX: usize = 64 << 10;
 
 pub(super) fn read(values: &Values) -> Result<LogOptions, String> {
     match values.text(&table::LOGGER) {
@@ -36,13 +40,12 @@ pub(super) fn read(values: &Values) -> Result<LogOptions, String> {
         outputs.push(Output::Stderr);
     }
     // Duplicates are removed, because they would get each line twice.
-    let mut unique: Vec<Output> = Vec::new();
-    for output in outputs {
-        if !unique.contains(&output) {
-            unique.push(output);
-        }
-    }
-    Ok(LogOptions { level, format, outputs: unique, http2_debug: false })
+    let mut seen = HashSet::new();
+    outputs.retain(|output| {
+        let path = if let Output::File(path) = output { Some(path.clone()) } else { None };
+        seen.insert((discriminant(output), path))
+    });
+    Ok(LogOptions { level, format, outputs, http2_debug: false })
 }
 
 pub(super) fn access_log(values: &Values) -> Result<Option<AccessLogFile>, String> {
@@ -86,6 +89,9 @@ fn enable_rotation(outputs: &mut [Output], config: &str) -> Result<(), String> {
 /// Parses `{"maxsize": 100, …}`. As in Go, the case of keys does not matter, and unknown keys are
 /// ignored.
 fn rotation(text: &str) -> Result<Rotation, String> {
+    if text.len() > ROTATION_BYTES_MAX {
+        return Err(format!("a log rotation config has at most {ROTATION_BYTES_MAX} bytes"));
+    }
     let value: Value = serde_json::from_str(text)
         .map_err(|err| format!("improperly formatted log rotation config: {err}: {text}"))?;
     let Value::Object(fields) = value else {

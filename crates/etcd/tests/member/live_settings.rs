@@ -165,6 +165,27 @@ fn sighup_reads_the_configuration_file_again_and_names_what_needs_a_restart() {
 }
 
 #[test]
+fn a_reload_that_exceeds_the_budget_is_refused_and_the_member_keeps_serving() {
+    let scratch = Scratch::new("live-budget");
+    let write = |more: &str| {
+        let urls = "listen-client-urls: http://127.0.0.1:0\nlisten-peer-urls: http://127.0.0.1:0";
+        fs::write(scratch.join("etcd.yml"), format!("{urls}\n{more}\n")).expect("a file");
+    };
+    write("quota-backend-bytes: 5000000");
+    let server = Launch::bare(scratch.path()).flags(&["--config-file=etcd.yml"]).start();
+    for (template, limit) in [
+        ("x: &0 []\n|x: &№ [*←]\n|", "100 levels"),
+        ("x: |[{a: |", "100 levels"),
+        ("a: &a …\nhost-whitelist: [|*a,|]", "4194304 bytes"),
+    ] {
+        write(&testkit::fuzz::configuration::expand(template, 1_000_000));
+        let (status, reason) = post(&server, &json!({"reload": true}));
+        assert!(status == 400 && reason.contains(limit), "{template}: {reason}");
+        assert_eq!(server.client().status().db_size_quota, 5_000_000);
+    }
+}
+
+#[test]
 fn other_certificate_files_take_over_at_the_ports_for_clients_and_peers() {
     let scratches = ["live-tls", "live-tls-later"].map(Scratch::new);
     let [old, new] = [0, 1].map(|at| Authority::new(&scratches[at]));
