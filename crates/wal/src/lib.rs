@@ -5,7 +5,7 @@
 //! them; [`purge`], [`valid_snapshots`] and a [`Lookup`] may run elsewhere. A failed write or fsync
 //! is never retried, and corrupted records are never guessed at. The tests run on
 //! `platform::MemDisk`, with crashes and bit flips. Tools that inspect a corrupted WAL use
-//! [`read_until_damage`] and [`scan`].
+//! [`read_until_damage`], a [`Survey`] and [`scan`].
 //!
 //! ```text
 //! wal/0000000000000000-0000000000000000.wal    <sequence>-<index of its first entry>, hexadecimal
@@ -34,6 +34,7 @@ mod record;
 mod replay;
 pub mod scan;
 pub mod snap;
+mod survey;
 mod writer;
 
 pub use error::{Error, Reason};
@@ -42,4 +43,5 @@ pub use lookup::{Bookmark, Excerpt, Lookup};
 pub use names::exists;
 pub use record::{Metadata, SnapshotRecord};
 pub use replay::{Replay, open_for_read, read_until_damage, valid_snapshots, visit_entries};
+pub use survey::Survey;
 pub use writer::{Options, PREPARED_NAMES, SEGMENT_BYTES, Wal, purge, purge_oldest};

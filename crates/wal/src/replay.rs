@@ -12,7 +12,7 @@ use crate::proto::Fields;
 use crate::record::RecordType;
 use crate::{Error, Metadata, Reason, SnapshotRecord};
 
-const ENTRY: &str = "raftpb.Entry";
+pub(crate) const ENTRY: &str = "raftpb.Entry";
 const HARD_STATE: &str = "raftpb.HardState";
 /// Term, vote and commit index.
 const HARD_STATE_FIELDS: u64 = 3;
@@ -34,6 +34,23 @@ pub struct Replay {
     pub is_repaired: bool,
 }
 
+/// Consecutive entries of one term that count, in consecutive entry records.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Run {
+    /// The position of the first one among the entries that count.
+    position: u64,
+    /// The position of its record among all entry records that were read.
+    pub(crate) first_record: u64,
+    pub(crate) len: u64,
+    term: u64,
+}
+
+impl Run {
+    pub(crate) fn end(&self) -> u64 {
+        self.position + self.len
+    }
+}
+
 /// Collects the contents of a WAL while it is read.
 #[derive(Debug, Default)]
 pub(crate) struct Replayer {
@@ -46,9 +63,44 @@ pub(crate) struct Replayer {
     is_snapshot_found: bool,
     /// The term of the entry at the snapshot's index, if the segments that are read contain it.
     term_at_snapshot: Option<u64>,
+    pub(crate) runs: Vec<Run>,
+    entry_records: u64,
+    /// Whether only `runs` describes the entries, and `replay` gets none.
+    drops_entries: bool,
 }
 
 impl Replayer {
+    pub(crate) fn without_entries() -> Self {
+        Self { drops_entries: true, ..Self::default() }
+    }
+
+    /// Reads everything after the index `after`, and returns the error that has ended it early.
+    pub(crate) fn read_until_damage<F: platform::File>(
+        &mut self,
+        dir: &Path,
+        segments: &[OpenSegment<F>],
+        after: u64,
+    ) -> Option<Error> {
+        let mut decoder = Decoder::new(dir, sources(segments));
+        let start_snapshot = SnapshotRecord { index: after, ..SnapshotRecord::default() };
+        loop {
+            match decoder.next() {
+                Ok(Next::Record(RecordType::Snapshot, _)) => {}
+                Ok(Next::Record(kind, data)) => {
+                    if let Err(reason) = self.record(kind, data, &start_snapshot) {
+                        return Some(decoder.error(reason));
+                    }
+                }
+                Ok(Next::End) => return None,
+                Ok(Next::Torn) => {
+                    self.replay.is_repaired = true;
+                    return None;
+                }
+                Err(error) => return Some(error),
+            }
+        }
+    }
+
     /// Reads everything after `start_snapshot`.
     pub(crate) fn read<F: platform::File>(
         decoder: &mut Decoder<'_, F>,
@@ -119,7 +171,7 @@ impl Replayer {
     fn handle_start_snapshot(&mut self, term: u64) {
         let is_conflicting = self.term_at_snapshot.is_some_and(|logged_term| logged_term != term);
         if is_conflicting && !self.is_snapshot_found {
-            self.replay.entries.clear();
+            self.truncate(0);
         }
         self.is_snapshot_found = true;
     }
@@ -130,7 +182,7 @@ impl Replayer {
     // had replaced them.
     fn entry_before_snapshot(&mut self, entry: &Entry, snapshot_index: u64) {
         if !self.is_snapshot_found {
-            self.replay.entries.clear();
+            self.truncate(0);
             self.term_at_snapshot =
                 if entry.index == snapshot_index { Some(entry.term) } else { None };
         }
@@ -143,23 +195,40 @@ impl Replayer {
             return Err(Reason::Impossible(ENTRY));
         }
         self.last_index = entry.index;
+        let record = self.entry_records;
+        self.entry_records += 1;
         let Some(position) = entry.index.checked_sub(snapshot_index).and_then(|n| n.checked_sub(1))
         else {
             self.entry_before_snapshot(&entry, snapshot_index);
             return Ok(());
         };
-        let entries = &mut self.replay.entries;
-        if position > entries.len() as u64 {
-            let expected = snapshot_index.saturating_add(entries.len() as u64).saturating_add(1);
+        let len = self.runs.last().map_or(0, Run::end);
+        if position > len {
+            let expected = snapshot_index.saturating_add(len).saturating_add(1);
             return Err(Reason::Gap { index: entry.index, expected });
         }
         // The entry replaces those that another leader had written from this index on.
-        entries.truncate(position as usize);
-        if entries.last().is_some_and(|last| last.term > entry.term) {
-            return Err(Reason::Impossible(ENTRY));
+        self.truncate(position);
+        match self.runs.last_mut() {
+            Some(run) if run.term > entry.term => return Err(Reason::Impossible(ENTRY)),
+            Some(run) if run.term == entry.term && run.first_record + run.len == record => {
+                run.len += 1;
+            }
+            _ => self.runs.push(Run { position, first_record: record, len: 1, term: entry.term }),
         }
-        entries.push(entry);
+        if !self.drops_entries {
+            self.replay.entries.push(entry);
+        }
         Ok(())
+    }
+
+    /// Keeps the first `len` entries.
+    fn truncate(&mut self, len: u64) {
+        self.replay.entries.truncate(len as usize);
+        while self.runs.pop_if(|run| run.position >= len).is_some() {}
+        if let Some(run) = self.runs.last_mut() {
+            run.len = run.len.min(len - run.position);
+        }
     }
 }
 
@@ -186,7 +255,8 @@ fn snapshot(data: &[u8]) -> Result<SnapshotRecord, Reason> {
 }
 
 /// A segment that is open for reading.
-struct OpenSegment<F> {
+#[derive(Debug)]
+pub(crate) struct OpenSegment<F> {
     name: SegmentName,
     file: F,
     len: u64,
@@ -207,7 +277,7 @@ fn open_files<D: Disk>(
     names.iter().map(open).collect()
 }
 
-fn sources<F>(files: &[OpenSegment<F>]) -> Vec<SegmentSource<'_, F>> {
+pub(crate) fn sources<F>(files: &[OpenSegment<F>]) -> Vec<SegmentSource<'_, F>> {
     files
         .iter()
         .map(|OpenSegment { name, file, len }| SegmentSource { name: *name, file, len: *len })
@@ -239,32 +309,23 @@ pub fn read_until_damage<D: Disk>(
     dir: &Path,
     after: u64,
 ) -> Result<(Replay, Option<Error>), Error> {
+    let mut replayer = Replayer::default();
+    let corruption = replayer.read_until_damage(dir, &open_after(disk, dir, after)?, after);
+    Ok((replayer.replay, corruption))
+}
+
+/// Opens the segments that have the entries after an index.
+pub(crate) fn open_after<D: Disk>(
+    disk: &D,
+    dir: &Path,
+    after: u64,
+) -> Result<Vec<OpenSegment<D::File>>, Error> {
     // The first wanted entry may be the one that gives the oldest segment its name.
     let names = match names::segments_from(disk, dir, after) {
         Ok(names) => names,
         Err(_) => names::segments_from(disk, dir, after.saturating_add(1))?,
     };
-    let files = open_files(disk, dir, &names)?;
-    let mut decoder = Decoder::new(dir, sources(&files));
-    let start_snapshot = SnapshotRecord { index: after, ..SnapshotRecord::default() };
-    let mut replayer = Replayer::default();
-    let corruption = loop {
-        match decoder.next() {
-            Ok(Next::Record(RecordType::Snapshot, _)) => {}
-            Ok(Next::Record(kind, data)) => {
-                if let Err(reason) = replayer.record(kind, data, &start_snapshot) {
-                    break Some(decoder.error(reason));
-                }
-            }
-            Ok(Next::End) => break None,
-            Ok(Next::Torn) => {
-                replayer.replay.is_repaired = true;
-                break None;
-            }
-            Err(error) => break Some(error),
-        }
-    };
-    Ok((replayer.replay, corruption))
+    open_files(disk, dir, &names)
 }
 
 /// Visits the entries of the segment that continues after the index `after`, and of all later

@@ -15,7 +15,7 @@ use cobra::Input;
 use platform::fs::Stat as _;
 use platform::{Disk, OsDisk};
 use raft::{Entry, HardState, Snapshot, SnapshotMetadata};
-use wal::{Metadata, Reason, Replay};
+use wal::{Metadata, Reason, Replay, Survey};
 
 use self::entry::Filter;
 use super::{Out, list, path_flag};
@@ -45,15 +45,16 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
             .with_advice("--raw prints all records that are left.")
     };
     let after_index = write_starting_point(input, &database::snap_dir(data_dir), out)?;
-    let (mut replay, read_error) = progress::step("reading the log", || {
-        wal::read_until_damage(&OsDisk, &wal_dir, after_index)
-    })
-    .map_err(wal_failure)?;
-    let end_index = input.uint("end-index");
-    replay.entries.retain(|entry| entry.index < end_index);
-    write_summary(&replay, out)?;
-    write_entries(input, &replay.entries, out)?;
-    if replay.is_repaired {
+    let (survey, read_error) =
+        progress::step("reading the log", || Survey::read(&OsDisk, &wal_dir, after_index))
+            .map_err(wal_failure)?;
+    let before_end = input.uint("end-index").saturating_sub(after_index).saturating_sub(1);
+    let count = survey.entry_count().min(before_end);
+    write_summary(survey.summary(), after_index, count, out)?;
+    let limit = usize::try_from(count).unwrap_or(usize::MAX);
+    let entries = || survey.entries().take(limit).map(|entry| entry.map_err(wal_failure));
+    write_entries(input, entries, out)?;
+    if survey.summary().is_repaired {
         log::warn("the last record is incomplete: the member has crashed, or is writing it", &[]);
     }
     match read_error {
@@ -132,35 +133,46 @@ fn load_snapshot(input: &Input, snap_dir: &Path) -> Result<Option<Snapshot>> {
     Ok(paths.iter().rev().find_map(|path| wal::snap::read(&OsDisk, path).map_err(skip).ok()))
 }
 
-fn write_summary(replay: &Replay, out: Out<'_>) -> Result {
+fn write_summary(replay: &Replay, after_index: u64, count: u64, out: Out<'_>) -> Result {
     let Metadata { node_id, cluster_id } = replay.metadata;
     let HardState { term, vote, commit } = replay.hard_state;
     writeln!(
         out,
         "WAL metadata:\nnodeID={node_id:x} clusterID={cluster_id:x} term={term} commitIndex={commit} vote={vote:x}"
     )?;
-    writeln!(out, "WAL entries: {}", replay.entries.len())?;
-    if let Some(last) = replay.entries.last() {
-        writeln!(out, "lastIndex={}", last.index)?;
+    writeln!(out, "WAL entries: {count}")?;
+    if count > 0 {
+        writeln!(out, "lastIndex={}", after_index + count)?;
     }
     Ok(())
 }
 
-fn write_entries(input: &Input, entries: &[Entry], out: Out<'_>) -> Result {
+/// Each call of `entries` reads them from the disk again.
+fn write_entries<I>(input: &Input, entries: impl Fn() -> I, out: Out<'_>) -> Result
+where
+    I: Iterator<Item = Result<Entry>> + Send,
+{
     let types = input.text("entry-type");
     let decoder = input.text("stream-decoder");
     let filter = Filter::parse(&types);
-    let selected: Vec<&Entry> = progress::step("selecting the entries", || {
-        entries.iter().filter(|entry| filter.accepts(entry)).collect()
-    });
+    let is_selected = |entry: &Result<Entry>| match entry {
+        Ok(entry) => filter.accepts(entry),
+        Err(_) => true,
+    };
+    let mut count = 0_u64;
+    let mut selected = entries().filter(is_selected).inspect(|_| count += 1);
     write!(out, "term\t     index\ttype\tdata")?;
     if decoder.is_empty() {
         writeln!(out)?;
-        selected.iter().try_for_each(|entry| writeln!(out, "{}", entry::format(entry)))?;
+        for entry in &mut selected {
+            writeln!(out, "{}", entry::format(&entry?))?;
+        }
     } else {
         writeln!(out, "\tdecoder_status\tdecoded_data")?;
-        stream_decoder::write_entries(&decoder, &selected, out)
+        let requests = entries().filter(is_selected).map_while(Result::ok);
+        stream_decoder::write_entries(&decoder, requests, &mut selected, out)
             .map_err(Failure::context(&format!("stream decoder {decoder:?}")))?;
     }
-    Ok(writeln!(out, "\nEntry types ({types}) count is : {}", selected.len())?)
+    drop(selected);
+    Ok(writeln!(out, "\nEntry types ({types}) count is : {count}")?)
 }

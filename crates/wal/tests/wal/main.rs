@@ -6,4 +6,5 @@ mod format;
 mod lookup;
 mod snap;
 mod support;
+mod survey;
 mod writer;

@@ -16,8 +16,14 @@ use crate::failure::{Failure, Result};
 const LINE_BYTES_MAX: u64 = 256 << 20;
 
 /// Writes each entry with the program's response. `command` is split at spaces, and no shell reads
-/// it.
-pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> Result {
+/// it. `requests` and `entries` yield the same entries, since the program may read all of them
+/// before it responds.
+pub(super) fn write_entries(
+    command: &str,
+    mut requests: impl Iterator<Item = Entry> + Send,
+    entries: impl Iterator<Item = Result<Entry>>,
+    out: Out<'_>,
+) -> Result {
     let mut args = command.split(' ');
     let mut decoder = platform::user_command(args.next().unwrap_or_default());
     let mut child = decoder.args(args).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn()?;
@@ -27,7 +33,7 @@ pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> 
         // line, or only at the end of its input. If writing fails, a response is missing, and the
         // reader reports that.
         scope.spawn(move || {
-            entries.iter().try_for_each(|entry| writeln!(stdin, "{}", HEXLOWER.encode(&entry.data)))
+            requests.try_for_each(|entry| writeln!(stdin, "{}", HEXLOWER.encode(&entry.data)))
         });
         let result = write_responses(stdout, entries, out);
         if result.is_err() {
@@ -39,16 +45,21 @@ pub(super) fn write_entries(command: &str, entries: &[&Entry], out: Out<'_>) -> 
     })
 }
 
-fn write_responses(responses: ChildStdout, entries: &[&Entry], out: Out<'_>) -> Result {
+fn write_responses(
+    responses: ChildStdout,
+    entries: impl Iterator<Item = Result<Entry>>,
+    out: Out<'_>,
+) -> Result {
     let mut responses = BufReader::new(responses);
     for entry in entries {
+        let entry = entry?;
         let mut line = Vec::new();
         responses.by_ref().take(LINE_BYTES_MAX).read_until(b'\n', &mut line)?;
         if !line.ends_with(b"\n") {
             return Err(Failure::new(format!("no answer for entry {}", entry.index))
                 .with_advice("The program must write one line for each line that it reads."));
         }
-        write!(out, "{}\t", entry::format(entry))?;
+        write!(out, "{}\t", entry::format(&entry))?;
         out.write_all(&columns(&line))?;
     }
     Ok(())
