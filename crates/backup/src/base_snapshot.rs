@@ -107,8 +107,9 @@ pub(crate) async fn download_for<'a>(
     }
     Err(missing_key.unwrap_or_else(|| {
         Error::Rejected(format!(
-            "no intact base leads to revision {}. `etcdutl backup verify STORE` lists the damage",
-            target.revision
+            "no intact base leads to revision {}. `etcdutl backup verify {}` lists the damage",
+            target.revision,
+            store.arguments()
         ))
     }))
 }

@@ -39,13 +39,16 @@ impl Catalog {
 
 fn nothing_found(store: &Store, number: Option<u64>) -> Error {
     let name = store.name();
+    let arguments = store.arguments();
     Error::Rejected(match number {
         Some(number) => {
-            format!("the store has no timeline {number}. `etcdutl backup list STORE` shows them")
+            format!(
+                "the store has no timeline {number}. `etcdutl backup list {arguments}` shows them"
+            )
         }
         None => {
             format!(
-                "the store has no backup: {name:?}. Check the name. `etcdutl backup follow STORE` makes one"
+                "the store has no backup: {name:?}. Check the name. `etcdutl backup follow {arguments}` makes one"
             )
         }
     })

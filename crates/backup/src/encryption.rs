@@ -148,8 +148,7 @@ impl Encryption {
             }
         };
         Error::Key(format!(
-            "{name} is encrypted to {}, but {problem}. Pass the file with the matching key as --identity. \
-             `etcdutl backup list STORE` shows the keys of each base",
+            "{name} is encrypted to {}, but {problem}. Pass the file with the matching key as --identity",
             format_labels(labels)
         ))
     }

@@ -12,7 +12,9 @@ use crate::{
     describe_future, format_time, now,
 };
 
-const ADVICE: &str = "`etcdutl backup list STORE` shows what can be restored";
+fn advice(store: &Store) -> String {
+    format!("`etcdutl backup list {}` shows what can be restored", store.arguments())
+}
 
 /// A revision that the store can restore.
 #[derive(Debug)]
@@ -42,14 +44,15 @@ impl Target<'_> {
 
     /// Allows only the base with this time. Members that are restored from different bases may
     /// differ in their users, leases and compact revision.
-    pub fn with_base(mut self, time: Nanos) -> Result<Self> {
+    pub fn with_base(mut self, store: &Store, time: Nanos) -> Result<Self> {
         self.base_snapshots
             .retain(|base_snapshot| base_snapshot.restore_point.first_seen_at == time);
         if self.base_snapshots.is_empty() {
             let time = format_time(time);
             let revision = self.revision;
             return Err(Error::Rejected(format!(
-                "no base of {time} leads to revision {revision}. {ADVICE}"
+                "no base of {time} leads to revision {revision}. {}",
+                advice(store)
             )));
         }
         Ok(self)
@@ -69,18 +72,20 @@ pub async fn resolve<'a>(
     tolerance: Duration,
 ) -> Result<Target<'a>> {
     let (timeline, revision) = match point_spec {
-        PointSpec::Latest => latest(catalog)?,
+        PointSpec::Latest => latest(store, catalog)?,
         PointSpec::Now => {
-            let (timeline, revision) = latest(catalog)?;
+            let (timeline, revision) = latest(store, catalog)?;
             warn_if_behind(timeline.idle_restore_point(now()).unwrap_or(timeline.end()), tolerance);
             (timeline, revision)
         }
-        PointSpec::Revision(revision) => (timeline_with_revision(catalog, revision)?, revision),
+        PointSpec::Revision(revision) => {
+            (timeline_with_revision(store, catalog, revision)?, revision)
+        }
         PointSpec::Time(time) => {
-            let timeline = timeline_at_time(catalog, time)?;
+            let timeline = timeline_at_time(store, catalog, time)?;
             let bounds = bounds_at(store, timeline, time).await?;
             bounds.reject_future()?;
-            (timeline, bounds.choose(tolerance)?)
+            (timeline, bounds.choose(store, tolerance)?)
         }
     };
     // A later base snapshot may have the same revision, but different RBAC state.
@@ -89,7 +94,7 @@ pub async fn resolve<'a>(
         timeline.bases_for(revision).filter(|base_snapshot| !is_later(base_snapshot)),
     );
     if base_snapshots.is_empty() {
-        let mut lines = vec![format!("revision {revision} cannot be restored. {ADVICE}")];
+        let mut lines = vec![format!("revision {revision} cannot be restored. {}", advice(store))];
         lines.extend(timeline.problems.iter().map(Error::to_string));
         return Err(Error::Rejected(lines.join("\n")));
     }
@@ -97,12 +102,13 @@ pub async fn resolve<'a>(
     Ok(Target { timeline, revision, base_snapshots })
 }
 
-fn latest(catalog: &Catalog) -> Result<(&Timeline, i64)> {
+fn latest<'a>(store: &Store, catalog: &'a Catalog) -> Result<(&'a Timeline, i64)> {
     let timeline = catalog.timelines.last().expect("a catalog has a timeline");
     if timeline.base_snapshots.is_empty() && timeline.problems.is_empty() {
         return Err(Error::Rejected(format!(
-            "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {ADVICE}",
-            timeline.id.number
+            "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {}",
+            timeline.id.number,
+            advice(store)
         )));
     }
     Ok((timeline, timeline.end().revision))
@@ -130,7 +136,11 @@ pub fn unix_time_hint(number: i64) -> Option<String> {
     if is_near { Some(format!("For a Unix time, write @{number}")) } else { None }
 }
 
-fn timeline_with_revision(catalog: &Catalog, revision: i64) -> Result<&Timeline> {
+fn timeline_with_revision<'a>(
+    store: &Store,
+    catalog: &'a Catalog,
+    revision: i64,
+) -> Result<&'a Timeline> {
     let contains_revision = |timeline: &&Timeline| {
         revision <= timeline.end().revision
             && timeline
@@ -144,7 +154,8 @@ fn timeline_with_revision(catalog: &Catalog, revision: i64) -> Result<&Timeline>
         [] => {
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
             Err(Error::Rejected(format!(
-                "revision {revision} is not in the backup. {hint}{ADVICE}"
+                "revision {revision} is not in the backup. {hint}{}",
+                advice(store)
             )))
         }
         [timeline] => Ok(timeline),
@@ -155,7 +166,7 @@ fn timeline_with_revision(catalog: &Catalog, revision: i64) -> Result<&Timeline>
     }
 }
 
-fn timeline_at_time(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
+fn timeline_at_time<'a>(store: &Store, catalog: &'a Catalog, time: Nanos) -> Result<&'a Timeline> {
     let has_started = |timeline: &&Timeline| {
         timeline
             .base_snapshots
@@ -164,8 +175,9 @@ fn timeline_at_time(catalog: &Catalog, time: Nanos) -> Result<&Timeline> {
     };
     catalog.timelines.iter().rfind(has_started).ok_or_else(|| {
         Error::Rejected(format!(
-            "the backup has no base from before {}. {ADVICE}",
-            format_time(time)
+            "the backup has no base from before {}. {}",
+            format_time(time),
+            advice(store)
         ))
     })
 }
@@ -267,7 +279,7 @@ impl RevisionBounds {
         }
     }
 
-    fn choose(&self, tolerance: Duration) -> Result<i64> {
+    fn choose(&self, store: &Store, tolerance: Duration) -> Result<i64> {
         let time = format_time(self.time);
         let revision = self.low;
         let uncertainty = gotext::std_duration(self.uncertainty);
@@ -275,8 +287,9 @@ impl RevisionBounds {
             return Err(Error::Rejected(match self.high {
                 Some(high) => format!(
                     "at {time} the cluster was at a revision from {revision} to {high}: the backup has no record of \
-                     the {uncertainty} before that time. Name a revision (`etcdutl backup history STORE KEY` shows them), or raise \
-                     --tolerance to take {revision}"
+                     the {uncertainty} before that time. Name a revision (`etcdutl backup history {} KEY` shows them), or raise \
+                     --tolerance to take {revision}",
+                    store.arguments()
                 ),
                 None => format!(
                     "at {time} the cluster was at revision {revision} or later: the timeline ends {uncertainty} before \

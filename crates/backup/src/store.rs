@@ -53,6 +53,7 @@ pub struct StoreOptions {
 #[derive(Debug)]
 pub struct Store {
     name: String,
+    arguments: String,
     is_new_directory: bool,
     clients: Clients,
     scratch: Arc<ScratchSpace>,
@@ -77,6 +78,7 @@ impl Store {
         let encryption = Arc::clone(&options.encryption);
         Ok(Self {
             name,
+            arguments: "STORE".to_owned(),
             is_new_directory,
             clients,
             scratch: ScratchSpace::new(std::env::temp_dir()),
@@ -93,6 +95,16 @@ impl Store {
     #[must_use]
     pub fn with_work_dir(self, work_dir: PathBuf) -> Self {
         Self { scratch: ScratchSpace::new(work_dir), ..self }
+    }
+
+    /// Sets the quoted words that open this store in the commands that errors suggest.
+    #[must_use]
+    pub fn with_arguments(self, arguments: String) -> Self {
+        Self { arguments, ..self }
+    }
+
+    pub(crate) fn arguments(&self) -> &str {
+        &self.arguments
     }
 
     /// The absolute path or the URL.

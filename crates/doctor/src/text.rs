@@ -15,7 +15,8 @@ pub fn comment(text: &str) -> String {
     if text.chars().all(|c| c.is_alphanumeric() || " /:.,_-=%+@".contains(c)) {
         format!("# {text}")
     } else if text.contains(['"', '$', '`', '\\', '!']) {
-        format!("# {}", shell::word(text))
+        // A comment is read and not run, so it keeps the spelling that is easiest to read.
+        format!("# '{}'", text.replace('\'', r"'\''"))
     } else {
         format!("# \"{text}\"")
     }

@@ -27,6 +27,7 @@ pub(crate) fn access_variables(input: &Input) -> Vec<String> {
 }
 
 /// Adds the connection flags of this command line to each `etcdctl` command between backticks.
+/// A word that `shell` has quoted has no backtick, so this never writes into one.
 pub(crate) fn complete(input: &Input, advice: &str) -> String {
     let mut parts = assignments(input, &ENDPOINT_FLAGS);
     parts.extend(assignments(input, &ACCESS_FLAGS));

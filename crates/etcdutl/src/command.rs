@@ -20,6 +20,7 @@ use cobra::{Input, Shell};
 use platform::fs::Stat as _;
 use stdio::output;
 
+pub(crate) use self::advice::words;
 use crate::failure::{Failure, Result};
 
 /// Buffered standard output.
@@ -36,7 +37,7 @@ pub(crate) enum Action {
 
 impl Action {
     pub(crate) fn run(self, input: &Input) -> Result {
-        let result = match self {
+        match self {
             Self::Unbuffered(run) => run(input),
             Self::Buffered(run) => {
                 let mut out = output::buffered();
@@ -44,9 +45,7 @@ impl Action {
                 out.flush().map_err(Failure::disk("write", Path::new("standard output")))?;
                 result
             }
-        };
-        result
-            .map_err(|error| Failure { message: advice::complete(input, &error.message), ..error })
+        }
     }
 }
 

@@ -7,7 +7,7 @@ use backend::Bucket;
 use bolt::{ReadTx, Scope};
 use mvcc::Rev;
 
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::records::{self, Direction};
 use crate::{newer_release, progress};
 
@@ -15,15 +15,21 @@ use crate::{newer_release, progress};
 const LISTED_MAX: usize = 10;
 
 /// The advice for a file that does not open at all.
-pub(crate) const UNREADABLE: &str = "The file does not open: it is cut short, compressed, or not a database. \
+pub(crate) fn unreadable(Words { file, .. }: &Words) -> String {
+    format!(
+        "The file does not open: it is cut short, compressed, or not a database. \
     Copy or unpack it again, or use another backup or the database of another member. \
-    `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` copies the rows of any pages that are left.";
+    `etcdutl bbolt surgery salvage {file} --output {file}.salvaged` copies the rows of any pages that are left."
+    )
+}
 
 /// Turns an error while reading a bucket into a failure with the next steps.
 pub(crate) fn explain(error: impl Into<Failure>) -> Failure {
-    error.into().with_advice(
-        "`etcdutl verify FILE` names the damage, and prints the commands that keep the most rows.",
-    )
+    error.into().with_commands(|words| {
+ format!(
+"`etcdutl verify {}` names the damage, and prints the commands that keep the most rows.",
+ words.file)
+ })
 }
 
 pub(crate) fn find(file: &ReadTx, scope: Scope) -> Vec<bolt::Damage> {
@@ -52,9 +58,8 @@ pub(crate) fn check(file: &ReadTx) -> Result {
     for bucket in Bucket::ALL {
         lines.push(format!("  {}: {}", bucket.name().escape_ascii(), describe(file, bucket)));
     }
-    let advice = "The file was not changed. Use another backup or the database of another member. If this is the only \
-        copy, `etcdutl verify FILE` prints the commands that keep the most rows.";
-    Err(Failure::new(lines.join("\n")).with_advice(advice))
+    Err(Failure::new(lines.join("\n")).with_commands(|words| format!("The file was not changed. Use another backup or the database of another member. If this is the only \
+        copy, `etcdutl verify {}` prints the commands that keep the most rows.", words.file)))
 }
 
 fn describe(file: &ReadTx, bucket: Bucket) -> String {

@@ -70,7 +70,7 @@ impl LockTimeout {
                         thread::sleep(LOCK_RETRY);
                     }
                     Err(backend::Error::Bolt(error @ bolt::Error::Damaged(_))) => {
-                        return Err(Failure::from(error).with_advice(corruption::UNREADABLE));
+                        return Err(Failure::from(error).with_commands(corruption::unreadable));
                     }
                     result => return Ok(result?),
                 }

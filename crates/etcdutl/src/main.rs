@@ -25,6 +25,8 @@ use std::process::ExitCode;
 use cobra::Outcome;
 use stdio::output;
 
+use crate::failure::{Failure, Words};
+
 fn main() -> ExitCode {
     platform::set_up_process();
     stdio::stop::exit_on_signals();
@@ -37,13 +39,15 @@ fn main() -> ExitCode {
     let code = match table::PROGRAM.interpret(arguments) {
         Outcome::Run(action, input) => {
             tls::install_default_suites();
-            action.run(&input).map_or_else(|failure| failure.report(), |()| 0)
+            action
+                .run(&input)
+                .map_or_else(|failure| failure.report(&command::words(&input)), |()| 0)
         }
         Outcome::Print(text) => {
             output::stdout(text.stdout.as_bytes());
             output::stderr(&text.stderr);
             // The upstream tool repeats the error after the usage.
-            text.error.map_or(text.code, |error| failure::Failure::new(error).report())
+            text.error.map_or(text.code, |error| Failure::new(error).report(&Words::default()))
         }
     };
     code.into()

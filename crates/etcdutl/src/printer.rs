@@ -43,9 +43,7 @@ impl Column {
 
 impl Format {
     pub(crate) fn of(input: &Input) -> Result<Self> {
-        let unsupported = |message: &str| {
-            Err(Failure { code: exit_code::BAD_FEATURE, message: message.to_owned() })
-        };
+        let unsupported = |message: &str| Err(Failure::with_code(exit_code::BAD_FEATURE, message));
         match input.bytes("write-out") {
             b"simple" => Ok(Self::Simple),
             b"table" => Ok(Self::Table),

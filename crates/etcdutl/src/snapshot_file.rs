@@ -98,9 +98,7 @@ impl<'a> Backup<'a> {
         let mismatch = if skip_hash_check { None } else { source.hash_mismatch()? };
         match (mismatch, database::open_for_reading(path, timeout)) {
             (None, database) => Ok(Self { source, database: database? }),
-            (Some(mismatch), Err(failure)) => {
-                Err(Failure::new(mismatch).with_advice(&failure.message))
-            }
+            (Some(mismatch), Err(failure)) => Err(Failure::new(mismatch).followed_by(failure)),
             (Some(mismatch), Ok(_)) => Err(Failure::new(mismatch).with_advice(SKIP_ADVICE)),
         }
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use daemon::bind::BindError;
 
-pub(crate) use advice::DISK_FULL;
+pub(crate) use advice::disk_full;
 pub use start_error::StartError;
 
 /// The exit code of a Go program that panicked.

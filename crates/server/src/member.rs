@@ -177,7 +177,7 @@ impl Member {
         }
         version_check::check_files(&config.files())?;
         let last_failover = standby::complete_failover(&config, &start_report)?;
-        let notices = Notices::new(&config.placeholders(), {
+        let notices = Notices::new(&config.words(), {
             let start_report = start_report.clone();
             move |notice| {
                 start_report.end();

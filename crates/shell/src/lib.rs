@@ -1,91 +1,168 @@
 //! Writes commands that an operator can paste into a POSIX shell.
 //!
-//! [`word`] and [`path`] quote a value. [`Placeholders`] completes advice whose author does not
-//! know the values, such as a constant or an error message in a lower-level crate.
+//! A command is formatted once, from words that [`word`] and [`path`] have quoted. Nothing is
+//! replaced in the result, because no later step can tell a user's text from ours.
+//!
+//! Operators also copy commands from JSON log lines, where backslashes, double quotes and control
+//! characters are escaped. So a word means the same with and without that escaping. It has only
+//! printable characters, and no backtick, which ends a command in a message.
+//!
+//! | the value has | its spelling |
+//! |---|---|
+//! | only letters, digits and `/:.,_-` | is the value |
+//! | other printable characters | has single quotes |
+//! | quotes, backticks, backslashes or unprintable bytes | lets `printf` write those |
+//! | tabs, line breaks, or `\` with `*?[` | has double quotes, and is a syntax error in JSON |
+//! | a zero byte, or a line break at its end | does not exist, so the word makes the command fail |
 
+use std::fmt::Write as _;
 use std::path::Path;
+
+/// An expansion that fails with its name as the message.
+const NO_SPELLING: &str = "${this_name_cannot_be_quoted?}";
+/// Expands to nothing. If its double quotes are escaped, its parentheses do not match.
+const FAILS_IF_ESCAPED: &str = r#"$(: ")")"#;
 
 /// Quotes a string as one shell word.
 #[must_use]
 pub fn word(text: &str) -> String {
-    let is_safe = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
-    if !text.is_empty() && text.chars().all(is_safe) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
+    quote(text.as_bytes())
 }
 
 /// Quotes a path as one shell word that cannot be mistaken for a flag.
 #[must_use]
 pub fn path(path: &Path) -> String {
-    let text = path.to_string_lossy();
-    word(&format!("{}{text}", if text.starts_with('-') { "./" } else { "" }))
+    let bytes = path.as_os_str().as_encoded_bytes();
+    if bytes.starts_with(b"-") { quote(&[b"./", bytes].concat()) } else { quote(bytes) }
 }
 
-/// The known values of placeholders, such as `DATA-DIR`.
-#[derive(Clone, Debug, Default)]
-pub struct Placeholders(Vec<Placeholder>);
+fn quote(bytes: &[u8]) -> String {
+    if bytes.is_empty() {
+        "''".to_owned()
+    } else if bytes.contains(&0) || bytes.ends_with(b"\n") {
+        NO_SPELLING.to_owned()
+    } else if needs_double_quotes(bytes) {
+        in_double_quotes(bytes)
+    } else {
+        in_parts(bytes)
+    }
+}
 
+/// Without double quotes, a shell splits the output of `printf` at tabs and line breaks, and a
+/// backslash in it can undo the quoting of a wildcard.
+fn needs_double_quotes(bytes: &[u8]) -> bool {
+    let has_any = |set: &[u8]| bytes.iter().any(|byte| set.contains(byte));
+    has_any(b"\t\n") || (!cfg!(windows) && has_any(b"\\") && has_any(b"*?["))
+}
+
+fn in_double_quotes(bytes: &[u8]) -> String {
+    let mut format = String::new();
+    for &byte in bytes {
+        match byte.is_ascii_alphanumeric() || b"/:.,_ ".contains(&byte) {
+            true => format.push(byte.into()),
+            false => format += &octal(&[byte]),
+        }
+    }
+    format!("\"$(printf '{format}')\"{FAILS_IF_ESCAPED}")
+}
+
+fn in_parts(bytes: &[u8]) -> String {
+    let mut word = String::new();
+    for chunk in bytes.utf8_chunks() {
+        let mut rest = chunk.valid();
+        while let Some((at, special)) = rest.char_indices().find(|(_, c)| !is_literal(*c)) {
+            let end = at + special.len_utf8();
+            word += &literal(&rest[..at]);
+            word += &printed(&rest.as_bytes()[at..end]);
+            rest = &rest[end..];
+        }
+        word += &literal(rest);
+        word += &printed(chunk.invalid());
+    }
+    word
+}
+
+/// Whether a character may stand in single quotes, and no log or terminal changes it.
+fn is_literal(c: char) -> bool {
+    match c {
+        // On Windows it separates the parts of a path, and doubling it does no harm.
+        '\\' => cfg!(windows),
+        '\'' | '"' | '`' => false,
+        ' '..='~' => true,
+        _ => c.is_alphanumeric(),
+    }
+}
+
+fn literal(text: &str) -> String {
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "/:.,_-".contains(c);
+    if text.chars().all(is_plain) { text.to_owned() } else { format!("'{text}'") }
+}
+
+/// The inner `printf` writes the character, and the outer one passes it on. If the backslashes have
+/// been doubled, the inner one writes the octal escapes, and the outer one the character.
+fn printed(character: &[u8]) -> String {
+    match character {
+        [] => String::new(),
+        _ => format!("$(printf $(printf '{}'))", octal(character)),
+    }
+}
+
+fn octal(bytes: &[u8]) -> String {
+    let mut escapes = String::new();
+    for byte in bytes {
+        write!(escapes, "\\{byte:03o}").expect("writing to a String cannot fail");
+    }
+    escapes
+}
+
+/// The quoted words that stand for a member in suggested commands. The default has placeholders,
+/// for a reader who must fill them in.
 #[derive(Clone, Debug)]
-struct Placeholder {
-    name: &'static str,
-    value: String,
+pub struct MemberWords {
+    /// Its ID, or a command substitution that looks it up.
+    pub id: String,
+    /// Its name.
+    pub name: String,
+    /// Its peer URLs.
+    pub peer_urls: String,
+    /// The `--initial-cluster` of a cluster that has only this member.
+    pub initial_cluster: String,
+    /// One of its client URLs.
+    pub client_url: String,
+    /// The arguments with which curl reaches another member. A path may follow.
+    pub other_peer: String,
+    /// Its data directory.
+    pub data_dir: String,
+    /// Its data directory, and its WAL directory if that is elsewhere.
+    pub dirs: String,
+    /// Like `dirs`, with `--wal-dir=` before the WAL directory.
+    pub dir_args: String,
+    /// The file or directory that an error is about.
+    pub path: String,
 }
 
-impl Placeholders {
-    /// Adds a value. The caller has quoted `value`. If it is empty, the placeholder is removed.
-    #[must_use]
-    pub fn with(mut self, name: &'static str, value: impl Into<String>) -> Self {
-        self.0.push(Placeholder { name, value: value.into() });
-        self
-    }
-
-    /// Substitutes the values into the backtick-quoted commands in `advice`. Unknown placeholders
-    /// are left unchanged.
-    #[must_use]
-    pub fn fill(&self, advice: &str) -> String {
-        let mut parts: Vec<String> = advice.split('`').map(str::to_owned).collect();
-        // Counts from the end, because an error before the advice may quote a path with a backtick.
-        for command in parts.iter_mut().skip(1).rev().skip(1).step_by(2) {
-            let words: Vec<_> =
-                command.split(' ').filter_map(|word| self.fill_word(word)).collect();
-            *command = words.join(" ");
+impl Default for MemberWords {
+    fn default() -> Self {
+        Self {
+            id: "ID".to_owned(),
+            name: "NAME".to_owned(),
+            peer_urls: "URL".to_owned(),
+            initial_cluster: "NAME=URL".to_owned(),
+            client_url: "CLIENT-URL".to_owned(),
+            other_peer: "PEER-URL".to_owned(),
+            data_dir: "DATA-DIR".to_owned(),
+            dirs: "DATA-DIR [WAL-DIR]".to_owned(),
+            dir_args: "DATA-DIR [--wal-dir=WAL-DIR]".to_owned(),
+            path: "PATH".to_owned(),
         }
-        parts.join("`")
-    }
-
-    /// A placeholder is a whole word, or follows `=`. A suffix that begins with `.` or `/` may
-    /// follow it.
-    fn fill_word(&self, word: &str) -> Option<String> {
-        let value_start = word.find('=').map_or(0, |at| at + 1);
-        for (before, rest) in [word.split_at(0), word.split_at(value_start)] {
-            let (name, after) = rest.split_at(rest.find(['.', '/']).unwrap_or(rest.len()));
-            if let Some(placeholder) = self.0.iter().find(|other| other.name == name) {
-                let filled = format!("{before}{}{after}", placeholder.value);
-                return if filled.is_empty() { None } else { Some(filled) };
-            }
-        }
-        Some(word.to_owned())
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_whole_placeholders_in_commands_are_filled() {
-        let placeholders = Placeholders::default()
-            .with("DIR", path("-a URL".as_ref()))
-            .with("URL", word("it's"))
-            .with("[--wal=WAL]", "");
-        for (advice, expected) in [
-            ("DIR: `mv DIR DIR.old`", "DIR: `mv './-a URL' './-a URL'.old`"),
-            ("`a --url=URL [--wal=WAL]` URL", r"`a --url='it'\''s'` URL"),
-            ("`a NEW-DIR DIRS /b/DIR`", "`a NEW-DIR DIRS /b/DIR`"),
-            ("a`b is DIR. `ls DIR`", "a`b is DIR. `ls './-a URL'`"),
-        ] {
-            assert_eq!(placeholders.fill(advice), expected);
-        }
+/// The arguments of `etcdutl` for a data directory, and for a WAL directory that is elsewhere.
+#[must_use]
+pub fn dir_args(data_dir: &Path, wal_dir: Option<&Path>) -> String {
+    match wal_dir {
+        Some(wal_dir) => format!("{} --wal-dir={}", path(data_dir), path(wal_dir)),
+        None => path(data_dir),
     }
 }

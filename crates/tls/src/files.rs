@@ -166,15 +166,21 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
     match contents {
         // An ASN.1 SEQUENCE. With a one-byte length, its first element must be a SEQUENCE or an
         // INTEGER.
-        [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(needs_conversion(
+        [0x30, 0x80..=0x84, ..] | [0x30, _, 0x02 | 0x30, ..] => Some(Error::content(
             path,
-            "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER -in FILE -out FILE.pem`, \
-             `openssl pkey -inform DER -in FILE -out FILE.pem`, `openssl pkcs7 -inform DER -print_certs -in FILE -out FILE.pem` or `openssl pkcs12 -nodes -in FILE -out FILE.pem`",
+            format!(
+                "tls: the file is binary (DER, PKCS #7 or PKCS #12), not PEM; convert it with `openssl x509 -inform DER {0}`, \
+                 `openssl pkey -inform DER {0}`, `openssl pkcs7 -inform DER -print_certs {0}` or `openssl pkcs12 -nodes {0}`",
+                openssl_files(path)
+            ),
         )),
         _ if gotext::pem::blocks(contents).any(|block| block.label == "PKCS7") => {
-            Some(needs_conversion(
+            Some(Error::content(
                 path,
-                "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs -in FILE -out FILE.pem`",
+                format!(
+                    "tls: the file has PKCS #7, not certificates in PEM; convert it with `openssl pkcs7 -print_certs {}`",
+                    openssl_files(path)
+                ),
             ))
         }
         _ => wrong_encoding(path, contents),
@@ -183,8 +189,6 @@ pub(crate) fn wrong_format(path: &Path, contents: &[u8]) -> Option<Error> {
 
 /// The error for a file in UTF-16, which Windows PowerShell writes by default.
 pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
-    let text = "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
-                `(umask 077; iconv -f UTF-16 -t UTF-8 FILE > FILE.pem)`";
     matches!(
         contents,
         [0xff, 0xfe, ..]
@@ -192,12 +196,16 @@ pub(crate) fn wrong_encoding(path: &Path, contents: &[u8]) -> Option<Error> {
             | [1..=127, 0, 1..=127, 0, ..]
             | [0, 1..=127, 0, 1..=127, ..]
     )
-    .then(|| needs_conversion(path, text))
+    .then(|| {
+        let text = format!(
+            "tls: the file is encoded in UTF-16, but PEM must be ASCII; convert it with \
+             `(umask 077; iconv -f UTF-16 -t UTF-8 {0} > {0}.pem)`",
+            shell::path(path)
+        );
+        Error::content(path, text)
+    })
 }
 
-fn needs_conversion(path: &Path, advice: &str) -> Error {
-    Error::content(
-        path,
-        shell::Placeholders::default().with("FILE", shell::path(path)).fill(advice),
-    )
+fn openssl_files(path: &Path) -> String {
+    format!("-in {0} -out {0}.pem", shell::path(path))
 }

@@ -54,14 +54,7 @@ pub(crate) async fn advice(config: &Config, url: &PeerUrl) -> String {
     let members =
         response.ok().and_then(|response| cluster::members_from_json(&response.body).ok());
     let members = members.unwrap_or_default();
-    let mut placeholders =
-        shell::Placeholders::default().with("URL", shell::word(&config.urls.join(",")));
-    if let Some(local) = find_local_member(&config.urls, &members) {
-        placeholders = placeholders
-            .with("ID", format!("{:x}", local.id))
-            .with("NAME", shell::word(&local.name));
-    }
-    placeholders.fill(advice_for(&config.urls, &members))
+    advice_for(&config.urls, &members)
 }
 
 fn find_local_member<'a>(
@@ -72,33 +65,36 @@ fn find_local_member<'a>(
 }
 
 /// The advice for the member with these peer URLs, given the members of the other cluster.
-fn advice_for(local_urls: &[String], remote_members: &[Member]) -> &'static str {
+fn advice_for(local_urls: &[String], remote_members: &[Member]) -> String {
     // A member publishes its client URLs once its cluster has a leader.
     let has_served = |member: &Member| !member.client_urls.is_empty();
     if !remote_members.iter().any(has_served) {
         return "the two members differ in --initial-cluster-token or --initial-cluster, or the other one was added and \
                 started without --initial-cluster-state=existing. These flags count only with an empty data directory: \
-                stop the member that has the wrong ones, correct them, move its data directory away, and start it again";
+                stop the member that has the wrong ones, correct them, move its data directory away, and start it again".to_owned();
     }
+    let urls = shell::word(&local_urls.join(","));
     match find_local_member(local_urls, remote_members) {
         Some(local) if local.name.is_empty() => {
             "the other cluster has added this member, which has founded a cluster of its own instead of joining. Stop \
-             this member, move its data directory away, and start it with --initial-cluster-state=existing"
+             this member, move its data directory away, and start it with --initial-cluster-state=existing".to_owned()
         }
         Some(local) if !has_served(local) => {
             "the other members were founded with another --initial-cluster-token or --initial-cluster. Stop this \
-             member, give it their values, move its data directory away, and start it again"
+             member, give it their values, move its data directory away, and start it again".to_owned()
         }
-        Some(_) => {
+        Some(local) => format!(
             "this member has served in the other cluster, but its data directory is now that of a new one. If you are \
-             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove ID`, \
-             `etcdctl member add --peer-urls=URL -- NAME`, move its data directory away, and start it with --initial-cluster-state=existing"
-        }
-        None => {
-            "the other cluster has no member with this member's peer URLs. To join it, run `etcdctl member add --peer-urls=URL -- NAME` there, \
+             restoring a snapshot, restore all members from it. Otherwise replace this member: `etcdctl member remove {:x}`, \
+             `etcdctl member add --peer-urls={urls} -- {}`, move its data directory away, and start it with --initial-cluster-state=existing",
+            local.id,
+            shell::word(&local.name)
+        ),
+        None => format!(
+            "the other cluster has no member with this member's peer URLs. To join it, run `etcdctl member add --peer-urls={urls} -- NAME` there, \
              move this member's data directory away, and start it with --initial-cluster-state=existing. Otherwise a \
              member of an unrelated cluster listens at the peer's URL"
-        }
+        ),
     }
 }
 

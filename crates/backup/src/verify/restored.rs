@@ -81,10 +81,11 @@ async fn compare(
             Some(false) => {
                 return Err(Error::Inconsistent(format!(
                     "the restored data does not have the hash {} that the cluster had at revision {}. The base of {} or a \
-                     segment after it came from a damaged member. Restore a point from another base; `etcdutl backup list STORE` shows them",
+                     segment after it came from a damaged member. Restore a point from another base; `etcdutl backup list {}` shows them",
                     hash.hash,
                     hash.revision,
-                    format_time(base_time)
+                    format_time(base_time),
+                    store.arguments()
                 )));
             }
             None => {}

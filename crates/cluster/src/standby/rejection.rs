@@ -51,7 +51,10 @@ pub enum Refusal {
     Unknown(String),
     /// A learner, a standby that an unfinished switchover has promoted, or a member of a failover
     /// that has begun, is neither given nor left out.
-    #[error("{0} is not among --endpoints. Add it there, or leave it out with --without={0}")]
+    #[error(
+        "{0} is not among --endpoints. Add it there, or leave it out with --without={word}",
+        word = shell::word(.0)
+    )]
     Forgotten(String),
     /// A member of a failover that has begun is left out, and is running.
     #[error("{0} is named in --without, but answers. Give it in --endpoints instead, or stop it")]
@@ -103,7 +106,8 @@ pub enum Refusal {
     /// The first member has more revisions than the second, the source of a cluster that has never
     /// served.
     #[error(
-        "{0} has newer data than the cluster that {1} has founded, which has never served. Stop {1}, drop it from --endpoints, and take over with --without={1}. Do the same for any standby that has followed it"
+        "{0} has newer data than the cluster that {1} has founded, which has never served. Stop {1}, drop it from --endpoints, and take over with --without={word}. Do the same for any standby that has followed it",
+        word = shell::word(.1)
     )]
     Newer(String, String),
     /// One of the three cases above, but the new cluster may have served.

@@ -1,31 +1,30 @@
-//! Substitutes command-line values into suggested commands.
+//! Quotes command-line values for suggested commands.
 
 use cobra::Input;
-use shell::Placeholders;
 
-use super::{db_path, path_flag};
+use super::{db_path, path, path_flag};
 use crate::database;
+use crate::failure::Words;
 
-/// Fills in `STORE` for a command of `backup`, and otherwise `FILE`, which is the database.
-pub(super) fn complete(input: &Input, advice: &str) -> String {
-    let mut placeholders = Placeholders::default();
+/// The store for a command of `backup`, and otherwise the database.
+pub(crate) fn words(input: &Input) -> Words {
+    let mut words = Words::default();
     if let Some(argument) = input.args.first() {
-        placeholders = if input.has("identity") {
-            placeholders.with("STORE", store(input, &String::from_utf8_lossy(argument)))
-        } else {
-            placeholders.with("FILE", shell::path(&db_path(input)))
-        };
+        match input.has("identity") {
+            true => words.store = store(input, argument),
+            false => words.file = shell::path(&db_path(input)),
+        }
     } else if input.has("data-dir")
         && let Some(data_dir) = path_flag(input, "data-dir")
     {
-        placeholders = placeholders.with("FILE", shell::path(&database::db_path(data_dir)));
+        words.file = shell::path(&database::db_path(data_dir));
     }
-    placeholders.fill(advice)
+    words
 }
 
 /// The name of the store, and the flags that open it.
-fn store(input: &Input, name: &str) -> String {
-    let mut args = vec![shell::path(name.as_ref())];
+fn store(input: &Input, name: &[u8]) -> String {
+    let mut args = vec![shell::path(path(name))];
     args.extend(
         input.list("identity").iter().map(|path| format!("--identity={}", shell::word(path))),
     );

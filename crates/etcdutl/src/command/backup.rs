@@ -23,12 +23,16 @@ use tokio::runtime::{Builder, Runtime};
 use super::Out;
 use super::restore::{Restore, reject_newer_release};
 use crate::database::{self, LockTimeout};
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::log::{self, BackupEvents};
 use crate::printer::Format;
 
-const EXPORT_ADVICE: &str = "`etcdutl backup export STORE FILE` writes a restore point as a snapshot \
-    file, which the etcdutl of that release restores.";
+fn export_advice(Words { store, .. }: &Words) -> String {
+    format!(
+        "`etcdutl backup export {store} FILE` writes a restore point as a snapshot \
+    file, which the etcdutl of that release restores."
+    )
+}
 
 pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
     let restore = Restore::of(input)?;
@@ -44,7 +48,7 @@ pub(crate) fn restore(input: &Input, out: Out<'_>) -> Result {
             session.wait_or_stop(&mut stop, backup::rebuild(&session.store, &target, path))?;
         let database = database::open_unchecked(path, LockTimeout::of(input))?;
         reject_newer_release(&Reader::of_file(database))
-            .map_err(|failure| failure.with_advice(EXPORT_ADVICE))?;
+            .map_err(|failure| failure.with_commands(export_advice))?;
         Ok(backup::format_time(base_time))
     })?;
     let timeline = target.timeline.id.number;
@@ -125,7 +129,8 @@ impl<'a> Session<'a> {
         };
         Ok(Self {
             input,
-            store: Store::open(super::path(&input.args[0]), &options)?,
+            store: Store::open(super::path(&input.args[0]), &options)?
+                .with_arguments(super::words(input).store),
             is_json,
             runtime: Builder::new_current_thread().enable_all().build()?,
             _log: tracing::subscriber::set_default(BackupEvents),
@@ -133,7 +138,7 @@ impl<'a> Session<'a> {
     }
 
     fn wait<T>(&self, work: impl Future<Output = backup::Result<T>>) -> Result<T> {
-        Ok(self.runtime.block_on(work)?)
+        self.runtime.block_on(work).map_err(explain)
     }
 
     fn wait_or_stop<T>(
@@ -143,7 +148,7 @@ impl<'a> Session<'a> {
     ) -> Result<T> {
         self.runtime.block_on(async {
             tokio::select! {
-                result = Box::pin(work) => Ok(result?),
+                result = Box::pin(work) => result.map_err(explain),
                 () = stop.wait() => Err(Failure::new("interrupted; the unfinished files are removed")),
             }
         })
@@ -176,10 +181,13 @@ impl<'a> Session<'a> {
         let PointSpec::Time(time) = point(self.input, "base")? else {
             return Err(invalid(
                 "base",
-                "it must be the time of a base, as `etcdutl backup list STORE` prints it",
+                format!(
+                    "it must be the time of a base, as `etcdutl backup list {}` prints it",
+                    super::words(self.input).store
+                ),
             ));
         };
-        Ok(target.with_base(time)?)
+        Ok(target.with_base(&self.store, time)?)
     }
 }
 
@@ -233,6 +241,15 @@ fn retention(input: &Input, warn_only_from: Duration) -> Result<Retention> {
 fn interval(input: &Input, flag: &str) -> Result<Duration> {
     let nanos = u64::try_from(input.nanos(flag)).ok().filter(|nanos| *nanos > 0);
     nanos.map(Duration::from_nanos).ok_or_else(|| invalid(flag, "it must be greater than 0"))
+}
+
+fn explain(error: backup::Error) -> Failure {
+    match error {
+        backup::Error::Key(_) => Failure::from(error).with_commands(|words| {
+            format!("`etcdutl backup list {}` shows the keys of each base.", words.store)
+        }),
+        error => error.into(),
+    }
 }
 
 fn work_dir(input: &Input) -> PathBuf {

@@ -17,12 +17,11 @@ const TX_BYTES_MAX: usize = 16 << 20;
 
 pub(crate) fn run(input: &Input) -> Result {
     let data_dir = super::path(input.bytes("data-dir"));
-    defragment(data_dir, LockTimeout::of(input)).map_err(|Failure { message, .. }| {
-        let (reason, advice) = message.split_at(message.find('\n').unwrap_or(message.len()));
-        Failure::new(format!(
-            "Failed to defragment etcd data[{}] ({reason}){advice}",
-            data_dir.display()
-        ))
+    defragment(data_dir, LockTimeout::of(input)).map_err(|failure| {
+        failure.map_message(|message| {
+            let (reason, details) = message.split_at(message.find('\n').unwrap_or(message.len()));
+            format!("Failed to defragment etcd data[{}] ({reason}){details}", data_dir.display())
+        })
     })
 }
 

@@ -33,8 +33,9 @@ pub(crate) fn iterate_bucket(input: &Input, out: Out<'_>) -> Result {
     let file = open(input)?;
     let name = &input.args[1];
     let bucket = file.bucket(name).map_err(corruption::explain)?.ok_or_else(|| {
-        Failure::new(format!("got nil bucket for {}", name.escape_ascii()))
-            .with_advice("`etcdutl dump-db list-bucket FILE` prints the names of the buckets.")
+        Failure::new(format!("got nil bucket for {}", name.escape_ascii())).with_commands(|words| {
+            format!("`etcdutl dump-db list-bucket {}` prints the names of the buckets.", words.file)
+        })
     })?;
     let decodes = input.bool("decode");
     for record in records::iter(bucket, Direction::Backward).take(super::limit_flag(input, "limit"))

@@ -40,7 +40,8 @@ async fn scrape(input: &Input) -> Result<String> {
     tls.cert = file("cert");
     tls.key = file("key");
     fetch::from_url(&url, &tls.into()).await.map_err(|failure| {
-        Failure::new(format!("failed to fetch metrics from {url}: {}", failure.message))
+        failure
+            .map_message(|message| format!("failed to fetch metrics from {url}: {message}"))
             .with_advice(
                 "--addr takes the URL of a running member, such as http://localhost:2379/metrics.",
             )

@@ -1,7 +1,8 @@
-//! Why a member is not repaired or replaced. Each message says what the operator can do. The server
-//! fills in the placeholders that stand for this member's own values.
+//! Why a member is not repaired or replaced. Each message says what the operator can do. Its
+//! commands have placeholders, unless `describe` is given the member's own values.
 
 use cluster::{ProposalError, Version, learner_limit};
+use shell::MemberWords;
 
 /// Why a member has to wait, or keeps running with corrupted data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -38,11 +39,7 @@ pub enum Obstacle {
     )]
     NoQuorum,
     /// No member has the records of a corrupted page, and no quorum can confirm a copy.
-    #[error(
-        "this member's database is damaged, no member that answers can mend it, and the others have no quorum without it. Start \
-         the other members. If they are damaged, too, stop this one and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`; without a backup, \
-         `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]` says what is lost and how to go on"
-    )]
+    #[error("{}", no_source(&MemberWords::default()))]
     NoSource,
     /// No copy of a database has been confirmed.
     #[error(
@@ -70,11 +67,7 @@ pub enum Obstacle {
     )]
     NoQuorumToJoin,
     /// Too few healthy voters would be left.
-    #[error(
-        "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
-         have a quorum with sound data. Save a backup from a sound member meanwhile. If all members are damaged, move no data \
-         away: stop one of them, and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`"
-    )]
+    #[error("{}", needed(&MemberWords::default()))]
     Needed,
     /// The cluster is at its learner limit.
     #[error(transparent)]
@@ -101,12 +94,7 @@ pub enum Obstacle {
     )]
     TwoClusters,
     /// A failover has fenced the cluster that responds.
-    #[error(
-        "a takeover has left the cluster that this member has reached, so it does not go back there. Empty its data directory, \
-         and correct --initial-cluster so that it names only members of the new cluster; if it was left out, add it there \
-         with `etcdctl member add --peer-urls=URL -- NAME`. If the takeover was a drill, stop the new cluster, remove its members from the old one, and \
-         add them again"
-    )]
+    #[error("{}", taken_over(&MemberWords::default()))]
     TakenOver,
     /// A member that may have failed over together with this one does not respond.
     #[error(
@@ -136,11 +124,7 @@ pub enum Obstacle {
     )]
     MajorityInDoubt,
     /// Nothing proves that the others have all that the member holds.
-    #[error(
-        "this member cannot prove that the other members have all of its data, so it keeps that data. If they are damaged, \
-         too, move nothing away: stop this member, and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. If they are sound and have the right data, \
-         stop this member, move its data directory away, and start it again"
-    )]
+    #[error("{}", unproven(&MemberWords::default()))]
     Unproven,
 }
 
@@ -184,11 +168,7 @@ impl LearnerLimit {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
     /// It is not a member.
-    #[error(
-        "the cluster has no member with these peer URLs: it was removed, or never added. To add it, run `etcdctl member add --peer-urls=URL -- NAME`, \
-         and start it with an empty data directory and --initial-cluster-state=existing. With --join, an empty member that \
-         --initial-cluster names adds itself"
-    )]
+    #[error("{}", not_listed(&MemberWords::default()))]
     NotListed,
     /// It was removed, and its incarnation has not changed since.
     #[error(
@@ -197,16 +177,10 @@ pub enum Refusal {
     )]
     Removed,
     /// Its URLs are [barred](cluster::Cluster::is_barred).
-    #[error(
-        "a move or a takeover has removed this member for good, so it does not add itself. To bring it back, run \
-         `etcdctl member add --peer-urls=URL -- NAME`, and start it with an empty data directory and the flags that are printed"
-    )]
+    #[error("{}", barred(&MemberWords::default()))]
     Barred,
     /// It would join under the name of a member with these other URLs.
-    #[error(
-        "the cluster already has a member of this name, at {0:?}. Correct --name or --initial-advertise-peer-urls, or give \
-         that member its new URLs with `etcdctl member update ITS-ID --peer-urls=URL`"
-    )]
+    #[error("{}", name_taken(.0, &MemberWords::default()))]
     NameTaken(Vec<String>),
     /// It would join the cluster at this URL, whose initial members do not show its token.
     #[error(
@@ -226,9 +200,96 @@ pub enum Refusal {
     )]
     Running(String),
     /// There is no member to get the data from.
-    #[error(
-        "this member has lost data, and knows no other member. Name the others in --initial-cluster, repair it with \
-         `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`, or restore a backup with `etcdutl snapshot restore`"
-    )]
+    #[error("{}", alone(&MemberWords::default()))]
     Alone,
+}
+
+impl Obstacle {
+    /// The message, with the commands for this member.
+    #[must_use]
+    pub fn describe(&self, words: &MemberWords) -> String {
+        match self {
+            Self::NoSource => no_source(words),
+            Self::Needed => needed(words),
+            Self::TakenOver => taken_over(words),
+            Self::Unproven => unproven(words),
+            _ => self.to_string(),
+        }
+    }
+}
+
+fn no_source(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "this member's database is damaged, no member that answers can mend it, and the others have no quorum without it. Start \
+         the other members. If they are damaged, too, stop this one and run `etcdutl backup repair STORE --data-dir {dir_args}`; without a backup, \
+         `etcdutl verify {dir_args}` says what is lost and how to go on"
+    )
+}
+
+fn needed(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "the quorum needs this member, so it keeps running. Start or repair the other voters; it gets their data as soon as they \
+         have a quorum with sound data. Save a backup from a sound member meanwhile. If all members are damaged, move no data \
+         away: stop one of them, and run `etcdutl backup repair STORE --data-dir {dir_args}`"
+    )
+}
+
+fn taken_over(MemberWords { peer_urls, name, .. }: &MemberWords) -> String {
+    format!(
+        "a takeover has left the cluster that this member has reached, so it does not go back there. Empty its data directory, \
+         and correct --initial-cluster so that it names only members of the new cluster; if it was left out, add it there \
+         with `etcdctl member add --peer-urls={peer_urls} -- {name}`. If the takeover was a drill, stop the new cluster, remove its members from the old one, and \
+         add them again"
+    )
+}
+
+fn unproven(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "this member cannot prove that the other members have all of its data, so it keeps that data. If they are damaged, \
+         too, move nothing away: stop this member, and run `etcdutl backup repair STORE --data-dir {dir_args}`. If they are sound and have the right data, \
+         stop this member, move its data directory away, and start it again"
+    )
+}
+
+impl Refusal {
+    /// The message, with the commands for this member.
+    #[must_use]
+    pub fn describe(&self, words: &MemberWords) -> String {
+        match self {
+            Self::NotListed => not_listed(words),
+            Self::Barred => barred(words),
+            Self::NameTaken(other_urls) => name_taken(other_urls, words),
+            Self::Alone => alone(words),
+            _ => self.to_string(),
+        }
+    }
+}
+
+fn not_listed(MemberWords { peer_urls, name, .. }: &MemberWords) -> String {
+    format!(
+        "the cluster has no member with these peer URLs: it was removed, or never added. To add it, run `etcdctl member add --peer-urls={peer_urls} -- {name}`, \
+         and start it with an empty data directory and --initial-cluster-state=existing. With --join, an empty member that \
+         --initial-cluster names adds itself"
+    )
+}
+
+fn barred(MemberWords { peer_urls, name, .. }: &MemberWords) -> String {
+    format!(
+        "a move or a takeover has removed this member for good, so it does not add itself. To bring it back, run \
+         `etcdctl member add --peer-urls={peer_urls} -- {name}`, and start it with an empty data directory and the flags that are printed"
+    )
+}
+
+fn name_taken(other_urls: &[String], MemberWords { peer_urls, .. }: &MemberWords) -> String {
+    format!(
+        "the cluster already has a member of this name, at {other_urls:?}. Correct --name or --initial-advertise-peer-urls, or give \
+         that member its new URLs with `etcdctl member update ITS-ID --peer-urls={peer_urls}`"
+    )
+}
+
+fn alone(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "this member has lost data, and knows no other member. Name the others in --initial-cluster, repair it with \
+         `etcdutl backup repair STORE --data-dir {dir_args}`, or restore a backup with `etcdutl snapshot restore`"
+    )
 }

@@ -12,6 +12,7 @@ use known_bugs::known_bug;
 use mvcc::KvHash;
 use platform::Disk;
 use raft::Message;
+use shell::MemberWords;
 
 use self::stored_journal::StoredJournal;
 use super::hash_check::may_change_by_compaction;
@@ -135,6 +136,20 @@ pub struct Monitor<D> {
     deferred_snapshots: Vec<Message>,
     unresponsive_learner: Option<UnresponsiveLearner>,
     learner_alarm: Option<String>,
+    alarm: Option<Alarm>,
+}
+
+/// Why a member needs an operator: a message, followed by that of an obstacle.
+#[derive(Clone, Debug)]
+struct Alarm {
+    text: String,
+    obstacle: Option<Obstacle>,
+}
+
+impl From<Obstacle> for Alarm {
+    fn from(obstacle: Obstacle) -> Self {
+        Self { text: String::new(), obstacle: Some(obstacle) }
+    }
 }
 
 /// A learner that has added itself and has never responded.
@@ -182,6 +197,7 @@ impl<D: Disk> Monitor<D> {
             deferred_snapshots: Vec::new(),
             unresponsive_learner: None,
             learner_alarm: None,
+            alarm: None,
         })
     }
 
@@ -216,10 +232,21 @@ impl<D: Disk> Monitor<D> {
         !self.alarms.is_empty() || !self.is_sound() || !has_origin
     }
 
+    /// Why this member needs an operator, with the commands for it.
+    pub fn alarm(&self, words: &MemberWords) -> Option<String> {
+        match &self.alarm {
+            Some(Alarm { text, obstacle: Some(obstacle) }) => {
+                Some(format!("{text}{}", obstacle.describe(words)))
+            }
+            Some(Alarm { text, obstacle: None }) => Some(text.clone()),
+            None => self.learner_alarm.clone(),
+        }
+    }
+
     /// The status reported to operators.
     pub fn status(&self) -> Status {
         Status {
-            alarm: self.status.alarm.clone().or_else(|| self.learner_alarm.clone()),
+            alarm: self.alarm(&MemberWords::default()),
             replacements: self.journal.meta.replacements,
             last_replacement: self.journal.meta.last_replacement.clone(),
             ..self.status.clone()
@@ -460,26 +487,29 @@ impl<D: Disk> Monitor<D> {
         let mut actions = Vec::new();
         match result {
             Verdict::Unknown | Verdict::Disputed if is_isolated => {
-                self.status.alarm = Some(Obstacle::OtherHistory.to_string());
+                self.alarm = Some(Obstacle::OtherHistory.into());
             }
             Verdict::Unknown => {}
             Verdict::Confirmed => actions = self.on_confirmed(state, &hash_check),
-            Verdict::Disputed => self.status.alarm = Some(NO_MAJORITY_ALARM.to_owned()),
+            Verdict::Disputed => {
+                self.alarm = Some(Alarm { text: NO_MAJORITY_ALARM.to_owned(), obstacle: None });
+            }
             Verdict::Diverged => self.on_diverged(&hash_check, &local_state, cluster),
             // Only a second such result stops the member, because the hash of an etcd member can be
             // wrong during a compaction.
             Verdict::Outvoted | Verdict::Damaged if was_healthy => {}
             Verdict::Outvoted | Verdict::Damaged => {
                 let reason = self.describe_corruption(&hash_check);
-                let advice = match self.stop_blocker(state, &hash_check, &local_state) {
-                    None if self.options.is_dry_run => DRY_RUN_ADVICE.to_owned(),
+                let obstacle = self.stop_blocker(state, &hash_check, &local_state);
+                let advice = match obstacle {
+                    None if self.options.is_dry_run => DRY_RUN_ADVICE,
                     None if self.can_record_loss(state.uptime) => {
                         return Ok(vec![Action::Stop(Loss::Damage, reason)]);
                     }
-                    None => JOURNAL_UNWRITABLE.to_owned(),
-                    Some(blocker) => blocker.to_string(),
+                    None => JOURNAL_UNWRITABLE,
+                    Some(_) => "",
                 };
-                self.status.alarm = Some(format!("{reason}; {advice}"));
+                self.alarm = Some(Alarm { text: format!("{reason}; {advice}"), obstacle });
             }
         }
         if hash_check.has_diverged_voter() {
@@ -570,7 +600,7 @@ impl<D: Disk> Monitor<D> {
     }
 
     fn on_confirmed(&mut self, state: Facts<'_>, hash_check: &Audit) -> Vec<Action> {
-        self.status.alarm = None;
+        self.alarm = None;
         self.was_correct_minority = false;
         let meta = &mut self.journal.meta;
         meta.has_known_origin = true;
@@ -628,7 +658,7 @@ impl<D: Disk> Monitor<D> {
             // A peer that only lags proves nothing.
             Obstacle::Unproven
         };
-        self.status.alarm = Some(blocker.to_string());
+        self.alarm = Some(blocker.into());
     }
 
     fn describe_corruption(&self, hash_check: &Audit) -> String {

@@ -1,9 +1,9 @@
-//! Fills in the placeholders of the commands that error advice suggests.
+//! Quotes this member's values for the commands that its advice suggests.
 
 use std::path::{Path, PathBuf};
 
 use cluster::InitialCluster;
-use shell::Placeholders;
+use shell::MemberWords;
 
 use super::Config;
 use crate::{LaunchError, Url};
@@ -17,14 +17,12 @@ impl Config {
         // The path itself is missing if the member could not create it.
         let existing_ancestor =
             error.path().unwrap_or(&data_dir).ancestors().find(|path| path.exists());
-        let placeholders = self
-            .placeholders()
-            .with("PATH", shell::path(existing_ancestor.unwrap_or(Path::new("."))));
-        placeholders.fill(&error.advice().unwrap_or_default())
+        let path = shell::path(existing_ancestor.unwrap_or(Path::new(".")));
+        error.advice_with(&MemberWords { path, ..self.words() })
     }
 
-    /// The values that the settings give. `ID`, `NAME` and `URL` always mean this member.
-    pub(crate) fn placeholders(&self) -> Placeholders {
+    /// The words for this member that the settings give.
+    pub(crate) fn words(&self) -> MemberWords {
         let urls = url_strings(&self.advertise_peer_urls);
         let single_member_cluster: Vec<String> =
             urls.iter().map(|url| format!("{}={url}", self.name)).collect();
@@ -36,28 +34,22 @@ impl Config {
             shell::word(urls.first().unwrap_or(&self.name)),
             shell::word(&format!(", started, {}, ", self.name))
         );
-        let data_dir = shell::path(&PathBuf::from_iter(self.data_dir().components()));
-        let wal_dir = self.wal_dir.as_deref().map(shell::path);
-        Placeholders::default()
-            .with("ID", id)
-            .with("NAME", shell::word(&self.name))
-            .with("URL", shell::word(&urls.join(",")))
-            .with("NAME=URL", shell::word(&single_member_cluster.join(",")))
-            .with(
-                "CLIENT-URL",
-                shell::word(
-                    url_strings(&self.advertise_client_urls)
-                        .first()
-                        .map_or("CLIENT-URL", String::as_str),
-                ),
-            )
-            .with("PEER-URL", self.curl_args_for_peer(&urls))
-            .with("DATA-DIR", data_dir)
-            .with(
-                "[--wal-dir=WAL-DIR]",
-                wal_dir.as_ref().map(|dir| format!("--wal-dir={dir}")).unwrap_or_default(),
-            )
-            .with("[WAL-DIR]", wal_dir.unwrap_or_default())
+        let data_dir = PathBuf::from_iter(self.data_dir().components());
+        let wal_dir = self.wal_dir.as_deref();
+        let dirs = Vec::from_iter([&*data_dir].into_iter().chain(wal_dir).map(shell::path));
+        let client_urls = url_strings(&self.advertise_client_urls);
+        MemberWords {
+            id,
+            name: shell::word(&self.name),
+            peer_urls: shell::word(&urls.join(",")),
+            initial_cluster: shell::word(&single_member_cluster.join(",")),
+            client_url: shell::word(client_urls.first().map_or("CLIENT-URL", String::as_str)),
+            other_peer: self.curl_args_for_peer(&urls),
+            data_dir: shell::path(&data_dir),
+            dirs: dirs.join(" "),
+            dir_args: shell::dir_args(&data_dir, wal_dir),
+            ..MemberWords::default()
+        }
     }
 
     /// The peer URL of another member, after the options with which curl presents this member's

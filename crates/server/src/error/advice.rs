@@ -1,5 +1,5 @@
 //! Advice for the operator after a failed startup. It is separate from the error message, which is
-//! etcd's. [`crate::Config::advice_for`] fills in the placeholders whose values the member knows.
+//! etcd's. [`crate::Config::advice_for`] builds its commands with the member's own values.
 
 use std::error::Error;
 use std::io::{self, ErrorKind};
@@ -8,31 +8,90 @@ use std::path::Path;
 use cluster::InitialError;
 use replica::BootError;
 use rustix::io::Errno;
+use shell::MemberWords;
 
 use super::LaunchError;
 
 pub(super) const ADDRESS_IN_USE: &str = "another process listens at this address, perhaps another member; `ss -lp` shows which. Stop it, or choose another address in --listen-client-urls, --listen-peer-urls or --listen-metrics-urls";
 pub(super) const ADDRESS_NOT_AVAILABLE: &str = "this machine does not have this address. Listen at one that `ip address` shows, or at 0.0.0.0; the address that others use belongs in --advertise-client-urls and --initial-advertise-peer-urls";
 pub(super) const BIND_PERMISSION_DENIED: &str = "choose a port from 1024 on, or for a Unix socket a directory that this user may write to; `ls -ld DIRECTORY` shows who may";
-pub(super) const MEMBERSHIP_MISMATCH: &str = "add a new member with `etcdctl member add --learner --peer-urls=URL -- NAME` before its first start, and run `etcdctl member promote ID` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own";
-pub(super) const CLUSTER_UNREACHABLE: &str = "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl PEER-URL/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new";
-pub(super) const ALREADY_BOOTSTRAPPED: &str = "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with --initial-cluster-state=existing, then `etcdctl member promote ID` unless it is a standby";
-pub(crate) const DISK_FULL: &str = "the disk, or the quota of its volume, is full, as `df -h PATH` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's";
 pub(super) const TOO_MANY_LEARNERS: &str = "start this member with the same --max-learners as the others. Standbys count as learners; `etcdctl member list` shows them all";
 const CORRECT_SETTING: &str = "correct the setting that the error names. `etcd --help` describes it, and `etcd check-config FLAGS` checks the result without starting";
-const FAILING_DISK: &str = "check --data-dir and --wal-dir with `ls -ld PATH`, that the volume is mounted and writable with `findmnt -T PATH`, and the disk with `dmesg`. Then start again";
-const FILE_LOCKED: &str = "another process uses this file; `fuser PATH` shows which. Stop it, or give this member its own --data-dir and --wal-dir";
-const VERIFY_DATA_DIR: &str = "run `etcdutl verify DATA-DIR [--wal-dir=WAL-DIR]`. It changes nothing, and prints the commands that repair the directory";
-const STALE_DATABASE: &str = "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`";
 const NEWER_RELEASE: &str = "keep the data, which is not corrupted, and start the release that last ran on this directory. To go back from a newer one, run `etcdctl downgrade enable VERSION` on it, and wait until `etcdctl endpoint status -w table` shows that storage version";
-const REPLACE_MEMBER: &str = "If the other members have a quorum, replace this one: `etcdctl member remove ID`, `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote ID` unless it is a standby";
-const RESTORE_SNAPSHOT: &str = "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir DATA-DIR.restored --name NAME --initial-cluster NAME=URL --initial-advertise-peer-urls URL --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost";
+
+pub(super) fn membership_mismatch(MemberWords { peer_urls, name, id, .. }: &MemberWords) -> String {
+    format!(
+        "add a new member with `etcdctl member add --learner --peer-urls={peer_urls} -- {name}` before its first start, and run `etcdctl member promote {id}` after it unless it is a standby. --initial-cluster must list exactly the members that `etcdctl member list` shows, each under a name of its own"
+    )
+}
+
+pub(super) fn cluster_unreachable(MemberWords { other_peer, .. }: &MemberWords) -> String {
+    format!(
+        "--initial-cluster-state=existing needs a running member at one of the other peer URLs in --initial-cluster: check these URLs with `curl {other_peer}/members`, the firewall and the peers' certificates. The founders of a cluster need --initial-cluster-state=new"
+    )
+}
+
+pub(super) fn already_bootstrapped(
+    MemberWords { id, peer_urls, name, .. }: &MemberWords,
+) -> String {
+    format!(
+        "this member has run before, and its data directory is empty now. Correct --data-dir if the data is elsewhere. If it is lost, replace the member: `etcdctl member remove {id}`, `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with --initial-cluster-state=existing, then `etcdctl member promote {id}` unless it is a standby"
+    )
+}
+
+pub(crate) fn disk_full(MemberWords { path, .. }: &MemberWords) -> String {
+    format!(
+        "the disk, or the quota of its volume, is full, as `df -h {path}` shows. The log alone reserves two files of 64 MB, so a smaller volume cannot hold a member. Enlarge the volume, or delete other files from it, but none of the member's"
+    )
+}
+
+fn failing_disk(MemberWords { path, .. }: &MemberWords) -> String {
+    format!(
+        "check --data-dir and --wal-dir with `ls -ld {path}`, that the volume is mounted and writable with `findmnt -T {path}`, and the disk with `dmesg`. Then start again"
+    )
+}
+
+fn file_locked(MemberWords { path, .. }: &MemberWords) -> String {
+    format!(
+        "another process uses this file; `fuser {path}` shows which. Stop it, or give this member its own --data-dir and --wal-dir"
+    )
+}
+
+fn verify_data_dir(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "run `etcdutl verify {dir_args}`. It changes nothing, and prints the commands that repair the directory"
+    )
+}
+
+fn stale_database(MemberWords { dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "put the current member/snap/db back, or rebuild it from a backup store with `etcdutl backup repair STORE --data-dir {dir_args}`"
+    )
+}
+
+fn replace_member(MemberWords { id, peer_urls, name, .. }: &MemberWords) -> String {
+    format!(
+        "If the other members have a quorum, replace this one: `etcdctl member remove {id}`, `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with an empty data directory and the flags that are printed, then `etcdctl member promote {id}` unless it is a standby"
+    )
+}
+
+fn restore_snapshot(
+    MemberWords { data_dir, name, initial_cluster, peer_urls, .. }: &MemberWords,
+) -> String {
+    format!(
+        "Otherwise make a new cluster of one member with `etcdutl snapshot restore FILE --data-dir {data_dir}.restored --name {name} --initial-cluster {initial_cluster} --initial-advertise-peer-urls {peer_urls} --initial-cluster-token restored-$(date +%s) --bump-revision 1000000000 --mark-compacted`, start it on that directory and without --wal-dir, and add the others. FILE is a snapshot, or with --skip-hash-check a member/snap/db that has the data. Later writes are lost"
+    )
+}
 
 impl LaunchError {
     /// What the operator does next, with a command. Every error has advice.
     #[must_use]
     pub fn advice(&self) -> Option<String> {
-        Some(launch_advice(self))
+        Some(self.advice_with(&MemberWords::default()))
+    }
+
+    pub(crate) fn advice_with(&self, words: &MemberWords) -> String {
+        launch_advice(self, words)
     }
 
     /// The file or directory that `PATH` stands for in the advice, if the error has one.
@@ -50,32 +109,39 @@ impl LaunchError {
 
 /// The matches in this file list every case, so that a new error does not compile without its
 /// advice.
-fn launch_advice(error: &LaunchError) -> String {
+fn launch_advice(error: &LaunchError, words: &MemberWords) -> String {
     use LaunchError as E;
     let advice = match error {
-        E::DataDir { .. } | E::Disk { .. } => return disk_advice(error),
-        E::Wal(cause) => return wal_advice(cause, error),
-        E::Backend(cause) => return backend_advice(cause, error),
-        E::Boot { source, .. } => return boot_advice(source),
+        E::DataDir { .. } | E::Disk { .. } => return disk_advice(error, words),
+        E::Wal(cause) => return wal_advice(cause, error, words),
+        E::Backend(cause) => return backend_advice(cause, error, words),
+        E::Boot { source, .. } => return boot_advice(source, words),
         E::Log(_) => {
             return recovery_advice(
                 "first try the step in the error. The rest applies only if the member's own files are lost",
+                words,
             );
         }
         E::Corrupt(_) => {
             return format!(
-                "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {REPLACE_MEMBER}"
+                "compare the other members with `etcdctl endpoint hashkv --cluster`, and go on only if they agree. {}",
+                replace_member(words)
             );
         }
         E::Database(_) => {
-            return recovery_advice(&format!(
-                "{VERIFY_DATA_DIR}. If the database is missing or older than the WAL, {STALE_DATABASE}"
-            ));
+            return recovery_advice(
+                &format!(
+                    "{}. If the database is missing or older than the WAL, {}",
+                    verify_data_dir(words),
+                    stale_database(words)
+                ),
+                words,
+            );
         }
-        E::Initial(cause) => initial_cluster_advice(cause),
-        E::OtherMembers(_) => MEMBERSHIP_MISMATCH,
-        E::ClusterUnreachable(_) => CLUSTER_UNREACHABLE,
-        E::AlreadyBootstrapped(_) => ALREADY_BOOTSTRAPPED,
+        E::Initial(cause) => return initial_cluster_advice(cause, words),
+        E::OtherMembers(_) => return membership_mismatch(words),
+        E::ClusterUnreachable(_) => return cluster_unreachable(words),
+        E::AlreadyBootstrapped(_) => return already_bootstrapped(words),
         E::TooManyLearners => TOO_MANY_LEARNERS,
         E::Join(_) => {
             "follow the steps in the error, or in the log line before it. If other members run, `etcdctl member list -w table` shows the names and peer URLs that they expect"
@@ -94,7 +160,10 @@ fn launch_advice(error: &LaunchError) -> String {
             "correct --auth-token, or the key files that it names. `etcd check-config FLAGS` checks the result without starting"
         }
         E::AccessLog { .. } => {
-            "set --access-log to a file that this user may write to; `ls -ld PATH` shows who may"
+            return format!(
+                "set --access-log to a file that this user may write to; `ls -ld {}` shows who may",
+                words.path
+            );
         }
         E::Resources(_) => {
             "raise the limits on open files, threads or memory that `ulimit -a` shows. Under systemd, set LimitNOFILE, TasksMax or MemoryMax with `systemctl edit etcd`"
@@ -109,31 +178,35 @@ fn launch_advice(error: &LaunchError) -> String {
 }
 
 /// The advice for data that needs recovery before the member can start.
-fn recovery_advice(first_step: &str) -> String {
-    format!("{first_step}. {REPLACE_MEMBER}. {RESTORE_SNAPSHOT}")
+fn recovery_advice(first_step: &str, words: &MemberWords) -> String {
+    format!("{first_step}. {}. {}", replace_member(words), restore_snapshot(words))
 }
 
-fn stale_database_advice() -> String {
-    recovery_advice(&format!("the database is missing or older than the WAL, so {STALE_DATABASE}"))
+fn stale_database_advice(words: &MemberWords) -> String {
+    recovery_advice(
+        &format!("the database is missing or older than the WAL, so {}", stale_database(words)),
+        words,
+    )
 }
 
-fn boot_advice(cause: &BootError) -> String {
+fn boot_advice(cause: &BootError, words: &MemberWords) -> String {
     match cause {
         BootError::Config(_) | BootError::Bootstrap(_) => CORRECT_SETTING.to_owned(),
-        BootError::Storage(_) => VERIFY_DATA_DIR.to_owned(),
-        BootError::BackendBehindLog { .. } => stale_database_advice(),
+        BootError::Storage(_) => verify_data_dir(words),
+        BootError::BackendBehindLog { .. } => stale_database_advice(words),
         BootError::LogBehindBackend { .. } => recovery_advice(
             "the WAL is older than the database, or they are from different clusters. Check --wal-dir, or copy both again from the stopped member",
+            words,
         ),
     }
 }
 
-fn wal_advice(cause: &wal::Error, error: &LaunchError) -> String {
+fn wal_advice(cause: &wal::Error, error: &LaunchError, words: &MemberWords) -> String {
     use wal::Error as E;
     match cause {
-        E::Io { .. } | E::Poisoned => disk_advice(error),
-        E::Locked(_) | E::Exists(_) => FILE_LOCKED.to_owned(),
-        E::NoDbSnapshot => stale_database_advice(),
+        E::Io { .. } | E::Poisoned => disk_advice(error, words),
+        E::Locked(_) | E::Exists(_) => file_locked(words),
+        E::NoDbSnapshot => stale_database_advice(words),
         E::FileNotFound
         | E::NoSegment { .. }
         | E::SequenceGap { .. }
@@ -141,35 +214,48 @@ fn wal_advice(cause: &wal::Error, error: &LaunchError) -> String {
         | E::SnapshotNotFound
         | E::MissingConfState(_)
         | E::NoSnapshot => recovery_advice(
-            "the WAL is damaged or incomplete; `etcdutl dump-logs DATA-DIR [--wal-dir=WAL-DIR]` shows what is left of it",
+            &format!(
+                "the WAL is damaged or incomplete; `etcdutl dump-logs {}` shows what is left of it",
+                words.dir_args
+            ),
+            words,
         ),
     }
 }
 
-fn backend_advice(cause: &backend::Error, error: &LaunchError) -> String {
+fn backend_advice(cause: &backend::Error, error: &LaunchError, words: &MemberWords) -> String {
     use backend::Error::{Bolt, Disk, NoSpace};
     use bolt::Error as E;
     match cause {
-        Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => disk_advice(error),
-        NoSpace { .. } => "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h PATH` shows how much is free".to_owned(),
-        Bolt(E::Locked(_)) => FILE_LOCKED.to_owned(),
-        Bolt(E::Damaged(_) | E::IncompatibleValue | E::KeyRequired | E::KeyTooLarge | E::ValueTooLarge) => VERIFY_DATA_DIR.to_owned(),
+        Disk { .. } | Bolt(E::Disk { .. } | E::Failed(_)) => disk_advice(error, words),
+        NoSpace { .. } => format!(
+            "start without --bootstrap-defrag-threshold-megabytes, or make room; `df -h {}` shows how much is free",
+            words.path
+        ),
+        Bolt(E::Locked(_)) => file_locked(words),
+        Bolt(
+            E::Damaged(_)
+            | E::IncompatibleValue
+            | E::KeyRequired
+            | E::KeyTooLarge
+            | E::ValueTooLarge,
+        ) => verify_data_dir(words),
     }
 }
 
-fn disk_advice(error: &LaunchError) -> String {
+fn disk_advice(error: &LaunchError, words: &MemberWords) -> String {
     if os_errors(error).any(platform::is_disk_full) {
-        DISK_FULL.to_owned()
+        disk_full(words)
     } else if is_access_denied(error) {
-        ownership_advice()
+        ownership_advice(words)
     } else {
-        FAILING_DISK.to_owned()
+        failing_disk(words)
     }
 }
 
-pub(super) fn initial_cluster_advice(error: &InitialError) -> &'static str {
+pub(super) fn initial_cluster_advice(error: &InitialError, words: &MemberWords) -> String {
     use InitialError as E;
-    match error {
+    let advice = match error {
         E::LocalName(_) => {
             "--initial-cluster lists the members as NAME=PEER-URL. Set --name to this member's name there, or add this member to the list. `etcd check-config FLAGS` checks the result"
         }
@@ -182,8 +268,9 @@ pub(super) fn initial_cluster_advice(error: &InitialError) -> &'static str {
         E::NoUrls | E::Url(_) | E::DuplicateUrl(_) | E::Unset | E::IdenticalId(_) | E::NoId => {
             "list each member in --initial-cluster as NAME=SCHEME://HOST:PORT, with a peer URL of its own. `etcd check-config FLAGS` checks the result"
         }
-        E::UnequalCount | E::NoMatch { .. } => MEMBERSHIP_MISMATCH,
-    }
+        E::UnequalCount | E::NoMatch { .. } => return membership_mismatch(words),
+    };
+    advice.to_owned()
 }
 
 /// Whether the permissions of a file are the cause. [`ErrorKind::PermissionDenied`] also stands for
@@ -197,10 +284,10 @@ fn os_errors(error: &LaunchError) -> impl Iterator<Item = &io::Error> {
     causes.filter_map(|cause| cause.downcast_ref::<io::Error>())
 }
 
-pub(super) fn ownership_advice() -> String {
+pub(super) fn ownership_advice(MemberWords { dirs, .. }: &MemberWords) -> String {
     let user = rustix::process::geteuid().as_raw();
     format!(
-        "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: as root, run `mkdir -p DATA-DIR [WAL-DIR]` and `chown -R {user} DATA-DIR [WAL-DIR]`"
+        "the member runs as user {user}, who may not use this path. Start it as the owner of the data directory, or give the directory and all its files to this user: as root, run `mkdir -p {dirs}` and `chown -R {user} {dirs}`"
     )
 }
 
@@ -247,7 +334,7 @@ mod tests {
             (E::Resources(text()), "ulimit"),
             (E::Unsupported(text()), "etcd check-config"),
         ] {
-            let advice = launch_advice(&error);
+            let advice = launch_advice(&error, &MemberWords::default());
             assert!(advice.contains(&format!("`{command}")), "{error:?}: {advice}");
         }
     }

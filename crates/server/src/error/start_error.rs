@@ -4,6 +4,7 @@
 //! from that message. The member itself and the `etcd` binary use [`LaunchError`], which has the
 //! cause as a value.
 
+use shell::MemberWords;
 use std::path::PathBuf;
 
 use super::{EXIT_PANIC, LaunchError, advice, go_error_message};
@@ -97,13 +98,16 @@ const LISTEN_ADVICE: [(&str, &str); 3] = [
     ("bind: permission denied", advice::BIND_PERMISSION_DENIED),
 ];
 
-/// Substrings of the messages of [`StartError::Join`], and the advice for them.
-const JOIN_ADVICE: [(&str, &str); 4] = [
-    ("error validating peerURLs", advice::MEMBERSHIP_MISMATCH),
-    ("cannot fetch cluster info from peer urls", advice::CLUSTER_UNREACHABLE),
-    ("has already been bootstrapped", advice::ALREADY_BOOTSTRAPPED),
-    ("too many learner members", advice::TOO_MANY_LEARNERS),
-];
+/// The advice for a message of [`StartError::Join`].
+fn join_advice(text: &str, words: &MemberWords) -> Option<String> {
+    let table = [
+        ("error validating peerURLs", advice::membership_mismatch(words)),
+        ("cannot fetch cluster info from peer urls", advice::cluster_unreachable(words)),
+        ("has already been bootstrapped", advice::already_bootstrapped(words)),
+        ("too many learner members", advice::TOO_MANY_LEARNERS.to_owned()),
+    ];
+    table.into_iter().find(|(substring, _)| text.contains(substring)).map(|(_, advice)| advice)
+}
 
 /// The prefix of the error message of [`cluster::Cluster::verify_server_version`], by which that
 /// error is recognised.
@@ -125,14 +129,14 @@ impl StartError {
     #[must_use]
     pub fn advice(&self) -> Option<String> {
         let text = self.to_string();
-        let look_up = |table: &[(&str, &str)]| {
-            let entry = table.iter().find(|(substring, _)| text.contains(substring));
-            entry.map(|(_, advice)| (*advice).to_owned())
-        };
+        let words = &MemberWords::default();
         match self {
-            Self::Listen(_) => look_up(&LISTEN_ADVICE),
-            Self::Join(_) => look_up(&JOIN_ADVICE),
-            Self::Initial(error) => Some(advice::initial_cluster_advice(error).to_owned()),
+            Self::Listen(_) => {
+                let entry = LISTEN_ADVICE.iter().find(|(substring, _)| text.contains(substring));
+                entry.map(|(_, advice)| (*advice).to_owned())
+            }
+            Self::Join(_) => join_advice(&text, words),
+            Self::Initial(error) => Some(advice::initial_cluster_advice(error, words)),
             Self::DataDir(_)
             | Self::Disk(_)
             | Self::Wal(_)
@@ -140,7 +144,7 @@ impl StartError {
             | Self::Database(_) => {
                 // Go's OS error messages are lowercase, and Rust's are not.
                 let is_denied = text.to_ascii_lowercase().contains(": permission denied");
-                if is_denied { Some(advice::ownership_advice()) } else { None }
+                if is_denied { Some(advice::ownership_advice(words)) } else { None }
             }
             Self::Log(_) | Self::Boot { .. } | Self::Corrupt(_) | Self::Unsupported(_) => None,
         }

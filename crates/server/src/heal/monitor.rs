@@ -101,7 +101,7 @@ pub(crate) fn start(
         },
         was_rejected_as_removed: false,
         has_journal_failed: false,
-        placeholders: config.placeholders(),
+        words: config.words(),
         clock: shared.clock,
         started_at: Instant::now(),
         alarm_logged_at: Instant::now(),
@@ -142,7 +142,7 @@ struct MonitorThread {
     has_journal_failed: bool,
     clock: OsClock,
     started_at: Instant,
-    placeholders: shell::Placeholders,
+    words: shell::MemberWords,
     /// When the alarm was last logged.
     alarm_logged_at: Instant,
     notices: Notices,
@@ -275,11 +275,11 @@ impl MonitorThread {
         {
             log_outcome(outcome);
         }
-        if let Some(alarm) = &new_status.alarm
+        if new_status.alarm.is_some()
             && (old_status.alarm != new_status.alarm
                 || self.alarm_logged_at.elapsed() > LOG_REPEAT_INTERVAL)
         {
-            let alarm = self.placeholders.fill(alarm);
+            let alarm = self.monitor.alarm(&self.words);
             error!(alarm, "self-heal: this member needs an operator");
             self.alarm_logged_at = Instant::now();
         }

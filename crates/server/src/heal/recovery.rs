@@ -132,7 +132,7 @@ pub(super) fn admit(
             recovery.on_call(request.from, request.to, request.peer_urls);
         }
         RecoveryLoop {
-            placeholders: config.placeholders(),
+            words: config.words(),
             recovery,
             querier,
             files,
@@ -226,7 +226,7 @@ fn is_advertised(config: &Config, initial: &InitialCluster, urls: &[String]) -> 
 struct RecoveryLoop<'a> {
     recovery: Clearance<OsDisk>,
     querier: PeerQuerier,
-    placeholders: shell::Placeholders,
+    words: shell::MemberWords,
     files: &'a Files<OsDisk>,
     wal_lock: wal::Lock<OsFile>,
     report: &'a StartReport,
@@ -280,7 +280,7 @@ impl RecoveryLoop<'_> {
                 }
                 Step::Copy(_) => unreachable!("a copy leads to another step"),
                 Step::Wait(blocker) => {
-                    let reason = self.placeholders.fill(&blocker.to_string());
+                    let reason = blocker.describe(&self.words);
                     match blocker {
                         // A restart would reset the backoff.
                         Obstacle::Pause => report.working(&format!("self-heal: {reason}")),
@@ -297,7 +297,7 @@ impl RecoveryLoop<'_> {
                     }
                 }
                 Step::Refuse(rejection) => {
-                    let rejection = self.placeholders.fill(&rejection.to_string());
+                    let rejection = rejection.describe(&self.words);
                     return Err(LaunchError::Join(format!("self-heal: {rejection}")));
                 }
             }

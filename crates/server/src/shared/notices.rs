@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use shell::MemberWords;
 use tracing::warn;
 
 /// What a member reports to the application that launched it.
@@ -14,7 +15,11 @@ pub enum MemberNotice {
     Removed,
 }
 
-const REJOIN_ADVICE: &str = "to bring this member back, run `etcdctl member add --learner --peer-urls=URL -- NAME`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote ID` unless it is a standby";
+fn rejoin_advice(MemberWords { peer_urls, name, id, .. }: &MemberWords) -> String {
+    format!(
+        "to bring this member back, run `etcdctl member add --learner --peer-urls={peer_urls} -- {name}`, start it with an empty data directory and the flags that are printed, then run `etcdctl member promote {id}` unless it is a standby"
+    )
+}
 
 /// Passes notices to the application that launched the member.
 #[derive(Clone)]
@@ -27,13 +32,13 @@ pub(crate) struct Notices {
 
 impl Notices {
     pub(crate) fn new(
-        placeholders: &shell::Placeholders,
+        words: &MemberWords,
         notify: impl Fn(MemberNotice) + Send + Sync + 'static,
     ) -> Self {
         Self {
             notify: Arc::new(notify),
             is_removed: Arc::default(),
-            advice: placeholders.fill(REJOIN_ADVICE).into(),
+            advice: rejoin_advice(words).into(),
         }
     }
 

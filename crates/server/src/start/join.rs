@@ -186,8 +186,10 @@ fn log_incompatible(config: &Config, is_downgrading: bool) {
         let advice = "a downgrade is enabled, so join with the release that is its target, or cancel the downgrade first";
         warn!(advice, "the cluster takes no new member of this release during its downgrade");
     } else {
-        let advice = "compare `etcd --version` with `curl PEER-URL/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first";
-        let advice = config.placeholders().fill(advice);
+        let advice = format!(
+            "compare `etcd --version` with `curl {}/version` of each running member. At least one must answer. Join with a release that supports the cluster's version, or upgrade the cluster first",
+            config.words().other_peer
+        );
         warn!(advice, "no running member reports a cluster version that this release supports");
     }
 }

@@ -17,7 +17,7 @@ use wal::snap::Snapshotter;
 
 use super::reclaim::Reclaimer;
 use crate::LaunchError;
-use crate::error::DISK_FULL;
+use crate::error::disk_full;
 use crate::shared::Shared;
 use crate::shared::failpoint::failpoint;
 use crate::shared::fatal::fatal;
@@ -312,11 +312,11 @@ fn receive_before<T>(
 /// Exits the process, and says what to do if the disk is full.
 fn fail(context: &str, err: &wal::Error) -> ! {
     if err.is_disk_full() {
-        let mut placeholders = shell::Placeholders::default();
+        let mut words = shell::MemberWords::default();
         if let wal::Error::Io { path, .. } = err {
-            placeholders = placeholders.with("PATH", shell::path(path.parent().unwrap_or(path)));
+            words.path = shell::path(path.parent().unwrap_or(path));
         }
-        fatal(context, &format!("{err}; {}", placeholders.fill(DISK_FULL)));
+        fatal(context, &format!("{err}; {}", disk_full(&words)));
     }
     fatal(context, err)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use backend::Scrubber;
 use metrics::ScrubMetrics;
 use platform::{CachedRead, Clock, OsClock};
+use shell::MemberWords;
 use tracing::{error, info, warn};
 
 use crate::LaunchError;
@@ -22,12 +23,17 @@ use crate::storage::progress_file::ProgressFile;
 
 /// How many corrupted pages a step logs. A corrupted disk can have millions.
 const LOGGED_PAGES_MAX: usize = 10;
-const CORRUPTION_ADVICE: &str = "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS=CLIENT-URL etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
-    Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`. Do not just restart it: it will not start";
 const HEALING_ADVICE: &str =
     "check this member's disk. Self-healing repairs the page, or raises an alarm";
 const CACHE_ADVICE: &str = "damage on the disk can stay hidden until the machine restarts. Keep the data directory on Linux, on a \
     local ext4 or XFS without data=journal and fscrypt, or have the storage check itself regularly, as `zpool scrub` does";
+
+fn corruption_advice(MemberWords { client_url, dir_args, .. }: &MemberWords) -> String {
+    format!(
+        "run `ETCDCTL_COMMAND_TIMEOUT=10m ETCDCTL_ENDPOINTS={client_url} etcdctl defrag` first, which succeeds while the system's cache still has a good copy. \
+    Otherwise replace the member, or stop it and run `etcdutl backup repair STORE --data-dir {dir_args}`. Do not just restart it: it will not start"
+    )
+}
 
 /// The running thread.
 #[derive(Debug)]
@@ -58,7 +64,7 @@ pub(crate) fn start(
         has_read_cache: false,
         logged_reasons: Vec::new(),
         heal_record: shared.self_heal.clone().filter(|record| !record.is_dry_run),
-        advice: shared.config.placeholders().fill(CORRUPTION_ADVICE),
+        advice: corruption_advice(&shared.config.words()),
         clock: shared.clock,
         metrics: ScrubMetrics::new(&shared.metrics),
     };

@@ -21,15 +21,20 @@ use super::{Session, warn_if_diverged};
 use crate::command::restore::reject_newer_release;
 use crate::command::{Out, path_flag};
 use crate::database::{self, Database, LockTimeout, WalLock};
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::{newer_release, progress};
 
-const RESTORE_ADVICE: &str = "If other members are sound, replace this one. Otherwise `etcdutl backup restore STORE --data-dir NEW-DIR` makes a new data directory, \
-    without the writes that the backup lacks.";
 /// The quarantine directory for the replaced database, shared with self-healing.
 const QUARANTINE_DIR: &str = "member/damaged/snap";
 /// How many records a compaction removes in one commit.
 const COMPACTION_BATCH_LIMIT: usize = 10_000;
+
+fn restore_advice(Words { store, .. }: &Words) -> String {
+    format!(
+        "If other members are sound, replace this one. Otherwise `etcdutl backup restore {store} --data-dir NEW-DIR` makes a new data directory, \
+    without the writes that the backup lacks."
+    )
+}
 
 /// The files of the member.
 struct Member {
@@ -117,7 +122,7 @@ fn repair(session: &Session<'_>, member: &Member) -> Result<RepairReport> {
     let (base_snapshot, temp_db) = rebuild_temp_db(&target.newest_base())?;
     let rebuilt =
         progress::step("applying the log to a base", || replay::catch_up(base_snapshot, member));
-    let _locked = rebuilt.map_err(|failure| failure.with_advice(RESTORE_ADVICE))?;
+    let _locked = rebuilt.map_err(|failure| failure.with_commands(restore_advice))?;
     member.install(&temp_db)?;
     Ok(RepairReport { pages, is_rebuilt: true })
 }
@@ -162,7 +167,7 @@ impl Member {
         if data_dir.is_regular_file() || !wal::exists(&OsDisk, &wal_dir)? {
             let advice = "Check --data-dir, and pass --wal-dir if the member has that flag. A lost log cannot be repaired.";
             let failure = Failure::new(format!("there is no log in {}", wal_dir.display()));
-            return Err(failure.with_advice(advice).with_advice(RESTORE_ADVICE));
+            return Err(failure.with_advice(advice).with_commands(restore_advice));
         }
         let read = wal::valid_snapshots(&OsDisk, &wal_dir).and_then(|mut snapshots| {
             let snapshot = snapshots.pop().unwrap_or_default();
@@ -170,7 +175,7 @@ impl Member {
         });
         let (ids, snapshot_index) = read.map_err(|error| {
             Failure::new(format!("a backup cannot repair the log: {error}"))
-                .with_advice(RESTORE_ADVICE)
+                .with_commands(restore_advice)
         })?;
         Ok(Self { data_dir, wal_dir, wal_metadata: ids, snapshot_index, file, _wal_lock: wal_lock })
     }

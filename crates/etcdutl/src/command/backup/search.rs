@@ -84,9 +84,11 @@ fn write_history(
 
 fn suggest_from(error: Error) -> Failure {
     match error {
-        Error::Key(_) | Error::Missing(_) | Error::Corrupted(..) => Failure::from(error).with_advice(
-            "To search only later revisions, pass --from. `etcdutl backup list STORE` shows the revision and the keys of each base.",
-        ),
+        Error::Key(_) | Error::Missing(_) | Error::Corrupted(..) => Failure::from(error).with_commands(|words| {
+ format!(
+"To search only later revisions, pass --from. `etcdutl backup list {}` shows the revision and the keys of each base.",
+ words.store)
+ }),
         error => error.into(),
     }
 }

@@ -7,7 +7,7 @@ use cobra::Input;
 use serde_json::json;
 
 use super::maintenance::fail_for_problems;
-use super::{EXPORT_ADVICE, Session, invalid, point, work_dir};
+use super::{Session, export_advice, invalid, point, work_dir};
 use crate::command::Out;
 use crate::failure::{Failure, Result};
 use crate::log;
@@ -43,13 +43,15 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     let mismatches = String::from_iter(mismatches.iter().map(|problem| format!("\n  {problem}")));
     let loss_result = fail_for_problems(catalog, &losses);
     if !mismatches.is_empty() {
-        let failure = Failure::new(format!("the backup has data from a damaged member:{mismatches}")).with_advice(
-            "Find the member with `etcdctl endpoint hashkv --cluster`, and replace it. Check a point with \
-             `etcdutl backup verify STORE --restore --at POINT` before you rely on it.",
-        );
+        let failure = Failure::new(format!("the backup has data from a damaged member:{mismatches}")).with_commands(|words| {
+ format!(
+"Find the member with `etcdctl endpoint hashkv --cluster`, and replace it. Check a point with \
+             `etcdutl backup verify {} --restore --at POINT` before you rely on it.",
+ words.store)
+ });
         return Err(match loss_result {
             Ok(()) => failure,
-            Err(loss) => failure.with_advice(&loss.message),
+            Err(loss) => failure.followed_by(loss),
         });
     }
     loss_result?;
@@ -68,8 +70,9 @@ fn read_all(session: &Session<'_>, catalog: &Catalog, out: Out<'_>) -> Result {
     for (point, version) in newer_bases {
         let message = format!(
             "this etcdutl cannot restore the base at revision {}, which has the storage version {version} of a newer \
-             release. {EXPORT_ADVICE}",
-            point.revision
+             release. {}",
+            point.revision,
+            export_advice(&crate::command::words(session.input))
         );
         log::warn(&message, &[]);
     }
@@ -94,7 +97,7 @@ fn newer_release_failure(revision: i64, storage_version: &str) -> Failure {
         "this etcdutl cannot restore revision {revision}, which has the storage version {storage_version} of a newer \
          release. The checks have found no other problem"
     );
-    Failure::new(message).with_advice(EXPORT_ADVICE)
+    Failure::new(message).with_commands(export_advice)
 }
 
 /// A key that cannot decrypt the latest base snapshot would fail when a restore is needed.

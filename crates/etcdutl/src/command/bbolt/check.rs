@@ -30,7 +30,9 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
     }
     writeln!(out, "{} errors found", errors.len())?;
     newer_release::reject_file(&file)?;
-    Err(Failure::new("the database is damaged").with_advice(
-        "Use a backup or the database of another member. If there is none, `etcdutl verify FILE` prints the commands that keep the most rows.",
-    ))
+    Err(Failure::new("the database is damaged").with_commands(|words| {
+ format!(
+"Use a backup or the database of another member. If there is none, `etcdutl verify {}` prints the commands that keep the most rows.",
+ words.file)
+ }))
 }

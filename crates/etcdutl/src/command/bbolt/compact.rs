@@ -9,7 +9,7 @@ use platform::fs;
 
 use super::output_file::OutputFile;
 use crate::command::{Out, limit_flag};
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::{corruption, database, log, progress, salvage, snapshot_file};
 
 /// bbolt's tool fills the pages of the copy completely.
@@ -18,7 +18,11 @@ const FILL_PERCENT: f64 = 1.0;
 /// defragmentation.
 const SALVAGE_FILL_PERCENT: f64 = 0.9;
 
-const LOSES_RECORDS_ADVICE: &str = "A copy would not have all rows. `etcdutl bbolt surgery salvage FILE --output FILE.salvaged` keeps those that are left, and names the others.";
+fn loses_records_advice(Words { file, .. }: &Words) -> String {
+    format!(
+        "A copy would not have all rows. `etcdutl bbolt surgery salvage {file} --output {file}.salvaged` keeps those that are left, and names the others."
+    )
+}
 
 /// DIFF(etcd): bbolt's tool adds a freelist to the copy, and reserves space at its end.
 pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
@@ -30,7 +34,7 @@ pub(crate) fn run(input: &Input, out: Out<'_>) -> Result {
         let file = super::open_raw(input)?;
         let salvage = salvage::plan_for_any(&file);
         if !salvage.is_lossless() {
-            return Err(Failure::from(error).with_advice(LOSES_RECORDS_ADVICE));
+            return Err(Failure::from(error).with_commands(loses_records_advice));
         }
         log::warn(
             "the file is damaged, but all its rows were found",

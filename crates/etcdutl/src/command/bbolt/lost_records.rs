@@ -13,8 +13,6 @@ use stdio::output;
 use crate::command::advice;
 use crate::{progress, salvage};
 
-const ADVICE: &str = "`etcdutl verify FILE` prints the commands that keep the most.";
-
 /// Warns of each range of records that `source` still has, and that a reader of its copy does not
 /// find.
 pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
@@ -33,8 +31,10 @@ pub(super) fn warn(input: &Input, source: &RawFile, copy: &Path) {
         output::stderr(&format!("WARNING: The copy {line}.\n"));
     }
     if !lines.is_empty() {
-        let advice = advice::complete(input, ADVICE);
-        output::stderr(&format!("WARNING: The copy is not complete. {advice}\n"));
+        let file = advice::words(input).file;
+        output::stderr(&format!(
+            "WARNING: The copy is not complete. `etcdutl verify {file}` prints the commands that keep the most.\n"
+        ));
     }
 }
 

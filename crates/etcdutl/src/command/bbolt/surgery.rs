@@ -13,14 +13,18 @@ use cobra::Input;
 use super::output_file::write_patched;
 use super::{open, open_raw};
 use crate::command::{Out, advice};
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::{corruption, progress};
 
 const ABANDON_ADVICE: &str =
     "Please consider executing `etcdutl bbolt surgery freelist abandon ...`";
 
-const NO_CHECKSUMS_WARNING: &str = "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
-    `etcdutl verify FILE` lists that damage.";
+fn no_checksums_warning(Words { file, .. }: &Words) -> String {
+    format!(
+        "WARNING: The copy has no checksums, so any damage that is left in it now counts as data. \
+    `etcdutl verify {file}` lists that damage."
+    )
+}
 
 pub(crate) fn revert_meta_page(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
@@ -132,7 +136,7 @@ fn write_without_checksums(input: &Input, file: &RawFile, patch: Patch, out: Out
     patches.push(patch);
     write_patched(input, file, &patches)?;
     if had_checksums {
-        writeln!(out, "{}", advice::complete(input, NO_CHECKSUMS_WARNING))?;
+        writeln!(out, "{}", no_checksums_warning(&advice::words(input)))?;
     }
     Ok(())
 }
@@ -140,7 +144,7 @@ fn write_without_checksums(input: &Input, file: &RawFile, patch: Patch, out: Out
 pub(crate) fn unseal(input: &Input, out: Out<'_>) -> Result {
     let file = open_raw(input)?;
     write_patched(input, &file, &surgery::unseal(&file)?)?;
-    Ok(writeln!(out, "{}", advice::complete(input, NO_CHECKSUMS_WARNING))?)
+    Ok(writeln!(out, "{}", no_checksums_warning(&advice::words(input)))?)
 }
 
 pub(crate) fn abandon_freelist(input: &Input, out: Out<'_>) -> Result {

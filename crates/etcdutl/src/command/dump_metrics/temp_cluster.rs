@@ -82,8 +82,9 @@ impl TempCluster {
             exposition = timeout(TIMEOUT, exercise_and_scrape(&socket)) => exposition.unwrap_or_else(|elapsed| Err(elapsed.into())),
             failure = self.first_exit() => Err(failure),
         };
-        result.map_err(|Failure { message, .. }| {
-            Failure::new(format!("the temporary cluster failed: {message}"))
+        result.map_err(|failure| {
+            failure
+                .map_message(|message| format!("the temporary cluster failed: {message}"))
                 .with_advice("--debug shows its log.")
         })
     }

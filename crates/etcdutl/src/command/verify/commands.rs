@@ -13,9 +13,6 @@ use replica::invariants::{Directory, Finding, check_directory};
 use crate::command::path_flag;
 use crate::database;
 
-const OTHER_REPAIRS: &str = "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir DATA-DIR [--wal-dir=WAL-DIR]`.\n\
-    If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
-    Otherwise restore a backup, with `etcdutl snapshot restore`.";
 /// The advice for a file outside a data directory, which no member runs on.
 pub(super) const OTHER_COPY: &str = "Use another copy of this file, or save a new snapshot if the cluster still runs. If the file comes from a member's data directory, verify that directory, too.";
 const IDENTITY_ADVICE: &str = "Unless you only want to read the keys, add the member's --name, --initial-cluster and --initial-advertise-peer-urls to the restore.";
@@ -87,11 +84,12 @@ pub(super) fn salvage(input: &Input, db: &Path, salvage: &Salvage<'_>) -> String
 
 fn other_repairs(input: &Input, db: &Path) -> String {
     let Some(data_dir) = data_dir(db) else { return OTHER_COPY.to_owned() };
-    let wal_dir = path_flag(input, "wal-dir").map(|dir| format!("--wal-dir={}", shell::path(dir)));
-    shell::Placeholders::default()
-        .with("[--wal-dir=WAL-DIR]", wal_dir.unwrap_or_default())
-        .with("DATA-DIR", shell::path(data_dir))
-        .fill(OTHER_REPAIRS)
+    let dir_args = shell::dir_args(data_dir, path_flag(input, "wal-dir"));
+    format!(
+        "If the other members have --self-heal, start this one with it, too. If you have a backup store, run `etcdutl backup repair STORE --data-dir {dir_args}`.\n\
+         If the other members are sound, you can replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
+         Otherwise restore a backup, with `etcdutl snapshot restore`."
+    )
 }
 
 /// The advice for a database with malformed pages.

@@ -9,16 +9,21 @@ use replica::invariants::{self, Directory, Finding};
 
 use super::commands::{OTHER_COPY, data_dir};
 use crate::command::{Out, db_path, path, path_flag};
-use crate::failure::{Failure, Result};
+use crate::failure::{Failure, Result, Words};
 use crate::{database, progress};
 
 const ADVICE: &str = "No file was changed. If this is a backup, use another one.\n\
     If the other members are sound, replace this one: `etcdctl member remove`, `etcdctl member add`, and a start with an empty data directory.\n\
     Otherwise restore a backup, with `etcdutl snapshot restore`.";
-const KEEP_DATABASE: &str = "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore FILE --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. It lacks the writes that only the log has.";
 const REPLAY: &str = "No file was changed. The WAL has these entries. Start quorate on the directory, which replays them. After that, etcd can use it, too.";
 const FOREIGN_DATABASE: &str = "Check --wal-dir, or put the member's own database back.";
 const NEW_SNAPSHOT: &str = "No file was changed. quorate and etcd 3.7 start without a .snap file. Let one of them run on the directory until it has saved a snapshot: --snapshot-count 1 makes that happen at the next writes.";
+
+fn keep_database(Words { file, .. }: &Words) -> String {
+    format!(
+        "The rows of the database are sound, so it can serve as that backup, with --skip-hash-check: `etcdutl snapshot restore {file} --skip-hash-check --data-dir NEW-DIR --bump-revision 1000000000 --mark-compacted`. Add the member's --name, --initial-cluster and --initial-advertise-peer-urls. It lacks the writes that only the log has."
+    )
+}
 
 /// What was found in the contents of the files.
 #[derive(Debug)]
@@ -106,7 +111,7 @@ impl Contents {
         }
         let failure = failure.with_advice(ADVICE);
         Err(if self.record_findings.is_empty() {
-            failure.with_advice(KEEP_DATABASE)
+            failure.with_commands(keep_database)
         } else {
             failure
         })

@@ -132,6 +132,22 @@ fn without_checksums_a_wrong_revision_or_bucket_name_loses_no_record() {
 }
 
 #[test]
+fn words_of_the_advice_in_a_path_stay_a_part_of_it() {
+    let test_dir = with_checksums("repair-words");
+    let mut bytes = test_dir.pages(DB);
+    let page = position(&bytes, b"key 50") / PAGE_BYTES;
+    bytes[page * PAGE_BYTES..][..PAGE_BYTES].fill(0);
+    test_dir.write(DB, &bytes);
+    let name = "a FILE $(touch marker) STORE `b DATA-DIR c`'s";
+    fs::rename(test_dir.0.join("data"), test_dir.0.join(name)).expect("rename");
+    let (advice, _) = test_dir.follow_advice(name);
+    let command = format!("`etcdutl backup repair STORE --data-dir {}`", shell::word(name));
+    assert!(advice.contains(&command), "{advice}");
+    assert!(test_dir.0.join(name).join("db.damaged").exists(), "{advice}");
+    assert!(!test_dir.0.join("marker").exists());
+}
+
+#[test]
 fn a_destroyed_leaf_is_named_by_each_step() {
     let test_dir = with_checksums("repair-leaf");
     let mut bytes = test_dir.pages(DB);

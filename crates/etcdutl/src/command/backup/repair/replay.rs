@@ -111,8 +111,8 @@ fn compare(member: &Member, rebuilt: &Reader) -> Result<i64> {
     match mismatch_revision {
         Some(revision) => Err(Failure::new(format!(
             "the backup and the member differ at revision {revision}, so they have different histories. Check that this is \
-             the member's own store, and restore nothing from another. `etcdutl backup list STORE` may show another timeline"
-        ))),
+             the member's own store, and restore nothing from another"
+        )).with_commands(|words| format!("`etcdutl backup list {}` may show another timeline.", words.store))),
         None => Ok(newest_common_revision),
     }
 }
