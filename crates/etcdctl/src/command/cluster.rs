@@ -45,14 +45,27 @@ pub(crate) fn add(session: &mut Session) -> Result<(), Exit> {
         let name = if member.id == id { &name } else { &member.name };
         initial_cluster.extend(member.peer_urls.iter().map(|url| format!("{name}={url}")));
     }
-    let quote = |text: &str| gotext::quote(text.as_bytes());
+    let initial_cluster = initial_cluster.join(",");
     output::line(&format!(
         "\nETCD_NAME={}\nETCD_INITIAL_CLUSTER={}\nETCD_INITIAL_ADVERTISE_PEER_URLS={}\nETCD_INITIAL_CLUSTER_STATE=\"existing\"",
-        quote(&name),
-        quote(&initial_cluster.join(",")),
-        quote(&urls)
+        quote_value(&name),
+        quote_value(&initial_cluster),
+        quote_value(&urls)
     ));
+    if !initial_cluster.chars().all(gotext::is_print) {
+        output::stderr(
+            "Warning: a name or URL has unprintable characters. The variables show them as escape sequences, which a shell does not decode. Correct them before you start the member.\n",
+        );
+    }
     Ok(())
+}
+
+/// Quotes the value of a variable on one line, so that a shell and systemd read it alike.
+///
+/// DIFF(etcd): etcd leaves `$`, backticks and `!` as they are, and a shell expands them.
+fn quote_value(text: &str) -> String {
+    // An interactive shell keeps a backslash before `!`, so only single quotes protect that.
+    gotext::quote(text.as_bytes()).replace('$', r"\$").replace('`', r"\`").replace('!', "\"'!'\"")
 }
 
 /// The flag's value, and the URLs in it.
@@ -161,9 +174,52 @@ pub(crate) fn members(session: &Session) -> Result<(Client, Vec<Member>), Exit> 
         .connect(session.endpoints())
         .map_err(|exit| Exit { code: ERROR, ..exit })?
         .with_timeout(session.timeout());
-    let response = session.rpc("Cluster/MemberList", client.member_list()).map_err(|error| {
-        let context = "failed to fetch endpoints from etcd cluster member list";
-        Exit::new(ERROR, format!("{context}: {error}"))
-    })?;
-    Ok((client, response.members))
+    let response = session.rpc("Cluster/MemberList", client.member_list());
+    Ok((client, response.map_err(|error| list_failure(&error))?.members))
+}
+
+/// Lists the members. If no quorum confirms the list soon, it is the local list of one member.
+pub(crate) fn last_known_members(session: &Session, client: &Client) -> Result<Vec<Member>, Exit> {
+    /// Enough for a linearizable read over a slow link.
+    const QUORUM_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
+
+    let timed_client = client.with_timeout(session.timeout());
+    let local = session.rpc("Cluster/MemberList", timed_client.member_list_serializable());
+    let local = local.map_err(|error| list_failure(&error))?;
+    let timed_client = client.with_timeout(session.timeout().min(QUORUM_TIMEOUT));
+    let response = session.wait(timed_client.member_list()).unwrap_or_else(|_| {
+        output::stderr("Warning: no quorum has confirmed the member list, so it may be stale.\n");
+        local
+    });
+    Ok(response.members)
+}
+
+fn list_failure(error: &client::Error) -> Exit {
+    Exit::new(ERROR, format!("failed to fetch endpoints from etcd cluster member list: {error}"))
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    use std::process::Command;
+
+    use super::quote_value;
+
+    #[test]
+    fn an_ordinary_value_is_quoted_as_by_etcd() {
+        let value = "größe 1=https://[::1]:2380,it's=unix://a:1";
+        assert_eq!(quote_value(value), format!("\"{value}\""));
+    }
+
+    #[test]
+    fn a_shell_expands_nothing_in_a_value() {
+        let pieces = ["a", "$(echo b)", "`echo b`", "$0", "\\", "\"", "'", "!", " ", ";", "#"];
+        let values = pieces.map(|first| pieces.map(|second| format!("{first}{second}"))).concat();
+        let show = |value: &String| format!("A={}; printf '%s\\n' \"$A\"", quote_value(value));
+        let script = Vec::from_iter(values.iter().map(show)).join("\n");
+        for shell in ["sh", "bash"] {
+            let output = testkit::process::output_of(Command::new(shell).args(["-c", &script]));
+            assert_eq!(output.text().trim_end(), values.join("\n"), "{shell}");
+        }
+        assert_eq!(quote_value("a\nb"), r#""a\nb""#);
+    }
 }
