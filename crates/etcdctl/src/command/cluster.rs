@@ -198,7 +198,8 @@ fn list_failure(error: &client::Error) -> Exit {
     Exit::new(ERROR, format!("failed to fetch endpoints from etcd cluster member list: {error}"))
 }
 
-#[cfg(all(test, unix))]
+#[cfg(unix)]
+#[cfg(test)]
 mod tests {
     use std::process::Command;
 
