@@ -140,10 +140,15 @@ impl Balancer {
 
     /// Returns the next connection in round-robin order. Waits until an endpoint is connected.
     pub(crate) async fn pick(&self) -> Channel {
+        self.pick_except(&[]).await
+    }
+
+    /// As [`Self::pick`], but skips these connections.
+    pub(crate) async fn pick_except(&self, excluded: &[Channel]) -> Channel {
         let mut connectivity = self.shared.connectivity.subscribe();
         loop {
             connectivity.mark_unchanged();
-            if let Some(channel) = self.shared.table().next_channel() {
+            if let Some(channel) = self.shared.table().next_channel(excluded) {
                 return channel;
             }
             // This can't fail: the sender is in `self`.
@@ -151,10 +156,19 @@ impl Balancer {
         }
     }
 
+    /// Makes this connection the next in round-robin order.
+    pub(crate) fn prefer(&self, channel: &Channel) {
+        let mut table = self.shared.table();
+        let index = table.subchannels.iter().position(|subchannel| {
+            subchannel.channel.as_ref().is_some_and(|other| other.is_same(channel))
+        });
+        table.next_index = index.unwrap_or(table.next_index);
+    }
+
     /// Why no endpoint is connected; `None` if one is.
     pub(crate) fn connection_failure(&self) -> Option<NotConnectedReason> {
         let mut table = self.shared.table();
-        if table.next_channel().is_some() {
+        if table.next_channel(&[]).is_some() {
             return None;
         }
         Some(table.not_connected_reason())
@@ -200,11 +214,12 @@ impl EndpointTable {
         NotConnectedReason::Connecting(names.join(", "))
     }
 
-    fn next_channel(&mut self) -> Option<Channel> {
+    fn next_channel(&mut self, excluded: &[Channel]) -> Option<Channel> {
         let count = self.subchannels.len();
         let start = self.next_index;
         let usable = |subchannel: &Subchannel| {
-            subchannel.channel.clone().filter(|channel| !channel.is_closed())
+            let channel = subchannel.channel.clone().filter(|channel| !channel.is_closed())?;
+            excluded.iter().all(|other| !other.is_same(&channel)).then_some(channel)
         };
         let next_usable = (0..count).map(|offset| (start + offset) % count).find_map(|index| {
             let channel = usable(self.subchannels.get(index)?)?;

@@ -13,7 +13,7 @@ use api::{Code, Status};
 use tokio::sync::mpsc;
 
 use crate::balancer::Balancer;
-use crate::channel::{ConnectionOptions, Failure, Metadata, ResponseStream};
+use crate::channel::{Channel, ConnectionOptions, Failure, Metadata, ResponseStream};
 use crate::config::Config;
 use crate::connect_error::{ConnectError, NotConnectedReason};
 use crate::endpoint::Scheme;
@@ -373,7 +373,7 @@ impl Caller {
     }
 
     /// Makes one attempt, on the next connection.
-    pub(crate) async fn send<Q: RequestMessage, A: ResponseMessage>(
+    async fn send<Q: RequestMessage, A: ResponseMessage>(
         &self,
         method: Method,
         metadata: &Metadata,
@@ -382,6 +382,16 @@ impl Caller {
     ) -> Result<A, Failure> {
         let channel = self.balancer.pick().await;
         progress.on_request_sent();
+        Self::send_on(&channel, method, metadata, request).await
+    }
+
+    /// Makes one attempt, on this connection.
+    pub(crate) async fn send_on<Q: RequestMessage, A: ResponseMessage>(
+        channel: &Channel,
+        method: Method,
+        metadata: &Metadata,
+        request: Q,
+    ) -> Result<A, Failure> {
         let result = channel.unary(method.path, metadata, request).await;
         if result.as_ref().is_err_and(|failure| failure.is_unsent) {
             channel.close();
@@ -398,6 +408,16 @@ impl Caller {
         requests: mpsc::UnboundedReceiver<Q>,
     ) -> Result<ResponseStream<A>> {
         self.refresh_token_for_stream().await?;
+        self.streaming_with_current_token(options, path, requests).await
+    }
+
+    /// As [`Self::streaming`], but does not authenticate first.
+    pub(crate) async fn streaming_with_current_token<Q: RequestMessage, A: ResponseMessage>(
+        &self,
+        options: &CallOptions,
+        path: &'static str,
+        requests: mpsc::UnboundedReceiver<Q>,
+    ) -> Result<ResponseStream<A>> {
         Ok(self.open(path, &self.metadata(options), requests).await?)
     }
 

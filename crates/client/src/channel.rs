@@ -168,6 +168,11 @@ impl Channel {
             })
     }
 
+    /// Whether both are handles of one connection.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.handle, &other.handle)
+    }
+
     /// Whether the connection accepts no new RPCs.
     pub(crate) fn is_closed(&self) -> bool {
         *self.handle.0.closed.borrow()

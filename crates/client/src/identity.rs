@@ -2,17 +2,19 @@
 //!
 //! An RPC that fails because its token is no longer valid requests a new one here, and is then
 //! retried. If many RPCs fail at the same time, they share one `Authenticate` RPC, and its result
-//! applies to all of them.
+//! applies to all of them. That RPC is hedged, so that a member that hangs does not block them.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
 use api::etcdserverpb::{AuthenticateRequest, AuthenticateResponse};
 use tokio::time::Instant;
 
-use crate::call::{Caller, Method, Progress};
-use crate::channel::Metadata;
+use crate::call::{Caller, Method};
+use crate::channel::{Channel, Metadata};
 use crate::error::{Error, Result};
+use crate::hedge::{HEDGE_DELAY, first_completed};
 use crate::secret::Secret;
 
 /// Authentication can be retried: if a response is lost, its token expires by itself.
@@ -34,9 +36,10 @@ pub(crate) enum Credentials {
 pub(crate) struct Identity {
     /// Calls read it on any thread; the lock is held only briefly.
     state: Mutex<AuthState>,
-    /// Locked during authentication, so that there is only one at a time.
-    last_auth: tokio::sync::Mutex<LastAuth>,
 }
+
+/// Locked during authentication, so that there is only one at a time.
+type AuthLock = tokio::sync::Mutex<LastAuth>;
 
 #[derive(Debug)]
 struct AuthState {
@@ -46,6 +49,26 @@ struct AuthState {
     issued_at: Option<Instant>,
     /// The number of authentication attempts that have started.
     auth_attempts: u64,
+    /// The attempts up to this number were those of earlier users, so their results do not apply.
+    obsolete_attempts: u64,
+    /// A lock for each list of endpoints. With only one, a call to a single member that hangs would
+    /// block the calls to all others.
+    auth_locks: BTreeMap<Vec<String>, Weak<AuthLock>>,
+}
+
+impl AuthState {
+    fn set_token(&mut self, token: Option<Secret>) {
+        self.issued_at = if token.is_some() { Some(Instant::now()) } else { None };
+        self.token = token;
+    }
+
+    fn auth_lock(&mut self, endpoints: Vec<String>) -> Arc<AuthLock> {
+        self.auth_locks.retain(|_, lock| lock.strong_count() > 0);
+        let entry = self.auth_locks.entry(endpoints).or_default();
+        let lock = entry.upgrade().unwrap_or_default();
+        *entry = Arc::downgrade(&lock);
+        lock
+    }
 }
 
 /// The result of the last authentication attempt.
@@ -61,8 +84,15 @@ impl Identity {
             Some(Credentials::Token(token)) => Some(token.clone()),
             _ => None,
         };
-        let state = AuthState { credentials, token, issued_at: None, auth_attempts: 0 };
-        Self { state: Mutex::new(state), last_auth: tokio::sync::Mutex::default() }
+        let state = AuthState {
+            credentials,
+            token,
+            issued_at: None,
+            auth_attempts: 0,
+            obsolete_attempts: 0,
+            auth_locks: BTreeMap::new(),
+        };
+        Self { state: Mutex::new(state) }
     }
 
     fn state(&self) -> MutexGuard<'_, AuthState> {
@@ -72,12 +102,6 @@ impl Identity {
     /// The token in use.
     pub(crate) fn token(&self) -> Option<Secret> {
         self.state().token.clone()
-    }
-
-    fn set_token(&self, token: Option<Secret>) {
-        let mut state = self.state();
-        state.issued_at = if token.is_some() { Some(Instant::now()) } else { None };
-        state.token = token;
     }
 
     /// Whether an RPC that failed with this error may succeed with a new token. A token that the
@@ -109,15 +133,10 @@ impl Caller {
     /// If authentication fails. The RPC that needed it has then had no effect.
     pub(crate) async fn refresh_token(&self, stale_token: Option<&Secret>) -> Result<()> {
         let identity = self.identity();
+        let endpoints = self.balancer.endpoints();
         let attempts_before = identity.state().auth_attempts;
-        let mut last_auth = identity.last_auth.lock().await;
-        if last_auth.attempt_number > attempts_before {
-            // Another RPC has authenticated while this one waited, so its result applies.
-            return match &last_auth.failure {
-                Some(error) => Err(error.clone()),
-                None => Ok(()),
-            };
-        }
+        let auth_lock = identity.state().auth_lock(endpoints);
+        let mut last_auth = auth_lock.lock().await;
         let (attempt_number, name, password) = {
             let mut state = identity.state();
             let Some(Credentials::Password { name, password }) = &state.credentials else {
@@ -126,6 +145,10 @@ impl Caller {
             if state.token.as_ref() != stale_token {
                 return Ok(());
             }
+            if last_auth.attempt_number > attempts_before.max(state.obsolete_attempts) {
+                // Another RPC has authenticated while this one waited, so its result applies.
+                return last_auth.failure.clone().map_or(Ok(()), Err);
+            }
             let name = name.clone();
             let password = password.clone();
             state.auth_attempts += 1;
@@ -133,7 +156,10 @@ impl Caller {
         };
         let result = self.authenticate(&name, &password).await;
         *last_auth = LastAuth { attempt_number, failure: result.as_ref().err().cloned() };
-        identity.set_token(result?);
+        let mut state = identity.state();
+        if attempt_number > state.obsolete_attempts {
+            state.set_token(result?);
+        }
         Ok(())
     }
 
@@ -153,30 +179,58 @@ impl Caller {
     /// Authenticates as another user, who replaces the current one if that succeeds. Returns
     /// whether authentication is on.
     pub(crate) async fn change_user(&self, name: String, password: String) -> Result<bool> {
-        let identity = self.identity();
         let password = Secret::from(password);
-        let mut last_auth = identity.last_auth.lock().await;
         let token = self.authenticate(&name, &password).await?;
         let is_auth_enabled = token.is_some();
-        identity.state().credentials = Some(Credentials::Password { name, password });
-        identity.set_token(token);
-        // If authentication of the previous user failed, that does not concern the new one.
-        last_auth.failure = None;
+        let mut state = self.identity().state();
+        state.credentials = Some(Credentials::Password { name, password });
+        state.obsolete_attempts = state.auth_attempts;
+        state.set_token(token);
         Ok(is_auth_enabled)
     }
 
     /// Gets a token for a name and a password. Returns `None` if authentication is off.
+    ///
+    /// No request has a timeout, since a password hash can take any time. For the same reason, a
+    /// member gets only one request at a time.
     async fn authenticate(&self, name: &str, password: &Secret) -> Result<Option<Secret>> {
-        let progress = Progress::default();
-        let anonymous = Metadata::default();
-        let mut attempt = 0;
-        loop {
+        let send = |channel: Channel| async move {
             let request = AuthenticateRequest {
                 name: name.to_owned(),
                 password: password.reveal().to_owned(),
             };
-            let failure = match self.send(AUTHENTICATE, &anonymous, &progress, request).await {
-                Ok(AuthenticateResponse { token, .. }) => return Ok(Some(token.into())),
+            Self::send_on(&channel, AUTHENTICATE, &Metadata::default(), request).await
+        };
+        // The requests in flight, and the connection of each.
+        let mut requests = Vec::new();
+        let mut channels = Vec::new();
+        let mut delay = Duration::ZERO;
+        let mut attempt = 0;
+        loop {
+            let next_channel = async {
+                if !delay.is_zero() {
+                    tokio::time::sleep(delay).await;
+                }
+                self.balancer.pick_except(&channels).await
+            };
+            let (index, result) = tokio::select! {
+                biased;
+                completed = first_completed(&mut requests) => completed,
+                channel = next_channel => {
+                    channels.push(channel.clone());
+                    requests.push(Box::pin(send(channel)));
+                    delay += HEDGE_DELAY;
+                    continue;
+                }
+            };
+            let channel = channels.remove(index);
+            let failure = match result {
+                Ok(AuthenticateResponse { token, .. }) => {
+                    // With two endpoints, the logins could otherwise always go to the member that
+                    // works, and the RPCs that need them to the one that hangs.
+                    self.balancer.prefer(&channel);
+                    return Ok(Some(token.into()));
+                }
                 Err(failure) => failure,
             };
             let code = failure.status.code;
@@ -184,11 +238,17 @@ impl Caller {
             if error.is(api::Error::AuthNotEnabled) {
                 return Ok(None);
             }
+            if !requests.is_empty() && !error.is(api::Error::AuthFailed) {
+                // Another member may still succeed.
+                delay = HEDGE_DELAY;
+                continue;
+            }
             attempt += 1;
             if !self.may_retry(AUTHENTICATE, attempt, code, &error) {
                 return Err(error.into_not_sent());
             }
             self.back_off(attempt).await;
+            delay = Duration::ZERO;
         }
     }
 }

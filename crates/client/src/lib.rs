@@ -121,6 +121,7 @@ mod config;
 mod connect_error;
 mod endpoint;
 mod error;
+mod hedge;
 mod http;
 mod identity;
 mod jitter;

@@ -19,6 +19,7 @@ use super::key::retry_transient;
 use crate::call::Progress;
 use crate::client::Client;
 use crate::error::{Error, Result};
+use crate::hedge::hedged;
 use crate::op::{Compare, Comparison, Delete, Get, Put, Txn, TxnResponse};
 use crate::watch::KeyValue;
 use crate::{GetResponse, ResponseHeader, SortTarget};
@@ -290,7 +291,8 @@ impl Drop for Attempt {
 }
 
 /// Deletes the key that was created at this revision; 0 means any revision. Retries until there is
-/// a response, but no longer than the lease can live.
+/// a response, but no longer than the lease can live. The requests are hedged: one that arrives
+/// late finds no key of that revision.
 pub(super) async fn remove(
     client: &Client,
     key: &Bytes,
@@ -302,7 +304,9 @@ pub(super) async fn remove(
     let send = |txn: Txn| {
         let client = &client;
         async move {
-            let result = client.txn_idempotent(txn).await;
+            let start = || client.txn_idempotent(txn.clone());
+            let has_other_endpoints = client.caller().balancer.len() > 1;
+            let result = if has_other_endpoints { hedged(start).await } else { start().await };
             result.inspect_err(|error| progress.on_failure(error))
         }
     };

@@ -64,9 +64,12 @@ pub struct SessionBuilder {
 }
 
 impl SessionBuilder {
-    /// Sets the TTL of the lease, in seconds; 60 by default.
+    /// Sets the TTL of the lease, in seconds; 60 by default. As in clientv3, zero or a negative
+    /// number changes nothing.
     pub fn ttl(mut self, seconds: i64) -> Self {
-        self.ttl_s = seconds;
+        if seconds > 0 {
+            self.ttl_s = seconds;
+        }
         self
     }
 

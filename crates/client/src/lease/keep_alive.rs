@@ -285,19 +285,33 @@ struct HedgeStream {
 }
 
 impl HedgeStream {
-    /// Renews a lease at the next endpoint.
+    /// Renews a lease at the next endpoint. Time is short, so it authenticates only if the token is
+    /// rejected.
     async fn open(caller: Arc<Caller>, id: i64) -> Option<Self> {
+        let token = caller.identity().token();
+        match Self::open_with_current_token(&caller, id).await {
+            Err(error) if caller.should_refresh_token(&error) => {
+                caller.refresh_token(token.as_ref()).await.ok()?;
+                Self::open_with_current_token(&caller, id).await.ok()?
+            }
+            result => result.ok()?,
+        }
+    }
+
+    /// Returns `None` if the server closes the stream.
+    async fn open_with_current_token(caller: &Caller, id: i64) -> Result<Option<Self>, Error> {
         let (requests, receiver) = mpsc::unbounded_channel();
-        requests.send(LeaseKeepAliveRequest { id }).ok()?;
-        let responses = caller.streaming(&stream_options(), KEEP_ALIVE, receiver).await.ok()?;
+        // This can't fail: the receiver still exists.
+        let _ = requests.send(LeaseKeepAliveRequest { id });
+        let responses =
+            caller.streaming_with_current_token(&stream_options(), KEEP_ALIVE, receiver).await?;
         let mut hedge = Self { requests, responses };
-        hedge.responses.next().await.ok()??;
-        Some(hedge)
+        Ok(hedge.responses.next().await?.map(|_| hedge))
     }
 }
 
 fn stream_options() -> CallOptions {
-    CallOptions { timeout: None, require_leader: true, token: None }
+    CallOptions { timeout: None, require_leader: true, ..CallOptions::default() }
 }
 
 /// Keeps leases alive until their stream breaks or no lease is left.
@@ -311,8 +325,7 @@ async fn serve(
 ) -> Option<Error> {
     let options = stream_options();
     let (mut requests, receiver) = mpsc::unbounded_channel();
-    let opening = caller.streaming(&options, KEEP_ALIVE, receiver);
-    let mut opening = std::pin::pin!(opening);
+    let mut opening = Some(Box::pin(caller.streaming(&options, KEEP_ALIVE, receiver)));
     let mut responses: Option<ResponseStream<LeaseKeepAliveResponse>> = None;
     let mut has_handles = true;
     let mut next_scan = Duration::ZERO;
@@ -347,11 +360,16 @@ async fn serve(
                 None => has_handles = false,
             },
             () = tokio::time::sleep(wake_at.saturating_sub(now).min(SLEEP_MAX)) => {}
-            opened = &mut opening, if responses.is_none() => match opened {
-                Ok(opened) => responses = Some(opened),
+            Some(opened) = async { Some(opening.as_mut()?.await) } => match opened {
+                Ok(opened) => {
+                    opening = None;
+                    responses = Some(opened);
+                }
                 Err(error) => return Some(error),
             },
             Some(hedge) = hedges.join_next() => if let Ok(Some(hedge)) = hedge {
+                // The first stream may still be authenticating, and other calls would wait for it.
+                opening = None;
                 hedges = JoinSet::new();
                 requests = hedge.requests;
                 responses = Some(hedge.responses);

@@ -438,3 +438,34 @@ fn sessions_end_with_their_leases() {
         in_time("the end of the session", revoked.done()).await;
     });
 }
+
+#[test]
+fn a_ttl_that_is_not_positive_changes_nothing() {
+    with_member(async |client| {
+        for ttl in [0, -1, i64::MIN] {
+            let session = client.session().ttl(ttl).await.expect("a session");
+            assert_eq!(session.ttl().as_secs(), 60);
+            let session = client.session().ttl(30).ttl(ttl).await.expect("a session");
+            assert_eq!(session.ttl().as_secs(), 30);
+        }
+    });
+}
+
+#[test]
+fn a_lock_is_released_while_a_member_hangs() {
+    run(async {
+        let (cluster, _) = single_member().await;
+        let (proxy, client) = FaultProxy::with_client(&cluster).await;
+        let session = client.session().ttl(LONG_TTL).await.expect("a session");
+        let mut mutexes = ["a", "b", "c"].map(|name| Mutex::new(&session, name));
+        for mutex in &mut mutexes {
+            mutex.lock().await.expect("a lock");
+        }
+        proxy.drop_responses(true);
+        client.set_endpoints([proxy.endpoint(), cluster.endpoint(0)]).expect("endpoints");
+        for mutex in &mut mutexes {
+            mutex.unlock().await.expect("an unlock");
+        }
+        assert!(proxy.dropped_bytes() > 0);
+    });
+}

@@ -3,6 +3,7 @@
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, MutexGuard};
+use std::time::Duration;
 
 use api::etcdserverpb::watch_request::RequestUnion;
 use api::etcdserverpb::{
@@ -43,6 +44,10 @@ pub(crate) struct State {
     pub(crate) rejection: Error,
     /// The number of authentication attempts.
     pub(crate) auth_attempts: usize,
+    /// How many of the next authentication attempts get no response.
+    pub(crate) attempts_to_ignore: usize,
+    /// How long an authentication attempt takes.
+    pub(crate) auth_time: Duration,
     /// The number of rejected RPCs.
     pub(crate) rejected: usize,
     /// The number of the token that is valid.
@@ -86,10 +91,18 @@ impl MockAuthServer {
             password: "secret",
             rejection: Error::InvalidAuthToken,
             auth_attempts: 0,
+            attempts_to_ignore: 0,
+            auth_time: Duration::ZERO,
             rejected: 0,
             token: 0,
         };
         let shared = Arc::new(Shared { state: Mutex::new(state), revision: watch::Sender::new(1) });
+        Self { listener: Listener::start(&shared, serve).await, shared }
+    }
+
+    /// Another member of the same cluster.
+    pub(crate) async fn other_member(&self) -> Self {
+        let shared = Arc::clone(&self.shared);
         Self { listener: Listener::start(&shared, serve).await, shared }
     }
 
@@ -127,15 +140,21 @@ struct Call {
 struct Connection {
     http2: Server,
     calls: HashMap<StreamId, Call>,
+    /// How long the next output is held back.
+    output_delay: Duration,
     shared: Arc<Shared>,
 }
 
 async fn serve(mut socket: TcpStream, shared: Arc<Shared>) {
     let mut changes = shared.revision.subscribe();
     let http2 = Server::new(&http2::Config::default());
-    let mut connection = Connection { http2, calls: HashMap::new(), shared };
+    let mut connection =
+        Connection { http2, calls: HashMap::new(), output_delay: Duration::ZERO, shared };
     let mut buffer = vec![0; 64 << 10];
     loop {
+        if !connection.output_delay.is_zero() {
+            tokio::time::sleep(std::mem::take(&mut connection.output_delay)).await;
+        }
         let output = connection.http2.output();
         let bytes = output.copy_to_bytes(output.remaining());
         if socket.write_all(&bytes).await.is_err() {
@@ -195,7 +214,9 @@ impl Connection {
         let method = call.path.rsplit('/').next().expect("a method").to_owned();
         let token = call.token.clone();
         match method.as_str() {
+            "Authenticate" if state.attempts_to_ignore > 0 => state.attempts_to_ignore -= 1,
             "Authenticate" => {
+                self.output_delay = state.auth_time;
                 let request = AuthenticateRequest::decode(message).expect("a request");
                 match state.authenticate(&request) {
                     Ok(token) => self.end(stream, &AuthenticateResponse { header, token }),

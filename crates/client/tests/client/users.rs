@@ -2,19 +2,21 @@
 //! are never printed.
 
 use std::future::IntoFuture as _;
+use std::time::Duration;
 
 use client::{Client, Code, Config, EtcdError};
+use testkit::eventually_async;
 
 use crate::mock_auth_server::MockAuthServer;
-use crate::support::{patient_config, run, with_fast_reconnect};
+use crate::support::{advance_clock, patient_config, run, with_fast_reconnect};
 
 fn config(auth_server: &MockAuthServer) -> Config {
     with_fast_reconnect(patient_config(vec![auth_server.endpoint()]).user("ann", "secret"))
 }
 
 /// Makes many calls at once, and returns their results.
-async fn many(client: &Client) -> Vec<client::Result<()>> {
-    let calls = (0..50).map(|_| {
+async fn many(client: &Client, count: usize) -> Vec<client::Result<()>> {
+    let calls = (0..count).map(|_| {
         let put = client.put("k", "v").into_future();
         tokio::spawn(async move { put.await.map(drop) })
     });
@@ -34,10 +36,81 @@ fn many_calls_with_an_old_token_cause_one_authentication() {
             auth_server.state().rejection = rejection;
             auth_server.state().expire();
             let before = auth_server.state().auth_attempts;
-            assert!(many(&client).await.iter().all(Result::is_ok));
+            assert!(many(&client, 50).await.iter().all(Result::is_ok));
             assert_eq!(auth_server.state().auth_attempts, before + 1, "{rejection}");
         }
         assert_eq!(auth_server.state().rejected, 100);
+    });
+}
+
+/// Two members, and a client of both.
+async fn two_members() -> ([MockAuthServer; 2], Client) {
+    let first = MockAuthServer::new().await;
+    let second = first.other_member().await;
+    let config = patient_config(vec![first.endpoint(), second.endpoint()]).user("ann", "secret");
+    ([first, second], Client::connect(config).await.expect("a client"))
+}
+
+#[test]
+fn a_login_that_hangs_blocks_no_call_that_can_use_another_member() {
+    run(async {
+        let ([member, _other], client) = two_members().await;
+        let hang = || {
+            member.state().expire();
+            member.state().attempts_to_ignore = 1;
+        };
+        hang();
+        assert!(many(&client, 1000).await.iter().all(Result::is_ok));
+        hang();
+        client.lease_keep_alive_once(7).await.expect("a renewal");
+        hang();
+        client.watch("k").await.expect("a watcher");
+        hang();
+        let error = client.change_user("ann", "wrong").await.expect_err("a wrong password");
+        assert!(error.is(EtcdError::AuthFailed), "{error}");
+
+        // This call has no other member to use, and never ends.
+        hang();
+        let single = client.with_endpoint(&member.endpoint()).expect("a client");
+        let stuck = tokio::spawn(single.get("k").into_future());
+        eventually_async("its login", async || {
+            (member.state().attempts_to_ignore == 0).then_some(())
+        })
+        .await;
+        client.get("k").await.expect("get");
+        assert!(client.change_user("ann", "secret").await.expect("a login"));
+        stuck.abort();
+    });
+}
+
+#[test]
+fn a_lease_is_renewed_with_a_valid_token_while_all_logins_hang() {
+    run(async {
+        let member = MockAuthServer::new().await;
+        let other = member.other_member().await;
+        // The first keep-alive is overdue after half of this time.
+        let config = Config::new([member.endpoint(), other.endpoint()])
+            .dial_timeout(Duration::from_secs(10));
+        let client = Client::connect(config.user("ann", "secret")).await.expect("a client");
+        member.state().attempts_to_ignore = usize::MAX;
+        advance_clock(Duration::from_secs(2)).await;
+        let mut keep_alive = client.lease_keep_alive(7);
+        keep_alive.next().await.expect("a renewal").expect("a renewal");
+        // The login of the first stream was given up, so no call waits for it.
+        member.state().attempts_to_ignore = 0;
+        member.state().expire();
+        client.get("k").await.expect("get");
+    });
+}
+
+#[test]
+fn a_slow_login_succeeds_and_is_sent_to_each_member_only_once() {
+    run(async {
+        let ([member, _other], client) = two_members().await;
+        member.state().auth_attempts = 0;
+        member.state().auth_time = Duration::from_secs(2);
+        assert!(client.change_user("ann", "secret").await.expect("a login"));
+        assert!(member.state().auth_attempts <= 2);
     });
 }
 
@@ -48,7 +121,7 @@ fn a_password_that_changed_is_tried_no_more_than_needed() {
         let client = Client::connect(config(&auth_server)).await.expect("a client");
         auth_server.state().expire();
         auth_server.state().password = "another";
-        for result in many(&client).await {
+        for result in many(&client, 50).await {
             let error = result.expect_err("an old password");
             assert!(error.is(EtcdError::AuthFailed) && !error.may_have_taken_effect(), "{error}");
         }
