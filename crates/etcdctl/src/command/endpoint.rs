@@ -33,7 +33,13 @@ pub(crate) fn endpoints_without_tls_downgrade(session: &Session) -> Result<Vec<S
     if !session.input.bool("cluster") {
         return endpoints(session);
     }
-    let (client, members) = cluster::members(session)?;
+    let client = session.connect(session.endpoints());
+    member_urls(session, &client.map_err(|exit| Exit { code: ERROR, ..exit })?)
+}
+
+/// The client URLs of all members, except those that would downgrade TLS. This needs no quorum.
+pub(crate) fn member_urls(session: &Session, client: &Client) -> Result<Vec<String>, Exit> {
+    let members = cluster::last_known_members(session, client)?;
     let mut urls = Vec::new();
     for member in members.iter().filter(|member| !member.client_urls.is_empty()) {
         let member_urls = client.urls_of(member);

@@ -22,8 +22,8 @@ use self::overview::ClusterView;
 use self::sampler::Sampler;
 use self::selection::{Screen, Selection, Sort};
 use super::concurrency::Stop;
-use super::endpoint::endpoints_without_tls_downgrade;
-use crate::exit::{BAD_FEATURE, ERROR, Exit};
+use super::endpoint;
+use crate::exit::{BAD_CONNECTION, BAD_FEATURE, ERROR, Exit};
 use crate::printer::Format;
 use crate::session::Session;
 use crate::terminal::{self, Colorizer, FullScreen, Resizes};
@@ -70,7 +70,7 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
         let message = "only simple, table and json are supported as output formats";
         return Err(Exit::new(BAD_FEATURE, message));
     }
-    let endpoints = endpoints_without_tls_downgrade(session).map_err(Exit::printable)?;
+    let endpoints = endpoints(session).map_err(Exit::printable)?;
     let members =
         endpoints.into_iter().map(|endpoint| Member::connect(session, endpoint)).collect();
     let top = Top { members, interval: Duration::from_nanos(interval), zone: TimeZone::system() };
@@ -90,6 +90,25 @@ pub(crate) fn run(session: &mut Session) -> Result<(), Exit> {
             result = work => result,
         }
     })
+}
+
+/// The endpoints to sample. A login needs a quorum, and the member list needs a login. Without one,
+/// the given endpoints still serve their metrics.
+fn endpoints(session: &Session) -> Result<Vec<String>, Exit> {
+    if !session.input.bool("cluster") {
+        return endpoint::endpoints(session);
+    }
+    match session.connect(session.endpoints()) {
+        Ok(client) => endpoint::member_urls(session, &client),
+        Err(Exit { code: BAD_CONNECTION, message }) => {
+            let reason = printable::escape(&message.unwrap_or_default());
+            output::stderr(&format!(
+                "Warning: showing only the given endpoints, since the login has failed: {reason}\n"
+            ));
+            Ok(session.endpoints().to_vec())
+        }
+        Err(exit) => Err(Exit { code: ERROR, ..exit }),
+    }
 }
 
 /// The running command.
@@ -125,12 +144,12 @@ impl Top {
             } else {
                 output::stdout(self.text(&sample, selection).as_bytes());
             }
-            match sample {
-                _ if !once => {}
-                Sample::HotSpots(report) if report.responding == 0 => {
-                    return Err(Exit::silent(ERROR));
-                }
-                _ => return Ok(()),
+            if once {
+                let has_data = match sample {
+                    Sample::Overview(view) => view.has_data(),
+                    Sample::HotSpots(report) => report.responding > 0,
+                };
+                return if has_data { Ok(()) } else { Err(Exit::silent(ERROR)) };
             }
         }
     }

@@ -95,6 +95,26 @@ fn the_overview_reads_metrics_even_if_authentication_fails() {
 }
 
 #[test]
+fn without_a_login_the_given_endpoints_stand_in_for_the_cluster() {
+    let member = Mock::new(200, "etcd_server_has_leader 0\n");
+    let run = at(
+        &[&member.endpoint],
+        "top --cluster --once --interval 1ms --user a:b --dial-timeout 10ms",
+    );
+    assert!(run.code == 0 && run.stdout.contains(" no leader "), "{run:?}");
+    assert!(run.stderr.contains("only the given endpoints"), "{run:?}");
+}
+
+#[test]
+fn one_overview_fails_if_no_member_answers() {
+    for format in ["simple", "json"] {
+        let line = format!("top --once --interval 1ms --command-timeout 10ms -w {format}");
+        let run = at(&[&down()], &line);
+        assert!(run.code == 1 && run.stdout.contains("no-member"), "{run:?}");
+    }
+}
+
+#[test]
 fn invalid_choices_are_rejected() {
     for (flags, text) in [
         ("--screen hot", "must be one of overview, keys,"),

@@ -36,6 +36,11 @@ impl ClusterView {
         !self.previous.is_empty()
     }
 
+    /// Whether any member has sent its status or its metrics.
+    pub(super) fn has_data(&self) -> bool {
+        self.current.iter().any(|sample| sample.status.is_ok() || sample.metrics.is_some())
+    }
+
     /// Samples all members. The current samples become the previous ones.
     pub(super) async fn update(&mut self, members: &[Member]) {
         let now = query_all(members, MemberSample::take).await;

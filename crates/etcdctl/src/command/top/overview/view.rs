@@ -190,7 +190,14 @@ fn state_row(view: &ClusterView, sample: &MemberSample) -> Vec<Cell> {
     let mut row = vec![Cell::word(name_of(view, sample)), Cell::word(sample.endpoint.as_str())];
     let Ok(status) = &sample.status else {
         row.push(Cell::word(UNKNOWN));
-        row.push(Cell::word("down").styled(Style::Bad));
+        // Metrics need no login, so they show a member that runs without a quorum.
+        let metrics = sample.metrics.as_ref();
+        let role = match metrics.and_then(|metrics| metrics.number("etcd_server_has_leader")) {
+            Some(0) => "no leader",
+            Some(_) => "no status",
+            None => "down",
+        };
+        row.push(Cell::word(role).styled(Style::Bad));
         row.extend((0..6).map(|_| Cell::number(UNKNOWN)));
         return row;
     };
