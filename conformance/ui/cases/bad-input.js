@@ -24,6 +24,29 @@ module.exports = {
     assert.deepEqual(await etcd.get(key), Buffer.from([255, 0]));
   },
 
+  async 'blanks at the ends of a key are visible'({ etcd, tab, link }) {
+    const names = [['a', 'a'], ['a ', 'a\\x20'], ['a  ', 'a\\x20\\x20'], [' a', '\\x20a'], [' ', '\\x20'], ['a b', 'a b'], ['a\t', 'a\\t'], ['a\n', 'a\\n'],
+      ['a\u00a0', 'a\\u00a0'], ['a\u3164', 'a\\u3164'], ['a\\x20', 'a\\\\x20']];
+    const long = `/blanks/${'x'.repeat(2000)} `;
+    for (const key of [...names.map(([name]) => `/blanks/${name}`), long]) await etcd.put(key, 'v');
+    await tab.load(link);
+    await tab.node('blanks/').click();
+    for (const [name, text] of names) {
+      await tab.node(text).click();
+      await tab.role('heading', text).waitFor();
+      await tab.press('Delete');
+      await tab.lists(tab.dialog.locator('.mono'), [`/blanks/${name.startsWith(' ') && name !== ' ' ? name : text}`]);
+      await tab.confirm('Cancel');
+    }
+    await tab.show(long);
+    await tab.reads(tab.detail.getByRole('heading', { level: 1 }), /x…x+\\x20$/);
+    await tab.press('Delete');
+    await tab.reads(tab.dialog.locator('.mono'), /x…x+\\x20$/);
+    await tab.confirm('Cancel');
+    await tab.search.fill('/blanks/a\\x20\\x20');
+    await tab.lists(tab.page.getByRole('treeitem'), ['/blanks/a\\x20\\x20']);
+  },
+
   async 'values of several megabytes are cut, compared and downloaded whole'({ etcd, tab, link }) {
     const lines = Buffer.from(Array.from({ length: 300_000 }, (_, index) => `line ${index}\n`).join(''));
     await etcd.put('/large/a', 'x'.repeat(5 << 20));

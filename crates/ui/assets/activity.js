@@ -3,6 +3,7 @@
 
 import { h, refill } from './dom.js';
 import { bytes, latency, memberName, number, plural, visible } from './format.js';
+import { showBlanks } from './keyname.js';
 import { screen, tile } from './screen.js';
 import { badge, bar, card, choice, empty, mono, note, table } from './widgets.js';
 
@@ -95,7 +96,7 @@ function merge(rows, name, combine = (a, b) => a + b) {
 const largest = (rows, field, count) =>
   rows.toSorted((a, b) => b[field] - a[field]).slice(0, count);
 const nameCell = (text) =>
-  text === '' ? h('span.muted', null, '(no prefix)') : mono(visible(text));
+  text === '' ? h('span.muted', null, '(no prefix)') : mono(showBlanks(text));
 const listed = (label, columns, rows, nothing) =>
   rows.length > 0 ? table(label, columns, rows) : h('p.state', null, nothing);
 
@@ -207,8 +208,8 @@ function rankingCard(title, column, entries, [heading, field, write]) {
 
 function slowTable(requests) {
   const range = ({ key, range_end: end }) => [
-    mono(visible(key)),
-    end && [h('span.muted', null, ' to '), mono(visible(end))],
+    mono(showBlanks(key)),
+    end && [h('span.muted', null, ' to '), mono(showBlanks(end))],
   ];
   return listed(
     'Slowest requests',

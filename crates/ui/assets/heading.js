@@ -6,10 +6,15 @@ import { ancestors, link, toText } from './keyname.js';
 
 // A key can be a megabyte long, or have thousands of slashes.
 const NAME_MAX = 300;
+const END_LENGTH = 16;
 const FOLDERS_MAX = 20;
 
-export const shortText = (key, max = NAME_MAX) =>
-  toText(key.slice(0, max)) + (key.length > max ? '…' : '');
+// A long key loses its middle, because similar keys most often differ at the end.
+export function shortText(key, max = NAME_MAX) {
+  if (key.length <= max) return toText(key);
+  const end = key.slice(-END_LENGTH).replace(/^[\x80-\xbf]{1,3}/, '');
+  return `${toText(key.slice(0, max - END_LENGTH))}…${toText(end)}`;
+}
 
 export function heading(key, actions) {
   const folders = ancestors(key).slice(0, FOLDERS_MAX);

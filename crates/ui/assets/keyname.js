@@ -31,22 +31,32 @@ export function fromText(text) {
   );
 }
 
-// The key as text, with escapes for backslashes, unprintable characters and bytes that are not
-// UTF-8.
+function escapeCharacter(character) {
+  const letter = Object.keys(ESCAPED).find((name) => ESCAPED[name] === character);
+  if (letter) return `\\${letter}`;
+  if (character < '\x80') return `\\x${hex(character, 2)}`;
+  return character.length === 1 ? `\\u${hex(character, 4)}` : `\\U${hex(character, 8)}`;
+}
+
+// Escapes what a reader could not see in a key's text: spaces at its ends, and all other blank or
+// unprintable characters. `display` in wire.rs does the same.
+export const showBlanks = (text) =>
+  text
+    .replace(/(?! )[\p{C}\p{Z}\p{Default_Ignorable_Code_Point}\u2800]/gu, escapeCharacter)
+    .replace(/ +/g, (spaces, at, all) =>
+      at === 0 || at + spaces.length === all.length ? '\\x20'.repeat(spaces.length) : spaces,
+    );
+
+// The key as text, with escapes for backslashes, for bytes that are not UTF-8, and for what
+// `showBlanks` escapes.
 export function toText(key) {
   const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
-  return key.replace(CHARACTER_OR_BYTE, (bytes, valid) => {
+  const text = key.replace(CHARACTER_OR_BYTE, (bytes, valid) => {
     if (!valid) return `\\x${hex(bytes, 2)}`;
-    const character =
-      bytes.length === 1
-        ? bytes
-        : decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
-    if (character === ' ' || !/[\p{C}\p{Z}\\]/u.test(character)) return character;
-    const letter = Object.keys(ESCAPED).find((name) => ESCAPED[name] === character);
-    if (letter) return `\\${letter}`;
-    if (bytes.length === 1) return `\\x${hex(character, 2)}`;
-    return character.length === 1 ? `\\u${hex(character, 4)}` : `\\U${hex(character, 8)}`;
+    if (bytes.length === 1) return bytes === '\\' ? '\\\\' : bytes;
+    return decoder.decode(Uint8Array.from(bytes, (byte) => byte.charCodeAt(0)));
   });
+  return showBlanks(text);
 }
 
 // The folders that contain a key or folder, from the outermost, without the root.

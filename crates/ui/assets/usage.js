@@ -4,6 +4,7 @@ import { fill, h } from './dom.js';
 import { progressView } from './folder-reports.js';
 import { bytes, number, percent, plural } from './format.js';
 import { entryLink, shortText } from './heading.js';
+import { showBlanks } from './keyname.js';
 import { frame, tile } from './screen.js';
 import { latest } from './tasks.js';
 import { bar, button, card, choice, empty, failure, note, table } from './widgets.js';
@@ -129,7 +130,7 @@ function quotaCard({ prefixes, counting }) {
   const amount = ({ used, limit }, show) => (limit ? `${show(used)} of ${show(limit)}` : '');
   const state = (row) => (!row.enforced ? 'Not enforced' : share(row) >= 1 ? 'Full' : '');
   const columns = [
-    ['Prefix', (row) => row.prefix.slice(0, NAME_MAX)],
+    ['Prefix', (row) => showBlanks(row.prefix.slice(0, NAME_MAX))],
     [h('span.unseen', null, 'Share'), (row) => bar('accent', share(row)), 'share'],
     ['Size', (row) => amount(row.bytes, bytes), 'number tight'],
     ['Keys', (row) => amount(row.keys, number), 'number tight'],

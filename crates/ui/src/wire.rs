@@ -1,6 +1,6 @@
 //! The JSON encodings of keys, bytes and IDs.
 
-use std::fmt;
+use std::fmt::{self, Write as _};
 
 use bytes::Bytes;
 use data_encoding::BASE64;
@@ -9,6 +9,8 @@ use serde::{Deserialize, Serialize, Serializer};
 
 /// The maximum number of bytes of a key that are displayed.
 const DISPLAY_BYTES_MAX: usize = 1024;
+/// How many of them are from the end of a longer key.
+const DISPLAY_END_BYTES: usize = 16;
 
 /// Bytes, serialised as base64.
 #[derive(Clone, Debug, Default, Deserialize)]
@@ -70,15 +72,47 @@ impl Serialize for Id {
 }
 
 /// Returns bytes as text without unprintable characters, so that it is safe on a page and in a
-/// terminal.
+/// terminal. A long text loses its middle, because similar keys most often differ at the end.
 pub(crate) fn display(bytes: &[u8]) -> String {
-    let mut end = bytes.len().min(DISPLAY_BYTES_MAX);
-    while end > DISPLAY_BYTES_MAX - 3 && bytes.get(end).is_some_and(|byte| byte & 0xc0 == 0x80) {
-        end -= 1;
+    if bytes.len() <= DISPLAY_BYTES_MAX {
+        return escape(bytes);
     }
-    let quoted = gotext::quote(&bytes[..end]);
-    let text = quoted[1..quoted.len() - 1].replace("\\\"", "\"");
-    if end < bytes.len() { text + "…" } else { text }
+    let character_start = |index: usize| {
+        (index - 3..=index).rev().find(|&index| bytes[index] & 0xc0 != 0x80).unwrap_or(index)
+    };
+    let head = &bytes[..character_start(DISPLAY_BYTES_MAX - DISPLAY_END_BYTES)];
+    let tail = &bytes[character_start(bytes.len() - DISPLAY_END_BYTES)..];
+    format!("{}…{}", escape(head), escape(tail))
+}
+
+/// Escapes as Go does, and also what a reader could not see: spaces at the ends, and the blank
+/// characters that Go counts as printable. `showBlanks` in keyname.js does the same.
+fn escape(bytes: &[u8]) -> String {
+    let quoted = gotext::quote(bytes);
+    let unquoted = quoted[1..quoted.len() - 1].replace("\\\"", "\"");
+    let start = unquoted.len() - unquoted.trim_start_matches(' ').len();
+    let end = unquoted.trim_end_matches(' ').len();
+    let mut text = String::with_capacity(unquoted.len());
+    for (index, character) in unquoted.char_indices() {
+        let code = u32::from(character);
+        // Writing to a string cannot fail.
+        let _ = match code {
+            0x20 if !(start..end).contains(&index) => text.write_str("\\x20"),
+            0x34f
+            | 0x115f
+            | 0x1160
+            | 0x17b4
+            | 0x17b5
+            | 0x180b..=0x180f
+            | 0x2800
+            | 0x3164
+            | 0xfe00..=0xfe0f
+            | 0xffa0 => write!(text, "\\u{code:04x}"),
+            0xe_0100..=0xe_01ef => write!(text, "\\U{code:08x}"),
+            _ => text.write_char(character),
+        };
+    }
+    text
 }
 
 #[cfg(test)]
@@ -90,6 +124,20 @@ mod tests {
         assert_eq!(display("/a/\"ü\"".as_bytes()), "/a/\"ü\"");
         assert_eq!(display(b"\x1b[2J\n\xff\\\""), r#"\x1b[2J\n\xff\\""#);
         assert_eq!(display("\u{202e}".as_bytes()), r"\u202e");
-        assert_eq!(display("€".repeat(400).as_bytes()), "€".repeat(341) + "…");
+        assert_eq!(display("€".repeat(400).as_bytes()), "€".repeat(336) + "…€€€€€€");
+    }
+
+    #[test]
+    fn blanks_are_visible() {
+        for (key, text) in [
+            (" a b  ", r"\x20a b\x20\x20"),
+            ("  ", r"\x20\x20"),
+            ("\ta\n", r"\ta\n"),
+            ("a\u{a0}\u{3164}\u{e0100}", r"a\u00a0\u3164\U000e0100"),
+            (r"a\x20", r"a\\x20"),
+        ] {
+            assert_eq!(display(key.as_bytes()), text);
+        }
+        assert!(display(("a".repeat(2000) + " ").as_bytes()).ends_with(r"a\x20"));
     }
 }
