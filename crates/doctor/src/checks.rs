@@ -101,6 +101,15 @@ impl<'a> Cluster<'a> {
         self.members.iter().filter(|member| !member.entry.is_learner)
     }
 
+    /// A learner that may be meant to vote: it is not a shadow, and not known to be a standby.
+    fn promotable_learner(&self) -> Option<&'a Member> {
+        self.members.iter().find(|member| {
+            member.entry.is_learner
+                && member.entry.name != cluster::SHADOW_NAME
+                && standby::is_standby(member) != Some(true)
+        })
+    }
+
     fn name_of(&self, id: u64) -> String {
         let member = self.members.iter().find(|member| member.entry.id == id);
         member.map_or_else(|| format!("{id:x}"), Member::name)

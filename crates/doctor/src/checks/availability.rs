@@ -2,7 +2,7 @@
 
 use super::{CheckResults, Cluster, Node, command_at, standby};
 use crate::Severity::{Critical, Warning};
-use crate::state::{Failure, Member};
+use crate::state::{Failure, Member, Observation};
 
 /// The thresholds for open file descriptors, as percentages of the limit.
 const FD_WARNING_PERCENT: i64 = 80;
@@ -86,15 +86,59 @@ fn unreachable_member(
     let urls = member.entry.client_urls.join(",");
     // A learner rejects the read that `endpoint health` makes.
     let check_command = if member.entry.is_learner { "endpoint status" } else { "endpoint health" };
+    let name = member.name();
+    let mut remedy = vec![
+        format!("# Start {name}, or open the way to it from this machine. Then:"),
+        command_at(&urls, &cluster.options.variables, check_command),
+        format!(
+            "# If {name} or its data is lost for good, replace it as in docs/tasks/replace-member.md. That needs a quorum."
+        ),
+    ];
+    if !member.entry.is_learner
+        && let Some(learner) = cluster.promotable_learner()
+    {
+        remedy.push(format!(
+            "# If the learner {} is its successor, only the removal and the promotion remain.",
+            learner.name()
+        ));
+    }
     results.add_finding(
         Warning,
-        format!("{} does not answer", member.name()),
-        [format!("member {:x} at {urls}: {}", member.entry.id, failure.text)],
+        format!("{name} does not answer"),
         [
-            format!("# Start {}, or open the way to it from this machine. Then:", member.name()),
-            command_at(&urls, &cluster.options.variables, check_command),
+            format!("member {:x} at {urls}: {}", member.entry.id, failure.text),
+            failure_tolerance(cluster),
         ],
+        remedy,
     );
+}
+
+/// Says how many more voters can fail. One that is cut off from the leader has failed already.
+fn failure_tolerance(cluster: &Cluster<'_>) -> String {
+    let is_working = |voter: &&Member| match &voter.observation {
+        Ok(Observation { last, .. }) => {
+            let has_failed_read =
+                matches!(&last.linearizable_read, Some(Err(failure)) if !failure.is_denied);
+            last.status.leader != 0 && !has_failed_read
+        }
+        Err(failure) => failure.is_denied,
+    };
+    let working = cluster.voters().filter(is_working).count();
+    let voters = cluster.voters().count();
+    let quorum = voters / 2 + 1;
+    let consequence = match working.checked_sub(quorum) {
+        Some(0) => "the cluster can bear no more failures".to_owned(),
+        Some(1) => "the cluster can bear 1 more failure".to_owned(),
+        Some(count) => format!("the cluster can bear {count} more failures"),
+        // A voter works only with a quorum, so others run although they do not answer here.
+        None if working > 0 => {
+            "others seem to run out of reach of this machine, and the cluster may bear no more failures".to_owned()
+        }
+        None => "the cluster can bear no more failures, and may have lost its quorum".to_owned(),
+    };
+    format!(
+        "{working} of {voters} voters are known to work, and a quorum is {quorum}: {consequence}"
+    )
 }
 
 pub(super) fn quorum(cluster: &Cluster<'_>, results: &mut CheckResults) {

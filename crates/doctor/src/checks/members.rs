@@ -52,16 +52,26 @@ pub(super) fn members(cluster: &Cluster<'_>, results: &mut CheckResults) {
     let voters = cluster.voters().count();
     if voters > 0 && voters.is_multiple_of(2) && cluster.voters().all(|voter| voter.has_started()) {
         let tolerated_failures = voters / 2 - 1;
+        let remedy = match cluster.promotable_learner() {
+            Some(learner) => [
+                format!(
+                    "# Remove a voter, or promote the learner {} once it has caught up, unless it is a standby:",
+                    learner.name()
+                ),
+                format!("# {}", cluster.command(&format!("member promote {:x}", learner.entry.id))),
+            ],
+            None => [
+                "# Add a member and promote it, or remove one:".to_owned(),
+                format!("# {}", cluster.command("member add NAME --learner --peer-urls=URL")),
+            ],
+        };
         results.add_finding(
             Warning,
             format!("the number of voters is even: {voters}"),
             [format!(
                 "the cluster survives the loss of {tolerated_failures}, as it would with one voter less"
             )],
-            [
-                "# Add a member and promote it, or remove one:".to_owned(),
-                format!("# {}", cluster.command("member add NAME --learner --peer-urls=URL")),
-            ],
+            remedy,
         );
     }
 }

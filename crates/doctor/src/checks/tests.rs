@@ -418,6 +418,60 @@ fn a_corrupted_member_is_replaced_only_if_a_majority_is_healthy() {
     assert_eq!(findings_of(&state), [("alarms", Warning)]);
 }
 
+/// A cluster with a member for each letter: `v` is a voter, `l` a learner, and `c` a voter that is
+/// cut off. A capital letter is a member that is down.
+fn cluster_of(letters: &str) -> ClusterState {
+    let mut state = healthy();
+    let model = member(&mut state, 1).clone();
+    let members = (1..).zip(letters.chars()).map(|(id, letter)| {
+        let mut member = model.clone();
+        member.entry.id = id;
+        member.entry.name = format!("m{id}");
+        member.entry.is_learner = letter.eq_ignore_ascii_case(&'l');
+        if letter.is_uppercase() {
+            member.observation = Err(Failure::new("connection refused"));
+        } else if letter == 'c' {
+            member.observation.as_mut().expect("observed").last.status.leader = 0;
+        }
+        member
+    });
+    state.members = Ok(members.collect());
+    state
+}
+
+fn finding_about(state: &ClusterState, summary: &str) -> crate::Finding {
+    let mut findings = report(state).findings.into_iter();
+    findings.find(|finding| finding.summary.contains(summary)).expect("a finding")
+}
+
+#[test]
+fn a_member_that_is_down_is_reported_with_the_failures_that_remain() {
+    for (letters, expected) in [
+        ("vvV", "can bear no more failures"),
+        ("vvVll", "can bear no more failures"),
+        ("vvvV", "can bear no more failures"),
+        ("vvvL", "can bear 1 more failure"),
+        ("vvvvV", "can bear 1 more failure"),
+        ("vvvcV", "can bear no more failures"),
+        ("vvvvvvV", "can bear 2 more failures"),
+        ("cVV", "may have lost its quorum"),
+        ("vVV", "may bear no more failures"),
+    ] {
+        let finding = finding_about(&cluster_of(letters), "does not answer");
+        assert!(finding.evidence.ends_with(expected), "{letters}: {finding:?}");
+        assert!(finding.remedy.contains("docs/tasks/replace-member.md"), "{finding:?}");
+    }
+}
+
+#[test]
+fn a_learner_that_is_there_is_not_added_again() {
+    for (letters, has_learner) in [("vv", false), ("vvl", true), ("vvL", true), ("vVl", true)] {
+        let remedy = finding_about(&cluster_of(letters), "voters is even").remedy;
+        assert_eq!(remedy.contains("member promote 3"), has_learner, "{remedy}");
+        assert_eq!(remedy.contains("member add"), !has_learner, "{remedy}");
+    }
+}
+
 #[test]
 fn without_a_quorum_the_advice_begins_with_the_members_and_restores_no_snapshot() {
     let mut without_leader = healthy();
@@ -663,7 +717,8 @@ fn a_name_cannot_add_a_command_to_a_remedy() {
     member(&mut state, 2).entry.name = "x\nreboot\x1b'; $(id)".to_owned();
     let remedy = report(&state).findings.remove(0).remedy;
     assert!(remedy.lines().all(|line| line.starts_with("# ") || line.starts_with("ETCDCTL_")));
-    assert!(remedy.contains(r" -- 'x\nreboot\x1b'\''; $(id)'"), "{remedy}");
+    let name = shell::word(&member(&mut state, 2).entry.name);
+    assert!(remedy.contains(&format!(" -- {name}\n")), "{remedy}");
 }
 
 #[test]
