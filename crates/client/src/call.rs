@@ -140,6 +140,8 @@ pub(crate) struct CallOptions {
     pub(crate) require_leader: bool,
     /// The token of another client, which a relay sends instead of this client's own.
     pub(crate) token: Option<Secret>,
+    /// A limit on the size of a response, which applies in addition to that of the client.
+    pub(crate) receive_bytes_max: Option<usize>,
 }
 
 /// The connections of a client, and its identity.
@@ -472,7 +474,8 @@ impl Caller {
 
     fn metadata(&self, options: &CallOptions) -> Metadata {
         let token = options.token.clone().or_else(|| self.identity.token());
-        Metadata { token, require_leader: options.require_leader }
+        let CallOptions { require_leader, receive_bytes_max, .. } = *options;
+        Metadata { token, require_leader, receive_bytes_max }
     }
 
     /// Whether the RPC may succeed with a new token.

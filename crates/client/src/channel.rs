@@ -241,7 +241,8 @@ impl Channel {
         queue_initial: impl Fn(&mut Connection, CallId),
     ) -> Result<Call, Failure> {
         let fields = Fields::new(metadata)?;
-        let length_max = self.options.receive_bytes_max;
+        let length_max =
+            self.options.receive_bytes_max.min(metadata.receive_bytes_max.unwrap_or(usize::MAX));
         let id = loop {
             let capacity_freed = {
                 let mut state = self.handle.0.state();

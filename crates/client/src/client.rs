@@ -94,7 +94,7 @@ impl Client {
             session_keys: SessionKeysByLease::default(),
             auto_sync_task: Mutex::default(),
         };
-        let options = CallOptions { timeout: config.timeout, require_leader: false, token: None };
+        let options = CallOptions { timeout: config.timeout, ..CallOptions::default() };
         let client = Self {
             shared: Arc::new(shared),
             watch_streams: Arc::default(),
@@ -102,8 +102,7 @@ impl Client {
             prefix: Bytes::new(),
             highest_revision: None,
         };
-        let dial_options =
-            CallOptions { timeout: config.dial_timeout, require_leader: false, token: None };
+        let dial_options = CallOptions { timeout: config.dial_timeout, ..CallOptions::default() };
         let caller = client.caller();
         caller
             .run_with_timeout(&dial_options, &Progress::default(), caller.refresh_token(None))
@@ -124,6 +123,15 @@ impl Client {
     #[must_use]
     pub fn with_timeout(&self, timeout: Duration) -> Self {
         let options = CallOptions { timeout: Some(timeout), ..self.options.clone() };
+        Self { options, ..self.clone() }
+    }
+
+    /// Returns a handle whose requests fail with `ResourceExhausted` before they receive a
+    /// response, or a chunk of a range stream, of more than `bytes`. It cannot raise
+    /// [`Config::receive_bytes_max`].
+    #[must_use]
+    pub fn with_receive_bytes_max(&self, bytes: usize) -> Self {
+        let options = CallOptions { receive_bytes_max: Some(bytes), ..self.options.clone() };
         Self { options, ..self.clone() }
     }
 
@@ -252,7 +260,7 @@ impl Client {
     }
 
     async fn check_versions(&self, timeout: Option<Duration>) -> Result<()> {
-        let options = CallOptions { timeout, require_leader: false, token: None };
+        let options = CallOptions { timeout, ..CallOptions::default() };
         for endpoint in self.endpoints() {
             let client = Self { options: options.clone(), ..self.clone() };
             let version = client.status(&endpoint).await?.version;
@@ -305,7 +313,7 @@ impl Client {
 
     /// Returns a handle whose calls have no timeout, and do not require a leader.
     pub(crate) fn without_timeout(&self) -> Self {
-        let options = CallOptions { timeout: None, require_leader: false, token: None };
+        let options = CallOptions::default();
         Self { options, ..self.clone() }
     }
 
@@ -351,8 +359,7 @@ async fn auto_sync(shared: Weak<Shared>, interval: Duration) {
     loop {
         tokio::time::sleep(interval).await;
         let Some(shared) = shared.upgrade() else { return };
-        let options =
-            CallOptions { timeout: Some(SYNC_TIMEOUT), require_leader: false, token: None };
+        let options = CallOptions { timeout: Some(SYNC_TIMEOUT), ..CallOptions::default() };
         let watch_streams = Arc::default();
         let client =
             Client { shared, watch_streams, options, prefix: Bytes::new(), highest_revision: None };

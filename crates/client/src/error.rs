@@ -163,6 +163,16 @@ impl Error {
         }
     }
 
+    /// Whether a request or a response was rejected for its size or for lack of memory, so that a
+    /// smaller one may succeed.
+    #[must_use]
+    pub fn is_too_large(&self) -> bool {
+        match self {
+            Self::Etcd(error) => *error == api::Error::RequestTooLarge,
+            _ => self.code() == Code::ResourceExhausted,
+        }
+    }
+
     /// Whether the call may have taken effect although it failed: the request was sent, and no
     /// response says what became of it. If this is false, a write can be retried without the risk
     /// that it takes effect twice.

@@ -16,6 +16,8 @@
 //! # Ok(()) }
 //! ```
 
+mod pager;
+
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
@@ -25,12 +27,10 @@ use futures_core::Stream;
 
 use crate::client::Client;
 use crate::error::{Error, Result};
-use crate::op::{Get, GetResponse, prefix_end};
+use crate::op::{Get, GetResponse};
 use crate::step::StepTask;
 use crate::watch::Watcher;
-
-/// The batch size of the initial sync, in keys (as in clientv3).
-const BATCH_LIMIT: i64 = 1000;
+use pager::Pager;
 
 /// Reads the keys with a prefix as of one revision, and then follows their changes since.
 #[derive(Clone, Debug)]
@@ -38,19 +38,32 @@ pub struct Syncer {
     client: Client,
     prefix: Bytes,
     revision: i64,
+    is_serializable: bool,
 }
 
 impl Syncer {
     /// Mirrors the keys with this prefix, or all keys if it is empty.
     #[must_use]
     pub fn new(client: &Client, prefix: impl Into<Vec<u8>>) -> Self {
-        Self { client: client.clone(), prefix: prefix.into().into(), revision: 0 }
+        Self {
+            client: client.clone(),
+            prefix: prefix.into().into(),
+            revision: 0,
+            is_serializable: false,
+        }
     }
 
     /// Reads the keys as of this revision. By default it is the current one.
     #[must_use]
     pub fn revision(mut self, revision: i64) -> Self {
         self.revision = revision;
+        self
+    }
+
+    /// Reads the keys from the state of the member, which then needs no quorum.
+    #[must_use]
+    pub fn serializable(mut self) -> Self {
+        self.is_serializable = true;
         self
     }
 
@@ -62,11 +75,11 @@ impl Syncer {
     /// If a request fails.
     pub async fn sync_base(&mut self) -> Result<BaseStream> {
         if self.revision == 0 {
-            let response = self.range(Bytes::new()).count_only().await?;
+            let response =
+                self.get(&self.client, self.prefix.clone()).prefix().count_only().await?;
             self.revision = response.header.map_or(0, |header| header.revision);
         }
-        let next_key = Some(self.prefix.clone());
-        Ok(BaseStream { syncer: self.clone(), next_key, read_task: StepTask::default() })
+        Ok(BaseStream { pager: Some(Pager::new(self.clone())), read_task: StepTask::default() })
     }
 
     /// Watches the changes since the revision of the initial sync.
@@ -87,22 +100,19 @@ impl Syncer {
             .await
     }
 
-    /// Reads the keys from this one on; all keys with the prefix if it is empty.
-    fn range(&self, from: Bytes) -> Get<Client> {
-        if from.is_empty() {
-            return self.client.get(self.prefix.clone()).prefix();
-        }
-        self.client.get(from).range(prefix_end(&self.prefix))
+    fn get(&self, client: &Client, key: Bytes) -> Get<Client> {
+        let get = client.get(key).revision(self.revision);
+        if self.is_serializable { get.serializable() } else { get }
     }
 }
 
-/// The keys as of one revision, in chunks; made by [`Syncer::sync_base`].
+/// The keys as of one revision, in chunks; made by [`Syncer::sync_base`]. A chunk has at most
+/// 1,000 keys, and at most 4 MiB unless it has a single key.
 #[derive(Debug)]
 pub struct BaseStream {
-    syncer: Syncer,
-    /// Where the next chunk begins.
-    next_key: Option<Bytes>,
-    read_task: StepTask<GetResponse>,
+    /// Reads the next chunk; `None` after the last.
+    pager: Option<Pager>,
+    read_task: StepTask<(GetResponse, Pager)>,
 }
 
 /// The former name of [`BaseStream`].
@@ -127,15 +137,10 @@ impl Stream for BaseStream {
     type Item = Result<GetResponse>;
 
     fn poll_next(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
-        let Self { syncer, next_key, read_task } = self.get_mut();
-        let Some(from) = next_key else { return Poll::Ready(None) };
-        let read = || {
-            syncer.range(from.clone()).limit(BATCH_LIMIT).revision(syncer.revision).into_future()
-        };
-        let batch = ready!(read_task.poll(context, read))?;
-        let successor = |key: &Bytes| Bytes::from([key, &[0][..]].concat());
-        let last = if batch.more { batch.kvs.last() } else { None };
-        *next_key = last.map(|kv| successor(&kv.key));
-        Poll::Ready(Some(Ok(batch)))
+        let Self { pager, read_task } = self.get_mut();
+        let Some(current) = pager else { return Poll::Ready(None) };
+        let (page, next) = ready!(read_task.poll(context, || current.clone().read()))?;
+        *pager = page.more.then_some(next);
+        Poll::Ready(Some(Ok(page)))
     }
 }

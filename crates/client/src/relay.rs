@@ -43,7 +43,7 @@ impl Relay {
     #[must_use]
     pub fn new(client: &Client, token: Option<Arc<str>>, require_leader: bool) -> Self {
         let token = token.map(Into::into);
-        Self(client.with_options(CallOptions { timeout: None, require_leader, token }))
+        Self(client.with_options(CallOptions { require_leader, token, ..CallOptions::default() }))
     }
 
     /// Makes a unary RPC. The client's namespace and ordering do not apply.

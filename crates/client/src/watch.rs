@@ -248,7 +248,7 @@ impl WatchStream {
         caller: &Arc<Caller>,
         require_leader: bool,
     ) -> mpsc::UnboundedSender<Command> {
-        let options = CallOptions { timeout: None, require_leader, token: None };
+        let options = CallOptions { timeout: None, require_leader, ..CallOptions::default() };
         self.0.commands(|commands| run(Arc::clone(caller), options, commands))
     }
 }

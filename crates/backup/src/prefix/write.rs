@@ -16,7 +16,7 @@ use client::{Code, Compare, Comparison, Delete, EtcdError, Put, TxnResponse};
 use tracing::{info, warn};
 
 use super::compare::{PreviewStatus, RemainingDifferences, is_same};
-use super::live::{Cluster, is_too_large, with_advice};
+use super::live::{Cluster, with_advice};
 use super::{Action, Difference, PREVIEW_AGAIN};
 use crate::{Error, Result};
 
@@ -126,7 +126,7 @@ impl<'a, F: FnMut(&Difference) -> Result> Writer<'a, F> {
         if error.is(EtcdError::TooManyOps) && count > 1 {
             self.operations_max = count / 2;
             info!(operations = self.operations_max, "the server needs smaller transactions");
-        } else if error.is(EtcdError::RequestTooLarge) || is_too_large(&error) {
+        } else if error.is_too_large() {
             if count == 1 {
                 return Err(Error::Rejected(format!(
                     "a transaction with the key {} is too large: {error}. Raise the members' \

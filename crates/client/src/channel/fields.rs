@@ -9,11 +9,12 @@ use crate::secret::Secret;
 /// The `user-agent` of this client.
 pub(crate) const USER_AGENT: &str = concat!("quorate/", env!("CARGO_PKG_VERSION"));
 
-/// The settings of an RPC that are sent as header fields.
+/// The settings of an RPC. All but the size limit are sent as header fields.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Metadata {
     pub(crate) token: Option<Secret>,
     pub(crate) require_leader: bool,
+    pub(crate) receive_bytes_max: Option<usize>,
 }
 
 /// The header fields of a request: those of every call, followed by the metadata.

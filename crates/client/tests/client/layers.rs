@@ -166,6 +166,38 @@ fn a_mirror_gets_everything_once() {
 }
 
 #[test]
+fn the_pages_of_a_mirror_are_bounded_and_lose_no_key() {
+    with_member(async |client| {
+        // There are enough keys for near range ends, in series that end with large gaps.
+        let name = |n: usize| format!("k/{}/{n:05}", ["a", "b/long/path", "\u{ff}"][n / 1500 % 3]);
+        let mut keys = Vec::from_iter((0..24_000).map(name));
+        for part in keys.chunks(128) {
+            let puts = part.iter().map(|key| Put::new(key.as_str(), "v"));
+            puts.fold(client.txn(), client::Txn::then).await.expect("txn");
+        }
+        for number in 0..10 {
+            let key = format!("k/a/00900/{number}");
+            client.put(key.as_str(), vec![7; 1_000_000]).await.expect("put");
+            keys.push(key);
+        }
+        client.put("k0", "outside").await.expect("put");
+        keys.sort();
+        let mut base = Syncer::new(&client, "k/").sync_base().await.expect("a base");
+        let mut rest = &keys[..];
+        while let Some(page) = base.next().await.expect("a page") {
+            assert!(page.kvs.iter().map(|kv| kv.value.len()).sum::<usize>() <= 4 << 20);
+            assert!(page.header.is_some());
+            assert_eq!(page.count, rest.len() as i64);
+            let expected = rest.split_off(..page.kvs.len()).expect("no further keys");
+            assert!(page.kvs.iter().map(|kv| &kv.key).eq(expected));
+        }
+        assert!(rest.is_empty());
+        let limited = client.with_receive_bytes_max(1000);
+        assert!(limited.get("k/a/00900/0").await.is_err_and(|error| error.is_too_large()));
+    });
+}
+
+#[test]
 fn services_are_found_by_name() {
     with_member(async |client| {
         let manager = Manager::new(&client, "svc").expect("a name");

@@ -1,6 +1,7 @@
 //! The command `make-mirror`.
 
 use std::cell::Cell;
+use std::collections::VecDeque;
 use std::time::Duration;
 
 use client::mirror::Syncer;
@@ -101,11 +102,13 @@ impl Mirror {
         Err(Exit::new(ERROR, "the watch of the source has ended"))
     }
 
-    /// Applies all changes of a revision in one transaction, unless there are too many for one.
+    /// Applies all changes of a revision in one transaction, unless they are too many or too large
+    /// for one.
     async fn apply(&self, events: Vec<Event>) -> Result<(), Exit> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
         for group in events.chunk_by(|a, b| revision(a) == revision(b)) {
-            for events in group.chunks(self.max_txn_ops) {
+            let mut batches = VecDeque::from_iter(group.chunks(self.max_txn_ops));
+            while let Some(events) = batches.pop_front() {
                 let mut txn = self.destination.txn();
                 for event in events {
                     let kv = event.kv.clone().unwrap_or_default();
@@ -116,6 +119,12 @@ impl Mirror {
                     };
                 }
                 if let Err(error) = txn.await {
+                    if error.is_too_large() && events.len() > 1 {
+                        let (first, second) = events.split_at(events.len() / 2);
+                        batches.push_front(second);
+                        batches.push_front(first);
+                        continue;
+                    }
                     let first_revision = revision(&events[0]);
                     let missing_data = format!("the changes from revision {first_revision} on");
                     return Err(self

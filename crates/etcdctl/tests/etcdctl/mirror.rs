@@ -1,4 +1,4 @@
-//! What `make-mirror` prints when its destination is full.
+//! What `make-mirror` does when its destination is full, or accepts only small requests.
 
 use testkit::etcd::embedded::{self, Cluster};
 
@@ -20,4 +20,28 @@ fn a_full_destination_ends_the_mirror_with_the_cause_and_what_is_missing() {
             assert!(run.stderr.contains(part), "{run:?}");
         }
     }
+}
+
+#[test]
+fn a_revision_that_is_too_large_for_the_destination_is_split() {
+    let mut config = embedded::config();
+    let source = Cluster::start("mirror-source", 1, &config);
+    config.max_request_bytes = 1000;
+    let destination = Cluster::start("mirror-destination", 1, &config);
+    let from = source.endpoint(0);
+    let to = destination.endpoint(0);
+    let long = "x".repeat(600);
+    // The last value is too large by itself, which ends the mirror.
+    for line in [
+        format!("put a{long} 1"),
+        format!("put b{long} 1"),
+        "del a c".to_owned(),
+        "put c 1".to_owned(),
+        format!("put d {long}{long}"),
+    ] {
+        assert_eq!(at(&[&from], &line).code, 0);
+    }
+    let run = at(&[&from], &format!("make-mirror --rev=2 {to}"));
+    assert!(run.stderr.contains("request is too large"), "{run:?}");
+    assert_eq!(at(&[&to], "get a z").stdout, "c\n1\n");
 }

@@ -140,14 +140,30 @@ impl<'a> BatchIterator<'a> {
         span
     }
 
-    async fn compare_with_targets(&self, items: &mut [Item]) -> Result<()> {
-        let mut txn = self.store.client.txn();
+    /// The targets may be far larger than their sources, so they are read in smaller transactions
+    /// if a response turns out too large.
+    async fn compare_with_targets(&self, mut items: &mut [Item]) -> Result<()> {
+        let mut keys_max = items.len();
+        while !items.is_empty() {
+            let count = keys_max.min(items.len());
+            match self.compare_at_once(&mut items[..count]).await {
+                Ok(()) => items = &mut items[count..],
+                Err(error) if error.is_too_large() && count > 1 => keys_max = count.div_ceil(8),
+                Err(error) => return Err(error.into()),
+            }
+        }
+        Ok(())
+    }
+
+    async fn compare_at_once(&self, items: &mut [Item]) -> client::Result<()> {
+        let bytes_max = if items.len() > 1 { READ_AHEAD_BYTES } else { usize::MAX };
+        let mut txn = self.store.client.with_receive_bytes_max(bytes_max).txn();
         for target in items.iter().filter_map(|item| item.target.clone()) {
             txn = txn.then(Get::new(target).revision(self.revision));
         }
         let responses = txn.await?.responses;
         if responses.len() != items.len() {
-            return Err(client::Error::Unexpected("too few results of a transaction").into());
+            return Err(client::Error::Unexpected("too few results of a transaction"));
         }
         for (item, response) in items.iter_mut().zip(responses) {
             let Some(current) = range_response(response)?.kvs.pop() else {

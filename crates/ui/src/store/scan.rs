@@ -31,6 +31,9 @@ const INITIAL_LIMIT_KEYS_ONLY: i64 = 256;
 const LIMIT_MAX: i64 = 4096;
 /// The limit doubles while responses are smaller than this, and halves otherwise.
 const RESPONSE_BYTES: usize = 1 << 20;
+/// A larger response or chunk is not received, and is read again with fewer keys. etcd limits both
+/// only by their number of keys.
+const RESPONSE_BYTES_MAX: usize = 4 << 20;
 
 /// What a scan reads of each key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,7 +107,9 @@ impl<'a> Scan<'a> {
         let Some(span) = self.spans.front().cloned() else { return Ok(None) };
         let narrowed = self.end_estimator.narrow(&span);
         let use_narrowed = self.narrow_attempts_left > 0 && narrowed != span;
-        if self.stream.is_some() || (!use_narrowed && self.store.try_acquire_stream()) {
+        // The first chunk of etcd's stream has ten keys, however large they are.
+        let use_range = use_narrowed || self.limit < INITIAL_LIMIT_WITH_VALUES;
+        if self.stream.is_some() || (!use_range && self.store.try_acquire_stream()) {
             self.narrow_attempts_left = 0;
             let timeout = self.store.timeout;
             match tokio::time::timeout(timeout, Box::pin(self.read_stream(&span))).await {
@@ -113,6 +118,7 @@ impl<'a> Scan<'a> {
                 Ok(Err(error)) if error.code() == GrpcCode::Unimplemented => {
                     self.store.disable_range_stream();
                 }
+                Ok(Err(error)) if error.is_too_large() => self.limit = 1,
                 // `Range` fails over to another member, or fails with the same error.
                 Ok(Err(_)) => {}
                 Err(_) => return Err(Error::timed_out()),
@@ -143,7 +149,14 @@ impl<'a> Scan<'a> {
     }
 
     async fn read_range(&mut self, narrowed: KeySpan) -> Result<Vec<KeyValue>> {
-        let response = self.get(&narrowed).limit(self.limit).await?;
+        let response = loop {
+            match self.get(&narrowed).limit(self.limit).await {
+                Err(error) if error.is_too_large() && self.limit > 1 => {
+                    self.limit = (self.limit / 16).max(1);
+                }
+                result => break result?,
+            }
+        };
         let resume_after = if response.more { response.kvs.last() } else { None };
         match (resume_after, &narrowed.end) {
             (Some(last), _) => {
@@ -164,7 +177,9 @@ impl<'a> Scan<'a> {
     }
 
     fn get(&self, span: &KeySpan) -> Get<Client> {
-        let get = self.store.client.get(span.start.clone()).range(span.range_end());
+        let bytes_max = if self.limit > 1 { RESPONSE_BYTES_MAX } else { usize::MAX };
+        let client = self.store.client.with_receive_bytes_max(bytes_max);
+        let get = client.get(span.start.clone()).range(span.range_end());
         let get = get.revision(self.revision);
         if self.fields == Fields::KeysOnly { get.keys_only() } else { get }
     }

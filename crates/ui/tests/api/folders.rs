@@ -40,6 +40,22 @@ fn folders_keep_their_bytes_and_leases() {
 }
 
 #[test]
+fn targets_that_are_too_large_for_one_response_are_compared_in_several() {
+    run(1, async |cluster| {
+        let (ui_server, client) = start_ui(cluster).await;
+        fill(&client, "a/", 6).await;
+        for number in 0..5 {
+            client.put(format!("b/{number:05}"), vec![0; 1 << 20]).await.expect("a put");
+        }
+        let preview = ui_server.preview("copy", "a/", "b/").await;
+        assert_eq!(
+            field_of_each(&preview["sample"], "action"),
+            json!(["conflict", "conflict", "conflict", "conflict", "conflict", "create"])
+        );
+    });
+}
+
+#[test]
 fn overlapping_folders_are_rejected() {
     run(1, async |cluster| {
         let (ui_server, _) = start_ui(cluster).await;

@@ -2,6 +2,7 @@
 //! have.
 
 use api::mvccpb::KeyValue;
+use client::mirror::Syncer;
 use client::{Client, EventType};
 use cluster::standby::lost::{Verdict, Witness};
 use cluster::standby::takeover::Plan;
@@ -30,9 +31,6 @@ const USAGE: &str = "standby lost needs the old cluster's id, a revision and a s
 const NO_READABLE_MEMBER: &str = "no old member can be read. They need a quorum for a login, and to serve after a restart, so start a majority. \
                           If that is impossible, `etcdutl dump-logs DATA_DIR` prints the last writes in a member's log. A start with \
                           --force-new-cluster on a copy of the directory serves them, but not writes that only other voters have";
-
-/// The number of keys per response, if the history is compacted.
-const PAGE_KEYS: i64 = 500;
 
 /// Explains how to run this command after a failover.
 pub(super) fn advice(session: &Session, plan: &Plan) -> String {
@@ -193,25 +191,15 @@ async fn print_changed_keys(
     failover_revision: i64,
     last_revision: i64,
 ) -> client::Result<()> {
-    let mut start_key = vec![0];
-    loop {
-        let page = client
-            .get(start_key)
-            .from_key()
-            .revision(last_revision)
-            .serializable()
-            .limit(PAGE_KEYS)
-            .await?;
+    let mut syncer = Syncer::new(client, "").revision(last_revision).serializable();
+    let mut pages = syncer.sync_base().await?;
+    while let Some(page) = pages.next().await? {
         page.kvs
             .iter()
             .filter(|kv| kv.mod_revision > failover_revision)
             .for_each(|kv| print(EventType::Put, kv));
-        if !page.more {
-            return Ok(());
-        }
-        let Some(last_kv) = page.kvs.last() else { return Ok(()) };
-        start_key = [&last_kv.key[..], &[0]].concat();
     }
+    Ok(())
 }
 
 fn print(kind: EventType, KeyValue { mod_revision, key, value, .. }: &KeyValue) {

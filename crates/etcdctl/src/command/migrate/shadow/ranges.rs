@@ -16,6 +16,8 @@ use crate::exit::Exit;
 const RANGES_PER_COMPARISON: usize = 8;
 /// The number of keys per range. It is small, since each value may be megabytes in size.
 const KEYS_PER_RANGE: i64 = 25;
+/// A larger range is not received, and only its first key is compared.
+const RANGE_BYTES_MAX: usize = 4 << 20;
 
 /// How this command authenticates to the shadow, which has the cluster's users. No `Authenticate`
 /// RPC is sent to the shadow itself.
@@ -114,17 +116,18 @@ pub(super) async fn compare(
     let mut start = vec![0];
     let mut sampled_keys = std::collections::BTreeSet::new();
     for _ in 0..RANGES_PER_COMPARISON {
-        let get = |client: &Client| {
-            client
-                .get(start.clone())
-                .from_key()
-                .limit(KEYS_PER_RANGE)
-                .revision(revision)
-                .serializable()
+        let get = |client: &Client, limit| {
+            client.get(start.clone()).from_key().limit(limit).revision(revision).serializable()
         };
-        let shadow_range = get(shadow).await.map_err(|error| range_error("the shadow", error))?;
+        let mut limit = KEYS_PER_RANGE;
+        let mut shadow_range = get(&shadow.with_receive_bytes_max(RANGE_BYTES_MAX), limit).await;
+        if shadow_range.as_ref().is_err_and(client::Error::is_too_large) {
+            limit = 1;
+            shadow_range = get(shadow, limit).await;
+        }
+        let shadow_range = shadow_range.map_err(|error| range_error("the shadow", error))?;
         let voter_range =
-            get(&voter.client).await.map_err(|error| range_error(&voter.name(), error))?;
+            get(&voter.client, limit).await.map_err(|error| range_error(&voter.name(), error))?;
         if let Some(detail) = difference(&shadow_range, &voter_range, &start) {
             let name = voter.name();
             let text = format!("at revision {revision}, {name} and the shadow differ in {detail}");
