@@ -1,6 +1,8 @@
 //! The screens of `top` that show `/debug/busy`.
 
 use serde_json::{Value, json};
+use testkit::etcd::Launch;
+use testkit::{Port, Scratch};
 
 use crate::mock::{HOSTILE, Mock, at, down};
 
@@ -92,6 +94,23 @@ fn the_overview_reads_metrics_even_if_authentication_fails() {
     assert!(body[0]["error"].is_string(), "{run:?}");
     assert_eq!(body[0]["proposals_pending"], 7, "{run:?}");
     assert!(member.requests().iter().all(|request| request == "GET /metrics"));
+}
+
+#[test]
+fn the_survivor_of_a_quorum_loss_is_shown() {
+    let scratch = Scratch::new("top");
+    let port = Port::reserve();
+    let absent = Port::reserve();
+    let url = format!("http://{}", port.address());
+    let launch = Launch::at(scratch.path(), &port.address());
+    let _member = launch.flags(&["--advertise-client-urls", &url]).start();
+    let added = at(&[&url], &format!("member add b --peer-urls=http://{}", absent.address()));
+    assert_eq!(added.code, 0, "{added:?}");
+    for line in ["top --cluster --once --interval 1ms", "settings list --cluster"] {
+        let run = at(&[&url], line);
+        assert!(run.code == 0 && run.stdout.contains(&url), "{run:?}");
+        assert!(run.stderr.contains("no quorum"), "{run:?}");
+    }
 }
 
 #[test]
