@@ -12,8 +12,8 @@ use crate::{
     describe_future, format_time, now,
 };
 
-fn advice(store: &Store) -> String {
-    format!("`etcdutl backup list {}` shows what can be restored", store.arguments())
+fn advice(arguments: &str) -> String {
+    format!("`etcdutl backup list {arguments}` shows what can be restored")
 }
 
 /// A revision that the store can restore.
@@ -52,7 +52,7 @@ impl Target<'_> {
             let revision = self.revision;
             return Err(Error::Rejected(format!(
                 "no base of {time} leads to revision {revision}. {}",
-                advice(store)
+                advice(store.arguments())
             )));
         }
         Ok(self)
@@ -71,21 +71,22 @@ pub async fn resolve<'a>(
     point_spec: PointSpec,
     tolerance: Duration,
 ) -> Result<Target<'a>> {
+    let arguments = store.arguments();
     let (timeline, revision) = match point_spec {
-        PointSpec::Latest => latest(store, catalog)?,
+        PointSpec::Latest => latest(arguments, catalog)?,
         PointSpec::Now => {
-            let (timeline, revision) = latest(store, catalog)?;
+            let (timeline, revision) = latest(arguments, catalog)?;
             warn_if_behind(timeline.idle_restore_point(now()).unwrap_or(timeline.end()), tolerance);
             (timeline, revision)
         }
         PointSpec::Revision(revision) => {
-            (timeline_with_revision(store, catalog, revision)?, revision)
+            (timeline_with_revision(arguments, catalog, revision)?, revision)
         }
         PointSpec::Time(time) => {
-            let timeline = timeline_at_time(store, catalog, time)?;
+            let timeline = timeline_at_time(arguments, catalog, time)?;
             let bounds = bounds_at(store, timeline, time).await?;
             bounds.reject_future()?;
-            (timeline, bounds.choose(store, tolerance)?)
+            (timeline, bounds.choose(arguments, tolerance)?)
         }
     };
     // A later base snapshot may have the same revision, but different RBAC state.
@@ -94,7 +95,8 @@ pub async fn resolve<'a>(
         timeline.bases_for(revision).filter(|base_snapshot| !is_later(base_snapshot)),
     );
     if base_snapshots.is_empty() {
-        let mut lines = vec![format!("revision {revision} cannot be restored. {}", advice(store))];
+        let mut lines =
+            vec![format!("revision {revision} cannot be restored. {}", advice(arguments))];
         lines.extend(timeline.problems.iter().map(Error::to_string));
         return Err(Error::Rejected(lines.join("\n")));
     }
@@ -102,13 +104,13 @@ pub async fn resolve<'a>(
     Ok(Target { timeline, revision, base_snapshots })
 }
 
-fn latest<'a>(store: &Store, catalog: &'a Catalog) -> Result<(&'a Timeline, i64)> {
+fn latest<'a>(arguments: &str, catalog: &'a Catalog) -> Result<(&'a Timeline, i64)> {
     let timeline = catalog.timelines.last().expect("a catalog has a timeline");
     if timeline.base_snapshots.is_empty() && timeline.problems.is_empty() {
         return Err(Error::Rejected(format!(
             "timeline {} has no base yet. Wait for its follower, or choose another with --timeline. {}",
             timeline.id.number,
-            advice(store)
+            advice(arguments)
         )));
     }
     Ok((timeline, timeline.end().revision))
@@ -137,7 +139,7 @@ pub fn unix_time_hint(number: i64) -> Option<String> {
 }
 
 fn timeline_with_revision<'a>(
-    store: &Store,
+    arguments: &str,
     catalog: &'a Catalog,
     revision: i64,
 ) -> Result<&'a Timeline> {
@@ -155,7 +157,7 @@ fn timeline_with_revision<'a>(
             let hint = unix_time_hint(revision).map(|hint| format!("{hint}. ")).unwrap_or_default();
             Err(Error::Rejected(format!(
                 "revision {revision} is not in the backup. {hint}{}",
-                advice(store)
+                advice(arguments)
             )))
         }
         [timeline] => Ok(timeline),
@@ -166,7 +168,11 @@ fn timeline_with_revision<'a>(
     }
 }
 
-fn timeline_at_time<'a>(store: &Store, catalog: &'a Catalog, time: Nanos) -> Result<&'a Timeline> {
+fn timeline_at_time<'a>(
+    arguments: &str,
+    catalog: &'a Catalog,
+    time: Nanos,
+) -> Result<&'a Timeline> {
     let has_started = |timeline: &&Timeline| {
         timeline
             .base_snapshots
@@ -177,7 +183,7 @@ fn timeline_at_time<'a>(store: &Store, catalog: &'a Catalog, time: Nanos) -> Res
         Error::Rejected(format!(
             "the backup has no base from before {}. {}",
             format_time(time),
-            advice(store)
+            advice(arguments)
         ))
     })
 }
@@ -279,7 +285,7 @@ impl RevisionBounds {
         }
     }
 
-    fn choose(&self, store: &Store, tolerance: Duration) -> Result<i64> {
+    fn choose(&self, arguments: &str, tolerance: Duration) -> Result<i64> {
         let time = format_time(self.time);
         let revision = self.low;
         let uncertainty = gotext::std_duration(self.uncertainty);
@@ -287,9 +293,8 @@ impl RevisionBounds {
             return Err(Error::Rejected(match self.high {
                 Some(high) => format!(
                     "at {time} the cluster was at a revision from {revision} to {high}: the backup has no record of \
-                     the {uncertainty} before that time. Name a revision (`etcdutl backup history {} KEY` shows them), or raise \
-                     --tolerance to take {revision}",
-                    store.arguments()
+                     the {uncertainty} before that time. Name a revision (`etcdutl backup history {arguments} KEY` shows them), or raise \
+                     --tolerance to take {revision}"
                 ),
                 None => format!(
                     "at {time} the cluster was at revision {revision} or later: the timeline ends {uncertainty} before \
@@ -327,7 +332,7 @@ mod tests {
         );
         let at = |time| {
             RevisionBounds::of(&points, time)
-                .choose(Duration::from_nanos(5))
+                .choose("STORE", Duration::from_nanos(5))
                 .map_err(|error| error.to_string())
         };
         for (time, revision) in [(10, 5), (22, 5), (23, 6), (45, 6), (100, 9), (125, 9)] {
@@ -342,7 +347,7 @@ mod tests {
     fn a_timeline_without_a_base_is_named() {
         let id = crate::TimelineId { number: 3, cluster: 7 };
         let catalog = Catalog { timelines: vec![Timeline { id, ..Timeline::default() }] };
-        let error = latest(&catalog).expect_err("no base").to_string();
+        let error = latest("STORE", &catalog).expect_err("no base").to_string();
         assert!(error.contains("timeline 3 has no base"), "{error}");
     }
 }
