@@ -39,7 +39,7 @@ pub(crate) struct RangeStream {
 enum Read {
     /// A response, and the position after it unless it is the last one.
     Chunk(Box<Frame>, Option<Cursor>),
-    /// The first key-value pair has this size, which is more than the chunk was allowed.
+    /// The chunk needs at least this size, which is more than it was allowed.
     TooLarge(usize),
 }
 
@@ -328,7 +328,10 @@ impl Cursor {
             })
             .map_err(|error| store_error(&error))?;
         match rejected_bytes {
-            Some(kv_bytes) if chunk.rows == 0 => return Ok(Read::TooLarge(kv_bytes)),
+            // On a congested connection, no part of a large stream goes ahead of small responses.
+            Some(kv_bytes) if chunk.rows == 0 || bytes + kv_bytes > self.remaining_bytes => {
+                return Ok(Read::TooLarge(bytes + kv_bytes));
+            }
             // Records are looked up in batches, and few should be looked up in vain.
             Some(_) => self.kvs_per_chunk = chunk.rows,
             None if bytes <= bytes_max / 2 => self.kvs_per_chunk *= 2,
