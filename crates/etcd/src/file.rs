@@ -127,6 +127,13 @@ impl Contents {
     }
 
     fn add_unknown_key(&mut self, key: &str, line: usize) {
+        if key.ends_with(yaml::MERGE_KEY) {
+            self.add_warning(format!(
+                "line {line}: this value of {} is not merged, and etcd refuses it; give a section or a list of sections",
+                shorten(key)
+            ));
+            return;
+        }
         self.unknown_key_count += 1;
         if self.unknown_key_count <= DIAGNOSTICS_MAX {
             self.diagnostics.push(Diagnostic::unknown_key(&shorten(key), line));

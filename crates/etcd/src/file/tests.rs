@@ -269,6 +269,19 @@ fn own_keys_win_over_merged_ones_and_an_earlier_merge_over_a_later_one() {
         "name: a\n<<: {name: b, wal-dir: b}\n<<: {wal-dir: c, data-dir: c}",
         "data-dir=c name=a wal-dir=b",
     );
+    check(
+        "b: &b {name: b, wal-dir: b}\nname: a\n<<: [*b, {wal-dir: c, data-dir: c}]",
+        "data-dir=c name=a wal-dir=b",
+    );
+}
+
+#[test]
+fn a_merge_of_anything_but_sections_is_named_in_a_warning() {
+    for text in ["name: &a a\n<<: *a", "<<: [{name: a}, b]", "peer-transport-security: {<<: a}"] {
+        let diagnostics = parse(text.as_bytes()).expect("accepted").diagnostics;
+        let is_named = matches!(&diagnostics[..], [Diagnostic::Warning(text)] if text.contains("<< is not merged"));
+        assert!(is_named, "{text}: {diagnostics:?}");
+    }
 }
 
 #[test]

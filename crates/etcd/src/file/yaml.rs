@@ -17,6 +17,10 @@ use super::budget::{Budget, DEPTH_MAX, Exceeded};
 
 /// The parser's anchor ID for a node that has no anchor.
 const NO_ANCHOR: usize = 0;
+/// The key whose value gives a section the keys of other sections.
+pub(super) const MERGE_KEY: &str = "<<";
+
+type Entry = (String, Rc<Node>);
 
 /// A value and the line on which it begins.
 #[derive(Debug)]
@@ -36,7 +40,7 @@ pub(crate) enum Value {
     },
     List(Vec<Rc<Node>>),
     /// In the order of the file. A key may occur more than once.
-    Section(Vec<(String, Rc<Node>)>),
+    Section(Vec<Entry>),
 }
 
 impl Node {
@@ -49,6 +53,10 @@ impl Node {
             }
         };
         Self { line, value, depth }
+    }
+
+    fn entries(&self) -> Option<&[Entry]> {
+        if let Value::Section(entries) = &self.value { Some(entries) } else { None }
     }
 
     /// Whether the value is empty: `key:`, `~` or `null`.
@@ -176,18 +184,28 @@ impl<'a> Reader<'a> {
             let key = self.node(event, span)?;
             let (event, span) = self.next()?;
             let value = self.node(event, span)?;
-            match (&key.value, &value.value) {
-                (Value::Scalar { text, is_plain: true }, Value::Section(merged))
-                    if text == "<<" =>
-                {
-                    for (key, _) in merged {
-                        self.budget.spend_on(key).map_err(exceeded_at(start))?;
-                    }
-                    merges.push(merged.clone());
+            let Value::Scalar { text, is_plain } = &key.value else {
+                return Err(ScanError::new(start, "a key must be a string"));
+            };
+            let is_merge = *is_plain && text == MERGE_KEY;
+            let Some(sections) = is_merge.then(|| sections_to_merge(&value)).flatten() else {
+                entries.push((text.clone(), value));
+                continue;
+            };
+            for section in sections {
+                for (key, _) in section {
+                    self.budget.spend_on(key).map_err(exceeded_at(start))?;
                 }
-                (Value::Scalar { text, .. }, _) => entries.push((text.clone(), value)),
-                _ => return Err(ScanError::new(start, "a key must be a string")),
+                merges.push(section.to_vec());
             }
         }
+    }
+}
+
+/// The sections that the value of a merge key names; `None` unless it is one, or a list of them.
+fn sections_to_merge(value: &Node) -> Option<Vec<&[Entry]>> {
+    match &value.value {
+        Value::List(items) => items.iter().map(|item| item.entries()).collect(),
+        _ => value.entries().map(|entries| vec![entries]),
     }
 }
