@@ -20,7 +20,7 @@ pub(crate) fn first_word(input: impl BufRead) -> String {
     let word = line.trim().split(is_blank).next().unwrap_or_default().trim_end();
     if word != line.trim() && !word.contains('\0') {
         warn(
-            "has several words, and only the first is used; without --interactive=false, the whole line is read",
+            "has several words, and only the first is used; to use all, leave out --interactive=false and give the line twice",
         );
     } else if word != line.trim_ascii() && !word.contains('\0') {
         warn("has an invisible blank at one end, which is left out; remove it from the input");

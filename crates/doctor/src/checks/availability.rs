@@ -134,7 +134,11 @@ fn failure_tolerance(cluster: &Cluster<'_>) -> String {
         None if working > 0 => {
             "others seem to run out of reach of this machine, and the cluster may bear no more failures".to_owned()
         }
-        None => "the cluster can bear no more failures, and may have lost its quorum".to_owned(),
+        None => {
+            return format!(
+                "no voter is known to reach a quorum, which is {quorum} of {voters}: the cluster may have lost its quorum"
+            );
+        }
     };
     format!(
         "{working} of {voters} voters are known to work, and a quorum is {quorum}: {consequence}"

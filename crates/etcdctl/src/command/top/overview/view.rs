@@ -148,6 +148,10 @@ fn summary(view: &ClusterView, interval: Duration, colorizer: Colorizer) -> Stri
     let statuses = || view.current.iter().filter_map(|sample| sample.status.as_ref().ok());
     let highest_term_status = statuses().max_by_key(|status| status.raft_term);
     let leader = highest_term_status.map(|status| status.leader).filter(|leader| *leader != 0);
+    let advice = match leader {
+        None if statuses().next().is_some() => "\nIf that lasts, see docs/tasks/lost-quorum.md.",
+        _ => "",
+    };
     let leader = match leader {
         Some(id) => colorizer.on(Style::Good, &escape(&name(view, id))),
         None => colorizer.on(Style::Bad, "none"),
@@ -160,7 +164,7 @@ fn summary(view: &ClusterView, interval: Duration, colorizer: Colorizer) -> Stri
     let availability =
         colorizer.on(style, &format!("{responding} of {member_count} members answer"));
     let interval = gotext::std_duration(interval);
-    format!("leader {leader}, term {term}, {availability}, interval {interval}")
+    format!("leader {leader}, term {term}, {availability}, interval {interval}{advice}")
 }
 
 /// The name of a member, or its ID if it has none.
