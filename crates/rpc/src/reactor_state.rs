@@ -24,7 +24,7 @@ use load::Load;
 use pending::Pending;
 pub(crate) use pending::{
     Attachment, CONSENSUS_QUEUE_FULL, Downgrade, Failure, NoSpace, PendingCommand, PendingProposal,
-    PendingRead, ReadBatch, ReadOp,
+    PendingRead, QuotaHold, ReadBatch, ReadOp,
 };
 
 /// What all calls of a reactor share. Handlers write responses into `frame`, and leave requests to

@@ -21,7 +21,7 @@ pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod maintenance;
 pub(crate) mod outcome;
-mod quota;
+pub(crate) mod quota;
 pub(crate) mod range_stream;
 pub(crate) mod reflection;
 mod spawn;

@@ -10,8 +10,8 @@ use super::connection::Connection;
 use crate::call::CallKey;
 use crate::message::Frame;
 use crate::observe::{ProposalFailure, Reply, RetainedMessage};
-use crate::reactor_state::{Attachment, PendingCommand, PendingProposal, ReadBatch, ReadOp};
-use crate::service::kv::pinned;
+use crate::reactor_state::{PendingCommand, PendingProposal, ReadBatch, ReadOp};
+use crate::service::quota::pinned;
 use crate::service::{self, Next};
 use crate::task::internal_client::is_internal;
 use crate::task::{TaskMessage, WorkerResult};
@@ -71,9 +71,7 @@ impl EventLoop {
             if may_have_orphans && proposal.is_counted() && !self.is_open(call.key) {
                 self.reactor.link.metrics.server_proposals_failed_total.inc();
             }
-            if matches!(proposal.attachment, Attachment::Pinned(_))
-                && !pinned::unwrap_reply(&mut reply)
-            {
+            if proposal.wrapper().is_some() && !pinned::unwrap_reply(&mut reply) {
                 self.retry_unpinned(proposal);
                 continue;
             }

@@ -1,6 +1,6 @@
 //! `etcdserverpb.KV`, except for `Txn` and `RangeStream`.
 
-pub(crate) mod pinned;
+use std::ops::ControlFlow::Continue;
 
 use api::error::transport;
 use api::etcdserverpb as pb;
@@ -10,7 +10,6 @@ use api::wire::DecodeError;
 use api::{Error, Status};
 use bytes::Bytes;
 use http2::Account;
-use mvcc::quota::Verdict;
 use mvcc::{RangeArgs, Row, SortOrder, SortTarget};
 use platform::Yielder;
 use tokio::time::Instant;
@@ -184,26 +183,8 @@ fn read(
 pub(crate) fn put(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -> Result<Next> {
     let put = PutRequestRef::decode(request).map_err(unmarshal_error)?;
     reject_learner(reactor)?;
-    let attachment = if reactor.link.reader.has_quotas() {
-        check_put(&put)?;
-        let pinned::QuotaCheck { decision, wrapping_txn } = if put.ignore_value {
-            pinned::check_puts(reactor, call, request, put)?
-        } else {
-            let decision = quota::check_puts(reactor, call, std::slice::from_ref(&put))?;
-            pinned::QuotaCheck { decision, wrapping_txn: None }
-        };
-        match (decision, wrapping_txn) {
-            (Verdict::Go(reservation), Some(wrapping_txn)) => {
-                Attachment::pinned(wrapping_txn, reservation)
-            }
-            (Verdict::Go(Some(reservation)), None) => Attachment::Quota(reservation),
-            (Verdict::Go(None), None) => Attachment::None,
-            (Verdict::Wait(position), _) => {
-                return quota::enqueue(reactor, call, request, position);
-            }
-        }
-    } else {
-        Attachment::None
+    let Continue(attachment) = quota::admit_put(reactor, call, request, &put)? else {
+        return Ok(Next::Wait);
     };
     if !quota::has_space(reactor, apply::quota::put_cost(put.key, put.value)) {
         return quota::reject_no_space(reactor, call);
@@ -228,7 +209,8 @@ pub(crate) fn delete_range(
         Attachment::None
     } else {
         let keys = RangeArgs { key: delete.key, range_end: delete.range_end, ..Default::default() };
-        reactor.pending.proposals.range_attachment(call, || reactor.link.reader.is_short(&keys))
+        let is_short = || reactor.link.reader.is_short(&keys);
+        Attachment::Scan(reactor.pending.proposals.range_scope(call, is_short))
     };
     submit::propose_with(reactor, call, OpRef::DeleteRange(request), attachment)
 }

@@ -10,7 +10,9 @@ use super::{Next, Result, decode_for_voter, quota, submit, write_response};
 use crate::LeaderRequest;
 use crate::call::CallInfo;
 use crate::observe::operation;
-use crate::reactor_state::{CONSENSUS_QUEUE_FULL, PendingCommand, ReactorState, ReadOp};
+use crate::reactor_state::{
+    Attachment, CONSENSUS_QUEUE_FULL, PendingCommand, ReactorState, ReadOp,
+};
 
 /// The revocation of a lease with more keys is assumed to take time, like the deletion of a long
 /// range.
@@ -36,9 +38,8 @@ pub(crate) fn revoke(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]
     let pb::LeaseRevokeRequest { id } = decode_for_voter(reactor, request)?;
     reactor.observer.start_request(call, || operation::lease_revoke(id));
     let key_count = reactor.link.leases.table().attached(id);
-    let attachment =
-        reactor.pending.proposals.range_attachment(call, || key_count <= SHORT_LEASE_KEYS_MAX);
-    submit::propose_with(reactor, call, OpRef::LeaseRevoke(request), attachment)
+    let scope = reactor.pending.proposals.range_scope(call, || key_count <= SHORT_LEASE_KEYS_MAX);
+    submit::propose_with(reactor, call, OpRef::LeaseRevoke(request), Attachment::Scan(scope))
 }
 
 /// `LeaseTimeToLive`: only the leader knows the remaining TTL.

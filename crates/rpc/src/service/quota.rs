@@ -1,17 +1,21 @@
 //! Rejects writes that would exceed the backend quota or a prefix quota.
 
+pub(crate) mod pinned;
+
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::atomic::Ordering;
 
 use api::Error;
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
 use api::request::PutRequestRef;
-use mvcc::quota::{Place, Sharing, Verdict};
+use mvcc::quota::{Claim, Place, Sharing, Verdict};
 use prost::Message as _;
+use replica::admission::Reach;
 
-use super::{Next, Result};
+use super::{Next, Result, kv};
 use crate::call::CallInfo;
-use crate::reactor_state::{NoSpace, ReactorState};
+use crate::reactor_state::{Attachment, NoSpace, QuotaHold, ReactorState};
 
 /// Whether this many more bytes fit the backend quota. A learner forwards writes, and leaves the
 /// check to the voters.
@@ -40,40 +44,79 @@ pub(super) fn reject_no_space(reactor: &mut ReactorState, call: &CallInfo) -> Re
     Ok(Next::Wait)
 }
 
-/// Checks these puts against their prefix quotas. A rejection raises no alarm.
+/// Checks a put against its prefix quota. `Break` means that the request is queued behind earlier
+/// writes, and its handler will run again.
 #[inline]
-pub(super) fn check_puts(
+pub(super) fn admit_put(
     reactor: &mut ReactorState,
     call: &CallInfo,
+    request: &[u8],
+    put: &PutRequestRef<'_>,
+) -> Result<ControlFlow<(), Attachment>> {
+    if !reactor.link.reader.has_quotas() {
+        return Ok(Continue(Attachment::None));
+    }
+    kv::check_put(put)?;
+    if put.ignore_value
+        && let Some((value, wrapping_txn)) = pinned::pin(reactor, call, request, put)
+    {
+        let admitted = admit(reactor, call, request, &[value.resolve(*put)])?;
+        let hold = |reservation| Attachment::Quota(QuotaHold::pinned(wrapping_txn, reservation));
+        return Ok(admitted.map_continue(hold));
+    }
+    let admitted = admit(reactor, call, request, std::slice::from_ref(put))?;
+    Ok(admitted.map_continue(|reservation| Attachment::of_write(Reach::Keys, reservation)))
+}
+
+/// The same for the puts of a transaction. An invalid one reserves nothing, and fails at once.
+#[inline]
+pub(super) fn admit_txn(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
+    txn: &pb::TxnRequest,
+    validation: &Result<()>,
+) -> Result<ControlFlow<(), Option<Claim>>> {
+    if !reactor.link.reader.has_quotas() || apply::is_read_only(txn) {
+        return Ok(Continue(None));
+    }
+    validation.clone()?;
+    admit(reactor, call, request, &mvcc::quota::puts(txn))
+}
+
+/// Reserves quota for these puts, or queues their request. A rejection raises no alarm.
+#[inline]
+fn admit(
+    reactor: &mut ReactorState,
+    call: &CallInfo,
+    request: &[u8],
     puts: &[PutRequestRef<'_>],
-) -> Result<Verdict> {
+) -> Result<ControlFlow<(), Option<Claim>>> {
     let ReactorState { link, pending, users, .. } = reactor;
     let member_count = link.state.cluster.read().members().len().max(1) as u64;
     let sharing =
         Sharing { members: member_count, request_bytes_max: link.limits.max_request_bytes as u64 };
     let check_write = |key: &[u8]| users.check_write(call.credentials, key);
-    Ok(link.reader.admit(
-        puts,
-        pending.quota_queue.resumed_position.take(),
-        sharing,
-        check_write,
-    )?)
+    let position = pending.quota_queue.resumed_position.take();
+    match link.reader.admit(puts, position, sharing, check_write)? {
+        Verdict::Go(reservation) => Ok(Continue(reservation)),
+        Verdict::Wait(position) => enqueue(reactor, call, request, position).map(Break),
+    }
 }
 
 /// Queues a request at its position in the prefix's queue, from which its handler retries it.
 #[cold]
-pub(super) fn enqueue(
+fn enqueue(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
     position: Place,
-) -> Result<Next> {
+) -> Result<()> {
     let queued =
         reactor.pending.quota_queue.add(call, request, position, &reactor.link, reactor.now);
     let cause =
         "the writes that wait near the quota of a prefix have reached their limit of memory";
-    queued.map_err(|error| reactor.observer.log_overload(error, cause))?;
-    Ok(Next::Wait)
+    Ok(queued.map_err(|error| reactor.observer.log_overload(error, cause))?)
 }
 
 /// Rejects a new lease to a user who may write only to full prefixes. No alarm is raised.

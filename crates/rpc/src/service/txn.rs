@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::ops::ControlFlow::Continue;
 
 use api::etcdserverpb as pb;
 use api::internal::OpRef;
@@ -13,10 +14,10 @@ use api::{Error, error::transport};
 use apply::{OpOutcome, TxnOutcome, precautions, txn_response};
 use bytes::Bytes;
 use cluster::releases::Condition;
-use mvcc::quota::Verdict;
 use pb::request_op::Request;
 use platform::Yielder;
 use prost::Message as _;
+use replica::admission::Reach;
 use tokio::time::Instant;
 
 use super::{Next, Result, kv, quota, reject_learner, submit, unary_too_large};
@@ -35,29 +36,22 @@ pub(crate) fn txn(reactor: &mut ReactorState, call: &CallInfo, request: &[u8]) -
     })?;
     reject_learner(reactor)?;
     let validation = check(&txn, max_ops);
-    let mut reservation = None;
-    if reactor.link.reader.has_quotas() && !apply::is_read_only(&txn) {
-        validation.clone()?;
-        match quota::check_puts(reactor, call, &mvcc::quota::puts(&txn))? {
-            Verdict::Go(reserved) => reservation = reserved,
-            Verdict::Wait(position) => return quota::enqueue(reactor, call, request, position),
-        }
-    }
+    let Continue(reservation) = quota::admit_txn(reactor, call, request, &txn, &validation)? else {
+        return Ok(Next::Wait);
+    };
     if !quota::has_space(reactor, apply::quota::txn_cost(&txn)) {
         return quota::reject_no_space(reactor, call);
     }
     validation?;
     reactor.observer.start_request(call, || operation::txn(&txn));
     if !apply::is_read_only(&txn) {
-        let attachment = if has_range(&txn) {
-            reactor
-                .pending
-                .proposals
-                .range_attachment(call, || apply::is_short(&reactor.link.reader, &txn))
+        let key_scope = if has_range(&txn) {
+            let is_short = || apply::is_short(&reactor.link.reader, &txn);
+            reactor.pending.proposals.range_scope(call, is_short)
         } else {
-            Attachment::None
+            Reach::Keys
         };
-        let attachment = attachment.with_reservation(reservation);
+        let attachment = Attachment::of_write(key_scope, reservation);
         if needs_compatibility_checks(reactor, call, &txn) {
             return submit::prepare(reactor, call, OpRef::Txn(request), attachment);
         }

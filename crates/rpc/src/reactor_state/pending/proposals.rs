@@ -2,7 +2,6 @@
 //! iteration, and the calls that wait for their outcome. [`Admission`] decides when a proposal is
 //! submitted and when it ends; this module encodes, sends and reports.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
@@ -10,11 +9,12 @@ use api::Error;
 use api::internal::{InternalRequestRef, OpRef};
 use api::service::Rpc;
 use bytes::Bytes;
-use mvcc::quota::{Claim, Doubts};
+use mvcc::quota::Claim;
 use replica::admission::{Admission, Call, Ended, Member, Reach, Stage};
 use tokio::sync::mpsc::error::TrySendError;
 use tokio::time::Instant;
 
+use super::quota_holds::{InDoubtHolds, QuotaHold};
 use super::{CONSENSUS_QUEUE_FULL, Failure, Leader};
 use crate::call::{CallInfo, CallKey, Flow};
 use crate::member::pool::Reservation;
@@ -28,70 +28,25 @@ pub(crate) enum Attachment {
     #[default]
     None,
     /// The change scans a range of keys, so its connection is charged for its time in apply.
-    KeyRange,
-    /// The same, and the store has many keys in that range.
-    LongRange,
+    Scan(Reach),
     /// The revision of a physical compaction. Its response is sent when the compaction is finished.
     PhysicalCompaction(i64),
     /// The new member, for a `MemberAdd`.
     Member(Box<cluster::Member>),
     /// The authentication attempt whose password was verified, for an `Authenticate`.
     Auth(Box<AuthAttempt>),
-    /// The write's reservation in the prefix quotas.
-    Quota(Claim),
-    /// The same for a change that scans a range of keys.
-    RangeQuota(Box<RangeQuota>),
-    /// The change is proposed inside the transaction of its [`mvcc::quota::PinnedValue`].
-    Pinned(Box<Pinned>),
-}
-
-/// The quota reservation of a change that scans a range, and the size class of that range.
-#[derive(Debug)]
-pub(crate) struct RangeQuota {
-    scan_size: Reach,
-    reservation: Claim,
-}
-
-#[derive(Debug)]
-pub(crate) struct Pinned {
-    /// The encoded transaction, until it has become `entry`.
-    wrapping_txn: Vec<u8>,
-    /// The log entry that is proposed in place of the request's own.
-    entry: Bytes,
-    reservation: Option<Claim>,
-}
-
-impl Pinned {
-    #[cold]
-    fn encode_entry(&mut self, id: u64, user: &auth::Identity) {
-        self.entry = encode(id, user, OpRef::Txn(&std::mem::take(&mut self.wrapping_txn)));
-    }
+    /// The write's share of the prefix quotas.
+    Quota(QuotaHold),
 }
 
 impl Attachment {
-    pub(crate) fn pinned(wrapping_txn: Vec<u8>, reservation: Option<Claim>) -> Self {
-        Self::Pinned(Box::new(Pinned { wrapping_txn, entry: Bytes::new(), reservation }))
-    }
-
-    /// Adds a quota reservation to the attachment of a transaction.
+    /// The attachment of a write that touches these keys, and may have reserved quota for them.
     #[inline]
-    pub(crate) fn with_reservation(self, reservation: Option<Claim>) -> Self {
-        match (reservation, self.scan_size()) {
-            (None, _) => self,
-            (Some(reservation), Reach::Keys) => Self::Quota(reservation),
-            (Some(reservation), scan_size) => {
-                Self::RangeQuota(Box::new(RangeQuota { scan_size, reservation }))
-            }
-        }
-    }
-
-    #[inline]
-    fn scan_size(&self) -> Reach {
-        match self {
-            Self::KeyRange => Reach::ShortRange,
-            Self::LongRange => Reach::LongRange,
-            Self::RangeQuota(range) => range.scan_size,
-            _ => Reach::Keys,
+    pub(crate) fn of_write(key_scope: Reach, reservation: Option<Claim>) -> Self {
+        match (reservation, key_scope) {
+            (Some(reservation), _) => Self::Quota(QuotaHold::new(reservation, key_scope)),
+            (None, Reach::Keys) => Self::None,
+            (None, _) => Self::Scan(key_scope),
         }
     }
 }
@@ -110,6 +65,12 @@ impl PendingProposal {
     /// which has no data here, does not.
     pub(crate) fn is_counted(&self) -> bool {
         !self.data.is_empty()
+    }
+
+    /// The log entry that is proposed in place of `data`, if the quota check has pinned the put.
+    #[inline]
+    pub(crate) fn wrapper(&self) -> Option<&Bytes> {
+        if let Attachment::Quota(hold) = &self.attachment { hold.wrapper() } else { None }
     }
 
     /// Counts and reports that it ends without a reply from apply.
@@ -148,15 +109,16 @@ impl Call for PendingProposal {
 
     #[inline]
     fn data(&self) -> &Bytes {
-        match &self.attachment {
-            Attachment::Pinned(pinned) => &pinned.entry,
-            _ => &self.data,
-        }
+        self.wrapper().unwrap_or(&self.data)
     }
 
     #[inline]
     fn reach(&self) -> Reach {
-        self.attachment.scan_size()
+        match &self.attachment {
+            Attachment::Scan(key_scope) => *key_scope,
+            Attachment::Quota(hold) => hold.key_scope(),
+            _ => Reach::Keys,
+        }
     }
 }
 
@@ -209,11 +171,7 @@ pub(crate) struct Proposals {
     unawaited_count: usize,
     /// Whether some proposals may have outlived their calls. This saves a lookup for each reply.
     may_have_orphans: bool,
-    in_doubt: Doubts,
-    /// The IDs of the pinned proposals that are in doubt.
-    pinned_in_doubt: BTreeSet<u64>,
-    /// When the last probe for in-doubt proposals was proposed.
-    last_probe_at: Option<Instant>,
+    in_doubt: InDoubtHolds,
 }
 
 impl Proposals {
@@ -223,9 +181,7 @@ impl Proposals {
             admission: Admission::default(),
             unawaited_count: 0,
             may_have_orphans: false,
-            in_doubt: Doubts::default(),
-            pinned_in_doubt: BTreeSet::new(),
-            last_probe_at: None,
+            in_doubt: InDoubtHolds::default(),
         }
     }
 
@@ -234,18 +190,14 @@ impl Proposals {
         (self.ids.next_id() & (u64::MAX >> 1)).cast_signed()
     }
 
-    /// The attachment of a write that scans a range. The store is not queried if the connection has
+    /// The scope of a write that scans a range. The store is not queried if the connection has
     /// already sent large ranges, because a flood would otherwise use a lot of CPU time before
     /// being rejected.
-    pub(crate) fn range_attachment(
-        &self,
-        call: &CallInfo,
-        is_short: impl FnOnce() -> bool,
-    ) -> Attachment {
+    pub(crate) fn range_scope(&self, call: &CallInfo, is_short: impl FnOnce() -> bool) -> Reach {
         if self.admission.has_shown_long_ranges(call.flow) || !is_short() {
-            Attachment::LongRange
+            Reach::LongRange
         } else {
-            Attachment::KeyRange
+            Reach::ShortRange
         }
     }
 
@@ -265,8 +217,8 @@ impl Proposals {
         if data.len() > link.limits.max_request_bytes {
             return Err(Error::RequestTooLarge);
         }
-        if let Attachment::Pinned(pinned) = &mut attachment {
-            pinned.encode_entry(id, user);
+        if let Attachment::Quota(hold) = &mut attachment {
+            hold.encode_wrapper(|txn| encode(id, user, OpRef::Txn(txn)));
         }
         // Health checks list the alarms.
         let is_urgent = matches!(op, OpRef::Alarm(_))
@@ -306,43 +258,16 @@ impl Proposals {
 
     /// Records that a proposal without a waiting call was applied. Returns whether it was pinned.
     pub(crate) fn on_unawaited_reply(&mut self, id: u64) -> bool {
-        let was_pinned = self.pinned_in_doubt.remove(&id);
-        self.in_doubt.on_applied(id);
-        if self.in_doubt.is_empty() {
-            self.pinned_in_doubt.clear();
-        }
-        was_pinned
+        self.in_doubt.on_applied(id)
     }
 
     /// Keeps the quota reservation of a write that ends without a result, if it may still be
     /// applied.
     fn retain_reservation(&mut self, ended: &mut Ended<PendingProposal>) {
-        if ended.stage != Stage::Sent {
-            return;
-        }
-        match std::mem::take(&mut ended.call.attachment) {
-            Attachment::Quota(reservation) => self.in_doubt.add(reservation),
-            Attachment::RangeQuota(range) => self.in_doubt.add(range.reservation),
-            Attachment::Pinned(pinned) => {
-                self.pinned_in_doubt.insert(ended.id);
-                if let Some(reservation) = pinned.reservation {
-                    self.in_doubt.add(reservation);
-                }
-            }
-            other => ended.call.attachment = other,
-        }
-    }
-
-    /// Proposes a probe for in-doubt proposals if one is due. It lists the alarms, which members of
-    /// all releases apply without a user.
-    fn probe(&mut self, link: &Link, now: Instant) {
-        if self.in_doubt.is_empty() || !link.state.has_leader() {
-            return;
-        }
-        if self.last_probe_at.is_none_or(|at| now >= at + link.limits.election_timeout) {
-            self.last_probe_at = Some(now);
-            let id = self.add_unawaited(OpRef::Alarm(&[]));
-            self.in_doubt.on_probe(id);
+        if ended.stage == Stage::Sent
+            && let Attachment::Quota(hold) = std::mem::take(&mut ended.call.attachment)
+        {
+            self.in_doubt.add(ended.id, hold);
         }
     }
 
@@ -534,7 +459,11 @@ impl Proposals {
             pending_proposal.report(reason, link, observer);
             failures.push(pending_proposal.into_failure(error));
         }
-        self.probe(link, now);
+        if self.in_doubt.is_probe_due(link, now) {
+            // The probe lists the alarms, which members of all releases apply without a user.
+            let id = self.add_unawaited(OpRef::Alarm(&[]));
+            self.in_doubt.on_probe(id, now);
+        }
     }
 }
 

@@ -5,53 +5,32 @@ use api::etcdserverpb as pb;
 use api::internal::{InternalRequestRef, OpRef};
 use api::request::PutRequestRef;
 use apply::{OpOutcome, Outcome, SideEffect};
-use mvcc::quota::{PinnedValue, Verdict};
+use mvcc::quota::PinnedValue;
 use prost::Message as _;
 
 use crate::call::CallInfo;
 use crate::reactor_state::{PendingProposal, ReactorState};
-use crate::service::{self, Next, Result, quota, txn};
+use crate::service::{self, Next, Result, txn};
 
-/// The result of the prefix quota check for a request that is not rejected.
-pub(super) struct QuotaCheck {
-    pub(super) decision: Verdict,
-    /// The encoded transaction around the put, if it is pinned.
-    pub(super) wrapping_txn: Option<Vec<u8>>,
-}
-
-/// Like [`quota::check_puts`], but pins a put with `ignore_value` if that is useful and possible.
+/// The key's current value, and the encoded transaction around the put; `None` if pinning is of no
+/// use, or if any member might treat the transaction differently from the put itself.
 #[cold]
-pub(super) fn check_puts(
+pub(super) fn pin(
     reactor: &mut ReactorState,
     call: &CallInfo,
     request: &[u8],
-    put: PutRequestRef<'_>,
-) -> Result<QuotaCheck> {
-    if call.allow_pinning
-        && let Some(value) = reactor.link.reader.pin_value(put.key)
-        && let Some(wrapping_txn) = wrap(reactor, call, request, &value)
-    {
-        let decision = quota::check_puts(reactor, call, &[value.resolve(put)])?;
-        return Ok(QuotaCheck { decision, wrapping_txn: Some(wrapping_txn) });
+    put: &PutRequestRef<'_>,
+) -> Option<(PinnedValue, Vec<u8>)> {
+    if !call.allow_pinning {
+        return None;
     }
-    Ok(QuotaCheck { decision: quota::check_puts(reactor, call, &[put])?, wrapping_txn: None })
-}
-
-/// The encoded transaction around a put; `None` if any member might treat it differently from the
-/// put itself.
-#[cold]
-fn wrap(
-    reactor: &mut ReactorState,
-    call: &CallInfo,
-    request: &[u8],
-    value: &PinnedValue,
-) -> Option<Vec<u8>> {
+    let value = reactor.link.reader.pin_value(put.key)?;
     let wrapping_txn = value.wrap(pb::PutRequest::decode(request).ok()?);
     let is_equivalent = !reactor.has_alarm
         && wrapping_txn.encoded_len() <= reactor.link.limits.max_request_bytes
         && !txn::needs_compatibility_checks(reactor, call, &wrapping_txn)
         && reactor.users.check_txn(call.credentials, &wrapping_txn).is_ok();
-    if is_equivalent { Some(wrapping_txn.encode_to_vec()) } else { None }
+    is_equivalent.then(|| (value, wrapping_txn.encode_to_vec()))
 }
 
 /// Converts the reply to the wrapper transaction into the reply to the wrapped request. Returns
