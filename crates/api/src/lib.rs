@@ -49,6 +49,7 @@ pub mod wire;
 pub use error::{Code, Error, Status};
 pub use wire::DecodeError;
 
+mod accessors;
 mod secret;
 #[cfg(test)]
 mod strategies;
