@@ -24,7 +24,7 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
         .then(Put::new(seat.key.clone(), "Ada").lease(lease.id))
         .otherwise(Get::new(seat.key.clone()))
         .await?;
-    println!("{:?} is {}", seat.key, if response.succeeded { "taken" } else { "gone" });
+    println!("{} is {}", seat.key_lossy(), if response.succeeded { "taken" } else { "gone" });
 
     client.lease_revoke(lease.id).await?;
     let remaining = client.get("seats/").prefix().count_only().await?.count;

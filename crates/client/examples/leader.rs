@@ -15,7 +15,7 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
     let mut observer = election.observe();
 
     election.campaign("10.0.0.1:8080").await?;
-    println!("leader: {:?}", observer.next().await?.value);
+    println!("leader: {}", observer.next().await?.value_lossy());
 
     // A leader that has lost its connection, and doesn't know yet that another one leads, must not
     // write.
@@ -26,7 +26,7 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
     }
 
     election.proclaim("10.0.0.1:9090").await?;
-    println!("leader: {:?}", observer.next().await?.value);
+    println!("leader: {}", observer.next().await?.value_lossy());
     election.resign().await?;
     session.close().await
 }

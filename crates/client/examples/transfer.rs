@@ -2,11 +2,10 @@
 
 #![expect(clippy::print_stdout, reason = "an example")]
 
-use bytes::Bytes;
 use std::time::Duration;
 
 use client::concurrency::Stm;
-use client::{Client, Config};
+use client::{Bytes, Client, Config};
 
 fn balance(value: Option<Bytes>) -> i64 {
     let text = value.map(|value| String::from_utf8_lossy(&value).into_owned());
@@ -32,7 +31,7 @@ pub(crate) async fn example(client: &Client) -> client::Result<()> {
         transfer.await.expect("it does not panic")?;
     }
     for kv in client.get("accounts/").prefix().await?.kvs {
-        println!("{}: {}", String::from_utf8_lossy(&kv.key), String::from_utf8_lossy(&kv.value));
+        println!("{}: {}", kv.key_lossy(), kv.value_lossy());
     }
     Ok(())
 }

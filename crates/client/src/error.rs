@@ -102,8 +102,9 @@ pub enum Error {
     /// Another session holds the lock.
     #[error("mutex: Locked by another session")]
     Locked,
-    /// The session ended while it waited, for example for a lock.
-    #[error("mutex: session is expired")]
+    /// The session ended before it got a lock or the leadership, or while it waited at a barrier.
+    /// clientv3 has this error only for a mutex, and begins its message with `mutex: `.
+    #[error("session is expired")]
     SessionExpired,
     /// The lock is not held.
     #[error("mutex: lock has already been released")]

@@ -23,7 +23,7 @@
 //!     // Write a key, and read all keys that begin with `search/`.
 //!     client.put("search/timeout", "5s").await?;
 //!     for kv in client.get("search/").prefix().await?.kvs {
-//!         println!("{:?} = {:?}", kv.key, kv.value);
+//!         println!("{} = {}", kv.key_lossy(), kv.value_lossy());
 //!     }
 //!
 //!     // Write a key only if it does not exist yet.
@@ -39,10 +39,10 @@
 //!     let mut watcher = client.watch("search/servers/").prefix().await?;
 //!     while let Some(response) = watcher.next().await {
 //!         for event in response?.events {
-//!             let key = event.kv.as_ref().map(|kv| &kv.key);
+//!             let key = event.kv().key_lossy();
 //!             match event.r#type() {
-//!                 EventType::Put => println!("{key:?} is there"),
-//!                 EventType::Delete => println!("{key:?} is gone"),
+//!                 EventType::Put => println!("{key} is there"),
+//!                 EventType::Delete => println!("{key} is gone"),
 //!             }
 //!         }
 //!     }
@@ -52,7 +52,9 @@
 //!
 //! Requests are builders: their methods set options, and `.await` sends them. Builders made with
 //! `new`, such as [`Put::new`], are not sent but added to a transaction. Responses are the protobuf
-//! messages of etcd's API.
+//! messages of etcd's API. Their keys and values are [`Bytes`], which [`KeyValue::key_str`] and
+//! [`KeyValue::value_str`] return as text. Accessors such as [`GetResponse::header()`] and
+//! [`Event::kv()`] return the fields that a server always fills, without their `Option`.
 //!
 //! # What is where
 //!
@@ -149,6 +151,7 @@ pub use api::Error as EtcdError;
 pub use api::Status;
 pub use api::etcdserverpb::ResponseHeader;
 pub use api::etcdserverpb::range_request::{SortOrder, SortTarget};
+pub use bytes::Bytes;
 
 /// The responses that a [`ResponseOp`] can contain. A `ResponseOp` also converts into an
 /// [`OpResponse`].

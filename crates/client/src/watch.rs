@@ -62,6 +62,12 @@ pub struct WatchResponse {
 }
 
 impl WatchResponse {
+    /// Returns the header, like the method of the other responses.
+    #[must_use]
+    pub fn header(&self) -> &pb::ResponseHeader {
+        &self.header
+    }
+
     /// Whether this is a progress notification, which says that there were no further events up to
     /// the revision in the header.
     #[must_use]
@@ -77,7 +83,7 @@ impl WatchResponse {
 /// let mut watcher = client.watch("users/").prefix().prev_kv().await?;
 /// while let Some(response) = watcher.next().await {
 ///     for event in response?.events {
-///         println!("{:?} {:?}", event.r#type(), event.kv);
+///         println!("{:?} {}", event.r#type(), event.kv().key_lossy());
 ///     }
 /// }
 /// # Ok(()) }

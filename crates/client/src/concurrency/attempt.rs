@@ -79,7 +79,17 @@ impl SessionKeys {
     /// Records that a value holds the key that was created at this revision, without an attempt of
     /// its own.
     pub(super) fn hold(&self, client: &Client, key: &[u8], create_revision: i64) {
-        self.update(&full_key(client, key), |usage| usage.held_revision = create_revision);
+        // An older key of this name is gone, and must not displace the one that is held.
+        self.update(&full_key(client, key), |usage| {
+            usage.held_revision = usage.held_revision.max(create_revision);
+        });
+    }
+
+    /// Whether the key that was created at this revision is held, and no value has released it.
+    pub(super) fn is_held(&self, client: &Client, key: &[u8], create_revision: i64) -> bool {
+        let full_key = full_key(client, key);
+        let held_revision = self.usage_by_key().get(&full_key).map(|usage| usage.held_revision);
+        held_revision == Some(create_revision)
     }
 
     fn usage_by_key(&self) -> MutexGuard<'_, BTreeMap<Bytes, KeyUsage>> {
@@ -252,7 +262,11 @@ impl Attempt {
         let task_progress = Arc::clone(&progress);
         let work = client.pending_changes().run_to_completion(&full_key, async move {
             self.keys.update(&self.full_key, |usage| {
-                (usage.held_revision, usage.may_exist) = (0, false)
+                // Another value may have recreated the key. That one is not released.
+                if usage.held_revision.max(usage.create_revision) <= create_revision {
+                    usage.held_revision = 0;
+                    usage.may_exist = false;
+                }
             });
             let result =
                 remove(&self.client, &self.key, create_revision, self.ttl, &task_progress).await;

@@ -4,7 +4,7 @@ use api::mvccpb::event::EventType;
 use bytes::Bytes;
 
 use super::Session;
-use super::key::{CreatedKey, retry_transient, revision, wait_delete, wait_event};
+use super::key::{CreatedKey, retry_transient, wait_delete, wait_event};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put};
@@ -62,7 +62,7 @@ impl Barrier {
             if response.kvs.is_empty() {
                 return Ok(());
             }
-            let read_revision = revision(response.header.as_ref());
+            let read_revision = response.header().revision;
             wait_delete(&self.client, self.key.clone(), read_revision).await?;
         }
     }
@@ -160,7 +160,7 @@ impl DoubleBarrier {
             if response.kvs.first().is_some_and(|kv| kv.mod_revision >= entered_at) {
                 return Ok(());
             }
-            start_revision = revision(response.header.as_ref()).saturating_add(1);
+            start_revision = response.header().revision.saturating_add(1);
         }
     }
 
@@ -173,7 +173,7 @@ impl DoubleBarrier {
     pub async fn leave(&mut self) -> Result<()> {
         loop {
             let participants = self.participants().await?;
-            let read_revision = revision(participants.header.as_ref());
+            let read_revision = participants.header().revision;
             let by_revision = |kv: &&KeyValue| kv.mod_revision;
             let lowest = participants.kvs.iter().min_by_key(by_revision);
             let highest = participants.kvs.iter().max_by_key(by_revision);

@@ -10,7 +10,7 @@ use futures_core::Stream;
 
 use super::Session;
 use super::attempt::Enqueued;
-use super::key::{CreatedKey, lease_name, revision, wait_event, wait_for_predecessors};
+use super::key::{CreatedKey, lease_name, wait_event, wait_for_predecessors};
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Put, TxnResponse};
@@ -39,7 +39,7 @@ use crate::{ResponseHeader, SortTarget};
 pub struct Election {
     session: Session,
     prefix: String,
-    /// The key of this candidate, while it leads.
+    /// The key with which this candidate has won. [`Election::lead`] says whether it still leads.
     leader_key: Option<CreatedKey>,
     header: ResponseHeader,
 }
@@ -53,7 +53,7 @@ impl Election {
     }
 
     /// Continues the leadership that another process has gained with the same lease. `key` and
-    /// `revision` are those of [`Election::lead`].
+    /// `revision` are those that [`Election::lead`] returned before its session was orphaned.
     #[must_use]
     pub fn resume(session: &Session, prefix: &str, key: impl Into<Vec<u8>>, revision: i64) -> Self {
         let key = Bytes::from(key.into());
@@ -96,8 +96,9 @@ impl Election {
         if !is_first {
             wait_for_predecessors(&self.session, &self.prefix, &attempt, create_revision).await?;
         }
-        self.leader_key = Some(CreatedKey { key: attempt.key().clone(), create_revision });
-        attempt.hold(create_revision);
+        let key = attempt.key().clone();
+        self.session.hold(attempt, create_revision)?;
+        self.leader_key = Some(CreatedKey { key, create_revision });
         self.header = header;
         Ok(())
     }
@@ -164,10 +165,18 @@ impl Election {
     }
 
     /// Returns the key with which this candidate leads, and the revision at which the key was
-    /// created; `None` if it does not lead.
+    /// created; `None` if it does not lead: it has not won, it has resigned, or its session
+    /// [is done](Session::is_done).
+    ///
+    /// This sends no request. A revoked lease is noticed at the next keep-alive, and a key that
+    /// another client has deleted at the next [`Election::proclaim`]. A write that needs the
+    /// leadership should therefore have the condition that the key still has this revision; see
+    /// [`Compare::create_revision`].
     #[must_use]
     pub fn lead(&self) -> Option<(&Bytes, i64)> {
-        self.leader_key.as_ref().map(|created| (&created.key, created.create_revision))
+        let CreatedKey { key, create_revision } = self.leader_key.as_ref()?;
+        let is_held = self.session.keys().is_held(self.session.client(), key, *create_revision);
+        (is_held && !self.session.is_done()).then_some((key, *create_revision))
     }
 
     /// The header of the response to the last successful change by this value.
@@ -300,7 +309,7 @@ impl Stream for Observer {
 async fn find_leader(client: Client, prefix: String) -> Result<(KeyValue, Watcher)> {
     loop {
         let response = client.get(prefix.as_str()).first_by(SortTarget::Create).await?;
-        let mut since = revision(response.header.as_ref());
+        let mut since = response.header().revision;
         let kv = match response.kvs.into_iter().next() {
             Some(kv) => kv,
             None => {

@@ -23,11 +23,6 @@ pub(super) struct CreatedKey {
     pub(super) create_revision: i64,
 }
 
-/// The revision in a response header.
-pub(super) fn revision(header: Option<&crate::ResponseHeader>) -> i64 {
-    header.map_or(0, |header| header.revision)
-}
-
 /// The name of a lease in keys: its ID in hexadecimal, as Go prints it.
 pub(super) fn lease_name(id: i64) -> String {
     if id < 0 { format!("-{:x}", id.unsigned_abs()) } else { format!("{id:x}") }
@@ -97,8 +92,8 @@ async fn wait_deletes(client: &Client, prefix: &str, create_revision: i64) -> Re
         let newest =
             || client.get(prefix).last_by(SortTarget::Create).max_create_revision(create_revision);
         let response = retry_transient(client, newest).await?;
-        let Some(kv) = response.kvs.into_iter().next() else { return Ok(()) };
-        wait_delete(client, kv.key, revision(response.header.as_ref())).await?;
+        let Some(kv) = response.kvs.first() else { return Ok(()) };
+        wait_delete(client, kv.key.clone(), response.header().revision).await?;
     }
 }
 

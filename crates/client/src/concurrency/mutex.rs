@@ -67,7 +67,7 @@ impl Mutex {
                     .await?;
             header = response.header.unwrap_or_default();
         }
-        attempt.hold(create_revision);
+        self.session.hold(attempt, create_revision)?;
         self.create_revision = create_revision;
         self.header = header;
         Ok(())
@@ -78,7 +78,8 @@ impl Mutex {
     /// The future can be dropped, as that of [`Mutex::lock`].
     ///
     /// # Errors
-    /// [`Error::Locked`] if another session has the lock; another error if a request fails.
+    /// [`Error::Locked`] if another session has the lock, [`Error::SessionExpired`] if this session
+    /// is done; another error if a request fails.
     pub async fn try_lock(&mut self) -> Result<()> {
         let attempt = self.session.attempt(self.key.clone());
         let Enqueued { header, create_revision, is_first, .. } = self.enqueue_key(&attempt).await?;
@@ -86,7 +87,7 @@ impl Mutex {
             attempt.leave().await;
             return Err(Error::Locked);
         }
-        attempt.hold(create_revision);
+        self.session.hold(attempt, create_revision)?;
         self.create_revision = create_revision;
         self.header = header;
         Ok(())
@@ -102,14 +103,15 @@ impl Mutex {
         Ok(enqueued)
     }
 
-    /// Releases the lock, so that the next session gets it.
+    /// Releases the lock, so that the next session gets it. As in clientv3, this also succeeds if
+    /// the lock was lost meanwhile, so it does not prove that the lock was held until now.
     ///
     /// If the future is dropped after it was polled, the lock is still released, and the next
     /// attempt of this client waits for that.
     ///
     /// # Errors
-    /// [`Error::LockReleased`] if this value does not have the lock; another error if the request
-    /// fails. The client then keeps trying as long as the lease can live.
+    /// [`Error::LockReleased`] if this value has not acquired the lock, or has released it; another
+    /// error if the request fails. The client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
         if self.create_revision == 0 {
             return Err(Error::LockReleased);

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use tokio::runtime::Handle;
 use tracing::warn;
 
-use super::key::{retry_transient, revision, unique_key, wait_event};
+use super::key::{retry_transient, unique_key, wait_event};
 use crate::call::Progress;
 use crate::client::Client;
 use crate::error::{Error, Result};
@@ -124,10 +124,10 @@ async fn dequeue(
             }
         }
         let response: GetResponse = get_first_item().await?;
-        let kv = match response.kvs.into_iter().next() {
-            Some(kv) => kv,
+        let kv = match response.kvs.first() {
+            Some(kv) => kv.clone(),
             None => {
-                let since = revision(response.header.as_ref()).saturating_add(1);
+                let since = response.header().revision.saturating_add(1);
                 let watch = client.watch(prefix).prefix().start_revision(since);
                 let Some(event) = wait_event(watch, EventType::Put).await? else { continue };
                 event.kv.ok_or(Error::Unexpected("an event without a key"))?
@@ -271,7 +271,7 @@ async fn put_in_sequence(client: &Client, prefix: &str, value: Vec<u8>) -> Resul
                 number.ok_or(Error::Unexpected("a queue key without a sequence number"))?
             }
         };
-        let since = revision(response.header.as_ref()).saturating_add(1);
+        let since = response.header().revision.saturating_add(1);
         let response = client
             .txn()
             .when(Compare::mod_revision(sequence_guard_key.as_str(), Comparison::Less, since))

@@ -87,19 +87,20 @@ impl RwMutex {
             attempt.confirm(create_revision).await
         };
         self.session.while_alive(waiting).await?;
-        self.holder = Some(Holder { key: attempt.key().clone(), create_revision, may_write });
-        attempt.hold(create_revision);
+        let key = attempt.key().clone();
+        self.session.hold(attempt, create_revision)?;
+        self.holder = Some(Holder { key, create_revision, may_write });
         Ok(())
     }
 
-    /// Releases the lock.
+    /// Releases the lock. This also succeeds if the lock was lost meanwhile.
     ///
     /// If the future is dropped after it was polled, the lock is still released, and the next
     /// attempt of this client waits for that.
     ///
     /// # Errors
-    /// [`Error::LockReleased`] if the lock isn't held; another error if the request fails. The
-    /// client then keeps trying as long as the lease can live.
+    /// [`Error::LockReleased`] if this value has not acquired the lock, or has released it; another
+    /// error if the request fails. The client then keeps trying as long as the lease can live.
     pub async fn unlock(&mut self) -> Result<()> {
         let Holder { key, create_revision, .. } =
             self.holder.as_ref().ok_or(Error::LockReleased)?;

@@ -181,6 +181,19 @@ impl Session {
         }
     }
 
+    /// Ends an attempt that has got a lock or the leadership.
+    ///
+    /// # Errors
+    /// [`Error::SessionExpired`] if the session is done, because another may already have taken
+    /// over. The attempt has then failed.
+    pub(super) fn hold(&self, attempt: Attempt, create_revision: i64) -> Result<()> {
+        if self.is_done() {
+            return Err(Error::SessionExpired);
+        }
+        attempt.hold(create_revision);
+        Ok(())
+    }
+
     /// The keys of all sessions with this lease.
     pub(super) fn keys(&self) -> &SessionKeys {
         &self.keys

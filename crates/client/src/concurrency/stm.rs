@@ -7,7 +7,6 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use api::etcdserverpb::response_op::Response;
 use bytes::Bytes;
 
-use super::key::revision;
 use crate::client::Client;
 use crate::error::{Error, Result};
 use crate::op::{Compare, Comparison, Delete, Get, GetResponse, Op, Put, Txn, TxnResponse};
@@ -35,7 +34,7 @@ pub enum Isolation {
 /// # async fn example(client: client::Client) -> client::Result<()> {
 /// use client::concurrency::Stm;
 ///
-/// let count = |value: Option<bytes::Bytes>| {
+/// let count = |value: Option<client::Bytes>| {
 ///     value.and_then(|value| std::str::from_utf8(&value).ok()?.parse::<u64>().ok()).unwrap_or(0)
 /// };
 /// // Runs again for as long as others are quicker.
@@ -205,7 +204,7 @@ impl StmTxn {
         let response = txn.await?;
         let mut state = self.state();
         if state.base_revision.is_none() {
-            state.base_revision = Some(revision(response.header.as_ref()));
+            state.base_revision = Some(response.header().revision);
         }
         for (key, range) in pair_with_responses(unread_keys, response)? {
             // If a key was read twice at the same time, the first response counts.
@@ -248,7 +247,7 @@ impl State {
         for key in keys {
             if let Some(prefetched) = self.prefetched.remove(key) {
                 if self.base_revision.is_none() {
-                    self.base_revision = Some(revision(prefetched.header.as_ref()));
+                    self.base_revision = Some(prefetched.header().revision);
                 }
                 self.read_set.insert(key.clone(), prefetched);
             }
@@ -267,7 +266,7 @@ impl State {
         };
         let mut conditions: Vec<Compare> = self.read_set.iter().map(is_unchanged).collect();
         let first_read_revision =
-            self.read_set.values().map(|response| revision(response.header.as_ref())).min();
+            self.read_set.values().map(|response| response.header().revision).min();
         if let (Isolation::SerializableSnapshot, Some(first_read_revision)) =
             (isolation, first_read_revision)
         {

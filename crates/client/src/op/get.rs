@@ -14,7 +14,7 @@ use super::range::{to_from_key, to_prefix};
 /// let users = client.get("users/").prefix();
 /// let response = users.sort(SortTarget::Mod, SortOrder::Descend).limit(10).await?;
 /// for kv in &response.kvs {
-///     println!("{:?} = {:?}", kv.key, kv.value);
+///     println!("{} = {}", kv.key_lossy(), kv.value_lossy());
 /// }
 /// # Ok(()) }
 /// ```

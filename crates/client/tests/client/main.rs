@@ -1,5 +1,6 @@
 //! Tests of the client against members in the same process.
 
+mod accessors;
 mod cancellation;
 mod concurrency;
 mod connect_errors;
@@ -13,6 +14,7 @@ mod limits;
 mod listener;
 mod mock_auth_server;
 mod operator;
+mod ownership;
 mod security;
 mod streams;
 mod support;

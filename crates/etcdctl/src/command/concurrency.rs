@@ -27,7 +27,10 @@ pub(crate) fn lock(session: &mut Session) -> Result<(), Exit> {
             () = stop.wait() => None,
         };
         let Some(lock_result) = lock_result else { return canceled(lease_session).await };
-        lock_result?;
+        lock_result.map_err(|error| match error {
+            client::Error::SessionExpired => Exit::new(ERROR, "mutex: session is expired"),
+            error => Exit::from(error),
+        })?;
         if let Some((program, arguments)) = command.split_first() {
             let job = Job { program, arguments, mutex: &mutex };
             let job_failure = if session.input.bool("keep-running") {
@@ -125,12 +128,16 @@ async fn campaign(
         () = stop.wait() => None,
     };
     let Some(campaign_result) = campaign_result else { return canceled(lease_session).await };
-    campaign_result?;
-    let key = election.lead().map(|(key, _)| key.to_vec()).unwrap_or_default();
-    print_key(session, client, key, None).await?;
+    let expired = || Exit::new(ERROR, "elect: session expired");
+    campaign_result.map_err(|error| match error {
+        client::Error::SessionExpired => expired(),
+        error => Exit::from(error),
+    })?;
+    let (key, _) = election.lead().ok_or_else(expired)?;
+    print_key(session, client, key.to_vec(), None).await?;
     tokio::select! {
         () = stop.wait() => election.resign().await.map_err(Exit::from),
-        () = lease_session.done() => Err(Exit::new(ERROR, "elect: session expired")),
+        () = lease_session.done() => Err(expired()),
     }
 }
 

@@ -83,6 +83,29 @@ fn a_job_whose_lease_is_revoked_gets_sigterm_and_then_sigkill() {
 }
 
 #[test]
+fn a_waiter_that_loses_its_key_fails_with_the_message_of_its_command() {
+    let cluster = Cluster::start("lost-waiter", 1, &embedded::config());
+    let endpoint = cluster.endpoint(0);
+    for (line, message) in [
+        ("lock a", "Error: mutex: session is expired\n"),
+        ("elect a me", "Error: elect: session expired\n"),
+    ] {
+        assert_eq!(at(&[&endpoint], "put a/holder v").code, 0);
+        let run = std::thread::scope(|scope| {
+            let waiter = scope.spawn(|| at(&[&endpoint], line));
+            testkit::eventually("the waiter's key", || {
+                let keys = at(&[&endpoint], "get a/ --prefix --keys-only").stdout;
+                keys.matches("a/").count() == 2
+            });
+            assert_eq!(at(&[&endpoint], "del a/ --prefix").code, 0);
+            waiter.join().expect("the waiter ends")
+        });
+        assert_eq!(run.code, 1, "{}", run.stderr);
+        assert!(run.stderr.ends_with(message), "{}", run.stderr);
+    }
+}
+
+#[test]
 fn a_job_ends_when_the_cluster_is_gone() {
     let mut cluster = Cluster::start("lock-alone", 1, &embedded::config());
     let holder =
